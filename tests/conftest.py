@@ -58,7 +58,7 @@ def _or_skip(found: T | None, why: str) -> T:
 
 @pytest.fixture(scope="session")
 def our_program() -> servers.Program:
-    return _or_skip(servers.ours(), "the command `etcd` beside this Python is not ours")
+    return servers.ours()
 
 
 @pytest.fixture(scope="session")

@@ -185,8 +185,6 @@ def name_of(world: World, token: str | None) -> str:
 @pytest.fixture(scope="module")
 def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     program = servers.ours()
-    if program is None:
-        pytest.skip("the command `etcd` beside this Python is not ours")
     folder = tmp_path_factory.mktemp("access")
     authority = Authority(folder, "ca")
     cert, key = authority.issue("server", "server")

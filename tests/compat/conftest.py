@@ -12,8 +12,6 @@ from support.pair import Pair, right
 def standing_pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     if right() is None:
         pytest.skip("the newest Go etcd is not built")
-    if servers.ours() is None:
-        pytest.skip("corum has no daemon yet")
     pair = Pair(tmp_path_factory.mktemp("pair"))
     try:
         yield pair.start()

@@ -116,8 +116,6 @@ def standing_pair(
     ours = servers.ours()
     if go is None:
         pytest.skip(f"no Go etcd {request.param} here")
-    if ours is None:
-        pytest.skip("corum has no daemon yet")
     version = "3.5" if request.param == "3.5.1" else "3.7"
     pair = Pair(
         tmp_path_factory.mktemp("http"),

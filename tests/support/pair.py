@@ -31,7 +31,6 @@ class Pair:
     ) -> None:
         go, ours = go or right(), servers.ours()
         assert go, "the newest Go etcd is not built"
-        assert ours, "corum has no daemon yet"
         self.go = servers.Server(go, folder / "go")
         self.ours = servers.Server(ours, folder / "ours", our_flags)
         self.clients: tuple[Client, Client] | None = None

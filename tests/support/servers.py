@@ -63,8 +63,8 @@ def go_newest() -> Program | None:
     return Program("go-newest", (str(built),)) if built.exists() else None
 
 
-def ours() -> Program | None:
-    """corum's daemon: the command `etcd` beside the running Python, if it is ours.
+def ours() -> Program:
+    """corum's daemon: the command `etcd` beside the running Python.
 
     `CORUM_TEST_SERVER` names another daemon instead, so that the tests themselves can be
     tested against Go etcd.
@@ -74,7 +74,7 @@ def ours() -> Program | None:
         return Program("replaced", (replaced,))
     script = Path(sys.executable).with_name("etcd")
     if not script.exists() or "corum" not in script.read_text(errors="replace"):
-        return None
+        raise RuntimeError(f"{script} is not corum's: remove .venv/.built and run `make dev`")
     return Program("corum", (str(script),))
 
 
