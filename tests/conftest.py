@@ -13,6 +13,7 @@ from hypothesis import Phase, settings
 
 sys.path.append(str(Path(__file__).parent))  # `from support import ...`, also in importlib mode
 
+from corum import native
 from support import servers
 from support.clusters import Cluster
 from support.small_disk import SmallDisk
@@ -37,11 +38,20 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--long", action="store_true", help="also what takes minutes")
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if not config.getoption("--long"):
-        for item in items:
-            if item.get_closest_marker("long") is not None:
-                item.add_marker(pytest.mark.skip(reason="with --long"))
+def pytest_report_header() -> str:
+    return f"corum runs {'compiled' if native.is_used() else 'interpreted'}"
+
+
+@pytest.hookimpl(tryfirst=True)  # before -m selects by markers
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
+    for item in items:
+        if item.get_closest_marker("long") and not config.getoption("--long"):
+            item.add_marker(pytest.mark.skip(reason="with --long"))
+        # Compiled code ignores a patch, so the test could pass without testing anything.
+        if "monkeypatch" in item.fixturenames and not item.get_closest_marker("process"):
+            item.add_marker(pytest.mark.interpreted)
+        if item.get_closest_marker("interpreted") and native.is_used():
+            item.add_marker(pytest.mark.skip(reason="with CORUM_INTERPRETED=1"))
 
 
 @pytest.fixture

@@ -1,6 +1,4 @@
-"""Print the requirements of running (`run`), or also those of developing (`dev`) or of `make dist`
-(`release`), one a line.
-"""
+"""Print the requirements of running, and those of the named dependency groups, one a line."""
 
 import sys
 import tomllib
@@ -8,8 +6,6 @@ from pathlib import Path
 
 settings = tomllib.loads((Path(__file__).parent.parent / "pyproject.toml").read_text())
 found = settings["build-system"]["requires"] + settings["project"]["dependencies"]
-if sys.argv[1] == "dev":
-    found += settings["dependency-groups"]["test"] + settings["dependency-groups"]["lint"]
-if sys.argv[1] == "release":
-    found += settings["dependency-groups"]["release"]
+for group in sys.argv[1:]:
+    found += settings["dependency-groups"][group]
 print("\n".join(found))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from corum import native
+
 if TYPE_CHECKING:
     from corum import recipes as recipes
     from corum import v2 as v2
@@ -12,6 +14,8 @@ if TYPE_CHECKING:
     from corum.client.options import Tls
     from corum.cluster.cluster import LocalCluster
     from corum.daemon.embed import Member
+
+native.install()
 
 __all__ = ["AsyncClient", "Client", "LocalCluster", "Member", "Tls", "recipes", "v2"]
 

@@ -11,6 +11,7 @@ import platform
 import sys
 from typing import Final
 
+from corum import native
 from corum.values import value
 
 CORUM_VERSION: Final = "0.1.0"
@@ -47,7 +48,8 @@ GIT_SHA: Final = f"corum-{CORUM_VERSION}"
 
 def go_version() -> str:
     """Stands where etcd prints its Go version: what runs us instead."""
-    return f"{sys.implementation.name}{platform.python_version()}"
+    form = "compiled" if native.is_used() else "interpreted"
+    return f"{sys.implementation.name}{platform.python_version()}-{form}"
 
 
 def os_arch() -> tuple[str, str]:

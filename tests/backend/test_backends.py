@@ -262,7 +262,7 @@ def test_a_full_disk_loses_nothing(
         raise error
 
     with monkeypatch.context() as patch:
-        patch.setattr(lmdb_module, "_write_bucket", full)
+        patch.setattr(lmdb_module, "write_rows", full)
         assert isinstance(batch.write(), BackendFull)
     assert backend.get(schema.AUTH, b"a") == b"1"
     assert batch.write() is None
@@ -286,7 +286,7 @@ def test_a_write_that_ends_early_means_a_full_disk_only_if_the_file_cannot_grow(
         raise lmdb.Error(f"mdb_txn_commit: {os.strerror(errno.EIO)}")
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(lmdb_module, "_write_bucket", broken)
+        patch.setattr(lmdb_module, "write_rows", broken)
         limit = size + (2 << 20) + 1 if full else limits[0]  # Python ignores SIGXFSZ
         resource.setrlimit(resource.RLIMIT_FSIZE, (limit, limits[1]))
         try:

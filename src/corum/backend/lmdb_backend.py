@@ -9,14 +9,12 @@ from __future__ import annotations
 
 import os
 import sys
-from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import islice
 from pathlib import Path
 from stat import S_IMODE
 from time import perf_counter_ns
-from typing import TYPE_CHECKING, Any, Final, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
@@ -27,13 +25,11 @@ from corum.backend.backend import (
     BackendFull,
     Batch,
     DefragmentJob,
-    Row,
     View,
 )
 from corum.backend.layered import OWN_PENDING_MAX, LayeredBackend, operations
 from corum.backend.layers import (
     Data,
-    Get,
     LayeredBucket,
     LayeredReader,
     Overlay,
@@ -41,10 +37,11 @@ from corum.backend.layers import (
     rows_of,
 )
 from corum.backend.lmdb_errors import as_error, is_broken
+from corum.backend.lmdb_rows import CommittedRows, write_rows
 from corum.values import GIB, MIB
 
 if TYPE_CHECKING:
-    from lmdb import Cursor, Environment, Transaction
+    from lmdb import Environment, Transaction
 
 MAP_BYTES: Final = 64 * GIB
 """Address space reserved for the map, eight times the quota that etcd recommends as the largest.
@@ -55,141 +52,6 @@ COPIES_AS: Final = f"lmdb-{lmdb.version()[0]}.{lmdb.version()[1]}-{sys.byteorder
 """LMDB's files differ between kinds of machines."""
 _META_BYTES: Final = 200
 """Size of a page that names a root."""
-_STEP_FIRST: Final = 8
-_KEYS_STEP: Final = 64
-_STEP_MAX: Final = 1_024
-
-
-class _Cursor(Protocol):
-    """lmdb.Cursor where it gives bytes (`buffers=False`), which its own types leave open."""
-
-    def get(self, key: bytes, /) -> bytes | None: ...
-    def set_range(self, key: bytes, /) -> bool: ...
-    def first(self) -> bool: ...
-    def last(self) -> bool: ...
-    def item(self) -> Row: ...
-    def key(self) -> bytes: ...
-    def iternext(self) -> Iterator[Row]: ...
-
-
-def _start_of(cursor: _Cursor, start: bytes) -> bool:
-    return cursor.set_range(start) if start else cursor.first()
-
-
-class _Base:
-    """The committed rows of one database, as one read transaction sees them."""
-
-    __slots__ = ("_cursor", "_db", "_txn", "get")
-
-    get: Get
-    """The value of a key of 1 to 511 bytes: the cursor's own method, a frame less than one of ours,
-    and a cursor that stays on its page spares half of the walk (0.31 to 0.40 us)."""
-
-    def __init__(self, txn: Transaction, db: Any) -> None:
-        self._txn = txn
-        self._db = db
-        # created when first needed, because most transactions use few buckets
-        self._cursor: _Cursor | None = None
-
-    def __getattr__(self, name: str) -> Any:
-        """`get` before there is a cursor. A method of our own in its place would make a cycle, and
-        a transaction gives its place in the table of readers (`READERS_MAX`) back when the last
-        reference to it goes, not when the collector passes by."""
-        if name != "get":
-            raise AttributeError(name)
-        self._open()
-        return self.get
-
-    def _open(self) -> _Cursor:
-        if self._cursor is None:
-            self._cursor = cast("_Cursor", self._txn.cursor(self._db))
-            self.get = self._cursor.get
-        return self._cursor
-
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        return list(map(self._open().get, keys))  # measured faster than cursor.getmulti
-
-    def range(self, start: bytes, end: bytes | None, limit: int) -> list[Row]:
-        cursor = self._open()
-        if not _start_of(cursor, start):
-            return []
-        rows = cursor.iternext()
-        if end is None and 0 < limit <= _STEP_MAX:
-            return list(islice(rows, limit))
-        out: list[Row] = []
-        step = _STEP_FIRST
-        while True:
-            step = min(step, limit - len(out)) if limit else step
-            chunk: list[Row] = list(islice(rows, step))
-            if end is not None and chunk and chunk[-1][0] >= end:
-                del chunk[bisect_left(chunk, (end, b"")) :]
-                return out + chunk
-            out += chunk
-            if len(chunk) < step or len(out) == limit:
-                return out
-            step = min(step * 4, _STEP_MAX)
-
-    def keys(self, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
-        cursor = self._open()
-        if not _start_of(cursor, start):
-            return []
-        keys = cast("Iterator[bytes]", cast("Cursor", cursor).iternext(keys=True, values=False))
-        out: list[bytes] = []
-        while len(out) < limit:
-            step = min(_KEYS_STEP, limit - len(out))
-            chunk = list(islice(keys, step))
-            out += chunk
-            if end is not None and chunk and chunk[-1] >= end:
-                del out[bisect_left(out, end) :]
-                break
-            if len(chunk) < step:
-                break
-        return out
-
-    def values(
-        self, start: bytes, end: bytes | None, limit: int
-    ) -> tuple[list[bytes], bytes | None]:
-        cursor = self._open()
-        if not _start_of(cursor, start):
-            return [], None
-        values = cast("Iterator[bytes]", cast("Cursor", cursor).iternext(keys=False, values=True))
-        out: list[bytes] = []
-        step, at = _STEP_FIRST, start
-        while True:
-            step = min(step, limit - len(out))
-            chunk = list(islice(values, step))
-            last = cursor.key() if len(chunk) == step else None
-            if end is not None and (last is None or last >= end):
-                return out + chunk[: len(self.keys(at, end, step))], None
-            out += chunk
-            if last is None:
-                return out, None
-            at = last + b"\0"
-            if len(out) == limit:
-                return out, at
-            step = min(step * 4, _STEP_MAX)
-
-    def last(self) -> Row | None:
-        cursor = self._open()
-        return cursor.item() if cursor.last() else None
-
-    def entries(self) -> int:
-        return self._txn.stat(self._db)["entries"]
-
-
-def _write_bucket(txn: Transaction, db: Any, data: Data) -> None:
-    """Sorted, so that neighbours meet the same pages; appended when all is beyond the last key."""
-    keys = sorted(data)  # takes a third of the time of sorting the items
-    if None in data.values():
-        for key in keys:
-            if data[key] is None:
-                txn.delete(key, db=db)
-        keys = [key for key in keys if data[key] is not None]
-    rows = cast("list[Row]", list(zip(keys, map(data.__getitem__, keys), strict=True)))
-    if rows:
-        with txn.cursor(db) as cursor:
-            append = not cursor.last() or bytes(cursor.key()) < rows[0][0]
-            cursor.putmulti(rows, append=append)
 
 
 class _Batch:
@@ -210,10 +72,10 @@ class _Batch:
             with backend.env.begin(write=True) as txn:
                 if self._overlays:
                     for name, db in backend.databases.items():
-                        for data in rows_of(self._overlays, name, _Base(txn, db)):
-                            _write_bucket(txn, db, data)
+                        for data in rows_of(self._overlays, name, CommittedRows(txn, db)):
+                            write_rows(txn, db, data)
                 for name, data in self._data.items():
-                    _write_bucket(txn, backend.databases[name], data)
+                    write_rows(txn, backend.databases[name], data)
         except lmdb.Error as error:
             if is_broken(backend.env):
                 return BackendError(f"{backend.path}: {error}")
@@ -275,7 +137,7 @@ class LmdbView:
         self._txn = backend.env.begin()
         self._views = views
         self._overlays = backend.overlays_above(self._txn)
-        self._bases = {name: _Base(self._txn, db) for name, db in backend.databases.items()}
+        self._bases = {name: CommittedRows(self._txn, db) for name, db in backend.databases.items()}
         self._buckets = {
             name: bucket.frozen(overlaid(self._overlays, name, self._bases[name]))
             for name, bucket in backend.buckets.items()
@@ -465,7 +327,7 @@ class LmdbBackend(LayeredBackend):
         self._txn: Transaction = self.env.begin()
         if not self.buckets:
             for name, db in self.databases.items():
-                self.buckets[name] = LayeredBucket(_Base(self._txn, db), {}, {})
+                self.buckets[name] = LayeredBucket(CommittedRows(self._txn, db), {}, {})
             self._read_index()
         else:
             self._rebase()
@@ -506,7 +368,7 @@ class LmdbBackend(LayeredBackend):
 
     def _rebase(self) -> None:
         for name, bucket in self.buckets.items():
-            bucket.committed(self._overlaid(name, _Base(self._txn, self.databases[name])))
+            bucket.committed(self._overlaid(name, CommittedRows(self._txn, self.databases[name])))
 
     def _shut(self) -> None:
         self._txn.abort()

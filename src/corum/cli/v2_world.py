@@ -141,7 +141,7 @@ def _ask(
     """
     tls: Tls | None = arguments["tls"]
     body = urlencode(form).encode() if form else None
-    headers = {}
+    headers: dict[str, str] = {}
     if arguments["user"]:
         user = f"{arguments['user']}:{arguments['password'] or ''}"
         headers["Authorization"] = f"Basic {b64encode(user.encode()).decode()}"

@@ -214,7 +214,7 @@ def convert(kind: Kind, given: Given) -> Any:
         raise BadValue("must be a value, not a map")
     curly = _CURLY.fullmatch(given)
     if curly is not None:
-        given = curly[1] or curly[2] or ""
+        given = str(curly[1] or curly[2] or "")
     if kind in (TEXT, WORDS):
         return kind.parse(given)
     text = ODD_BLANK.sub(" ", given).strip()

@@ -15,6 +15,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
+from mypy_extensions import mypyc_attr
+
 from corum._transport import SyncFailed
 from corum.raft import Entry, HardState, Snapshot
 from corum.server.ports import Jobs, Say
@@ -55,6 +57,7 @@ class Snapshots(Protocol):
     def save(self, snapshot: Snapshot, /) -> object: ...
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator has one
 class LogFiles:
     """See the module's docstring. Owned by the loop."""
 

@@ -25,7 +25,7 @@ _CHUNK: Final = 1_000
 class LargeDeletion:
     """An `Overlay`: the keys `keys`, in order, are deleted from (main, sub) on."""
 
-    buckets: Final = (schema.CURRENT, schema.KEY, schema.DEAD)
+    buckets: Sequence[str] = (schema.CURRENT, schema.KEY, schema.DEAD)
 
     def __init__(self, main: int, sub: int, keys: Sequence[bytes]) -> None:
         self._main = main

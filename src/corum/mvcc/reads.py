@@ -52,7 +52,11 @@ BY_CREATE: Final = 2
 BY_MOD: Final = 3
 BY_VALUE: Final = 4
 
-_SORT_FIELDS: Final = {BY_VERSION: VERSION, BY_CREATE: CREATE, BY_MOD: MOD}
+_FIELDS: Final[dict[int, Callable[[bytes], bytes]]] = {
+    BY_VERSION: itemgetter(VERSION),
+    BY_CREATE: itemgetter(CREATE),
+    BY_MOD: itemgetter(MOD),
+}
 _STEP_MIN: Final = 16
 _CHUNK: Final = 1_000  # keys looked at in one go
 _COUNT_DISCOUNT: Final = 8  # counting keys costs so much less than fetching them
@@ -444,9 +448,9 @@ class ReadView:
             more = 0 < limit < len(kvs)
             kvs = kvs[:limit] if more else kvs
             return ([_without_value(kv) for kv in kvs] if options.keys_only else kvs), more
-        field = _SORT_FIELDS.get(target)  # None: sort by key, also for an unknown target
+        field = _FIELDS.get(target)  # None: sort by key, also for an unknown target
         if field is not None:
-            found.sort(key=lambda row: row[1][field], reverse=descend)
+            found.sort(key=lambda row: field(row[1]), reverse=descend)
         elif descend:
             found.reverse()
         more = 0 < limit < len(found)
@@ -506,15 +510,15 @@ def in_pieces(kvs: list[bytes]) -> Iterator[list[bytes]]:
 
 def _filtered(rows: list[Row], options: RangeOptions) -> list[Row]:
     for field, low, high in (
-        (MOD, options.min_mod_revision, options.max_mod_revision),
-        (CREATE, options.min_create_revision, options.max_create_revision),
+        (_FIELDS[BY_MOD], options.min_mod_revision, options.max_mod_revision),
+        (_FIELDS[BY_CREATE], options.min_create_revision, options.max_create_revision),
     ):
         if high:
             bound = MAIN.pack(max(high, 0))
-            rows = [row for row in rows if row[1][field] <= bound]
+            rows = [row for row in rows if field(row[1]) <= bound]
         if low > 0:
             bound = MAIN.pack(low)
-            rows = [row for row in rows if row[1][field] >= bound]
+            rows = [row for row in rows if field(row[1]) >= bound]
     return rows
 
 

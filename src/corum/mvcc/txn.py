@@ -479,7 +479,7 @@ def read(reads: ReadView, plan: Plan, budget: int = 0) -> TxnResult:
         left -= len(result.kvs)
         if budget and left <= 0:
             raise OverBudget
-    return TxnResult(path[0], results)
+    return TxnResult(path[0], [*results])
 
 
 def execute(write: Write, plan: Plan, path: Iterator[bool]) -> TxnResult:

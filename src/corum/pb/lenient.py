@@ -32,7 +32,7 @@ def message(kind: Any, data: bytes) -> Any:
     """A message of class `kind`, or what reads like one. Raises DecodeError for anything else."""
     try:
         return kind.FromString(data)
-    except Exception:  # upb's DecodeError is not protobuf's
+    except DecodeError:
         return read(kind, data)
 
 

@@ -14,6 +14,8 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import Any, Final
 
+from google.protobuf.message import DecodeError
+
 from corum.pb import raftpb
 from corum.pb.wire import varint
 from corum.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot
@@ -29,6 +31,8 @@ _LINK_HEARTBEAT: Final = 0
 _APP_ENTRIES: Final = 1
 _APP: Final = 2
 _NO_SNAPSHOT: Final = b"\x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
+_UNREADABLE: Final = (DecodeError, ValueError, LookupError)
+"""Raised for bytes that are no message, and for a number that its enumeration does not have."""
 _ENTRY_TYPES: Final[tuple[EntryType, ...]] = tuple(EntryType)
 
 
@@ -110,7 +114,7 @@ def decode(data: bytes) -> Message:
             reject_hint=found.rejectHint,
             context=found.context,
         )
-    except Exception as error:  # upb's DecodeError, or a number that no enumeration has
+    except _UNREADABLE as error:
         raise CodecError(f"no raft message: {error}") from None
 
 
@@ -300,7 +304,7 @@ class AppReader:
         parse = raftpb.Entry.FromString
         try:
             entries = [_entry(parse(data[start:stop])) for start, stop in places]
-        except Exception as error:  # upb's DecodeError
+        except _UNREADABLE as error:
             raise CodecError(f"no entry: {error}") from None
         messages.append(
             Message(

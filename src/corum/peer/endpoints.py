@@ -6,6 +6,8 @@ import json
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
+from google.protobuf.message import DecodeError
+
 from corum import errors
 from corum.pb import leasepb, rpc
 from corum.server.auth import EarlyToken
@@ -120,7 +122,7 @@ class Endpoints:
     def _renew(self, call: int, body: bytes) -> None:
         try:
             request = rpc.LeaseKeepAliveRequest.FromString(body)
-        except Exception:  # upb's DecodeError
+        except DecodeError:
             self._peers.reply(call, 400, "error unmarshalling request\n")
             return
         leases = self._node.leases
@@ -146,7 +148,7 @@ class Endpoints:
     def _time_to_live(self, call: int, body: bytes) -> None:
         try:
             request = leasepb.LeaseInternalRequest.FromString(body).LeaseTimeToLiveRequest
-        except Exception:  # upb's DecodeError
+        except DecodeError:
             self._peers.reply(call, 400, "error unmarshalling request\n")
             return
         if not self._node.leases.primary:

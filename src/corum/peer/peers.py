@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
+from mypy_extensions import mypyc_attr
+
 from corum import _transport
 from corum.mvcc.index import LAYOUT
 from corum.peer import rules
@@ -42,6 +44,7 @@ class World(Protocol):
     def removed(self) -> None: ...
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator has one
 class Peers:
     """See the module's docstring. Owned by the loop."""
 

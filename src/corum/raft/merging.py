@@ -9,7 +9,6 @@ cannot be joined stays as it is, in its order.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 from corum.raft.messages import Message, MessageType
 
@@ -50,4 +49,15 @@ def _joined(before: Message, after: Message) -> Message | None:
         end, end_term = entries[-1].index, entries[-1].term
     if (after.index, after.log_term) != (end, end_term) or after.commit < before.commit:
         return None
-    return replace(before, commit=after.commit) if entries else after
+    if not entries:
+        return after
+    return Message(
+        MessageType.APP,
+        to=before.to,
+        sender=before.sender,
+        term=before.term,
+        log_term=before.log_term,
+        index=before.index,
+        entries=entries,
+        commit=after.commit,
+    )

@@ -37,7 +37,7 @@ class SimJobs:
     start_login = start
 
     def _run(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
-        machine, name = self._machine, run.__qualname__.replace(".<locals>", "")
+        machine, name = self._machine, _name_of(run)
         machine.effect(f"job: before {name}")
         try:
             result = self._hashed(run)
@@ -54,3 +54,9 @@ class SimJobs:
             return run()
         salt = "".join(self._machine.world.dice.choices(SALT_LETTERS, k=21)) + "."
         return bcrypt.hashpw(job.password.encode(), f"$2a${job.cost:02d}${salt}".encode())
+
+
+def _name_of(job: Callable[[], object]) -> str:
+    """The job's name in a trace. It is the same in compiled code, where closures have no name."""
+    owner = getattr(job, "__self__", None)
+    return "a function" if owner is None else f"{type(owner).__name__}.{job.__name__}"

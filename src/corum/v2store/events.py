@@ -94,7 +94,8 @@ def _texts(top: FullView, prefix: str) -> list[str]:
     texts: list[str] = []
     levels: list[tuple[Iterator[NodeView], str]] = []
     """The nodes still to be written in each open directory, and the text that closes it."""
-    comma, nodes = "", iter((top,))
+    comma = ""
+    nodes: Iterator[NodeView] = iter((top,))
     while True:
         for node in nodes:
             if isinstance(node, FullView) and node.nodes:
@@ -178,6 +179,7 @@ def _load_view(data: dict[str, Any]) -> NodeView:
         expiration = data.get("expiration")
         view.expire_ns = parse_time(expiration) if expiration else 0
         view.ttl_s = data.get("ttl", 0)
-        view.nodes = nodes = []
+        nodes: list[NodeView] = []
+        view.nodes = nodes
         todo += [(each, nodes) for each in reversed(data.get("nodes", ()))]
     return top[0]

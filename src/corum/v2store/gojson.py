@@ -17,8 +17,8 @@ ZERO_TIME: Final = "0001-01-01T00:00:00Z"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _NS: Final = 1_000_000_000
 
-_special: Final = re.compile("[<>&\u2028\u2029\ud800-\udfff]|\\\\[bf]")
-_escape: Final = re.compile("\\\\.|[<>&\u2028\u2029\ud800-\udfff]")
+_special: Final = re.compile(r"[<>&\u2028\u2029\ud800-\udfff]|\\[bf]")
+_escape: Final = re.compile(r"\\.|[<>&\u2028\u2029\ud800-\udfff]")
 _REPLACEMENTS: Final = {
     "<": "\\u003c",
     ">": "\\u003e",
@@ -57,7 +57,7 @@ def _needs_more(quoted: str) -> bool:
 
 def _replace(match: re.Match[str]) -> str:
     found = match[0]
-    if "\ud800" <= found <= "\udfff":
+    if 0xD800 <= ord(found[0]) <= 0xDFFF:
         return "\\ufffd"
     return _REPLACEMENTS.get(found, found)
 

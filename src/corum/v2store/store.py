@@ -24,6 +24,7 @@ from corum.v2store.events import (
     UPDATE,
     Event,
     FullView,
+    NodeView,
 )
 from corum.v2store.history import Waiter, WaiterHub
 from corum.v2store.stats import Stats
@@ -266,6 +267,7 @@ class Store:
         self.index += 1
         if expire_ns < YEAR_2000_NS:
             expire_ns = 0
+        node: Node
         if value is None:
             node = Directory(path.rpartition("/")[2], self.index, parent)
             node.expire_ns = expire_ns
@@ -293,6 +295,7 @@ class Store:
         """New value (kept on refresh) and expiry. A directory keeps its index, as in etcd."""
         previous = node.view(now_ns)
         self.index += 1
+        view: NodeView
         if node.children is not None:
             self.tree.set_expiry(node, expire_ns)
             view = node.view(now_ns)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, TypeVar
 
+from google.protobuf.message import DecodeError
+
 from corum import errors
 from corum.server.node import Node
 
@@ -32,7 +34,7 @@ def decoded(kind: type[M], message: bytes) -> M:
     """`message` as a `kind`; raises Internal with grpc-go's words when it is none."""
     try:
         return kind.FromString(message)  # type: ignore[attr-defined]
-    except Exception as error:  # upb raises DecodeError, which is a plain Exception
+    except DecodeError as error:
         raise errors.EtcdError(
             errors.INTERNAL, f"grpc: error unmarshalling request: {error}"
         ) from None

@@ -65,7 +65,6 @@ NAME_IGNORED: Final = (
 V2_VERBS: Final = frozenset(("GET", "HEAD", "PUT", "POST", "DELETE"))
 V2_DOCUMENT_MAX: Final = 256 * KIB
 """Bytes of a member, user or role of the v2 API."""
-NO_STORAGE: Final = {"storage_version": False}
 
 
 @value
@@ -271,8 +270,9 @@ class Front:
             )
         elif path == "/version":
             found = node.members.version
-            shape = emulated if self._rules.storage_version else replace(emulated, **NO_STORAGE)
-            self.answer(call, status.version(verb, shape, found, found))
+            if not self._rules.storage_version:
+                emulated = replace(emulated, storage_version=False)
+            self.answer(call, status.version(verb, emulated, found, found))
         elif path == "/metrics":
             refresh(self._metrics, node, self._calls, self._transport.stats())
             page = status.metrics_page(self._metrics, process_metrics.lines)

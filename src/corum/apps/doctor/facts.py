@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from email.utils import parsedate_to_datetime
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from itertools import repeat
 from typing import Any, Final
 
 from corum import Client
@@ -106,13 +107,14 @@ def _ask_all(
     endpoints: Sequence[str], arguments: dict[str, Any], metrics_port: int | None
 ) -> list[Answer]:
     with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
-        return list(pool.map(lambda endpoint: _ask(endpoint, arguments, metrics_port), endpoints))
+        return list(pool.map(_ask, endpoints, repeat(arguments), repeat(metrics_port)))
 
 
 def _ask(endpoint: str, arguments: dict[str, Any], metrics_port: int | None) -> Answer:
     page = _page(endpoint, arguments["tls"], metrics_port)
+    arguments = {**arguments, "endpoints": endpoint}
     try:
-        with Client(**{**arguments, "endpoints": endpoint}, timeout_s=TIMEOUT_S) as client:
+        with Client(**arguments, timeout_s=TIMEOUT_S) as client:
             status = client.status()
             found = _members(client)
     except ClientError as error:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
+from google.protobuf.message import DecodeError
+
 from corum import _transport, errors
 from corum.api.grpc.methods import METHODS
 from corum.apps.proxy.namespace import Namespace
@@ -150,7 +152,7 @@ def decoded(kind: Any, message: bytes) -> Any:
     """`message` as a `kind`; raises Internal with grpc-go's words when it is none."""
     try:
         return kind.FromString(message)
-    except Exception as error:  # upb raises DecodeError, which is a plain Exception
+    except DecodeError as error:
         raise errors.EtcdError(
             errors.INTERNAL, f"grpc: error unmarshalling request: {error}"
         ) from None

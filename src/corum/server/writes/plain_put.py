@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from google.protobuf.message import DecodeError
+
 from corum.pb import raft_internal
 
 _PUT: Final = 0x22  # InternalRaftRequest.put, RequestHeader's field after it
@@ -48,6 +50,6 @@ def plain_put(data: bytes) -> tuple[int, tuple[bytes, bytes]] | None:
         return None
     try:
         request_id: int = _header(data[end + 3 :]).ID
-    except Exception:  # upb's DecodeError; decoding the whole request reports it
+    except DecodeError:  # decoding the whole request reports it
         return None
     return (request_id, (data[at + 2 : middle], data[value:end])) if request_id else None

@@ -1,0 +1,64 @@
+"""Imports the compiled form of the busiest modules, where there is one (decision 14).
+
+`tools/compile_modules.py` writes it into a folder for each version of Python, with a manifest of
+the sources that it was made from. Compiled modules call each other directly, so either all of them
+are used or none: none if a source differs from the manifest, or if CORUM_INTERPRETED is set.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import zlib
+from functools import cache
+from importlib.machinery import EXTENSION_SUFFIXES, ExtensionFileLoader, ModuleSpec
+from typing import Final
+
+PACKAGE: Final = os.path.dirname(__file__)
+FOLDER: Final = os.path.join(PACKAGE, "_compiled", EXTENSION_SUFFIXES[0].split(".")[1])
+"""Named after the interpreter's ABI, such as cpython-311-x86_64-linux-gnu."""
+MANIFEST: Final = "sources.txt"
+"""A line for each source: its checksum, and its path in the package."""
+
+
+def checksum(source: str) -> str:
+    """Return the checksum of a file of the package."""
+    with open(os.path.join(PACKAGE, source), "rb") as file:
+        return f"{zlib.crc32(file.read()):08x}"
+
+
+def is_current(folder: str) -> bool:
+    """Whether the folder holds modules that were compiled from the sources as they are."""
+    try:
+        with open(os.path.join(folder, MANIFEST)) as manifest:
+            lines = [line.split() for line in manifest]
+        return bool(lines) and all(checksum(source) == known for known, source in lines)
+    except (OSError, ValueError):
+        return False
+
+
+@cache
+def is_used() -> bool:
+    """Whether this process runs the compiled form."""
+    return not os.environ.get("CORUM_INTERPRETED") and is_current(FOLDER)
+
+
+class Finder:
+    """An entry of `sys.meta_path`. Clients import no compiled module and so check no source."""
+
+    def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
+        """Return how to load the compiled module of this name; None leaves it to Python."""
+        if not name.startswith("corum."):
+            return None
+        file = os.path.join(FOLDER, f"{name}.so")
+        if not (os.path.exists(file) and is_used()):
+            return None
+        spec = ModuleSpec(name, ExtensionFileLoader(name, file), origin=file)
+        spec.has_location = True
+        return spec
+
+
+def install() -> None:
+    """Have later imports prefer compiled modules."""
+    if os.path.isdir(FOLDER):
+        sys.meta_path.insert(0, Finder())

@@ -1,0 +1,126 @@
+"""Compile the busiest modules with mypyc, for the Python that runs this script (`make native`).
+
+pyproject.toml lists them. The result goes into src/corum/_compiled/, where `corum.native` finds
+it. CC names the C compiler, and CFLAGS replaces the optimisation flags.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import re
+import runpy
+import shlex
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import tomllib
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, Final
+
+from mypyc_source import named_slices, with_dataclasses, with_literal_slices
+
+ROOT: Final = Path(__file__).resolve().parent.parent
+PACKAGE: Final = ROOT / "src/corum"
+native: Final = SimpleNamespace(**runpy.run_path(str(PACKAGE / "native.py")))
+
+MYPY: Final = ("--follow-imports=silent", "--ignore-missing-imports")
+C_FLAGS: Final = ("-fPIC", "-fwrapv", "-fvisibility=hidden", "-fno-plt", "-DNDEBUG", "-w")
+
+
+def listed() -> list[str]:
+    """Return the sources to compile, as paths in the package."""
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["corum"]["compiled"]
+    return [f"{folder}/{name}.py" for folder, names in settings.items() for name in names.split()]
+
+
+def compiler() -> list[str] | None:
+    """Return the C compiler's command, or None if it or Python's headers are missing."""
+    command = shlex.split(os.environ.get("CC", "cc"))
+    has_headers = Path(sysconfig.get_path("include"), "Python.h").exists()
+    return command if has_headers and shutil.which(command[0]) else None
+
+
+def build(cc: Sequence[str], out: Path) -> None:
+    """Replace the folder `out` with the compiled modules and their manifest."""
+    sources = listed()
+    with tempfile.TemporaryDirectory() as work, contextlib.chdir(work):
+        manifest = "".join(f"{native.checksum(name)} {name}\n" for name in _inputs(sources))
+        _copy_sources(sources)
+        made = Path("made")
+        made.mkdir()
+        _compile(cc, _translate(sources), made)
+        (made / native.MANIFEST).write_text(manifest)
+        shutil.rmtree(out, ignore_errors=True)
+        out.parent.mkdir(parents=True, exist_ok=True)
+        shutil.move(made, out)
+
+
+def _inputs(sources: Sequence[str]) -> list[str]:
+    """Return the sources and the modules that they import, whose constants mypyc builds in."""
+    found = {PACKAGE / source for source in sources}
+    for source in sources:
+        text = (PACKAGE / source).read_text()
+        for module, names in re.findall(r"from corum\.?([\w.]*) import (\([^)]*|.*)", text):
+            path = PACKAGE / module.replace(".", "/")
+            found |= {path.with_suffix(".py"), path / "__init__.py"}
+            found |= {path / f"{name}.py" for name in re.findall(r"\w+", names)}
+    return sorted(str(path.relative_to(PACKAGE)) for path in found if path.exists())
+
+
+def _copy_sources(sources: Sequence[str]) -> None:
+    """Copy the package into the working directory, with the sources as mypyc needs them."""
+    built = shutil.ignore_patterns("_compiled", "__pycache__", "*.so")
+    shutil.copytree(PACKAGE, "corum", ignore=built)
+    texts = {source: (PACKAGE / source).read_text() for source in sources}
+    slices = named_slices("".join(texts.values()))
+    for source, text in texts.items():
+        Path("corum", source).write_text(with_dataclasses(with_literal_slices(text, slices)))
+
+
+def _translate(sources: Sequence[str]) -> list[Any]:
+    """Write C files; returns one library with all the code, and a small one for each module."""
+    from mypyc.build import mypycify
+
+    files = [str(Path("corum", source)) for source in sources]
+    return mypycify([*MYPY, *files], multi_file=True, group_name="corum._modules")
+
+
+def _compile(cc: Sequence[str], libraries: Sequence[Any], out: Path) -> None:
+    folders = (sysconfig.get_path("include"), "build/corum", *libraries[0].include_dirs)
+    flags = [*C_FLAGS, *shlex.split(os.environ.get("CFLAGS", "-O2")), *(f"-I{f}" for f in folders)]
+    files = [file for library in libraries for file in library.sources]
+    commands = [[*cc, *flags, "-c", file, "-o", f"{file}.o"] for file in files]
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        for done, _ in enumerate(pool.map(subprocess.check_call, commands), 1):
+            if sys.stderr.isatty():
+                print(f"{done} of {len(files)} files", end="\r", file=sys.stderr)
+    for library in libraries:
+        objects = [f"{file}.o" for file in library.sources]
+        subprocess.check_call([*cc, "-shared", *objects, "-o", out / f"{library.name}.so"])
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--out", type=Path, default=PACKAGE / "_compiled", help="another folder")
+    parser.add_argument("--force", action="store_true", help="even if no source has changed")
+    given = parser.parse_args()
+    out = given.out.resolve() / Path(native.FOLDER).name
+    if native.is_current(out) and not given.force:
+        return
+    cc = compiler()
+    if cc is None:
+        print("Corum runs interpreted. To compile it, install a C compiler and Python's headers.")
+        return
+    print(f"Compiling {len(listed())} modules, which takes a few minutes.", flush=True)
+    build(cc, out)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,53 @@
+"""Spells out the two shorthands of our source that mypyc does not understand.
+
+Every line keeps its number, so tracebacks of compiled code point at the real source.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Mapping
+from typing import Final
+
+DECORATORS: Final = {
+    "value": "@dataclasses.dataclass(unsafe_hash=True)",
+    "wired": "@dataclasses.dataclass(eq=False, repr=False, kw_only=True)",
+}
+FUTURE: Final = "from __future__ import annotations"
+SLICE: Final = re.compile(r"^(\w+): Final = slice\((-?\d+), (?:None|(-?\d+))\)", re.M)
+
+
+def named_slices(text: str) -> dict[str, str]:
+    """Return the constants that are slices, such as {"MOD": "0:8"}."""
+    return {name: f"{start}:{stop}" for name, start, stop in SLICE.findall(text)}
+
+
+def with_literal_slices(text: str, slices: Mapping[str, str]) -> str:
+    """Turn `record[MOD]` into `record[0:8]`: mypyc takes any other index of bytes for a number."""
+    return re.sub(r"(?<=[\w\])])\[(\w+)\]", lambda at: f"[{slices.get(at[1], at[1])}]", text)
+
+
+def with_dataclasses(text: str) -> str:
+    """Replace `@value` and `@wired` by the standard decorator, the only one that mypyc knows."""
+    lines = text.split("\n")
+    for node in ast.parse(text).body:
+        if not (isinstance(node, ast.ClassDef) and node.decorator_list):
+            continue
+        decorator = node.decorator_list[0]
+        name = ast.unparse(decorator)
+        if name in DECORATORS:
+            lines[decorator.lineno - 1] = DECORATORS[name]
+        if name == "value" and node.end_lineno:
+            lines[node.end_lineno] = _constructor(node)  # the blank line after the class
+    return "\n".join(lines).replace(FUTURE, f"{FUTURE}; import dataclasses")
+
+
+def _constructor(node: ast.ClassDef) -> str:
+    """Return `__init__` on one line, since the one that a dataclass makes is interpreted."""
+    if node.bases or re.search(r"\bfield\(|__post_init__|ClassVar", ast.unparse(node)):
+        return ""
+    fields = [item for item in node.body if isinstance(item, ast.AnnAssign)]
+    names = [ast.unparse(field.target) for field in fields]
+    body = "; ".join(f"self.{name} = {name}" for name in names)
+    return f"    def __init__(self, {', '.join(map(ast.unparse, fields))}) -> None: {body}"
