@@ -83,7 +83,10 @@ bench: dev native .build/.go ## Go etcd and ours side by side (needs Go); BENCH=
 	@$(BIN)/python benchmarks/run.py $(BENCH)
 	@$(if $(BENCH),,$(BIN)/python benchmarks/pauses.py)
 
-bench-pauses: dev native .build/.go ## longest put while others ask for much; BENCH="--keys 1000000"
+bench-sizes: dev native .build/.go ## time and memory of very large stores
+	@$(BIN)/python benchmarks/large_store.py
+
+bench-pauses: dev native .build/.go ## longest put while others ask for much; BENCH="--keys 200000"
 	@$(BIN)/python benchmarks/pauses.py $(BENCH)
 
 bench-client: dev ## our Python clients beside etcd3 and aetcd; BENCH="--quick" etc.
@@ -120,4 +123,4 @@ newest: .venv/.dev ## the newest version of every dependency; run the tests, the
 clean: ## forget what was built
 	rm -rf .venv rust/target dist src/corum/_compiled
 
-.PHONY: help build dev native run check lint test newest bench bench-client bench-pauses sim soak compat profile wheel dist clean
+.PHONY: help build dev native run check lint test newest bench bench-client bench-pauses bench-sizes sim soak compat profile wheel dist clean

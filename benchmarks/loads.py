@@ -56,7 +56,9 @@ def at_most(bound: float, figure: str, against: str | None = NEWEST) -> Goal:
     return Goal(figure, "<=", bound, against)
 
 
-_PUT = (at_least(1.5), at_least(1.2, against=OLD), at_most(0.6, "cpu_us"), at_most(1.0, "p99_us"))
+_BUSY = (at_least(2.2), at_most(0.3, "cpu_us"))
+_BULK = (at_least(1.5), at_most(0.5, "cpu_us"))
+_PUT = (*_BUSY, at_most(1.0, "p99_us"))
 _FILL = Load(
     "fill", "100,000 keys of 256 B", "-load fill -keys 100000", quick="-keys 20000", measured=False
 )
@@ -66,16 +68,19 @@ _BIG = ("--quota-backend-bytes=8589934592",)
 def _put(
     name: str, clients: int, connections: int, goals: tuple[Goal, ...], more: str = ""
 ) -> Scene:
-    title = f"put, {clients:,} clients on {connections:,} connection{'s' * (connections > 1)}"
+    title = f"put, {clients:,} clients on {connections:,} connections"
+    if clients == 1:
+        title = "put, a lone client"
     words = f"-load put -clients {clients} -connections {connections} {more}"
     return Scene(name, (Load(name, title + (", 1 KB" if more else ""), words, goals=goals),))
 
 
-def _read(name: str, title: str, words: str, goal: float, newer: bool = False) -> Load:
-    return Load(name, title, words, goals=(at_least(goal),), quick="-keys 20000", newer=newer)
+def _read(name: str, title: str, words: str, goals: tuple[Goal, ...], newer: bool = False) -> Load:
+    return Load(name, title, words, goals=goals, quick="-keys 20000", newer=newer)
 
 
-_V2_WRITE = (at_least(1.3, against=OLD),)
+_V2_CPU = at_most(0.7, "cpu_us", OLD)
+_V2_WRITE = (at_least(1.3, against=OLD), _V2_CPU)
 
 
 def _v2(name: str, title: str, words: str, goals: tuple[Goal, ...], quick: str = "") -> Load:
@@ -84,7 +89,7 @@ def _v2(name: str, title: str, words: str, goals: tuple[Goal, ...], quick: str =
 
 def _v2_reads(name: str, title: str, goal: float) -> Load:
     words = f"-load v2-{name} -keys 20000"
-    return _v2(name, title, words, (at_least(goal, against=OLD),), "-keys 2000")
+    return _v2(name, title, words, (at_least(goal, against=OLD), _V2_CPU), "-keys 2000")
 
 
 _PUT_3 = (at_least(2.0), at_most(0.45, "cpu_us"))
@@ -176,33 +181,33 @@ SINGLES: tuple[Scene, ...] = (
             ),
         ),
     ),
-    _put("put-1", 1, 1, (at_least(1.1), at_most(1.0, "p99_us"))),
+    _put("put-1", 1, 1, (at_least(1.3), at_most(0.6, "cpu_us"), at_most(1.0, "p99_us"))),
     _put("put-100", 100, 10, _PUT),
-    _put("put-200", 200, 20, _PUT),
     _put("put-1000", 1000, 100, _PUT),
     _put("put-1000-1000", 1000, 1000, (at_least(1.3),), "-value-bytes 1024"),
     Scene(
         "reads",
         (
             _FILL,
-            _read("range-1", "range of one key, linearizable", "-load range -keys 100000", 1.4),
+            _read("range-1", "range of one key, linearizable", "-load range -keys 100000", _BUSY),
             _read(
                 "range-1-s", "range of one key, serializable",
-                "-load range -serializable -keys 100000", 1.4,
+                "-load range -serializable -keys 100000", _BUSY,
             ),
-            _read("range-50", "range of 50 keys", "-load range -limit 50 -keys 100000", 1.2),
+            _read("range-50", "range of 50 keys", "-load range -limit 50 -keys 100000", _BULK),
             _read(
                 "range-10000", "range of 10,000 keys",
-                "-load range -limit 10000 -clients 8 -connections 4 -keys 100000", 1.5,
+                "-load range -limit 10000 -clients 8 -connections 4 -keys 100000", _BULK,
             ),
             _read(
                 "stream-10000", "RangeStream of 10,000 keys",
-                "-load stream -limit 10000 -clients 8 -connections 4 -keys 100000", 1.5, newer=True,
+                "-load stream -limit 10000 -clients 8 -connections 4 -keys 100000", _BULK,
+                newer=True,
             ),
-            _read("mixed", "80 % reads, 20 % puts", "-load mixed -keys 100000", 1.4),
+            _read("mixed", "80 % reads, 20 % puts", "-load mixed -keys 100000", _BULK),
         ),
     ),
-    Scene("txn", (Load("txn", "txn: compare and put", "-load txn", goals=(at_least(1.8),)),)),
+    Scene("txn", (Load("txn", "txn: compare and put", "-load txn", goals=_BUSY),)),
     Scene(
         "delete",
         (
@@ -218,7 +223,7 @@ SINGLES: tuple[Scene, ...] = (
             Load(
                 "watch-fanout", "1,000 watchers on one key (events/s)",
                 "-load watch-fanout -watchers 1000 -value-bytes 64 -total 2000",
-                goals=(at_least(1.5),), quick="-total 400",
+                goals=_BULK, quick="-total 400",
             ),
             Load(
                 "watch-latency", "watch latency, 500 puts/s, 10 watchers",
@@ -252,8 +257,8 @@ SINGLES: tuple[Scene, ...] = (
         (
             Load(
                 "lease", "keepalive of 10,000 leases",
-                "-load lease-keepalive -clients 200 -keys 10000", goals=(at_least(1.2),),
-                quick="-keys 2000",
+                "-load lease-keepalive -clients 200 -keys 10000",
+                goals=(at_least(1.2), at_most(0.6, "cpu_us")), quick="-keys 2000",
             ),
         ),
     ),

@@ -1,6 +1,6 @@
 """Go etcd and corum side by side: the same loads, alternately, on the same machine.
 
-    python benchmarks/run.py                      everything, three rounds (well over an hour)
+    python benchmarks/run.py                      everything, three rounds (about an hour)
     python benchmarks/run.py --quick              one short round, for a first look
     python benchmarks/run.py --only 'put-*'       some scenes; other figures stay as they are
     python benchmarks/run.py --report             only write the page from the figures
@@ -19,7 +19,7 @@ from pathlib import Path
 
 import clusters
 import measure as single
-from loads import OURS, SCENES, Load, Scene
+from loads import NEWEST, OLD, OURS, SCENES, Load, Scene
 from measure import LOADGEN, Figures, LoadFailed
 from support import servers
 
@@ -68,18 +68,24 @@ def chosen(only: list[str], quick: bool) -> list[Scene]:
     return [s for s in SCENES if not (quick and s.slow)]
 
 
+def takes_part(program: servers.Program, scene: Scene, all_: list[servers.Program]) -> bool:
+    """Each scene compares corum with the newest Go etcd that can run it."""
+    has_newest = not scene.older and any(one.name == NEWEST for one in all_)
+    return program.name in (OURS, NEWEST if has_newest else OLD)
+
+
 def play(
     scene: Scene, program: servers.Program, folder: Path, quick: bool
 ) -> list[tuple[Load, Figures | str]]:
     """All loads of a scene on one fresh server; a failed load is told, and the rest goes on."""
     told: list[tuple[Load, Figures | str]] = []
-    room = clusters if scene.members > 1 else single
-    with room.fresh(program, scene, folder) as server:
+    kind = clusters if scene.members > 1 else single
+    with kind.fresh(program, scene, folder) as server:
         for load in scene.loads:
             if load.newer and program.name == "go-3.5.1":
                 continue
             try:
-                figures: Figures | str = room.measure(server, load, quick)
+                figures: Figures | str = kind.measure(server, load, quick)
             except (LoadFailed, servers.ServerFailed) as failed:
                 figures = str(failed)
             if load.measured or isinstance(figures, str):
@@ -102,7 +108,7 @@ def run(options: argparse.Namespace, results: Results) -> None:
         for scene in scenes:
             for program in order:
                 done += 1
-                if number >= scene.rounds_max or (scene.older and program.name == "go-newest"):
+                if number >= scene.rounds_max or not takes_part(program, scene, contestants):
                     continue
                 for load, figures in play(scene, program, options.folder, options.quick):
                     say(done, total, program.name, load, figures)

@@ -2,15 +2,19 @@
 
 Zig, a package of PyPI, links the wheels, so one machine builds for every target, and the wheels
 run on systems older than the one that built them. `--target` limits the targets.
+
+The glibc wheel for this machine also gets the compiled modules, for each Python that is installed.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
+import shlex
 import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -18,6 +22,7 @@ from typing import Final
 import debian_package
 
 ROOT: Final = Path(__file__).resolve().parent.parent
+COMPILED: Final = ROOT / "src/corum/_compiled"
 # Rust's name of each target, and the platform tag that its wheel gets. maturin refuses to write
 # the tag if the library needs a newer libc.
 TARGETS: Final = {
@@ -58,6 +63,38 @@ def _has_target(target: str) -> bool:
     return found.returncode == 0 and any(Path(found.stdout.strip()).glob("libstd-*"))
 
 
+def compile_modules(target: str) -> None:
+    """Leave only those compiled modules in the source tree that belong into this target's wheel."""
+    shutil.rmtree(COMPILED, ignore_errors=True)
+    machine = os.uname().machine
+    if target != f"{machine}-unknown-linux-gnu":
+        print("  runs interpreted: this machine has no Python for that target")
+        return
+    glibc = f"{machine}-linux-gnu.2.{debian_package.GLIBC_MINOR_MAX}"
+    cc = shlex.join([sys.executable, "-m", "ziglang", "cc", "-s", "-target", glibc])
+    for version in debian_package.PYTHONS:
+        with tempfile.TemporaryDirectory() as folder:
+            python = _python_with_mypyc(version, Path(folder))
+            if python is None:
+                print(f"  runs interpreted on Python {version}: install python{version} with venv")
+                continue
+            command = [python, ROOT / "tools/compile_modules.py"]
+            subprocess.run(command, env=os.environ | {"CC": cc}, check=True)
+
+
+def _python_with_mypyc(version: str, folder: Path) -> Path | None:
+    """Make a virtual environment in `folder`; None if this version of Python is not installed."""
+    try:
+        subprocess.run([f"python{version}", "-m", "venv", folder], capture_output=True, check=True)
+    except (OSError, subprocess.CalledProcessError):
+        return None
+    python = folder / "bin/python"
+    needed = subprocess.check_output([python, ROOT / "tools/requirements.py", "native"], text=True)
+    pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
+    subprocess.run([*pip, "-c", ROOT / "tools/constraints.txt", *needed.splitlines()], check=True)
+    return python
+
+
 def build_wheel(target: str, out: Path) -> Path:
     """Build the wheel of one target, for every Python from 3.11 on, and return its path."""
     folder = out / target
@@ -95,6 +132,7 @@ def main(words: Sequence[str] | None = None) -> int:
     build_sdist(given.out)
     for target in targets:
         print(f"wheel for {target}", flush=True)
+        compile_modules(target)
         wheel = build_wheel(target, given.out)
         if target.endswith("-gnu"):
             print(f"Debian package for {target}", flush=True)

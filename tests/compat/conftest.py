@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from support import servers
 from support.pair import Pair, right
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from corum import native
 from support import installations
 from support.servers import REPOSITORY
 
@@ -47,6 +48,8 @@ def test_the_wheel(tmp_path: Path) -> None:
         f"{next(p for p in sys.path if p.endswith('site-packages'))}\n"
     )
     installations.check(commands, tmp_path / "work")
+    version = installations.output((commands / "etcd", "--version"), tmp_path)
+    assert ("-compiled" in version) == native.is_used()
 
 
 @pytest.mark.long

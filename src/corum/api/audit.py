@@ -17,7 +17,7 @@ from corum.api.v2.access import BASIC
 from corum.api.v2.callers import basic
 from corum.pb import rpc
 from corum.pb.methods import methods
-from corum.server.callers import PEER
+from corum.server.callers import PEER, Meta
 from corum.server.logins import address_of
 from corum.server.node import Node
 from corum.server.outbox import GRPC_OK, Message, Outbox, whole
@@ -75,7 +75,7 @@ class Asked:
 
     __slots__ = ("changes", "message", "meta", "method", "user")
 
-    def __init__(self, method: str, message: bytes, meta: Any, user: str, changes: bool) -> None:
+    def __init__(self, method: str, message: bytes, meta: Meta, user: str, changes: bool) -> None:
         """`method`: a gRPC path, or verb and path of a v2 request. `user` "": looked up later."""
         self.method = method
         self.message = message
@@ -101,7 +101,7 @@ class Audit:
         """The handler of a gRPC method, with its calls noted."""
         changes = path not in READS
 
-        def handle(call: int, message: bytes, meta: Any) -> None:
+        def handle(call: int, message: bytes, meta: Meta) -> None:
             user = self._user(meta) if changes else ""  # a change can end its own token
             self._note(call, Asked(path, message, meta, user, changes))
             handler(call, message, meta)
@@ -130,12 +130,12 @@ class Audit:
         if asked is not None and asked.changes:
             self._tell(asked, UNKNOWN)
 
-    def refused(self, path: str, meta: Any, error: errors.EtcdError) -> None:
+    def refused(self, path: str, meta: Meta, error: errors.EtcdError) -> None:
         """A call that no handler got."""
         if error.text in REFUSALS:
             self._tell(Asked(path, b"", meta, "", changes=False), REFUSED)
 
-    def _user(self, meta: Any) -> str:
+    def _user(self, meta: Meta) -> str:
         try:
             return self._node.auth.identify(meta).user
         except errors.EtcdError:

@@ -53,7 +53,7 @@ Again: TypeAlias = Callable[[errors.EtcdError | None], None]
 """`again(None)` does a call anew, `again(error)` refuses it."""
 
 
-def token_of(meta: Any) -> str | None:
+def token_of(meta: Meta) -> str | None:
     """The token of a call, whichever header has it."""
     token = meta[AUTHORIZATION] if meta[TOKEN] is None else meta[TOKEN]
     return token if token is None or " " not in token else _without_scheme(token)

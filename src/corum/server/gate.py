@@ -22,6 +22,7 @@ from corum.mvcc.txn import Plan, plan_of
 from corum.pb import raft_internal, rpc
 from corum.pb.lenient import internal_request
 from corum.pb.wire import bytes_field, bytes_of, int_field
+from corum.server.callers import Meta
 from corum.server.reads.linearizable import Read
 from corum.server.writes import operations as op
 from corum.values import LeaseId
@@ -41,38 +42,38 @@ class OpenGate:
         for serve, call, request, _ in reads:
             serve(call, request)
 
-    def any_user(self, meta: Any) -> bytes:
+    def any_user(self, meta: Meta) -> bytes:
         """Any valid user."""
         return b""
 
-    def admin(self, meta: Any) -> bytes:
+    def admin(self, meta: Meta) -> bytes:
         """Users with role root."""
         return b""
 
-    def caller(self, meta: Any) -> bytes:
+    def caller(self, meta: Meta) -> bytes:
         """Any caller: the permission is checked when the entry is applied."""
         return b""
 
-    def read(self, meta: Any, key: bytes, end: bytes) -> None:
+    def read(self, meta: Meta, key: bytes, end: bytes) -> None:
         """READ on the whole range."""
 
-    def put(self, meta: Any, request: Any) -> bytes:
+    def put(self, meta: Meta, request: Any) -> bytes:
         """WRITE on the key, READ too for prev_kv, WRITE on all keys of the lease."""
         return b""
 
-    def delete(self, meta: Any, request: Any) -> bytes:
+    def delete(self, meta: Meta, request: Any) -> bytes:
         """WRITE on the range, READ too for prev_kv."""
         return b""
 
-    def txn(self, meta: Any, request: Any) -> bytes:
+    def txn(self, meta: Meta, request: Any) -> bytes:
         """Check the rights for each comparison and operation."""
         return b""
 
-    def lease(self, meta: Any, lease: int, *, write: bool = True) -> bytes:
+    def lease(self, meta: Meta, lease: int, *, write: bool = True) -> bytes:
         """WRITE (or READ) on every key attached to the lease."""
         return b""
 
-    def all_leases(self, meta: Any) -> None:
+    def all_leases(self, meta: Meta) -> None:
         """READ on every leased key."""
 
 
@@ -138,43 +139,43 @@ class Gate:
             else:
                 serve(call, request)
 
-    def any_user(self, meta: Any) -> bytes:
+    def any_user(self, meta: Meta) -> bytes:
         """See `OpenGate`; an old revision of the rights will do, where no right is needed."""
         return mark(self._somebody(meta))
 
-    def admin(self, meta: Any) -> bytes:
+    def admin(self, meta: Meta) -> bytes:
         """See `OpenGate`."""
         who = self._who(meta)
         self._store.check_admin(who)
         return mark(who)
 
-    def caller(self, meta: Any) -> bytes:
+    def caller(self, meta: Meta) -> bytes:
         """See `OpenGate`."""
         return mark(self._who(meta))
 
-    def read(self, meta: Any, key: bytes, end: bytes) -> None:
+    def read(self, meta: Meta, key: bytes, end: bytes) -> None:
         """See `OpenGate`."""
         self._store.check_read(self._who(meta), key, end)
 
-    def put(self, meta: Any, request: Any) -> bytes:
+    def put(self, meta: Meta, request: Any) -> bytes:
         """See `OpenGate`."""
         who = self._who(meta)
         self._may_put(who, request)
         return mark(who)
 
-    def delete(self, meta: Any, request: Any) -> bytes:
+    def delete(self, meta: Meta, request: Any) -> bytes:
         """See `OpenGate`."""
         who = self._who(meta)
         self._may_delete(who, request)
         return mark(who)
 
-    def txn(self, meta: Any, request: Any) -> bytes:
+    def txn(self, meta: Meta, request: Any) -> bytes:
         """See `OpenGate`."""
         who = self._who(meta)
         self._may_txn(who, request)
         return mark(who)
 
-    def lease(self, meta: Any, lease: int, *, write: bool = True) -> bytes:
+    def lease(self, meta: Meta, lease: int, *, write: bool = True) -> bytes:
         """See `OpenGate`."""
         who = self._somebody(meta)
         self._may_lease(who, lease, write)
@@ -183,7 +184,7 @@ class Gate:
             self._may_empty_lease(who, LeaseId(lease))
         return mark(who)
 
-    def all_leases(self, meta: Any) -> None:
+    def all_leases(self, meta: Meta) -> None:
         """See `OpenGate`."""
         who = self._somebody(meta)
         if not self._is_admin(who):
@@ -191,7 +192,7 @@ class Gate:
                 if lease.keys:
                     self._may_lease(who, lease.id, False)
 
-    def _somebody(self, meta: Any) -> Identity:
+    def _somebody(self, meta: Meta) -> Identity:
         who = self._who(meta)
         if who.revision == 0:
             raise errors.USER_EMPTY()

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from typing import Any
 
 from corum import errors
-from corum.api.grpc.calls import Service, decoded
+from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.pb import rpc
-from corum.server.callers import PEER
+from corum.server.callers import PEER, Meta
 from corum.server.logins import address_of
 from corum.server.writes import operations as op
 
@@ -24,7 +24,7 @@ class AuthService(Service):
 
     PATH = "/etcdserverpb.Auth/"
 
-    def unary(self) -> dict[str, Any]:
+    def unary(self) -> dict[str, OnMessage]:
         """Handlers by method name."""
         admin, caller = self._by_admin, self._by_caller
         return {
@@ -54,7 +54,7 @@ class AuthService(Service):
     def _by_admin(self, operation: int, kind: Any) -> Handler:
         """A handler for users with role root."""
 
-        def handle(call: int, message: bytes, meta: Any) -> None:
+        def handle(call: int, message: bytes, meta: Meta) -> None:
             request = decoded(kind, message)
             node = self.node
             node.admission.check_writable(meta)
@@ -66,7 +66,7 @@ class AuthService(Service):
     def _by_caller(self, operation: int, kind: Any) -> Handler:
         """A handler for whom apply decides: by what is asked about."""
 
-        def handle(call: int, message: bytes, meta: Any) -> None:
+        def handle(call: int, message: bytes, meta: Meta) -> None:
             request = decoded(kind, message)
             node = self.node
             node.admission.check_writable(meta)
@@ -75,7 +75,7 @@ class AuthService(Service):
 
         return handle
 
-    def user_add(self, call: int, message: bytes, meta: Any) -> None:
+    def user_add(self, call: int, message: bytes, meta: Meta) -> None:
         """A user with a password, or one that only a certificate makes known."""
         request = decoded(rpc.AuthUserAddRequest, message)
         if request.options.no_password:
@@ -84,18 +84,18 @@ class AuthService(Service):
         else:
             self._hashed(call, op.AUTH_USER_ADD, request, meta)
 
-    def user_change_password(self, call: int, message: bytes, meta: Any) -> None:
+    def user_change_password(self, call: int, message: bytes, meta: Meta) -> None:
         """Admins only, even for one's own."""
         request = decoded(rpc.AuthUserChangePasswordRequest, message)
         self._hashed(call, op.AUTH_USER_CHANGE_PASSWORD, request, meta)
 
-    def _add(self, call: int, operation: int, request: Any, meta: Any) -> None:
+    def _add(self, call: int, operation: int, request: Any, meta: Meta) -> None:
         node = self.node
         node.admission.check_writable(meta)
         user = node.auth.gate.admin(meta)
         node.proposals.add(operation, request.SerializeToString(), request, call, prefix=user)
 
-    def _hashed(self, call: int, operation: int, request: Any, meta: Any) -> None:
+    def _hashed(self, call: int, operation: int, request: Any, meta: Meta) -> None:
         """Only the hash of the password enters the log."""
         node = self.node
         node.admission.check_writable(meta)
@@ -108,7 +108,7 @@ class AuthService(Service):
 
         node.auth.hash_password(call, request.password, then)
 
-    def authenticate(self, call: int, message: bytes, meta: Any) -> None:
+    def authenticate(self, call: int, message: bytes, meta: Meta) -> None:
         """A token for name and password, by the rights as they are in the cluster now."""
         request = decoded(rpc.AuthenticateRequest, message)
         node = self.node

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, TypeVar
 
 from google.protobuf.message import DecodeError
 
 from corum import errors
+from corum.server.callers import Meta
 from corum.server.node import Node
 
 M = TypeVar("M")
+OnMessage = Callable[[int, bytes, Meta], None]
 
 
 class Service:
@@ -20,7 +23,7 @@ class Service:
     def __init__(self, node: Node) -> None:
         self.node = node
 
-    def unary(self) -> dict[str, Any]:
+    def unary(self) -> dict[str, OnMessage]:
         """`handler(call, message, meta)` of unary and server-streaming methods, by name."""
         return {}
 

@@ -6,11 +6,12 @@ from collections.abc import Iterable
 from typing import Any
 
 from corum import errors
-from corum.api.grpc.calls import Service, decoded
+from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.config import urls
 from corum.membership.members import Member, member_id
 from corum.pb import raftpb, rpc
 from corum.server.auth import token_of
+from corum.server.callers import Meta
 from corum.values import NS_PER_S, MemberId
 
 
@@ -19,7 +20,7 @@ class ClusterService(Service):
 
     PATH = "/etcdserverpb.Cluster/"
 
-    def unary(self) -> dict[str, Any]:
+    def unary(self) -> dict[str, OnMessage]:
         """Handlers by method name."""
         return {
             "MemberAdd": self.add,
@@ -29,7 +30,7 @@ class ClusterService(Service):
             "MemberPromote": self.promote,
         }
 
-    def list(self, call: int, message: bytes, meta: Any) -> None:
+    def list(self, call: int, message: bytes, meta: Meta) -> None:
         """All members, by id; linearizable when asked."""
         request = decoded(rpc.MemberListRequest, message)
         node = self.node
@@ -44,7 +45,7 @@ class ClusterService(Service):
         response = rpc.MemberListResponse(members=self._members())
         self._reply(call, response)
 
-    def add(self, call: int, message: bytes, meta: Any) -> None:
+    def add(self, call: int, message: bytes, meta: Meta) -> None:
         """A new member or learner, under an id made of its URLs and the time."""
         request = decoded(rpc.MemberAddRequest, message)
         peer_urls = checked_urls(request.peerURLs)
@@ -65,7 +66,7 @@ class ClusterService(Service):
 
         node.reconfiguration.propose(kind, identity, member.to_json(promote=False), call, answer)
 
-    def remove(self, call: int, message: bytes, meta: Any) -> None:
+    def remove(self, call: int, message: bytes, meta: Meta) -> None:
         """Remove a member for good."""
         request = decoded(rpc.MemberRemoveRequest, message)
         node = self.node
@@ -74,7 +75,7 @@ class ClusterService(Service):
         node.reconfiguration.check_remove(request.ID)
         self._change(call, raftpb.ConfChangeRemoveNode, request.ID, b"", rpc.MemberRemoveResponse)
 
-    def update(self, call: int, message: bytes, meta: Any) -> None:
+    def update(self, call: int, message: bytes, meta: Meta) -> None:
         """Replace a member's peer URLs.
 
         As in etcd, a member that is alone may have any, even none. Where there are others, URLs
@@ -96,7 +97,7 @@ class ClusterService(Service):
             rpc.MemberUpdateResponse,
         )
 
-    def promote(self, call: int, message: bytes, meta: Any) -> None:
+    def promote(self, call: int, message: bytes, meta: Meta) -> None:
         """Make a learner that has caught up a voter."""
         request = decoded(rpc.MemberPromoteRequest, message)
         node = self.node

@@ -16,12 +16,12 @@ from collections.abc import Callable, Generator
 from typing import Any, Final, TypeAlias
 
 from corum import errors
-from corum.api.grpc.calls import Service, decoded
+from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.mvcc.txn import plan_of
 from corum.pb import electionpb, kv, lockpb, rpc
 from corum.pb.wire import bytes_field
 from corum.server.auth import EarlyToken
-from corum.server.callers import HAS_LEADER
+from corum.server.callers import HAS_LEADER, Meta
 from corum.server.node import Node
 from corum.server.reads.key_waiters import Change, Ear
 from corum.server.writes import operations as op
@@ -46,7 +46,7 @@ class Errand:
         "_ear", "_full", "_gone", "_recipe", "_told", "_unsent", "call", "meta", "node", "streams"
     )  # fmt: skip
 
-    def __init__(self, node: Node, call: int, meta: Any, *, streams: bool = False) -> None:
+    def __init__(self, node: Node, call: int, meta: Meta, *, streams: bool = False) -> None:
         if len(node.streams.long_calls) >= ERRANDS_MAX:
             raise errors.TOO_MANY_REQUESTS()
         self.node = node
@@ -282,7 +282,7 @@ class _Recipes(Service):
     def _go(
         self,
         call: int,
-        meta: Any,
+        meta: Meta,
         recipe: Callable[[Errand], Recipe],
         make: Callable[[], Errand] | None = None,
     ) -> None:
@@ -323,11 +323,11 @@ class LockService(_Recipes):
 
     PATH = "/v3lockpb.Lock/"
 
-    def unary(self) -> dict[str, Any]:
+    def unary(self) -> dict[str, OnMessage]:
         """Handlers by method name."""
         return {"Lock": self.lock, "Unlock": self.unlock}
 
-    def lock(self, call: int, message: bytes, meta: Any) -> None:
+    def lock(self, call: int, message: bytes, meta: Meta) -> None:
         """Wait for the lock as long as the client does."""
         request = decoded(lockpb.LockRequest, message)
         self._go(call, meta, lambda errand: self._lock(errand, request))
@@ -348,7 +348,7 @@ class LockService(_Recipes):
             raise
         return node.headers.at(revision) + bytes_field(2, key)
 
-    def unlock(self, call: int, message: bytes, meta: Any) -> None:
+    def unlock(self, call: int, message: bytes, meta: Meta) -> None:
         """Delete the key that `Lock` answered with."""
         request = decoded(lockpb.UnlockRequest, message)
         self._go(call, meta, lambda errand: self._unlock(errand, request))
@@ -363,7 +363,7 @@ class Observer(Errand):
 
     __slots__ = ("_folder", "_user")
 
-    def __init__(self, node: Node, call: int, meta: Any, folder: bytes) -> None:
+    def __init__(self, node: Node, call: int, meta: Meta, folder: bytes) -> None:
         super().__init__(node, call, meta, streams=True)
         self._folder = folder
         self._user = node.auth.identify(meta).user if node.auth.gate.enabled else ""
@@ -386,7 +386,7 @@ class ElectionService(_Recipes):
         super().__init__(node)
         node.auth.followers.append(self.follow_rights)
 
-    def unary(self) -> dict[str, Any]:
+    def unary(self) -> dict[str, OnMessage]:
         """Handlers by method name."""
         return {
             "Campaign": self.campaign,
@@ -396,7 +396,7 @@ class ElectionService(_Recipes):
             "Resign": self.resign,
         }
 
-    def campaign(self, call: int, message: bytes, meta: Any) -> None:
+    def campaign(self, call: int, message: bytes, meta: Meta) -> None:
         """Wait to be elected as long as the client does."""
         request = decoded(electionpb.CampaignRequest, message)
         self._go(call, meta, lambda errand: self._campaign(errand, request))
@@ -432,7 +432,7 @@ class ElectionService(_Recipes):
             raise errors.ELECTION_NOT_LEADER()
         return answer
 
-    def proclaim(self, call: int, message: bytes, meta: Any) -> None:
+    def proclaim(self, call: int, message: bytes, meta: Meta) -> None:
         """A leader says something new."""
         request = decoded(electionpb.ProclaimRequest, message)
         self._go(call, meta, lambda errand: self._proclaim(errand, request))
@@ -445,7 +445,7 @@ class ElectionService(_Recipes):
         answer = yield from self._say(errand, leader.key, leader.rev, lease, request.value)
         return self.node.headers.at(answer.header.revision)
 
-    def resign(self, call: int, message: bytes, meta: Any) -> None:
+    def resign(self, call: int, message: bytes, meta: Meta) -> None:
         """A leader steps down; no error when it does not lead any more."""
         request = decoded(electionpb.ResignRequest, message)
         self._go(call, meta, lambda errand: self._resign(errand, request))
@@ -456,7 +456,7 @@ class ElectionService(_Recipes):
         answer = yield from self._leave(errand, request.leader.key, request.leader.rev)
         return self.node.headers.at(answer.header.revision)
 
-    def leader(self, call: int, message: bytes, meta: Any) -> None:
+    def leader(self, call: int, message: bytes, meta: Meta) -> None:
         """The leader of an election, and its last value."""
         request = decoded(electionpb.LeaderRequest, message)
         self._go(call, meta, lambda errand: self._leader(errand, request))
@@ -467,7 +467,7 @@ class ElectionService(_Recipes):
             raise errors.ELECTION_NO_LEADER()
         return self._told(self.node.store.revision, found.SerializeToString())
 
-    def observe(self, call: int, message: bytes, meta: Any) -> None:
+    def observe(self, call: int, message: bytes, meta: Meta) -> None:
         """All that leaders say from now on, the present leader's last word first."""
         request = decoded(electionpb.LeaderRequest, message)
         node, folder = self.node, folder_of(request.name)

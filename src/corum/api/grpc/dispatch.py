@@ -19,7 +19,7 @@ from corum.api.grpc.calls import Service
 from corum.api.grpc.methods import METHODS
 from corum.pb import rpc
 from corum.server.auth import EarlyToken
-from corum.server.callers import CLIENT_VERSION, HAS_LEADER
+from corum.server.callers import CLIENT_VERSION, HAS_LEADER, Meta
 from corum.server.node import Node
 from corum.telemetry.metrics import Metrics
 
@@ -81,7 +81,7 @@ class Calls:
     def _weighed(self, handler: Callable[..., None]) -> Callable[..., None]:
         """The handler, for long messages of somebody only: to decode them takes time."""
 
-        def handle(call: int, message: bytes, meta: Any) -> None:
+        def handle(call: int, message: bytes, meta: Meta) -> None:
             if len(message) > LIGHT_BYTES:
                 self.node.auth.gate.any_user(meta)
             handler(call, message, meta)
@@ -134,7 +134,7 @@ class Calls:
             kept.append(event)
         return kept
 
-    def _refusal(self, method: int, message: bytes, meta: Any) -> errors.EtcdError | None:
+    def _refusal(self, method: int, message: bytes, meta: Meta) -> errors.EtcdError | None:
         """Checks for every call, whatever it wants; `message` is empty for a stream."""
         node = self.node
         if node.members.is_learner and not _learner_serves(METHODS[method][0], message):
@@ -158,7 +158,7 @@ class Calls:
             self._forget(call)
             self.refuse(method, call, errors.STOPPED())
 
-    def call(self, call: int, method: int, message: bytes, meta: Any) -> None:
+    def call(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         """One unary request that did not come as gRPC."""
         self.dispatch([(_transport.UNARY, call, method, message, meta)], {})
 
@@ -185,7 +185,7 @@ class Calls:
 
     # ---- streams
 
-    def open_stream(self, call: int, method: int, meta: Any) -> None:
+    def open_stream(self, call: int, method: int, meta: Meta) -> None:
         """A client-streaming or bidirectional call began."""
         self.grpc.started[method] += 1
         refusal = self._refusal(method, b"", meta)

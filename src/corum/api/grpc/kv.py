@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from corum import errors
 from corum.api.grpc.bounds import LIGHT_BYTES, check_operations
-from corum.api.grpc.calls import Service, decoded
+from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.mvcc.guarded import guarded_put
 from corum.mvcc.txn import (
     Plan,
@@ -20,6 +20,7 @@ from corum.mvcc.txn import (
     steps_of,
 )
 from corum.pb import rpc
+from corum.server.callers import Meta
 from corum.server.upkeep.space import plan_cost
 from corum.server.writes.operations import COMPACTION
 
@@ -39,7 +40,7 @@ class KvService(Service):
 
     PATH = "/etcdserverpb.KV/"
 
-    def unary(self) -> dict[str, Any]:
+    def unary(self) -> dict[str, OnMessage]:
         """Handlers by method name."""
         return {
             "Range": self.range,
@@ -50,7 +51,7 @@ class KvService(Service):
             "Compact": self.compact,
         }
 
-    def range(self, call: int, message: bytes, meta: Any) -> None:
+    def range(self, call: int, message: bytes, meta: Meta) -> None:
         """A read: of this member's state as it is (serializable), or behind a ReadIndex round."""
         node, size = self.node, len(message)
         # a message with only a short key is read without decoding it
@@ -67,18 +68,18 @@ class KvService(Service):
                 return
         self._range(call, message, meta)
 
-    def range_stream(self, call: int, message: bytes, meta: Any) -> None:
+    def range_stream(self, call: int, message: bytes, meta: Meta) -> None:
         """The same result in chunks; header, more and count come with the last one."""
         request = decoded(rpc.RangeRequest, message)
         check_stream(request)
         self._read(call, request, meta, self.node.ranges.stream)
 
-    def _range(self, call: int, message: bytes, meta: Any) -> None:
+    def _range(self, call: int, message: bytes, meta: Meta) -> None:
         request = decoded(rpc.RangeRequest, message)
         check_range(request)
         self._read(call, request, meta, self.node.ranges.serve)
 
-    def _read(self, call: int, request: Any, meta: Any, serve: Callable[[int, Any], None]) -> None:
+    def _read(self, call: int, request: Any, meta: Meta, serve: Callable[[int, Any], None]) -> None:
         node = self.node
         if request.serializable:
             node.auth.gate.read(meta, request.key, request.range_end)
@@ -88,7 +89,7 @@ class KvService(Service):
             node.admission.check_open(meta)
             node.reads.add(serve, call, request, meta)
 
-    def put(self, call: int, message: bytes, meta: Any) -> None:
+    def put(self, call: int, message: bytes, meta: Meta) -> None:
         """One key; the client's own bytes become the entry."""
         request = decoded(rpc.PutRequest, message)
         key, value = request.key, request.value
@@ -101,13 +102,13 @@ class KvService(Service):
             raise errors.LEASE_PROVIDED()
         self.node.key_writes.put(call, message, meta, request, key, value, plain)
 
-    def delete_range(self, call: int, message: bytes, meta: Any) -> None:
+    def delete_range(self, call: int, message: bytes, meta: Meta) -> None:
         """Delete a key or a range in one revision."""
         request = decoded(rpc.DeleteRangeRequest, message)
         check_delete(request)
         self.node.key_writes.delete_range(call, _without_zeros(message, request), meta, request)
 
-    def txn(self, call: int, message: bytes, meta: Any) -> None:
+    def txn(self, call: int, message: bytes, meta: Meta) -> None:
         """If / then / else; one without writes is served as a read."""
         node = self.node
         if len(message) > LIGHT_BYTES:
@@ -133,7 +134,7 @@ class KvService(Service):
             return
         node.key_writes.txn(call, _without_zeros(message, request), meta, plan, cost)
 
-    def compact(self, call: int, message: bytes, meta: Any) -> None:
+    def compact(self, call: int, message: bytes, meta: Meta) -> None:
         """Forget history up to a revision; physical ones answer when the rows are gone."""
         request = decoded(rpc.CompactionRequest, message)
         node = self.node

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from corum.api.grpc.calls import Service, decoded
+from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.lease import Lease, ids_by_deadline
 from corum.pb import rpc
 from corum.pb.varints import varint
+from corum.server.callers import Meta
+from corum.server.node import Node
 from corum.server.writes.operations import LEASE_GRANT, LEASE_REVOKE
 from corum.values import LeaseId
 
@@ -23,7 +25,7 @@ class LeaseService(Service):
 
     PATH = "/etcdserverpb.Lease/"
 
-    def __init__(self, node: Any) -> None:
+    def __init__(self, node: Node) -> None:
         super().__init__(node)
         self._renewing: dict[int, int] = {}
         """Renewals without an answer, by stream."""
@@ -35,7 +37,7 @@ class LeaseService(Service):
         self._answer = rpc.LeaseKeepAliveResponse()
         """The answer to a renewal. It is reused, because filling one costs half of making one."""
 
-    def unary(self) -> dict[str, Any]:
+    def unary(self) -> dict[str, OnMessage]:
         """Handlers by method name."""
         return {
             "LeaseGrant": self.grant,
@@ -48,7 +50,7 @@ class LeaseService(Service):
         """(open, message, end) by method name."""
         return {"LeaseKeepAlive": (self.opened, self.keep_alive, self.half_closed)}
 
-    def grant(self, call: int, message: bytes, meta: Any) -> None:
+    def grant(self, call: int, message: bytes, meta: Meta) -> None:
         """A lease with the client's id, or a random positive one."""
         request = decoded(rpc.LeaseGrantRequest, message)
         node = self.node
@@ -62,7 +64,7 @@ class LeaseService(Service):
             message = request.SerializeToString()
         node.proposals.add(LEASE_GRANT, message, request, call, prefix=user)
 
-    def revoke(self, call: int, message: bytes, meta: Any) -> None:
+    def revoke(self, call: int, message: bytes, meta: Meta) -> None:
         """Delete the lease and every key attached to it, in one revision."""
         request = decoded(rpc.LeaseRevokeRequest, message)
         node = self.node
@@ -70,7 +72,7 @@ class LeaseService(Service):
         user = node.auth.gate.lease(meta, request.ID)
         node.proposals.add(LEASE_REVOKE, message, request, call, prefix=user)
 
-    def opened(self, call: int, meta: Any) -> None:
+    def opened(self, call: int, meta: Meta) -> None:
         """A keep-alive stream began."""
         self.node.admission.check_open(meta)
 
@@ -86,7 +88,7 @@ class LeaseService(Service):
         self._renewing.pop(call, None)
         self._ended.discard(call)
 
-    def keep_alive(self, call: int, message: bytes, meta: Any) -> None:
+    def keep_alive(self, call: int, message: bytes, meta: Meta) -> None:
         """One renewal; an unknown or expired lease is answered with TTL 0, not with an error."""
         request = decoded(rpc.LeaseKeepAliveRequest, message)
         node = self.node
@@ -117,7 +119,7 @@ class LeaseService(Service):
         self.closed(call)
         self.node.out.error(call, error)
 
-    def time_to_live(self, call: int, message: bytes, meta: Any) -> None:
+    def time_to_live(self, call: int, message: bytes, meta: Meta) -> None:
         """Remaining and granted TTL; -1 for a lease that is not there."""
         request = decoded(rpc.LeaseTimeToLiveRequest, message)
         node = self.node
@@ -135,7 +137,7 @@ class LeaseService(Service):
         header = self.node.headers.at(self.node.store.revision)
         self.node.out.replies.append((call, header + result.SerializeToString()))
 
-    def leases(self, call: int, message: bytes, meta: Any) -> None:
+    def leases(self, call: int, message: bytes, meta: Meta) -> None:
         """All leases, the first to expire first."""
         node = self.node
         node.admission.check_open(meta)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from corum import errors
-from corum.api.grpc.calls import Service, decoded
+from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.pb import rpc
+from corum.server.callers import Meta
 from corum.server.upkeep.maintenance import check_views
 from corum.server.upkeep.space import CORRUPT, NOSPACE
 from corum.server.writes.operations import ALARM
@@ -19,7 +20,7 @@ class MaintenanceService(Service):
 
     PATH = "/etcdserverpb.Maintenance/"
 
-    def unary(self) -> dict[str, Any]:
+    def unary(self) -> dict[str, OnMessage]:
         """Handlers by method name."""
         return {
             "Alarm": self.alarm,
@@ -32,7 +33,7 @@ class MaintenanceService(Service):
             "Downgrade": self.downgrade,
         }
 
-    def alarm(self, call: int, message: bytes, meta: Any) -> None:
+    def alarm(self, call: int, message: bytes, meta: Meta) -> None:
         """List, raise or clear alarms, through the log."""
         request = decoded(rpc.AlarmRequest, message)
         node = self.node
@@ -44,7 +45,7 @@ class MaintenanceService(Service):
             user = node.auth.gate.admin(meta)
         node.proposals.add(ALARM, message, request, call, prefix=user)
 
-    def status(self, call: int, message: bytes, meta: Any) -> None:
+    def status(self, call: int, message: bytes, meta: Meta) -> None:
         """The state of this member. Learners answer it, too, and no leader is needed."""
         node = self.node
         node.auth.gate.any_user(meta)
@@ -78,7 +79,7 @@ class MaintenanceService(Service):
             found.append(f"{prefix}alarm:{_ALARM_NAMES.get(alarm, alarm)}")
         return found
 
-    def hash(self, call: int, message: bytes, meta: Any) -> None:
+    def hash(self, call: int, message: bytes, meta: Meta) -> None:
         """CRC-32C over the whole backend, by a worker."""
         node = self.node
         node.admission.check_open(meta)
@@ -95,7 +96,7 @@ class MaintenanceService(Service):
 
         node.hashing.whole(done)
 
-    def hash_kv(self, call: int, message: bytes, meta: Any) -> None:
+    def hash_kv(self, call: int, message: bytes, meta: Meta) -> None:
         """CRC-32C over the keys up to a revision, by a worker."""
         request = decoded(rpc.HashKVRequest, message)
         node = self.node
@@ -118,7 +119,7 @@ class MaintenanceService(Service):
 
         node.hashing.up_to(request.revision, done)
 
-    def defragment(self, call: int, message: bytes, meta: Any) -> None:
+    def defragment(self, call: int, message: bytes, meta: Meta) -> None:
         """Rewrite this member's backend without holes."""
         node = self.node
         node.admission.check_open(meta)
@@ -131,14 +132,14 @@ class MaintenanceService(Service):
         else:
             self.node.out.error(call, error)
 
-    def snapshot(self, call: int, message: bytes, meta: Any) -> None:
+    def snapshot(self, call: int, message: bytes, meta: Meta) -> None:
         """The whole backend as a bbolt file in pieces, its SHA-256 last."""
         node = self.node
         node.admission.check_open(meta)
         node.auth.gate.admin(meta)
         node.downloads.send_to_client(call)
 
-    def move_leader(self, call: int, message: bytes, meta: Any) -> None:
+    def move_leader(self, call: int, message: bytes, meta: Meta) -> None:
         """Hand leadership to another voter; only the leader can."""
         request = decoded(rpc.MoveLeaderRequest, message)
         node = self.node
@@ -157,7 +158,7 @@ class MaintenanceService(Service):
         else:
             self.node.out.error(call, error)
 
-    def downgrade(self, call: int, message: bytes, meta: Any) -> None:
+    def downgrade(self, call: int, message: bytes, meta: Meta) -> None:
         """Validate, begin or end a downgrade of the whole cluster by one minor version."""
         request = decoded(rpc.DowngradeRequest, message)
         node = self.node

@@ -8,6 +8,7 @@ from corum import errors
 from corum.api.grpc.calls import Service, decoded
 from corum.pb import rpc
 from corum.server.auth import EarlyToken
+from corum.server.callers import Meta
 from corum.server.node import Node
 
 PROGRESS_JITTER: Final = 0.1
@@ -32,7 +33,7 @@ class WatchService(Service):
         """(open, message, end) by method name."""
         return {"Watch": (self.opened, self.message, self.half_closed)}
 
-    def opened(self, call: int, meta: Any) -> None:
+    def opened(self, call: int, meta: Meta) -> None:
         """A stream began; its progress interval carries up to 10 % of jitter."""
         node = self.node
         node.admission.check_open(meta)
@@ -67,7 +68,7 @@ class WatchService(Service):
         self._users.pop(call, None)
         self.node.watch.close(call)
 
-    def message(self, call: int, message: bytes, meta: Any) -> None:
+    def message(self, call: int, message: bytes, meta: Meta) -> None:
         """A WatchRequest; one without a member is ignored."""
         request = decoded(rpc.WatchRequest, message)
         kind = request.WhichOneof("request_union")
@@ -83,7 +84,7 @@ class WatchService(Service):
             return
         self.node.out.messages += output
 
-    def _create(self, call: int, request: Any, meta: Any) -> list[tuple[int, bytes]]:
+    def _create(self, call: int, request: Any, meta: Meta) -> list[tuple[int, bytes]]:
         node = self.node
         key = request.key or b"\0"
         try:

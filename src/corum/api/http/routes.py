@@ -383,14 +383,14 @@ class Front:
             self._node.out.converters.pop(call, None)
             self.fail(converter, error.code, error.text)
 
-    def _weigh(self, method: Method, meta: Any, body: bytes) -> None:
+    def _weigh(self, method: Method, meta: Meta, body: bytes) -> None:
         """A long body is read for somebody only, and if there is not too much in it."""
         node = self._node
         if method.path not in FREE:
             node.auth.gate.any_user(meta)
         check_json(body, node.config.message_bytes_max, node.config.txn_ops_max)
 
-    def _ask_stream(self, converter: _Call, meta: Any, messages: list[bytes]) -> None:
+    def _ask_stream(self, converter: _Call, meta: Meta, messages: list[bytes]) -> None:
         call, method = converter.call, converter.method
         converter.begin()
         self._streams[call] = converter

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from corum import errors
+from corum.server.callers import Meta
 from corum.values import NS_PER_MS
 
 WAITING_MAX: Final = 200_000
@@ -38,7 +39,7 @@ class Reads:
         self.failed_total = 0
         self.slow_total = 0
 
-    def add(self, serve: Callable[..., None], call: Any, request: Any, meta: Any = None) -> None:
+    def add(self, serve: Callable[..., None], call: Any, request: Any, meta: Meta = ()) -> None:
         """A read of this batch; raises TOO_MANY_REQUESTS."""
         if self._count >= WAITING_MAX:
             raise errors.TOO_MANY_REQUESTS()
