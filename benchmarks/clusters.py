@@ -85,7 +85,7 @@ def loadgen(cluster: corum.LocalCluster, load: Load, quick: bool) -> Figures:
 
 
 def idle(cluster: corum.LocalCluster, _load: Load, quick: bool) -> Figures:
-    """What the members cost when nobody asks for anything."""
+    """Measure the CPU time of idle members."""
     members, wait_s = running(cluster), IDLE_QUICK_S if quick else IDLE_S
     time.sleep(SETTLE_S)
     before = sum(cpu_s(member.pid) for member in members)

@@ -1,4 +1,4 @@
-"""What is measured, as data: scenes, their loads, and the goals that belong to them.
+"""The benchmarks as data: scenes, their loads and their goals.
 
 A scene is one server on a fresh data directory with the loads that run on it one after the
 other. Figures are named as the load generator names them, plus what is read from /proc.

@@ -95,7 +95,7 @@ def figures_of(line: str, spent_s: float) -> Figures:
 
 
 def hold(server: Server, load: Load, quick: bool) -> Figures:
-    """As `loadgen`, but memory is read while the client still holds what it opened."""
+    """Like `loadgen`, but memory is read while the client still holds what it opened."""
     before = cpu_s(server.pid)
     with subprocess.Popen(
         [str(LOADGEN), "-endpoint", server.endpoint, *words_of(load, quick)],

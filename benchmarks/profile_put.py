@@ -1,8 +1,8 @@
 """Where the CPU time of a put goes, stage by stage: `make profile`.
 
-The daemon runs in a child with a sampler inside. A POSIX timer on the CPU clock of the loop
-thread alone interrupts it every millisecond it has really worked, and the innermost frame that
-belongs to a room decides the stage. The other threads are Rust's or workers; what they cost is
+The daemon runs in a child with a sampler inside. A POSIX timer on the CPU clock of the loop thread
+alone interrupts it every millisecond it has really worked, and the innermost frame that belongs to
+a package of corum decides the stage. The other threads are Rust's or workers; their CPU time is
 read from /proc by thread name.
 """
 

@@ -1,4 +1,4 @@
-"""What a batch costs in the consensus core: microseconds per entry, no disk, no network.
+"""The cost of a batch in the consensus core: microseconds per entry, no disk, no network.
 
     python benchmarks/raft_core.py [--batch 200] [--rounds 2000]
 

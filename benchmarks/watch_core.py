@@ -1,4 +1,4 @@
-"""What the watch hub costs per delivered event, without transport and store.
+"""The cost of the watch hub per delivered event, without transport and store.
 
     python benchmarks/watch_core.py
 

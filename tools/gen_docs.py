@@ -55,7 +55,7 @@ def flags_page() -> str:
 
 
 def _file_section() -> list[str]:
-    """What differs between flags and the settings of a file."""
+    """The differences between flags and the settings of a file."""
     parts = [
         "\n## Configuration file\n\n",
         "`--config-file FILE` (or `ETCD_CONFIG_FILE`) reads YAML, with the flags' names as keys:",

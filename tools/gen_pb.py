@@ -191,7 +191,7 @@ def formatted(source: str, name: str) -> str:
 
 
 def generate() -> dict[str, bytes]:
-    """What belongs into `src/corum/pb`, by file name."""
+    """Return the generated files of `src/corum/pb`, by name."""
     compiled = compile_protos()
     homes = {
         f"{file.package}.{message.name}": (module_of(file.name), message.name)

@@ -38,7 +38,7 @@ CORES: Final = (
     *("apps/proxy/leasing.py", "apps/proxy/namespace.py", "apps/proxy/range_cache.py"),
     *("apps/proxy/targets.py", "apps/proxy/watch_sharing.py"),
 )
-"""What must stay free of I/O, time, chance and threads, below src/corum."""
+"""Paths below src/corum that must not use I/O, clocks, randomness or threads."""
 IMPURE: Final = frozenset(
     ("time", "random", "asyncio", "threading", "socket", "os", "subprocess", "select", "secrets")
 )

@@ -45,7 +45,7 @@ def synchronous(source: str, room: str, name: str) -> str:
 
 
 def formatted(source: str) -> str:
-    """As ruff lays it out: the synchronous lines are shorter."""
+    """Format with ruff, since the synchronous lines are shorter."""
     ruff = shutil.which("ruff", path=Path(sys.executable).parent) or "ruff"
     command = [ruff, "format", "--stdin-filename", str(CORUM / "client" / "_sync" / "made.py"), "-"]
     made = subprocess.run(command, input=source, capture_output=True, text=True, check=True)

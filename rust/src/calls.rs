@@ -35,7 +35,7 @@ pub enum Level {
     Overfull,
 }
 
-/// Outbound bytes of one call, counted by whoever hands them over, discounted by the runtime.
+/// Outbound bytes of one call. The sender adds to them, and the runtime subtracts.
 #[derive(Default)]
 pub struct Flow {
     generation: AtomicU32,

@@ -32,7 +32,7 @@ pub fn certificates(file: &str) -> io::Result<Vec<CertificateDer<'static>>> {
     Ok(found)
 }
 
-/// Serial numbers that are believed no more, whoever gave them out (as in etcd).
+/// Revoked serial numbers, regardless of their issuer (as in etcd).
 #[derive(Debug, Default)]
 pub struct Revoked(HashSet<Vec<u8>>);
 

@@ -67,7 +67,7 @@ pub enum Protocol {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Open,
-    /// Nothing more is read; what is in the output still goes out.
+    /// Nothing more is read, but queued output is still sent.
     Closing,
     /// All is sent and our half is shut: read and forget, lest a reset destroys what we sent.
     Lingering {
@@ -456,7 +456,8 @@ impl Conn {
         (self.has_place && state.phase == Phase::Open).then(|| state.last_read + spared)
     }
 
-    /// Somebody else needs the place. What the client has not read for so long it will not read.
+    /// Somebody else needs the place. A client that has not read its output for this long is given
+    /// up.
     pub fn evict(self: &Rc<Self>, core: &Rc<Core>) {
         self.drain(core);
         let state = &mut *self.state(core);
@@ -484,7 +485,7 @@ impl Conn {
         self.flush(core);
     }
 
-    /// End it now; what is in the output still goes out.
+    /// Close the connection after sending the queued output.
     pub fn close(self: &Rc<Self>, core: &Rc<Core>) {
         {
             let mut state = self.state(core);
@@ -495,7 +496,7 @@ impl Conn {
         self.flush(core);
     }
 
-    /// The task has ended: whoever still waits for this connection is told.
+    /// The task has ended: notify all callers that wait for this connection.
     fn gone(self: &Rc<Self>, core: &Rc<Core>) {
         let state = &mut *self.state(core);
         state.phase = Phase::Dead;
@@ -511,7 +512,7 @@ impl Conn {
         }
     }
 
-    /// Let go of everything, so that the socket closes whoever else still holds this.
+    /// Release everything, so that the socket closes even if other references remain.
     pub fn destroy(self: &Rc<Self>, core: &Rc<Core>) {
         self.gone(core);
         self.state(core).protocol = Protocol::Gone;

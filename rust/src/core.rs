@@ -187,7 +187,7 @@ impl Core {
         }
     }
 
-    /// If a unary call is all there is to do, whoever answers it may write the answer itself.
+    /// If a unary call is all there is to do, the answering thread may write the answer itself.
     fn lend(self: &Rc<Self>) {
         let call = match self.batch.borrow().events.front() {
             Some(Event::Unary { call, .. }) => *call,
@@ -339,7 +339,7 @@ impl Core {
         }
     }
 
-    /// What the socket did not take of a piece that its sender wrote.
+    /// The rest of a directly written piece that the socket did not accept.
     pub fn send_rest(self: &Rc<Self>, call: u64, rest: &[u8]) {
         let owner = self.calls.borrow_mut().owner(call);
         if let Some(owner) = owner {

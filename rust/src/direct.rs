@@ -3,8 +3,8 @@
 //! Members of a cluster send each other small messages, few at a time, and to wake the runtime
 //! thread for each costs more than the write. For a stream that asks for it, the runtime thread
 //! therefore leaves a second handle of the socket here whenever it has nothing to write. When the
-//! socket does not take a piece whole, the sender takes the handle away and hands over the rest;
-//! what comes after that goes the usual way, until the runtime thread has sent everything.
+//! socket does not take a piece whole, the sender takes the handle away and hands over the rest.
+//! Later pieces go the usual way, until the runtime thread has sent everything.
 //!
 //! The lock is held while a piece is written or handed over, so that no piece overtakes another.
 

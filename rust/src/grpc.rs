@@ -152,7 +152,7 @@ pub fn percent_encode(text: &str) -> String {
     encoded
 }
 
-/// The reverse; what is not valid stays as it is, bytes that are no UTF-8 are replaced.
+/// The reverse. Invalid escapes are kept, and invalid UTF-8 is replaced.
 pub fn percent_decode(text: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut at = 0;
@@ -178,7 +178,7 @@ pub fn gzip<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     gzip_while(pieces, || true).unwrap_or_default()
 }
 
-/// The same for whoever may lose interest meanwhile: then None, within milliseconds.
+/// The same, but returns None within milliseconds if the caller gives up.
 pub fn gzip_while<'a>(
     pieces: impl IntoIterator<Item = &'a [u8]>,
     is_wanted: impl Fn() -> bool,

@@ -1,4 +1,4 @@
-//! Handshakes that failed: who came, and why it was refused, in the words of Go's crypto/tls.
+//! Failed handshakes: the peer and the reason, in the words of Go's crypto/tls.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -10,8 +10,8 @@ use crate::inbox::Event;
 use crate::peer::PeerInfo;
 use crate::rate::Rate;
 
-/// So many are told at once, and then one each time `TOLD_EVERY` has passed: who tries again and
-/// again shall not fill the log.
+/// Failures reported in a burst. After that one is reported per `TOLD_EVERY`, so that a retrying
+/// client cannot fill the log.
 const TOLD_AT_ONCE: u32 = 100;
 const TOLD_EVERY: Duration = Duration::from_millis(100);
 

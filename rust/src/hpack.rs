@@ -370,7 +370,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// A header's text as the bytes it was read from: Latin-1. What Latin-1 lacks becomes "?".
+/// A header's text as the bytes it was read from: Latin-1. Other characters become "?".
 pub fn latin1_bytes(text: &str) -> Cow<'_, [u8]> {
     if text.is_ascii() {
         return Cow::Borrowed(text.as_bytes());

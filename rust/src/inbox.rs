@@ -284,7 +284,7 @@ impl Inbox {
         if let Some(signal) = self.signal.get()
             && !self.signalled.swap(true, SeqCst)
         {
-            // A pipe that holds at most one byte has room.
+            // The pipe holds at most one byte, so it is never full.
             let _ = (&signal.writer).write_all(&[1]);
         }
     }

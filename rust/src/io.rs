@@ -48,7 +48,7 @@ impl Socket {
     }
 
     fn shutdown(&self) {
-        // What is gone already needs no goodbye.
+        // An error means that the connection is closed already.
         let _ = match self {
             Socket::Tcp(stream) => socket2::SockRef::from(stream).shutdown(Shutdown::Write),
             Socket::Unix(stream) => socket2::SockRef::from(stream).shutdown(Shutdown::Write),
@@ -83,7 +83,8 @@ impl Pending {
     }
 }
 
-/// First bytes of TLS records. Who begins with anything else would not understand an alert.
+/// First bytes of TLS records. A client that begins with anything else would not understand an
+/// alert.
 const TLS_RECORDS: RangeInclusive<u8> = 20..=23;
 
 pub enum Fill {
@@ -184,7 +185,7 @@ impl Io {
         let mut cipher = &cipher_scratch[..count];
         let mut plain = 0;
         let mut ended = false;
-        // Plain text is never longer than the cipher text it came in, so `scratch` has room,
+        // Plain text is never longer than the cipher text it came in, so `scratch` is large enough,
         // except for what an earlier record left behind; that waits in `tls` for the next turn.
         while !cipher.is_empty() {
             tls.read_tls(&mut cipher)?;

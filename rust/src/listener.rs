@@ -116,7 +116,7 @@ fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<std::net::TcpLi
     socket.set_reuse_address(true)?; // as Go, whatever --socket-reuse-address says
     socket.set_reuse_port(reuse_port)?;
     if address.is_ipv6() && address.ip().is_unspecified() {
-        // As Go: the unspecified address takes IPv4 too, where the system allows it.
+        // Like in Go, the unspecified address takes IPv4 too, where the system allows it.
         let _ = socket.set_only_v6(false);
     }
     socket.bind(&address.into())?;
@@ -195,7 +195,7 @@ pub struct Rules {
     /// Its connections are among those that `connections_max` bounds.
     pub limited: bool,
     pub acceptor: Option<Acceptor>,
-    /// Beside `acceptor`: who does not begin with TLS is served without.
+    /// With `acceptor`: also serve clients that do not begin with TLS.
     pub plain_too: bool,
 }
 

@@ -1,9 +1,9 @@
 //! A loan: the thread that answers a lone call writes the answer to the socket itself.
 //!
 //! With one call at a time, most of its latency is threads waking each other. So when a unary call
-//! reaches an idle owner, the runtime thread lends the connection to whoever answers: the frames
-//! around the message, prepared, and the socket. The borrower writes once and tells nobody; the
-//! runtime thread takes the loan back, used or not, before it touches the connection again
+//! reaches an idle owner, the runtime thread lends the connection to the answering thread: the
+//! frames around the message, prepared, and the socket. The borrower writes once and tells nobody;
+//! the runtime thread takes the loan back, used or not, before it touches the connection again
 //! (`Conn::state`). So the connection has one writer at any time, and nothing is prepared that a
 //! loan that was never used would leave behind in the encoder or the windows.
 //!

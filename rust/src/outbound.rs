@@ -2,7 +2,7 @@
 //!
 //! One arena holds the payloads of a whole batch; one wake-up serves whatever has gathered. Payloads
 //! of `LARGE_BYTES` and more are not copied: Python's objects come along and are let go as they are
-//! sent. Whoever copies 300 MB at once, on whichever thread, keeps everybody else waiting.
+//! sent. Copying 300 MB at once, on any thread, would delay all other calls.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -225,7 +225,8 @@ impl ServerRules {
         let mut config = builder.with_cert_resolver(Arc::new(Certificates { default, names }));
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         if asks_clients {
-            // Who resumes a session shows no certificate, though its own may have expired since.
+            // A client that resumes a session shows no certificate, though its own may have expired
+            // since.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
         }

@@ -105,8 +105,8 @@ fn call_and_bytes<'py>(item: &Bound<'py, PyTuple>) -> PyResult<(u64, Bound<'py, 
     Ok((call, data.map_err(|_| PyTypeError::new_err("a message must be bytes"))?))
 }
 
-// Pieces are dropped by the runtime thread, which has no interpreter: whoever next enters this
-// module with one gives the objects back.
+// Pieces are dropped by the runtime thread, which has no interpreter: the next thread that enters
+// this module with one gives the objects back.
 
 /// One message: bytes, or a sequence of bytes.
 fn pieces_of(data: &Bound<'_, PyAny>) -> PyResult<Vec<Piece>> {

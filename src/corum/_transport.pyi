@@ -168,14 +168,15 @@ class Settings:
         header_max_bytes: longest header block; beyond it 431 or a refused stream.
         streams_max: SETTINGS_MAX_CONCURRENT_STREAMS of server connections.
         calls_max: open calls of this transport, all kinds; beyond it UNAVAILABLE or 503.
-        connections_max: connections of all `limited` listeners together that are served; who comes
-            then waits until one ends, in the system's backlog but for one per listener (0: as many
-            as there are descriptors for).
+        connections_max: connections of all `limited` listeners together that are served; a further
+            client waits until one ends, in the system's backlog but for one per listener (0: as
+            many as there are descriptors for).
         inbox_events_max, inbox_bytes_max: while so much waits for `poll`, sockets are not read.
-        partial_bytes_max: bytes of unfinished messages and bodies in all connections together;
-            who sends beyond it gets RESOURCE_EXHAUSTED or 413.
-        high_water_bytes, low_water_bytes: outbound bytes of one call, see `send`. Of a bidirectional
-            call over the high mark nothing more is read than the client's window (1 MiB).
+        partial_bytes_max: bytes of unfinished messages and bodies in all connections together; a
+            client that sends beyond it gets RESOURCE_EXHAUSTED or 413.
+        high_water_bytes, low_water_bytes: outbound bytes of one call, see `send`. While a
+            bidirectional call is over the high mark, at most the client's window (1 MiB) is read
+            from it.
         queued_max_bytes: a call that has so much waiting when more is sent is ended: `CANCELLED` (or
             `RESPONSE_END`) with code 8, the other side sees RESOURCE_EXHAUSTED or a broken answer.
         keepalive_min_time_ms: clients that ping more often are sent away with GOAWAY
@@ -210,7 +211,7 @@ class ServerTls:
         cipher_suites: Sequence[str] = ...,
     ) -> ServerTls:
         """
-        ca_file: who may sign client certificates; needed unless `client_auth` is "none".
+        ca_file: signers of client certificates; needed unless `client_auth` is "none".
         client_auth: "optional" verifies a certificate that is sent, "required" demands one.
         sni: (host name, cert_file, key_file) for clients that ask for that name.
         crl_file: revoked client certificates (PEM).
@@ -312,7 +313,7 @@ class Listener:
     def id(self) -> int: ...
     @property
     def address(self) -> str:
-        """As bound: "127.0.0.1:2379" (a port 0 resolved) or the socket's path."""
+        """The bound address: "127.0.0.1:2379" (a port 0 resolved) or the socket's path."""
 
     def close(self) -> None:
         """Free the address before returning; open connections go on. Idempotent."""
@@ -425,7 +426,7 @@ class Transport:
         """Break a streamed answer or request off: the other side sees it is incomplete."""
 
     def consume(self, call: int, data_bytes: int) -> None:
-        """Give room back for `HTTP_CHUNK` / `RESPONSE_CHUNK` data that has been dealt with.
+        """Refill the window for `HTTP_CHUNK` / `RESPONSE_CHUNK` data that has been processed.
 
         At most 1 MiB per call is under way without it.
         """
@@ -438,7 +439,7 @@ class Transport:
     def hold(self, call: int, is_held: bool) -> None:
         """Take no more messages of a client's gRPC stream than its window (1 MiB), or go on.
 
-        For who passes them on to somebody slower; what has arrived already is still delivered.
+        Use it when forwarding to a slower receiver. Messages that have arrived are still delivered.
         """
 
     def half_close(self, call: int) -> None:
@@ -479,7 +480,7 @@ class Channel:
 
     @property
     def state(self) -> Literal["idle", "connecting", "ready", "failed", "closed"]:
-        """Of the gRPC connection."""
+        """The state of the gRPC connection."""
 
     @property
     def last_error(self) -> str | None:
@@ -558,7 +559,8 @@ class LogWriter:
         """
 
     def clear_error(self) -> None:
-        """Take writes again: there may be room. Changes nothing after `SyncFailed`."""
+        """Accept writes again, since the disk may have free space. Changes nothing after
+        `SyncFailed`."""
 
     def close(self) -> None:
         """Finish what was submitted and join the thread. Idempotent."""

@@ -2,8 +2,8 @@
 
 Clients match on the texts, so they are API. A *kind* is a subclass of `EtcdError`: `raise
 errors.COMPACTED()`, `except errors.COMPACTED`, `errors.COMPACTED.text`. Kinds carry etcd's own
-names (ErrGRPCCompacted). What has no row here (an internal error's text) travels as
-`EtcdError(errors.UNKNOWN, text)`. `by_text` finds the kind of a text that came from a server.
+names (ErrGRPCCompacted). Any other error travels as `EtcdError(errors.UNKNOWN, text)`. `by_text`
+finds the kind of a text that came from a server.
 
 Source: etcd api/v3rpc/rpctypes, 3.3 to 3.7; where the code changed between versions, the newest.
 """

@@ -589,8 +589,8 @@ impl<T, F> Connection<T, F> {
         Ok(None)
     }
 
-    /// Is this a stream that we have ended, and the peer may not know yet? A client ends what it gives
-    /// up, any number at once; what it opened and has forgotten is over.
+    /// Whether we have ended this stream, which the peer may not know yet. A client may cancel any
+    /// number of streams at once, so it counts all streams that it has forgotten as ended.
     fn may_come_late(&self, id: u32) -> bool {
         self.role == Role::Client && !self.is_idle(id) || self.reset_ids.contains(&id)
     }

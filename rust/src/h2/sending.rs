@@ -44,7 +44,7 @@ impl<T, F> Connection<T, F> {
         }
     }
 
-    /// The caller is done with `size` bytes of `Input::Data`: give the room back to the peer.
+    /// The caller is done with `size` bytes of `Input::Data`: refill the peer's window.
     pub fn release(&mut self, id: u32, size: usize, out: &mut Vec<u8>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.recv_unacked += size as u32;
@@ -120,7 +120,7 @@ impl<T, F> Connection<T, F> {
         self.streams.remove(&id);
     }
 
-    /// Send `prefix` and `data` as DATA; what finds no window waits in the stream's queue.
+    /// Send `prefix` and `data` as DATA. Data beyond the window waits in the stream's queue.
     /// True: all is in the output; otherwise `moved` will tell of it.
     pub fn data(&mut self, id: u32, prefix: &[u8], data: &[u8], out: &mut Vec<u8>) -> bool {
         let Some(stream) = self.streams.get_mut(&id) else { return true };
@@ -152,7 +152,7 @@ impl<T, F> Connection<T, F> {
         self.mark_ready(id);
     }
 
-    /// Keep the place of data that `fill` will bring; what follows waits for it.
+    /// Keep the place of data that `fill` will bring. Later data waits for it.
     pub fn leave_hole(&mut self, id: u32) -> Weak<()> {
         self.streams.get_mut(&id).map(|stream| stream.queue.leave_hole()).unwrap_or_default()
     }
@@ -248,7 +248,7 @@ impl<T, F> Connection<T, F> {
         }
     }
 
-    /// Move queued data to the output as windows and room allow, one frame per stream and turn.
+    /// Move queued data to the output as windows and space allow, one frame per stream and turn.
     pub fn pump(&mut self, out: &mut Vec<u8>) {
         let mut blocked = 0; // streams in a row that could not send: after a full round, stop
         while out.len() < OUTPUT_BYTES_MAX && blocked < self.ready.len() {

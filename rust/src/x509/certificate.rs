@@ -1,4 +1,4 @@
-//! A certificate, read (RFC 5280 §4). What Go's crypto/x509 refuses to read is refused here, too.
+//! A certificate, read (RFC 5280 §4). It refuses the same certificates as Go's crypto/x509.
 
 use std::net::IpAddr;
 

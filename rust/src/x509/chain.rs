@@ -49,7 +49,7 @@ impl Roots {
     }
 }
 
-/// Signatures that are looked at for one chain: who shows many certificates costs no more.
+/// The most signatures checked for one chain, however many certificates the peer sends.
 const SIGNATURES_MAX: usize = 100;
 
 /// The requirements for a chain.
@@ -160,7 +160,7 @@ impl Check<'_> {
         let is_fit = |one: &&Certificate<'_>| {
             one.purposes.is_empty() || one.purposes.iter().any(|p| [ANY, self.purpose].contains(p))
         };
-        // No policies are known here; what is trusted is trusted without them.
+        // Certificate policies are not evaluated.
         let asks = chain[..chain.len() - 1].iter().any(|one| one.asks_for_policies);
         if asks || !chain.iter().all(is_fit) {
             return Err(Refusal::Purpose);

@@ -34,7 +34,8 @@ JSON: Final = "application/json"
 
 @value
 class Request:
-    """A client's request. `path` has no escapes. Of a repeated parameter the first one counts."""
+    """A client's request. `path` has no escapes. If a parameter is repeated, the first one
+    counts."""
 
     verb: str
     path: str
@@ -70,8 +71,8 @@ class HttpPort:
     def listen(self, address: str, handler: Handler, *, private: bool = False) -> str:
         """Answer at "host:port" with `handler`; gives the address as bound.
 
-        `private`: who reaches it may change things, so programs of this very machine must not use
-        public names for it either. Raises OSError, ValueError.
+        `private`: the port accepts changes, so programs of this very machine must not use public
+        names for it either. Raises OSError, ValueError.
         """
         listener = self._transport.listen(f"http://{address}", grpc=False)
         self._handlers[listener.id] = handler

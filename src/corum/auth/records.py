@@ -54,7 +54,7 @@ class Role:
 
 
 def encode_permission(permission: Permission) -> bytes:
-    """permType (1), key (2), range_end (3); what is empty is left out."""
+    """permType (1), key (2), range_end (3); empty fields are left out."""
     return (
         int_field(1, permission.kind)
         + (bytes_field(2, permission.key) if permission.key else b"")

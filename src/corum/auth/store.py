@@ -1,4 +1,4 @@
-"""Users, roles and the auth revision; who may do what (rpc.md §9). Replicated: changed by apply.
+"""Users, roles, their permissions and the auth revision (rpc.md §9). Replicated: changed by apply.
 
 Everything is in memory (members check each request) and in etcd's buckets. A refused change raises
 the client's error and changes nothing. Checks cost a dict lookup and a bisection.

@@ -1,7 +1,7 @@
 """The backend as its users see it: buckets of sorted keys, read views, and one write batch.
 
-Who does what (DESIGN.md D5): the loop thread owns the backend and is the only one to call it, with
-two exceptions. `Batch.write` and everything on a `View` run in worker threads.
+The loop thread owns the backend and is the only one to call it, with two exceptions. `Batch.write`
+and everything on a `View` run in worker threads.
 
     loop:    put, delete, get, range ──▶ seal ─▶ Batch ································▶ committed
     worker:                                      └──▶ write: one transaction, synced ┘
@@ -206,7 +206,7 @@ class Backend(Protocol):
 
     @property
     def size(self) -> int:
-        """Bytes of the file that were ever used; what the quota compares."""
+        """Bytes of the file that were ever used. The quota limits this number."""
         ...
 
     @property

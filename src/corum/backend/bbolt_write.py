@@ -280,7 +280,7 @@ def _pages(used: int) -> int:
 
 
 def write_database(path: Path, image: Image) -> None:
-    """The bare file, synced, mode 0600. Raises OSError; what is there then is incomplete."""
+    """The bare file, synced, mode 0600. Raises OSError, and then leaves an incomplete file."""
     _write(path, image.chunks())
 
 

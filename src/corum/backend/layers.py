@@ -292,8 +292,8 @@ def _cut(
 ) -> tuple[list[tuple[Data, list[bytes]]], bytes | None]:
     """The first `rows` keys of each layer, as far as the next ones of every layer are known.
 
-    What is beyond the last key of a layer that has more to give is not yet known, so all end at the
-    least such key, `bound`: None when all of them are at their ends.
+    Rows beyond the last key taken from a layer are unknown, so all parts end at the smallest such
+    key, `bound`. It is None when all layers are exhausted.
     """
     for _, keys, low, high in slices:
         if high > low + rows and (bound is None or keys[low + rows - 1] < bound):

@@ -276,7 +276,7 @@ class LmdbBackend(LayeredBackend):
     def adopt(self, path: Path) -> None:
         """Put another file, made by `LmdbBackend` and closed, in place of this one.
 
-        What is pending is forgotten. Only while no batch is in flight and nothing is rewritten.
+        Pending writes are dropped. Only while no batch is in flight and nothing is rewritten.
         Open views keep the old file, which goes with the last of them.
         """
         assert self._in_flight is None, "a batch is being written"

@@ -1,7 +1,7 @@
 """The backend without a disk: for the simulator and for in-process tests.
 
-Same layers, same commit protocol; the committed layer is dicts. What a crash leaves is in
-`MemoryDisk`: make a new `MemoryBackend` on the disk of the old one.
+Same layers, same commit protocol; the committed layer is dicts. `MemoryDisk` survives a crash: make
+a new `MemoryBackend` on the disk of the old one.
 """
 
 from __future__ import annotations

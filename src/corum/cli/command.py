@@ -1,6 +1,6 @@
 """A tree of commands with cobra's rules: finding one by its words, help, and running it.
 
-A program is one `Command` with sub-commands; what a command does is named as text
+A program is one `Command` with sub-commands. A command's function is named as text
 ("package.module:function") and imported when it is chosen, so that a call pays only for itself.
 The words of a command may be cut short as long as they stay unambiguous (`lease revok`).
 """

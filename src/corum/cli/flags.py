@@ -2,8 +2,7 @@
 
 `--name value`, `--name=value`, `-n value`, `-n=value`, `-nvalue`, booleans as `--name` or
 `--name=false`, flags between arguments, `--` ends them. The texts of errors are pflag's, because
-people and scripts know them. What a command offers is a table of `Flag`s; what was given comes
-back as `Values`.
+people and scripts know them. A command declares a table of `Flag`s and gets the parsed `Values`.
 """
 
 from __future__ import annotations

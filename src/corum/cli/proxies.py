@@ -1,6 +1,6 @@
 """`etcd gateway` and `etcd grpc-proxy`: their flags, and pages as cobra prints them for etcd.
 
-What a command does is imported once its flags are read.
+A command's code is imported once its flags are read.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 `code` is the gRPC code, `text` the server's own words ("etcdserver: permission denied"). An error
 that etcd has a name for is of that kind, too: `except errors.LEASE_NOT_FOUND` (see `corum.errors`)
-works like `except NotFound`. A timeout is `DeadlineExceeded` wherever it passed; what kept the call
-from being answered is its `detail`.
+works like `except NotFound`. Every timeout is a `DeadlineExceeded`. Its `detail` says why the call
+got no answer.
 """
 
 from __future__ import annotations

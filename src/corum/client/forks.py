@@ -1,7 +1,7 @@
 """Forked processes. A child has its parent's objects, but none of its threads and connections.
 
-What asked for it with `tell` puts itself in order in the child before anything else runs, and a
-`Lock` is free there: no call of a child waits for a thread that it does not have.
+Objects registered with `tell` reset themselves in the child before anything else runs, and a `Lock`
+is free there: no call of a child waits for a thread that it does not have.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Results of calls: plain values with etcd's names. Pure.
 
-Keys and values are bytes, as etcd stores them; `text` decodes for those who store text. What comes
-by the thousand (`KeyValue`, `Event`) is decoded by the extension into plain tuples, without
-protobuf's objects in between, and made a named tuple when somebody looks: 0.3 µs a key in all.
+Keys and values are bytes, as etcd stores them; `text` decodes for those who store text. Each
+`KeyValue` and `Event` is decoded by the extension into plain tuples, without protobuf's objects in
+between, and made a named tuple when somebody looks: 0.3 µs a key in all.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ class TxnResult:
 
 
 class Event(NamedTuple):
-    """One change of a key. Of a deletion, `kv` holds the key and the revision only."""
+    """One change of a key. For a deletion, `kv` holds the key and the revision only."""
 
     deleted: bool
     kv: KeyValue

@@ -276,7 +276,7 @@ class LocalCluster:
     def partition(self, *groups: Sequence[str]) -> None:
         """Members of different groups hear nothing of each other; replaces what was cut.
 
-        Who is in no group belongs to one more: `partition(["m1"])` cuts m1 off.
+        Unnamed members form one more group: `partition(["m1"])` cuts m1 off.
         """
         group_of: dict[str, int] = {}
         for number, group in enumerate(groups):

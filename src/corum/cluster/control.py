@@ -73,7 +73,7 @@ class Control:
             stream.write(json.dumps(answer) + "\n")
 
     def close(self) -> None:
-        """Listen no more; who has been heard is answered."""
+        """Stop listening, and answer the requests that have arrived."""
         try:
             self._socket.shutdown(socket.SHUT_RDWR)  # wakes accept()
         except OSError:

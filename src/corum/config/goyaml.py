@@ -1,7 +1,7 @@
 """YAML for settings: every value as it is written, with the line that it stands in.
 
-`12:30` and `007` stay texts, where PyYAML sees numbers; what is a number is for the flag's kind to
-say. Of repeated keys all are returned, in their order.
+`12:30` and `007` stay texts, where PyYAML sees numbers. The flag's type decides whether a value is
+a number. Repeated keys are all returned, in their order.
 """
 
 from __future__ import annotations

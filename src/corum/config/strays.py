@@ -30,7 +30,7 @@ other."""
 _HARMLESS: Final = ("peer-skip-client-san-verification", "self-signed-cert-validity")
 """Settings about security that keep nobody out."""
 _OTHERS: Final = ("audit-log", "auth-token", "cors", "host-whitelist")
-"""Settings of other groups that do, or that tell who came in."""
+"""Settings of other groups that do, or that record access."""
 _OFF: Final = ("", "false", "no", "off", "0", "*")
 
 

@@ -1,7 +1,7 @@
 """The YAML configuration file: flag names as keys, some of them grouped in maps.
 
 Reads what etcd reads, and besides what people mean: numbers and booleans in quotes, files of
-Windows' editors. What has no effect is for `strays` to judge.
+Windows' editors. `strays` handles the keys that have no effect.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ def first_entries(first: bootstrap.FirstList) -> tuple[HardState, list[Entry]]:
 
 
 def metadata(member: int, cluster: int) -> bytes:
-    """The log's first record: who wrote it."""
+    """The log's first record: the ids of the member and the cluster."""
     return etcdserver.Metadata(NodeID=member, ClusterID=cluster).SerializeToString()
 
 
@@ -156,9 +156,9 @@ def resumed(wal: Wal, snapshot: Snapshot | None, backend: Backend) -> Booted:
     last = replay.entries[-1].index if replay.entries else state.commit
     done = min(received_databases.consistent_index(backend), last)
     if state.commit < done:
-        # What the backend holds was committed, whatever the log says so far: its commit index
-        # waits for company (decision 0003). Were it applied only when a leader says so again, the
-        # backend would be ahead of this member for a while, and what it sends to others, too.
+        # Entries in the backend were committed even if the log does not say so, because the commit
+        # index is written late (decision 0003). Were it applied only when a leader says so again,
+        # the backend would be ahead of this member for a while, and what it sends to others, too.
         state = HardState(state.term, state.vote, done)
     storage.set_hard_state(state)
     storage.append(replay.entries)

@@ -15,7 +15,7 @@ from corum.values import ClusterId, MemberId, value
 
 CLUSTER_ID: Final = "x-etcd-cluster-id"
 ASK_MS: Final = 1_000
-"""For who starts a new cluster: the others need not be there yet."""
+"""In a new cluster the other members need not be running yet."""
 
 
 @value

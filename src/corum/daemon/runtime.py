@@ -526,7 +526,7 @@ class Runtime:
         self._stop_wanted = True
 
     def _shut_down(self) -> None:
-        """Answer who waits, put on the disk what is known, close everything."""
+        """Answer waiting calls, write pending state to disk, and close everything."""
         node = self.node
         if self.failure is None:
             self._finish_calls()
@@ -538,7 +538,7 @@ class Runtime:
         """Take no new call, and go on until those that were taken are answered.
 
         A call that is left without an answer may have been carried out, so no client may repeat it.
-        What was not read yet is refused by GOAWAY: clients know that, and repeat it elsewhere.
+        GOAWAY refuses requests that were not read yet, and clients retry them elsewhere.
         """
         transport, now_ns = self.transport, time.monotonic_ns
         until_ns = now_ns() + FINISH_MS * NS_PER_MS

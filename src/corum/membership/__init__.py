@@ -1,4 +1,4 @@
-"""Membership: who belongs to the cluster, and how a cluster comes to be.
+"""Membership: the member list, and how a cluster is bootstrapped.
 
 `members.py` is the replicated list that configuration changes and attribute updates act on;
 `bootstrap.py` turns flags and what lies on the disk into ids and a first list.

@@ -64,8 +64,8 @@ def _over(rows: Iterable[Row], crc: int) -> int:
 class HashKvJob:
     """`run` in a worker; it closes the view.
 
-    What counts, at revision R of a store compacted at C: all revisions above C, and of those up to
-    C the ones that are alive at R, be they deleted later or not; if no key at all is alive at R,
+    At revision R of a store compacted at C, the hash covers all revisions above C, and of those up
+    to C the ones that are alive at R, be they deleted later or not; if no key at all is alive at R,
     the ones alive at C (an accident of etcd's that has become part of the format). A tombstone
     exactly at C never counts: whether it is kept differs between etcd's versions. How far the
     deletions of the compaction have got makes no difference.

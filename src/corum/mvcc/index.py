@@ -12,7 +12,7 @@ It lives in four buckets of our own, so that opening a store costs nothing per k
 A key's *birth* is the first revision it had since it is in the index: its name, 16 bytes however
 long the key. In a key's history the newest revision comes first (inverted = all ones minus it), so
 "the newest up to R" is one seek. Each history row knows when it was superseded, so compaction can
-judge rows one by one.
+decide on rows one by one.
 
 A dead key's record is its tombstone's stored key and, behind that, the record of the put that it
 ended. The two get their row in the history when the key is put again: so a deletion writes one row

@@ -262,7 +262,7 @@ class Store:
         return Write(self, listed=listed, hears=hears)
 
     def compact(self, revision: int) -> Compaction:
-        """Refuse reads below `revision` from now on; what is superseded is deleted by `step`s.
+        """Refuse reads below `revision` from now on. Each `step` deletes superseded rows.
 
         Raises COMPACTED, FUTURE_REV.
         """

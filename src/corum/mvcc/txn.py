@@ -245,8 +245,8 @@ def check_delete(request: DeleteLike) -> None:
 def check_txn(request: TxnLike, ops_max: int) -> Plan:
     """The request taken apart, if it may be proposed at all; raises what etcd answers when not.
 
-    `ops_max` (`--max-txn-ops`) bounds the longest of the three lists; what a transaction uses of
-    it, those nested in it do not have any more.
+    `ops_max` (`--max-txn-ops`) bounds the longest of the three lists. Nested transactions get the
+    remainder.
     """
     plan = plan_of(request)
     _check_ops(plan, ops_max)

@@ -1,4 +1,4 @@
-"""Watch: who is to be told of which change, and the bytes to tell it with (rpc.md §5).
+"""Watch: matches changes to watchers and encodes their responses (rpc.md §5).
 
 A *stream* is one Watch call, named by the transport's opaque call id; it holds *watchers*, each
 with an id of its own. A watcher is in exactly one state:

@@ -83,8 +83,8 @@ class Write:
     )
 
     def __init__(self, store: Written, *, listed: bool, hears: Hears = everything) -> None:
-        """`listed`: whether `end` has to list the changes. Of very many deletions that nobody
-        `hears` it lists one, which tells of the revision."""
+        """`listed`: whether `end` has to list the changes. If nobody `hears` a large deletion, only
+        its first key is listed, to report the revision."""
         self._store = store
         self._listed = listed
         self._hears = hears
@@ -332,8 +332,8 @@ def put_alone(
 ) -> tuple[Change, int]:
     """A transaction that is one put without lease: its change, and the lease the key had (0: none).
 
-    What `begin`, `put`, `end` would do, in one step: by far the commonest write. `known`: records
-    that the caller has just looked up.
+    This is `begin`, `put` and `end` in one step, for the most common write. `known`: records that
+    the caller has just looked up.
     """
     reads, buckets = store.reads, store.buckets
     main = reads.revision + 1

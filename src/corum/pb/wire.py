@@ -124,7 +124,7 @@ def fields(data: bytes | memoryview) -> list[tuple[int, int, int, int]]:
 
 
 def text_of(data: bytes) -> str:
-    """Text that should be UTF-8; what is none becomes surrogates."""
+    """Decode UTF-8; invalid bytes become surrogates."""
     return data.decode("utf-8", "surrogateescape")
 
 

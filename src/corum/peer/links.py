@@ -119,7 +119,7 @@ class Peer:
         self.is_corum = False
         """It has said that it is no Go etcd."""
         self.copies_as = ""
-        """See `Identity`; what it said last."""
+        """The value that the member reported last; see `Identity`."""
         self.statistics = LinkStatistics()
 
     # ---- addresses
@@ -183,7 +183,7 @@ class Peer:
         return call
 
     def hang_up(self, call: int) -> None:
-        """End such a stream; what of it is still on its way to us is nobody's."""
+        """End such a stream, and ignore its data that is still in transit."""
         self._hub.calls.pop(call, None)
         self._hub.wire.cancel(call)
 

@@ -1,4 +1,4 @@
-"""All other members: who gets which message, and what arrives from them (http §6).
+"""Routes messages to and from all other members (http §6).
 
 The list follows the member list as it is applied. Somebody whom we do not know yet but who dials us
 (a new member that has our address from its flags) is remembered as a *remote*, so that it can be
@@ -182,7 +182,7 @@ class Peers:
         return {peer.id: peer.statistics for peer in self._peers.values()}
 
     def connect(self, url: str) -> Channel:
-        """A way to another member; what is no address leads nowhere, and costs nobody else."""
+        """Return a channel to another member. An invalid address affects only that member."""
         try:
             return self._channels(url)
         except ValueError:
@@ -338,7 +338,7 @@ class Peers:
             call.end(event[2], event[3], self.now_ns)
 
     def closed(self, call: int) -> bool:
-        """CANCELLED: who read our stream is gone. False when it is no call of ours."""
+        """CANCELLED: the reader of our stream is gone. False when it is no call of ours."""
         if self._vetting is not None:
             self._vetting.closed(call)
         found = self._out.pop(call, None)

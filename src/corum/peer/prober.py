@@ -1,6 +1,6 @@
 """How far away the other members are, and what their clocks say: `GET /raft/probing`, every 4 s.
 
-The answer holds the other member's time of day. What is found is said every 30 s, or 5 s after a
+The answer holds the other member's time of day. Findings are logged every 30 s, or 5 s after a
 failure: that a member does not answer, and that a clock is more than a second off (as etcd, which
 probes all of a member's URLs; we probe the one in use). Nothing depends on it but operators.
 """

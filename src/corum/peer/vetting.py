@@ -2,9 +2,8 @@
 
 A certificate that names neither addresses nor hosts is believed. One with addresses fits if the
 connection's is among them; one with host names fits if one of these leads to the address, or the
-address to one of these (or below a `*.` one). What names lead to takes time to find out: requests
-wait for it meanwhile, and the answer holds for a while. etcd ends the connection, we refuse its
-requests.
+address to one of these (or below a `*.` one). Requests wait while names are resolved, and the
+result is cached for a while. etcd ends the connection, we refuse its requests.
 """
 
 from __future__ import annotations

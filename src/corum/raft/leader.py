@@ -127,7 +127,7 @@ def append(raft: Raft, entries: Sequence[Entry]) -> bool:
 def _check_conf_change(raft: Raft, entry: Entry) -> None:
     """Let one change at a time into the log; another one becomes an empty NORMAL entry.
 
-    What counts is the configuration as applied here, which may be behind the log.
+    This uses the configuration as applied here, which may be behind the log.
     """
     try:
         leaves = not as_v2(decode(entry)).changes

@@ -2,8 +2,8 @@
 
 A leader says in one message that more is committed, and in the next what is new; a follower
 acknowledges one append after the other. Such a pair becomes one message, which its sender might as
-well have sent in the first place: to Raft nothing happened but that a message was lost. Pure; what
-cannot be joined stays as it is, in its order.
+well have sent in the first place: to Raft nothing happened but that a message was lost. Messages
+that cannot be merged stay unchanged and in order.
 """
 
 from __future__ import annotations

@@ -88,9 +88,9 @@ class Entry:
     leader goes through log, `Ready.entries` and `Ready.committed_entries`.
 
     `request` is whatever the proposer wants to find again at apply (the decoded call). It is
-    never written nor sent; entries from other members have None. Whoever passes messages between
-    members of one process without encoding them must drop it. Set it to None after apply, since
-    the log keeps the entry until it is compacted.
+    never written nor sent; entries from other members have None. Code that passes messages between
+    members of one process without encoding them must drop it. Set it to None after apply, since the
+    log keeps the entry until it is compacted.
     """
 
     __slots__ = ("data", "index", "request", "term", "type")

@@ -135,7 +135,7 @@ class Progress:
         self.pending_snapshot = 0
         self.inflights.clear()
 
-    # What was sent and what came back
+    # Sent messages and their responses
 
     @property
     def is_paused(self) -> bool:

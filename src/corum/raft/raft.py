@@ -1,6 +1,6 @@
 """One member's consensus state: rules about terms and votes, time, and every change of role.
 
-What the roles do with messages is in `leader.py` and `follower.py`; only here a role changes:
+`leader.py` and `follower.py` handle the messages of each role. Roles change only here:
 
                  timeout                         majority of pre-votes
     FOLLOWER ---------------> PRE_CANDIDATE ------------------------------+

@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from corum.raft.messages import Message
 
 PENDING_READS_MAX: Final = 4096
-"""Requests waiting on one leader. Beyond it they are dropped; who asked asks again."""
+"""Requests waiting on one leader. Further ones are dropped, and their senders retry."""
 
 
 class PendingRead:
@@ -25,7 +25,7 @@ class PendingRead:
 class PendingReads:
     """Requests by context, oldest first. Each heartbeat carries the context of the newest.
 
-    Whoever confirms a request confirms all before it: we were leader later than they came.
+    Confirming a request confirms all earlier ones, since we still led after they arrived.
     """
 
     __slots__ = ("_reads",)

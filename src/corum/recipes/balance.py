@@ -65,7 +65,8 @@ class RoundRobin:
 class LeastLoaded:
     """The one with the smallest sum of what it reports as `load` and our requests under way.
 
-    So a load is to be reported in requests, or in anything comparable. Of equals each in turn.
+    So a load is to be reported in requests, or in anything comparable. Instances with equal load
+    take turns.
     """
 
     def __init__(self) -> None:

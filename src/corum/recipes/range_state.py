@@ -31,7 +31,7 @@ class RangeState:
         self.revision = 0
 
     def load(self, kvs: Iterable[KeyValue], revision: int) -> list[Change]:
-        """Everything anew, as of `revision`; what is different from before."""
+        """Replace the state with that at `revision`, and return the differences."""
         before, self.kvs = self.kvs, {kv.key: kv for kv in kvs}
         self.revision = revision
         changes = [
@@ -59,7 +59,7 @@ class RangeState:
 
 class Unseen:
     """Changes that a reader has not taken: per key only the last one, so it is never more than
-    there are keys. What came and went unseen is not told.
+    there are keys. Keys that were created and deleted in between are not reported.
     """
 
     __slots__ = ("_changes",)

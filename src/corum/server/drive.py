@@ -1,11 +1,12 @@
 """The driver: what Raft is ready for becomes log writes, messages and applied entries.
 
-One log write is under way at a time. What arrives meanwhile is one batch when it ends: requests of
-our own clients, those that other members forward to a leader, entries that a leader sends. On
-"synced" the next write starts first, then the finished batch is applied. A lone entry, our own or a
-leader's, takes the short path: written and synced by the calling thread, answered at once. In a
-cluster every batch does while the disk is fast. While a segment is cut, writes wait and everything
-else goes on, heartbeats first. Messages leave once per turn, before anything that takes time.
+One log write is under way at a time. Everything that arrives meanwhile forms the next batch:
+requests of our own clients, those that other members forward to a leader, entries that a leader
+sends. On "synced" the next write starts first, then the finished batch is applied. A lone entry,
+our own or a leader's, takes the short path: written and synced by the calling thread, answered at
+once. In a cluster every batch does while the disk is fast. While a segment is cut, writes wait and
+everything else goes on, heartbeats first. Messages leave once per turn, before anything that takes
+time.
 """
 
 from __future__ import annotations
@@ -163,7 +164,7 @@ class Driver:
             self._note_commit()
 
     def _propose(self, proposals: Proposals) -> None:
-        """All that waits, as one batch; what Raft does not take waits on: it is in no log."""
+        """Propose all queued entries as one batch. Those that Raft drops stay queued."""
         own = [] if proposals.held else proposals.take()
         forwarded = proposals.take_forwarded()
         if forwarded and self.raft.is_leader:

@@ -1,14 +1,14 @@
-"""Leases on this member: who renews, what expires, what is checkpointed (rpc §6).
+"""Renews, expires and checkpoints leases on this member (rpc §6).
 
 The leader is the primary: it alone knows deadlines. Every 500 ms it proposes revokes for what is
 due (at most 1,000 a second) and, when the feature is on, checkpoints of remaining TTLs.
 
-Who believes to lead need not: a process that stood still wakes up deposed, and a leader with a slow
+A leader's view can be stale: a process that stood still wakes up deposed, and a leader with a slow
 disk applies later than its followers. So nothing is said of a lease before a round of linearizable
 reads has confirmed that this member leads and has applied all that was committed (as etcd's
 `ensureLeadership`); and what a leader proposes here is never forwarded to another one.
 A lease that is due is not gone: until its revocation is applied, the next leader may find it alive
-and extend it. Whoever renews it meanwhile waits for that (as in etcd).
+and extend it. A renewal in that time waits for the outcome (as in etcd).
 """
 
 from __future__ import annotations

@@ -72,7 +72,7 @@ class Outbox:
             self.error(call, result)
 
     def error(self, call: int, error: BaseException) -> None:
-        """End a call with an error; what is no EtcdError becomes Unknown with its text."""
+        """End a call with an error. Errors other than EtcdError get the code Unknown."""
         if isinstance(error, errors.EtcdError):
             self.failures.append((call, error.code, error.text))
         else:

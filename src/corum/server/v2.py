@@ -56,7 +56,7 @@ class V2:
         """Set by writes below `RIGHTS`; the reader resets it."""
 
     def recover(self, data: bytes) -> None:
-        """Take over the content of a `.snap` file; what is no v2 store is an empty one."""
+        """Load the content of a `.snap` file. Content that is not a v2 store gives an empty one."""
         if len(data) > len(b"{}"):
             v2store.recover(self.store, data)
         self.rights_moved = True
@@ -66,7 +66,8 @@ class V2:
     def propose(self, request: Request, call: Any, answer: Answer) -> None:
         """Replicate a request; `answer(call, Event | V2Error)`.
 
-        --max-request-bytes is for v3 only, as in etcd; who asks has bounded it (`api/v2/forms`).
+        --max-request-bytes is for v3 only, as in etcd. The caller has limited the size
+        (`api/v2/forms`).
         """
         if self.guard.open or not self.guard.keeps(request, call, answer):
             self.queue(request, call, answer)

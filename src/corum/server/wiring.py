@@ -10,5 +10,5 @@ T = TypeVar("T")
 
 @dataclass_transform(kw_only_default=True, eq_default=False)
 def wired(cls: type[T]) -> type[T]:
-    """The constructor takes each field by name; `assembly` calls it."""
+    """The constructor takes each field by name; `Node` calls it."""
     return dataclass(slots=True, eq=False, repr=False, kw_only=True)(cls)

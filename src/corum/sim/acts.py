@@ -32,9 +32,9 @@ class Acts(Generic[W]):
     act_ns: int
     """Virtual time that an act may take."""
     answer_ns: int
-    """In which the judge must be answered."""
+    """Time limit for the final checks' requests."""
     patience_ns: int = 0
-    """After which the judge asks again; 0: after an answer only."""
+    """Time after which the final checks repeat a request; 0: only after an answer."""
 
     def act(self, done: Callable[[], bool], complaint: str, limit_ns: int = 0) -> None:
         """Let the world run until `done`. Raises Violation."""

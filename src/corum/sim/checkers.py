@@ -104,8 +104,8 @@ class Attribution:
         return True
 
     def _by_answer(self, revision: int) -> bool:
-        """A revision of deletions: who was told that it was made for him? A revocation is told the
-        same when its lease has no keys any more, so others come first."""
+        """Find the request that caused a revision of deletions. A revocation of a lease without
+        keys reports the same revision, so other requests are tried first."""
         for operation in sorted(self._operations, key=lambda each: each.name == _REVOKE):
             told = operation.succeeded and operation.revision == revision
             told = told and operation.invoked < self._known_by[revision]

@@ -1,5 +1,5 @@
-"""A run of several members: act one, anything may fail and nothing wrong may happen; act two,
-nothing fails and everything must come to an end; then the judges."""
+"""A run of several members. Act one injects faults. In act two there are none, and all requests
+must finish. Then the checks run."""
 
 from __future__ import annotations
 
@@ -213,7 +213,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
             check_auth(self.workload.auth)
 
     def _until(self, complaint: str, ask: Callable[[Client], Generator[Later, Any, bool]]) -> None:
-        """The judge asks until it is so."""
+        """Repeat the request until the condition holds."""
         done: list[bool] = []
 
         def process() -> Process:

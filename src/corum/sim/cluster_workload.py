@@ -107,7 +107,7 @@ class ClusterWorkload(Workload):
         return any(each is not None and each.running for each in (self, self.v2, self.auth))
 
     def calm_down(self) -> None:
-        """Nothing fails any more: who comes and goes, stays."""
+        """Faults have ended, so membership stops changing."""
         for stream in self.v2.streams if self.v2 is not None else ():
             stream.leaves = False
 

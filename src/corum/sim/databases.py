@@ -33,7 +33,7 @@ class SimBackend(MemoryBackend):
     """A backend in memory whose content can be replaced, as a `LmdbBackend`'s file is."""
 
     def adopt(self, received: MemoryDisk) -> None:
-        """Put what was received in place of this one; what is pending is forgotten."""
+        """Replace this database with the received one, and drop pending writes."""
         assert self._in_flight is None, "a batch is being written"
         assert self._defragmenting is None, "the backend is being rewritten"
         received.merge(in_place=True)

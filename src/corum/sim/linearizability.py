@@ -1,6 +1,6 @@
 """Are the clients' answers those of one key after the other, each at one moment of its call?
 
-The judge beside `checkers`: it believes no header and no revision, only values and real time. An
+Unlike `checkers`, this check ignores headers and revisions, and uses only values and real time. An
 operation on several keys is looked at key by key, so it must fit each of them: a condition that is
 necessary, and quick to decide. Search after Wing and Gong (1993) with the memory of Lowe (2017): a
 set of operations done and the value they leave is never tried twice. Keys with leases are left out,

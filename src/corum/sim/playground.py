@@ -57,8 +57,8 @@ _INDEX = {path: number for number, (path, _) in enumerate(METHODS)}
 class SimulatedEtcd:
     """Members in a world of their own; the calls are those of `corum.Client`, without timeouts.
 
-    Each call goes to the leader, and waits for one that a majority hears. What is done to members
-    has the names that `corum.LocalCluster` has for it; no name means all of them.
+    Each call goes to the leader, and waits for one that a majority hears. Methods that act on
+    members are named as in `corum.LocalCluster`. Without a member's name they act on all.
     """
 
     def __init__(self, seed: int = 1, members: int = 1, **options: Any) -> None:
@@ -107,7 +107,7 @@ class SimulatedEtcd:
         self.wait_for(lambda: all(machine.is_up for machine in machines), "the return")
 
     def kill(self, *names: str) -> None:
-        """The processes are gone until `start`; what they had written stays."""
+        """The processes are gone until `start`; their data stays."""
         for machine in self._named(names):
             machine.stay_away(FOR_EVER_NS)
             machine.crash(power=False)
@@ -138,7 +138,7 @@ class SimulatedEtcd:
     def partition(self, *groups: Sequence[str]) -> None:
         """Members of different groups hear nothing of each other; replaces what was cut.
 
-        Who is in no group belongs to one more: `partition(["m1"])` cuts m1 off.
+        Unnamed members form one more group: `partition(["m1"])` cuts m1 off.
         """
         group_of = {
             machine.name: number

@@ -1,6 +1,6 @@
 """Clients as generators: `response = yield from client.ask(...)`, `yield sleep(ns)`.
 
-What a process yields is a function that is given a callback and calls it once, later.
+A process yields a function that is given a callback and calls it once, later.
 """
 
 from __future__ import annotations

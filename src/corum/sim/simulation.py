@@ -1,5 +1,5 @@
-"""A whole run: act one, anything may fail and nothing wrong may happen; act two, nothing fails and
-everything must come to an end; then the judges."""
+"""A run of one member. Act one injects faults. In act two there are none, and all requests must
+finish. Then the checks run."""
 
 from __future__ import annotations
 

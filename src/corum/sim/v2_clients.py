@@ -149,7 +149,7 @@ class Heard:
 
 
 class V2Watcher:
-    """Waits for the next event, again and again; what it missed meanwhile is in the history."""
+    """Waits for one event after another, and gets missed ones from the history."""
 
     def __init__(self, client: V2Client, key: str) -> None:
         self.client = client

@@ -50,7 +50,7 @@ class V2Workload:
         return V2Client(self.world, self._network(), name, self.operations)
 
     def processes(self, is_over: Callable[[], bool]) -> list[Process]:
-        """All of them; who makes requests ends when it `is_over`."""
+        """All clients. Those that make requests end when `is_over` is true."""
         found = [self._user(self.client(f"v2client{n}"), is_over) for n in range(2)]
         return [*found, *[each.run() for each in (*self.watchers, *self.streams)]]
 

@@ -1,7 +1,7 @@
 """Clients that watch, come back after every break, and check each answer as it arrives.
 
 Ordered, unique and atomic are checked here: after a response (or its last fragment) the watcher
-is past all of its revisions, and nothing at or before that may come again. What was received is
+is past all of its revisions, and nothing at or before that may come again. Received events are
 kept, to be compared with the whole history (reliable) by the checkers.
 """
 

@@ -2,8 +2,8 @@
 
 Takes the place of the transport under `corum.peer`, so the streams, frames, posts and snapshots
 between members are the real ones, byte for byte. An exchange is a connection of its own: bytes of
-one direction keep their order and are neither lost nor doubled, as TCP has it; what can happen is
-delay, a piece cut in two, a link that lets nothing through for a while, and a connection that
+one direction keep their order and are neither lost nor doubled, as TCP has it. The possible faults
+are delay, a piece cut in two, a link that lets nothing through for a while, and a connection that
 breaks with part of what was sent. Loss, doubling and reordering of whole messages come on top, at
 the reader (`peer_port`).
 """
@@ -98,7 +98,7 @@ class Fabric:
         self.hosts: dict[str, Host] = {}
         """By peer URL."""
         self.cut: set[Link] = set()
-        """Links that let nothing through for now; what was sent waits, as TCP sends it again."""
+        """Blocked links. Sent data waits, since TCP would retransmit it."""
         self.exchanges: dict[int, Exchange] = {}
         """By each of the two call ids."""
         self._waiting: dict[tuple[str, str], deque[Callable[[], None]]] = {}
@@ -119,7 +119,7 @@ class Fabric:
         self.cut.update(links)
 
     def heal(self) -> None:
-        """Every link works; what waited goes on."""
+        """Unblock all links and deliver the waiting data."""
         self.cut.clear()
         waiting, self._waiting = self._waiting, {}
         for link in sorted(waiting):
@@ -145,7 +145,7 @@ class Fabric:
         return [each for call, each in self.exchanges.items() if call == each.client.call]
 
     def break_exchange(self, exchange: Exchange) -> None:
-        """Both sides hear of it, each in its time; what is on its way may be lost."""
+        """Each side notices after its own delay. Data in transit may be lost."""
         if exchange.over:
             return
         self._forget(exchange)

@@ -48,7 +48,7 @@ class World:
     # ---- time
 
     def at(self, when_ns: int, action: Callable[[], None]) -> None:
-        """Have `action` happen at `when_ns`; what is scheduled first happens first."""
+        """Run `action` at `when_ns`. Actions for the same time run in the order of scheduling."""
         self._scheduled += 1
         heappush(self._events, (max(when_ns, self.now_ns), self._scheduled, action))
 
@@ -68,7 +68,7 @@ class World:
         return True
 
     def run_until(self, done: Callable[[], bool], limit_ns: int) -> bool:
-        """Go on until `done()`, or for `limit_ns`; what `done` says then."""
+        """Run until `done()` or for `limit_ns`, and return the last result of `done`."""
         end_ns = self.now_ns + limit_ns
         while not done():
             if not self._events or self._events[0][0] > end_ns:

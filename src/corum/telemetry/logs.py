@@ -52,7 +52,7 @@ def timestamp(wall_ns: int) -> str:
 
 
 def _json(found: Any, comma: str = ",", colon: str = ":") -> str:
-    """`found` as JSON; what JSON does not know becomes its `str`."""
+    """Return `found` as JSON, with `str` for types that JSON lacks."""
     match found:
         case str():
             return encode_basestring(found)

@@ -21,7 +21,7 @@ _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 def lines() -> Iterable[str]:
-    """The exposition of them all; what this system does not tell is left out."""
+    """Return the text of all metrics that this system provides."""
     for name, kind, meaning, amount in (*_go(), *_os(), *_process()):
         yield from header(name, kind, meaning)
         yield f"{name} {go_float(amount)}"

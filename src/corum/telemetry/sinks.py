@@ -27,7 +27,7 @@ class FileDescriptor(Sink):
 
 
 def write_all(fd: int, line: bytes) -> None:
-    """Write the whole line; what a full disk or a closed pipe refuses is lost."""
+    """Write the whole line. It is lost if the disk is full or the pipe is closed."""
     while line:
         try:
             line = line[os.write(fd, line) :]

@@ -38,7 +38,7 @@ def quote(text: str) -> str:
 def escape_rest(json: str) -> str:
     """Go's JSON of that of Python, whose strings `encode_basestring` made.
 
-    Of a whole text at once, as what is different never stands outside of its strings.
+    This works on the whole text, because the differences occur only inside strings.
     """
     if (json.isascii() and not _needs_more(json)) or not _special.search(json):
         return json

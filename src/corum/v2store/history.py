@@ -1,7 +1,7 @@
 """The last 1,000 events, and those who wait for the next one (v2-store.md §7).
 
-A waiter that finds its event in the history has it at once. Others are told as events happen; what
-they were told waits in the waiter for the server to take, up to 100 events.
+A waiter that finds its event in the history has it at once. Other waiters get events as they
+happen, and hold up to 100 until the server takes them.
 """
 
 from __future__ import annotations
@@ -162,7 +162,7 @@ class WaiterHub:
             self._told[waiter] = None
 
     def notify(self, event: Event) -> None:
-        """Keep the event, and tell who waits at its path or, recursively, above."""
+        """Store the event, and notify waiters at its path and recursive waiters above it."""
         self.history.add(event)
         waited = self._waiters
         if not waited:
@@ -177,7 +177,7 @@ class WaiterHub:
                 self._tell(path, event, forced=False)
 
     def notify_removed(self, event: Event, path: str) -> None:
-        """`path` vanished with the event's node: who waits there is told in any case."""
+        """Notify all waiters at `path`, which was deleted with the event's node."""
         self._tell(path, event, forced=True)
 
     def _tell(self, path: str, event: Event, *, forced: bool) -> None:

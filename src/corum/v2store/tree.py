@@ -1,8 +1,7 @@
 """The tree of nodes and the order in which they expire. No events, no rules about requests.
 
-What a Go member with TLS lets into the log may be a path of thousands of parts, so nothing here
-calls itself for what is below, and a directory does not keep its path: those of all directories on
-such a way would be as much as the square of its length.
+A Go member with TLS admits paths with thousands of parts. So no function here is recursive, and
+directories do not store their paths, whose total size would be quadratic.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 In: hard states, entries and snapshots of Raft. Out: bytes that somebody else writes (the
 transport's log thread, or the caller), so that group commit runs off the loop; and, after a
-restart, the log. Invariants: nothing is written behind a gap; what was synced is found again, or
+restart, the log. Invariants: nothing is written behind a gap; synced records are found again, or
 the start is refused.
 
 Reading order: `codec` (protobuf of what the log holds), `records` (frames and the CRC chain, pure),

@@ -273,7 +273,7 @@ class Wal:
     def release_to(self, index: int) -> None:
         """Entries up to `index` are in a snapshot: unlock segments that hold only such.
 
-        Whoever purges old segments spares locked ones.
+        Locked segments are never purged.
         """
         needed = 0
         for place, (segment, _) in enumerate(self._held):

@@ -1,7 +1,7 @@
 """The Auth service (rpc §9): every call goes through the log; passwords are hashed before they do.
 
-Who may do what is asked at apply; admins are told apart here already, so that nobody else can make
-this member hash passwords.
+Permissions are checked at apply. The root role is also checked here, so that other users cannot
+make this member hash passwords.
 """
 
 from __future__ import annotations

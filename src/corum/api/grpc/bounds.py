@@ -71,8 +71,8 @@ class _Count:
                 self.transaction(start, at, depth + 1)
 
     def _field(self, at: int, end: int) -> tuple[int, int, int]:
-        """(number, start, end) of the field at an offset; what is none ends the message here, so
-        that the decoder says what is wrong."""
+        """Return (number, start, end) of the field at an offset. An invalid field ends the scan,
+        and the decoder reports it."""
         self._left -= 1
         if self._left < 0:
             raise errors.TOO_MANY_OPS()

@@ -1,9 +1,10 @@
 """The Lock and Election services (rpc §10): etcd's client recipes, done by the member.
 
-A waiter owns a key `<name>/<lease id in hex>`; who has the oldest key holds the lock, or leads.
-Whoever waits, waits for the next older key to vanish, so that one release wakes one waiter. What a
-waiter sees of older keys is this member's applied state: it holds its own key already, hence every
-older one, and no older one can come.
+A waiter owns a key `<name>/<lease id in hex>`. The owner of the oldest key holds the lock, or
+leads.
+Each waiter waits for the next older key to vanish, so that one release wakes one waiter. A waiter
+reads older keys from this member's applied state. That state contains the waiter's own key, and
+therefore all older ones.
 
 A recipe is a generator that yields the steps it waits for; `Errand` walks it. When the client goes
 away, the recipe is told so at its next step and cleans up. All refusals are Unknown, as etcd's.
@@ -111,7 +112,7 @@ class Errand:
         self.resume(error)
 
     def gone(self) -> None:
-        """See `LongCall`; what was proposed is awaited before the recipe hears of it."""
+        """See `LongCall`. A pending proposal finishes before the recipe is notified."""
         self._gone = True
         if self._ear is not None:
             self.node.applier.listeners.drop(self._ear)

@@ -153,7 +153,7 @@ class Calls:
             long.leaderless()
 
     def end_streams(self) -> None:
-        """The member stops: who watches or renews goes on at another one."""
+        """End all streams because the member stops. Clients continue at another member."""
         for call, (method, _) in list(self._open.items()):
             self._forget(call)
             self.refuse(method, call, errors.STOPPED())

@@ -147,7 +147,7 @@ class LeaseService(Service):
             self._list()
 
     def _list(self) -> None:
-        """Answer who asks for all leases: many are put in order by a worker."""
+        """Answer the waiting LeaseLeases calls. A worker sorts long lists."""
         node = self.node
         calls, self._asking = self._asking, []
         leases, header = node.lessor.all(), node.headers.at(node.store.revision)

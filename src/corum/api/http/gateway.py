@@ -156,7 +156,7 @@ def timeout_ns(headers: Mapping[str, str]) -> int:
 def decode(method: Method, body: bytes) -> bytes:
     """The request's protobuf bytes; an empty body is the empty request.
 
-    What follows the first JSON value is not read, as in etcd. Raises EtcdError InvalidArgument.
+    Text after the first JSON value is not read, as in etcd. Raises EtcdError InvalidArgument.
     """
     return next(_messages(method, body), b"")
 

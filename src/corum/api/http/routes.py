@@ -141,7 +141,7 @@ class Front:
     ) -> None:
         """One request on the client port (or one of its metrics-only listeners).
 
-        What a handler raises unexpectedly costs this request, not the member.
+        An unexpected exception in a handler fails only this request.
         """
         try:
             if not self._serves(listener, target.partition("?")[0]):

@@ -1,4 +1,4 @@
-"""Browsers and host names on the client port: who is refused before a request is looked at.
+"""Refuses foreign origins and host names on the client port, before a request is handled.
 
 Programs are treated as by etcd. A browser is refused when it asks for a page of another origin
 (`--cors`), or by a name that somebody else may have pointed at this member (`--host-whitelist`).

@@ -310,7 +310,7 @@ class Access:
         return Rights(enabled, users, roles)
 
     def _documents(self, path: str, parse: Callable[[str], Document]) -> dict[str, Document]:
-        """By name; what is none counts as missing."""
+        """Look up by name; an invalid document counts as missing."""
         found: dict[str, Document] = {}
         for name, text in self._files(path):
             try:

@@ -35,7 +35,7 @@ class Results:
     """Which hashes a password matched, so that not every request costs 50 ms of bcrypt.
 
     Wrong passwords are remembered too: a program that repeats an old one costs nothing, and is no
-    guesser. What is kept are digests with a key of this process. Bound: `REMEMBERED_MAX`.
+    guesser. Only digests are kept, made with a key of this process. Bound: `REMEMBERED_MAX`.
     """
 
     def __init__(self, key: bytes) -> None:

@@ -176,5 +176,5 @@ def _expiration(form: Form, now_ns: int) -> int:
         return 0
     if not _NUMBER.fullmatch(text) or int(text) > _U64_MAX:
         raise V2Error(errors.TTL_NOT_A_NUMBER, 'invalid value for "ttl"')
-    # As a 64-bit number, which a TTL of centuries overflows (as etcd's does).
+    # The result has 64 bits, so a TTL of centuries overflows, as in etcd.
     return (now_ns + int(text) * NS_PER_S + _I64_HALF) % (2 * _I64_HALF) - _I64_HALF

@@ -63,7 +63,7 @@ def parse_role(body: bytes | str) -> Document:
 
 
 def _decoded(body: bytes | str) -> Any:
-    """The first JSON value; what follows is not looked at, as Go's decoder does."""
+    """Decode the first JSON value and ignore the rest, like Go's decoder."""
     try:
         text = body.decode() if isinstance(body, bytes) else body
         return json.JSONDecoder().raw_decode(text.lstrip())[0]

@@ -35,7 +35,7 @@ def reload_text(command: str, src: Path, dest: Path) -> str:
 def run(command: str, timeout_ns: int) -> None:
     """Raises CommandError unless it ends with 0 in time.
 
-    What it prints goes into a file: a daemon that it starts may go on holding a pipe for ever.
+    Its output goes into a file: a daemon that it starts may go on holding a pipe for ever.
     """
     with tempfile.TemporaryFile() as output:
         process = subprocess.Popen(

@@ -1,8 +1,8 @@
 """From a question to its answer, as CoreDNS's etcd plugin gives it. Pure.
 
-A name has all services below its key, however deep. What an answer needs from outside the zones is
-not fetched here: `Answer.wanted` names it, and the same question with that in `elsewhere` gives
-the whole answer.
+A name has all services below its key, however deep. Data from outside the zones is not fetched
+here: `Answer.wanted` names it, and the same question with that in `elsewhere` gives the whole
+answer.
 
 Other than there, a name that exists is never denied: it has no record of that type. A text does
 not hide the host beside it, and additional addresses are of both kinds. A key `*` is a wildcard, as

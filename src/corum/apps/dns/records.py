@@ -1,7 +1,7 @@
 """Services as SkyDNS keeps them in etcd, and all of them in the order of their keys. Pure.
 
-`web.skydns.local` is `/skydns/local/skydns/web`, the value a JSON object; what lies below that key
-belongs to the name, too. The same keys are written by SkyDNS, by external-dns and by hand for
+`web.skydns.local` is `/skydns/local/skydns/web`, the value a JSON object. Keys below that key
+belong to the name, too. The same keys are written by SkyDNS, by external-dns and by hand for
 CoreDNS's etcd plugin. Names are in lower case in keys, as there.
 """
 
@@ -133,8 +133,8 @@ def path_of(name: dns.name.Name, root: str) -> str:
 
 
 def key_for(name: dns.name.Name, host: str, port: int | None, root: str) -> str:
-    """Where to write a service. What has an address or a port may be one of several of its name,
-    so it gets a label of its own; an alias or a text is at the name itself.
+    """Where to write a service. A service with an address or a port may be one of several of its
+    name, so it gets a label of its own; an alias or a text is at the name itself.
     """
     path = path_of(name, root)
     if not port and not address_of(host):
@@ -148,7 +148,7 @@ def label_of(address: str) -> str:
 
 
 class Book:
-    """Every service below `root` ("/skydns"); what is no service is left out."""
+    """Every service below `root` ("/skydns"); other values are left out."""
 
     def __init__(self, root: str) -> None:
         self.root = root

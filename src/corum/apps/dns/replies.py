@@ -1,7 +1,6 @@
 """From a query's bytes to its answer's: at once from what is known, or later with others' help.
 
-What was answered before is answered again with the bytes of then, as long as no service changes;
-that is what makes it fast.
+A repeated question gets the cached bytes of its answer, until a service changes.
 """
 
 from __future__ import annotations

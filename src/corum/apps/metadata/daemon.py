@@ -133,7 +133,7 @@ class MetadataDaemon:
         headers = (("X-Metad-Version", str(self._state.version)),)
         return Reply(reply.body, reply.content_type, reply.status, headers)
 
-    # Who manages them ------------------------------------------------------------------------
+    # Management port ------------------------------------------------------------------------
 
     async def _manage(self, request: Request) -> Reply:
         if request.path == "/metrics":

@@ -1,7 +1,7 @@
 """Flat keys as a tree, and which parts of it a host may read. Pure.
 
-"/nodes/1/name" is "name" in "1" in "nodes". What others lie below is a directory, whatever value
-it has itself.
+"/nodes/1/name" is "name" in "1" in "nodes". A key with keys below it is a directory, even if it has
+a value.
 """
 
 from __future__ import annotations

@@ -135,7 +135,8 @@ class Parts:
         self.out.failures.append((call, code, text))
 
     def log_message(self, method: int, message: bytes, *, is_answer: bool) -> None:
-        """`--experimental-enable-grpc-logging`. What may hold passwords or tokens is left out."""
+        """`--experimental-enable-grpc-logging`. Fields that may hold passwords or tokens are left
+        out."""
         from google.protobuf.json_format import MessageToDict
 
         about = methods()[METHODS[method][0]]

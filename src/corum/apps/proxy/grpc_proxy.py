@@ -76,7 +76,7 @@ class Passage:
         self._namespaced = namespace and namespace.answers.get(METHODS[method][0])
 
     def heard(self, message: bytes) -> None:
-        """A message of the member. Who is slower than it makes it wait."""
+        """A message of the member. A slower client makes it wait."""
         if self._namespaced is not None:
             message = self._namespaced(message)
         self._parts.grpc.sent[self.method] += 1

@@ -72,7 +72,7 @@ class Leasing:
         self._all_released = 0
 
     def begin(self, lease: int) -> None:
-        """A new session; what belonged to the last one is gone."""
+        """Start a new session and forget the state of the last one."""
         self.lease = lease
         self._owned.clear()
         self._released.clear()

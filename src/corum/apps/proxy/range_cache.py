@@ -1,7 +1,7 @@
 """Answers to serializable ranges, kept by the gRPC proxy until a write passes that concerns them.
 
 A range of the newest state may be answered from here as long as nobody changed it *through this
-proxy*; who writes elsewhere is not heard of. A range of a named revision stays true until that is
+proxy*. The cache does not see other writes. A range of a named revision stays true until that is
 compacted. Answers are kept for the caller's token, since another one may not see them.
 
 An answer that is older than a write which has passed meanwhile is not kept: the two overtook each
@@ -24,7 +24,7 @@ SHARE_MAX: Final = 8
 
 @value
 class Question:
-    """A range request: who asks, the request but for its consistency, and what it reads.
+    """A range request: its caller, the request without its consistency, and its keys.
 
     `end` None: the key alone, b"": all keys from it on. `revision` 0: the newest.
     """

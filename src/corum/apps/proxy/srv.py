@@ -2,8 +2,8 @@
 
 Those with TLS stand at `_etcd-client-ssl._tcp`, others at `_etcd-client._tcp`. Unless insecure ones
 are accepted, a member must prove by its certificate that it belongs to the domain, since DNS may be
-forged: the certificate names the domain, or a host below it. With a CA file any host will do: who
-is certified by that authority is one of ours.
+forged: the certificate names the domain, or a host below it. With a CA file, any host with a
+certificate of that authority is accepted.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """`etcd gateway`: passes TCP on to a cluster's client ports, whatever is spoken on it.
 
-One thread, one selector. What is read on one end of a connection is written at the other at once;
-only what the other end does not take is kept, and until it is gone nothing more is read: a slow
-client costs at most `PIECE_BYTES` in each direction. An end that says it sends no more may still
-receive.
+One thread, one selector. Bytes read at one end of a connection are written to the other at once. If
+that end does not take all of them, reading pauses, so a slow client costs at most `PIECE_BYTES` in
+each direction. An end that says it sends no more may still receive.
 
 A member that cannot be dialled gets no connections until it is reachable again, which is tried
 every `--retry-delay`. Its name is looked up again now and then, by a thread of its own.
@@ -368,7 +367,7 @@ def _is_address(host: str) -> bool:
 
 
 def _keep_alive(sock: socket.socket) -> None:
-    """Small requests go out at once; who is gone without a word is found out."""
+    """Send small requests at once, and detect peers that have vanished."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name in ("TCP_KEEPIDLE", "TCP_KEEPINTVL"):

@@ -1,7 +1,7 @@
 """The gRPC proxy's way to the cluster: members take turns, failed ones rest, calls find another.
 
-A unary call is an `Ask`. What may be repeated safely is asked again elsewhere, by the rules of the
-client library (`client.retry`); streams belong to the callers that opened them.
+A unary call is an `Ask`. Requests that are safe to repeat are retried elsewhere, by the rules of
+the client library (`client.retry`); streams belong to the callers that opened them.
 """
 
 from __future__ import annotations

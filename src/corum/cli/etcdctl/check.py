@@ -1,6 +1,6 @@
 """check perf and check datascale: load on the cluster, and a verdict.
 
-perf offers writes at a fixed rate for a minute and judges throughput, slowest request and spread.
+perf offers writes at a fixed rate for a minute and rates throughput, slowest request and spread.
 datascale writes a number of keys and tells by how much the server's memory has grown.
 """
 

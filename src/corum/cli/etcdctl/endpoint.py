@@ -52,8 +52,7 @@ def _ask_each(
     request: Message,
     show: Callable[[Printer, list[tuple[str, T]]], None],
 ) -> int:
-    """Show what the endpoints answer, each by itself; who fails is named, and the last failure ends
-    the command."""
+    """Show each endpoint's answer or failure. The last failure becomes the command's error."""
     answers: list[tuple[str, T]] = []
     failed: ClientError | None = None
     for name in endpoints(context):

@@ -1,6 +1,6 @@
 """lock and elect: a key of one's own under a name; the oldest one holds.
 
-The key lives as long as the command: it hangs on a lease that is renewed meanwhile. Whoever waits
+The key lives as long as the command: it hangs on a lease that is renewed meanwhile. Each waiter
 watches the key created before its own, so that the end of a holder wakes one waiter only.
 """
 

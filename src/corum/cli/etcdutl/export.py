@@ -1,7 +1,7 @@
 """`etcdutl export`: a member of ours handed back to Go etcd, as a data directory that it starts on.
 
 The copy is the same member: its ids, its vote, its place in the cluster. Keys go into a bbolt file.
-What the backend holds counts as a snapshot of the v2 keys and members then; only entries behind it
+The backend's content counts as a snapshot of the v2 keys and members then; only entries behind it
 are kept in the log, as they are, for a member may have promised them to its leader. So a Go etcd
 reads nothing that only we, or only etcd up to 3.5, would understand.
 """
@@ -139,7 +139,8 @@ class Told:
 
     def agree(self, rows: Rows) -> None:
         """At the end the backend decides who is a member: changes that were refused are in the log,
-        too, and without a log nothing was heard. What is so already is not said again."""
+        too, and without a log nothing was heard. Values that are already set are not written
+        again."""
         members = [Member.from_json(row) for row in rows.get(schema.MEMBERS, {}).values()]
         wanted = dict(_raft_attributes(member) for member in members)
         wanted |= dict(_attributes(m.id, m.name, m.client_urls) for m in members if m.started)

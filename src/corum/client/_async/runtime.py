@@ -134,7 +134,7 @@ class Network:
     ) -> Stream:
         """A new stream of any kind; failures to connect show when it is read.
 
-        sink: who gets its messages and its end instead of `receive`.
+        sink: gets its messages and its end instead of `receive`.
         """
         self._attach()
         call = channel.start_stream(path, metadata)
@@ -244,7 +244,8 @@ class Mailbox(Generic[T]):
             self._waiter.set_result(None)
 
     async def get(self, timeout_s: float | None = None) -> T:
-        """The oldest item. Raises TimeoutError. Who is cancelled here has taken nothing."""
+        """The oldest item. Raises TimeoutError. A task that is cancelled here has consumed
+        nothing."""
         while not self._items:
             self._waiter = asyncio.get_running_loop().create_future()
             if timeout_s is None:

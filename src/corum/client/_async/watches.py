@@ -41,7 +41,7 @@ class Watches:
     async def join(self, watching: Watching) -> None:
         """Ask for the watch on the stream, which is opened if there is none.
 
-        What becomes of it arrives as `Watching.arrived` and `Watching.parted`.
+        Results arrive through `Watching.arrived` and `Watching.parted`.
         """
         async with self._opening:
             stream = self._stream

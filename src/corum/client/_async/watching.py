@@ -1,7 +1,7 @@
 """One watch: an iterator of responses that goes on over broken streams.
 
 It is one of many on the stream of its session (`watches`), whose events it keeps until they are
-read. What is kept is bounded: a watch that is not read leaves the stream, and comes back, from the
+read. The buffer is bounded: a watch that is not read leaves the stream, and comes back, from the
 revision it has come to, when all that it kept has been read.
 """
 

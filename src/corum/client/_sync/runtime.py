@@ -1,4 +1,4 @@
-"""What the synchronous client stands on: the transport, a lock, sleeping.
+"""The primitives of the synchronous client: the transport, a lock, sleeping.
 
 A unary call waits in the transport without the GIL, on the caller's thread. Streams come through
 the transport's inbox, which one thread of the network (the pump) empties into a queue per stream;
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from corum.client.options import Options
 
     class Sink(Protocol):
-        """Who hears of a stream at once, on the pump's thread."""
+        """Receives the events of a stream at once, on the pump's thread."""
 
         def received(self, stream: Stream, message: bytes) -> None: ...
 
@@ -56,8 +56,8 @@ Work: TypeAlias = "Callable[[], None]"  # what a background can be given to run
 
 PENDING_BYTES_MAX = 64 * 1024 * 1024  # of one stream that is not read; then it is broken off
 LOOK_UP_S = 1.0
-"""Who waits looks up so often. A Ctrl-C between Python's last look at signals and the wait itself
-does not end the wait."""
+"""Waiting threads wake up at this interval. A Ctrl-C between Python's last look at signals and the
+wait itself does not end the wait."""
 PATIENT_BYTES_MAX = 4 * 1024 * 1024  # of a download; then the pump waits
 POLL_EVENTS_MAX = 1024
 BACKOFF_MAX_MS = 1_000  # a member that comes back is found within it
@@ -162,7 +162,7 @@ class Network:
     ) -> Stream:
         """A new stream of any kind; failures to connect show when it is read.
 
-        sink: who gets its messages and its end instead of `receive`.
+        sink: gets its messages and its end instead of `receive`.
         """
         return self._begin(channel, lambda: channel.start_stream(path, metadata), sink)
 
@@ -215,7 +215,8 @@ class Network:
                     stream.ended(RpcError(event[2], event[3], event[4]) if event[2] else None)
 
     def _arrived(self, transport: Transport) -> Iterator[tuple[Any, ...]]:
-        """What has arrived, at least one event unless the transport is closed."""
+        """Return the events that have arrived: at least one event unless the transport is
+        closed."""
         if not self._is_green:
             yield from transport.poll(-1, POLL_EVENTS_MAX)
             return
@@ -292,7 +293,7 @@ class Stream:
         self._transport.stream_send(self._call, message)
 
     def post(self, message: bytes) -> None:
-        """As `send`, from where nothing can be awaited."""
+        """Like `send`, for callers that cannot wait."""
         self._transport.stream_send(self._call, message)
 
     def half_close(self) -> None:

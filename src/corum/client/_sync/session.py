@@ -71,7 +71,7 @@ class Session:
         self._network = Network(options)
         self._channels: list[Channel | None] = [None] * len(self._endpoints)
         self._balancer = Balancer(len(self._endpoints))
-        # What answered last, as long as nothing fails: the short way of a call.
+        # The endpoint that answered last. Calls use it directly until one fails.
         self._way: tuple[int, Channel] | None = None
         self._token = options.token
         self._metadata = _metadata(options.token)
@@ -229,7 +229,7 @@ class Session:
     def learn(self, endpoints: Iterable[str]) -> None:
         """These are the ways to the cluster, besides those that the session was given.
 
-        What was learnt before and is not among them is forgotten.
+        Endpoints that were learnt earlier and are not among them are dropped.
         """
         tls = self.options.tls is not None
         given = {target(endpoint, tls=tls) for endpoint in self.options.endpoints}
@@ -334,7 +334,7 @@ class Session:
         return stream
 
     def stream_ended(self, stream: Stream, error: RpcError) -> ClientError | None:
-        """Learn from the end of a stream; what to tell its user, None if another one can help."""
+        """Handle the end of a stream. Returns the error for its user, or None to retry."""
         decision = retry.decide(error.code, error.text, repeatable=True, renewable=False)
         if decision != retry.ELSEWHERE:
             return from_status(error.code, error.text)
@@ -389,7 +389,7 @@ class Session:
             self._endpoints[index], self._channels[index] = endpoint, None
 
     def _forget(self, index: int) -> None:
-        """Begin nothing there any more; what is under way may end well."""
+        """Start no new calls there, but let running ones finish."""
         self._endpoints[index] = self._channels[index] = None
         self._balancer.retire(index)
         if self._way is not None and self._way[0] == index:

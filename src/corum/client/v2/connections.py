@@ -78,7 +78,7 @@ class Connections:
         return self._exchange(address, connection, verb, target, body, headers, timeout_s)
 
     def close(self) -> None:
-        """Close what is idle; what is in use closes when it has been used. Idempotent."""
+        """Close idle connections at once, and the others after their request. Idempotent."""
         with self._lock:
             self._closed = True
             idle = [one for several in self._idle.values() for one in several]

@@ -1,7 +1,7 @@
 """A lock on the v2 API, fair among its waiters: keys in order below one directory.
 
-Whoever holds the first key holds the lock; every other waiter waits for the key just before its
-own to go. A holder that dies loses its key when the TTL is over. So a holder that stalls for longer
+The owner of the first key holds the lock; every other waiter waits for the key just before its own
+to go. A holder that dies loses its key when the TTL is over. So a holder that stalls for longer
 than its TTL may think it still holds the lock: `is_acquired` asks.
 """
 

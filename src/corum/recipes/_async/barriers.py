@@ -60,8 +60,9 @@ class AsyncDoubleBarrier:
     """`count` participants begin together and end together.
 
     Guarantees: `enter` returns when `count` have entered, `leave` when all who are still alive have
-    called it; who dies does not hold the others up for longer than its session's TTL. Who died
-    before all had entered must be replaced, or nobody goes on.
+    called it. A participant that dies does not hold the others up for longer than its session's
+    TTL. A participant that dies before all have entered must be replaced, or the others keep
+    waiting.
     Keys are `<name>/waiters/...` and `<name>/ready`, as of Go's recipes.DoubleBarrier.
     """
 

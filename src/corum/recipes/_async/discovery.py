@@ -34,8 +34,8 @@ class AsyncRegistration:
     """This process as an instance of a service, for as long as its session lives.
 
     Guarantees: its key lives as long as the session, and no longer. So health is the lease: a
-    process that dies, hangs or is cut off is no instance any more after the session's TTL. Whether
-    it does its work well is for itself to judge: if not, it should `withdraw`.
+    process that dies, hangs or is cut off is no instance any more after the session's TTL. The
+    instance must check its own health, and `withdraw` when it is unhealthy.
     metadata: anything JSON can hold; `load` in it is what `LeastLoaded` goes by.
     """
 

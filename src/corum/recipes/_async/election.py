@@ -44,7 +44,7 @@ class AsyncElection:
         """Wait to be elected, with `value` for all to see; the fencing token.
 
         Raises TimeoutError, SessionExpired, ClientError; then the candidacy is withdrawn.
-        Whoever campaigns on an election that leads already waits behind itself.
+        A second campaign on an object that already leads waits behind the first.
         """
         deadline = Deadline(timeout_s, f"the leadership of {shown(self._prefix)}")
         place = await self._line.enter(to_bytes(value), deadline)

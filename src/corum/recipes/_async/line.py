@@ -1,7 +1,8 @@
 """Standing in line below a prefix: what locks, semaphores and elections have in common.
 
-Who wants something puts a key of its session below a prefix. The store's revisions order the keys:
-a smaller create revision is nearer to the front. Who waits looks at what is older than its own key.
+Each contender puts a key of its session below a prefix. The store's revisions order the keys:
+a smaller create revision is nearer to the front. A waiter watches the keys that are older than its
+own.
 """
 
 from __future__ import annotations
@@ -145,7 +146,7 @@ class AsyncLine:
             await self._session.events_of(watch, deadline)
 
     async def _wait_room(self, older: set[bytes], revision: int, deadline: Deadline) -> None:
-        """Any of them may go, so all are watched; what follows is counted without asking again."""
+        """Any of them may go, so all are watched. Events update the count without a new read."""
         watch = await self._session.watch(
             self._ahead, prefix=True, revision=revision + 1, puts=False
         )

@@ -5,7 +5,7 @@ exists, in any process, thread or task, be it Python or, for mutex and read/writ
 clientv3 on the same name. A holder that dies is out after its session's TTL. An `acquire` that
 fails, times out or is cancelled leaves no place behind.
 
-What no such lock can guarantee: that a holder notices in time that its session has ended. It may be
+No such lock can guarantee that a holder notices in time that its session has ended. It may be
 stopped (garbage collection, a suspended machine) between looking at `held` and acting, while the
 next one already holds. Therefore:
 
@@ -124,9 +124,9 @@ class AsyncMutex(AsyncLock):
 class AsyncSemaphore(AsyncLock):
     """At most `limit` holders at a time; first come, first served.
 
-    Guarantees: of places whose session lives never more than `limit` are held. What `AsyncMutex`
-    does not guarantee is not guaranteed here either.
-    All must give the same `limit`: each judges for itself whether it is among the first. There is
+    Guarantees: of places whose session lives never more than `limit` are held. The limits of
+    `AsyncMutex` apply here too.
+    All must give the same `limit`: each decides for itself whether it is among the first. There is
     no such recipe in Go; keys are `<name>/<lease id in hex>` with a number for further places.
     Every release is seen by every waiter.
     """
@@ -140,7 +140,7 @@ class AsyncReadWriteLock:
     """Many readers or one writer; a waiting writer keeps later readers out, so nobody starves.
 
     Guarantees: while a writer holds and its session lives nobody else does, while a reader does no
-    writer. What `AsyncMutex` does not guarantee is not guaranteed here either.
+    writer. The limits of `AsyncMutex` apply here too.
     `reader` and `writer` are locks of their own kind. Keys are `<name>/read/...` and
     `<name>/write/...`, as of Go's recipes.RWMutex, with which it is compatible.
     A reader that wants to write must release first, else it waits for itself.

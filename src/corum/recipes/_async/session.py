@@ -39,8 +39,8 @@ class AsyncSession:
     alive for what is left of its TTL by this machine's clock (it counts from when the renewal was
     *sent*, so it errs on the safe side). When it ends, all its keys go in one change.
     Does not guarantee that this process notices before others do: it may be paused by its machine
-    right after looking at `lost`. What must not happen twice therefore has to be guarded where it
-    happens, by the condition or the fencing token that the recipes give.
+    right after looking at `lost`. An action that must not happen twice therefore has to be guarded
+    where it happens, by the condition or the fencing token that the recipes give.
 
     One session may be shared by all threads (tasks) and recipes of a program, not by its forked
     children: there it is `lost`, with all that is held on it, and closing it does nothing. The

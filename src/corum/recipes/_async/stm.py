@@ -28,7 +28,7 @@ async def atomically(
     prefetch: Iterable[Bytes] = (),
     timeout_s: float | None = None,
 ) -> T:
-    """Run `work` until an attempt is committed; what that attempt returned.
+    """Run `work` until an attempt is committed, and return that attempt's result.
 
     Guarantees: what `work` wrote happens in one revision, and only if others have not done
     meanwhile what `isolation` forbids; else `work` is run again. Nothing blocks: of transactions

@@ -1,4 +1,4 @@
-"""Tasks for a group of workers: each is done, even if a worker dies; who asked waits for it."""
+"""Tasks for a group of workers. Each is done even if a worker dies, and has a result."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ class AsyncTasks:
 
     Guarantees: a task is stored until it has a result. It is worked at by one live worker at a
     time; when that one's session ends, another one gets it (at least once), so work should be such
-    that beginning it twice does no harm. It has exactly one result: who has lost his claim cannot
-    `finish`. Tasks are begun in the order of their submission.
+    that beginning it twice does no harm. It has exactly one result: a worker that has lost its
+    claim cannot `finish`. Tasks are begun in the order of their submission.
     The result stays until `forget`.
     """
 

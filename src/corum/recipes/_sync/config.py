@@ -44,7 +44,7 @@ class Config:
     Guarantees: settings that were published together are seen together, and never older ones after
     newer ones. Reading is local and does not fail while the cluster cannot be reached; then the
     settings are the last ones known. A follower that is slow may not see every value in between,
-    but always the last one. What is no text (UTF-8) counts as not there, and is logged.
+    but always the last one. A value that is not UTF-8 is logged and treated as missing.
     """
 
     def __init__(self, client: Client, prefix: Bytes) -> None:

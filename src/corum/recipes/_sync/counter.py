@@ -33,7 +33,7 @@ class Counter:
         return int(found.value) if found else 0
 
     def add(self, amount: int = 1) -> int:
-        """Add, or take away; what it makes."""
+        """Add `amount`, which may be negative, and return the new value."""
         value, revision = self._guess
         while True:
             total = value + amount

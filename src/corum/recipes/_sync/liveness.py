@@ -31,9 +31,10 @@ class Sighting:
 class Heartbeat(Presence):
     """Being alive in `group` under `name`, for as long as the session lives.
 
-    Guarantees: who renews is not missed; who dies, hangs or is cut off is, after the session's TTL
-    (or later, when the cluster's leader changes meanwhile). The heart beats with the renewals of
-    the session's lease: for a machine to be missed within n seconds its session needs a TTL of n.
+    Guarantees: a process that renews its session stays listed. One that dies, hangs or is cut off
+    disappears after the session's TTL, or later if the cluster's leader changes meanwhile. The
+    heart beats with the renewals of the session's lease: for a machine to be missed within n
+    seconds its session needs a TTL of n.
     """
 
     def __init__(self, session: Session, group: Bytes, name: str, info: Bytes = b"") -> None:
@@ -55,7 +56,7 @@ class Monitor:
         self._changes = self._mirror.changes()
 
     def open(self) -> Monitor:
-        """Look; who is there now is told as "joined"."""
+        """Start monitoring. Processes that are already there are reported as "joined"."""
         self._mirror.open()
         return self
 

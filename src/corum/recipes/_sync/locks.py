@@ -6,7 +6,7 @@ exists, in any process, thread or task, be it Python or, for mutex and read/writ
 clientv3 on the same name. A holder that dies is out after its session's TTL. An `acquire` that
 fails, times out or is cancelled leaves no place behind.
 
-What no such lock can guarantee: that a holder notices in time that its session has ended. It may be
+No such lock can guarantee that a holder notices in time that its session has ended. It may be
 stopped (garbage collection, a suspended machine) between looking at `held` and acting, while the
 next one already holds. Therefore:
 
@@ -125,9 +125,9 @@ class Mutex(Lock):
 class Semaphore(Lock):
     """At most `limit` holders at a time; first come, first served.
 
-    Guarantees: of places whose session lives never more than `limit` are held. What `Mutex`
-    does not guarantee is not guaranteed here either.
-    All must give the same `limit`: each judges for itself whether it is among the first. There is
+    Guarantees: of places whose session lives never more than `limit` are held. The limits of
+    `Mutex` apply here too.
+    All must give the same `limit`: each decides for itself whether it is among the first. There is
     no such recipe in Go; keys are `<name>/<lease id in hex>` with a number for further places.
     Every release is seen by every waiter.
     """
@@ -141,7 +141,7 @@ class ReadWriteLock:
     """Many readers or one writer; a waiting writer keeps later readers out, so nobody starves.
 
     Guarantees: while a writer holds and its session lives nobody else does, while a reader does no
-    writer. What `Mutex` does not guarantee is not guaranteed here either.
+    writer. The limits of `Mutex` apply here too.
     `reader` and `writer` are locks of their own kind. Keys are `<name>/read/...` and
     `<name>/write/...`, as of Go's recipes.RWMutex, with which it is compatible.
     A reader that wants to write must release first, else it waits for itself.

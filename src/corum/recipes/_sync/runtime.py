@@ -1,4 +1,4 @@
-"""What the synchronous recipes stand on: waking who waits, and work that is not interrupted."""
+"""The primitives of the synchronous recipes: waking waiters, and uninterrupted work."""
 
 from __future__ import annotations
 
@@ -50,5 +50,5 @@ class Bell:
 
 
 def to_the_end(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """What `work` gives: a thread is not cancelled."""
+    """Return the result of `work`; threads cannot be cancelled."""
     return work(*args, **kwargs)

@@ -16,8 +16,9 @@ from corum.values import NS_PER_S
 
 TOO_LONG: Final = "etcdserver: request timed out, leader transfer took too long"
 UNHEARD_NS: Final = 60 * NS_PER_S
-"""A leader that was removed stays so long for others to hear of it. Who counts its vote still could
-not go on without it, if two were left; but who is never heard again does not wait for it either."""
+"""A leader that was removed stays so long for others to hear of it. If only two members were left,
+the other one needs its vote until then. The limit keeps it from waiting for a member that never
+answers."""
 
 Done = Callable[[BaseException | None], None]
 

@@ -72,7 +72,7 @@ class Leadership:
         """Space on the disk has run out, or there is some again.
 
         A member of several that keeps silent for want of space has no leader and is none, and its
-        clients are told so. What Raft thinks meanwhile holds again afterwards.
+        clients are told so. Afterwards Raft's own view applies again.
         """
         state = self._state
         silent = state.log_full or state.backend_full

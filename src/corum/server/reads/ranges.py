@@ -182,7 +182,7 @@ class Ranges:
             answer(call, request)
 
     def cancel(self, call: int) -> None:
-        """The call is gone; what a worker does for it already is done in vain."""
+        """Forget a cancelled call. A worker that has started on it still finishes."""
         self._later.pop(call, None)
 
     @property

@@ -25,8 +25,8 @@ DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS
 class Defragmentation:
     """One rewrite at a time; commits wait meanwhile, reads and writes go on.
 
-    What a compaction has deleted leaves the file first: its last slice, then a commit, then the
-    rewrite, then the new file takes the old one's place, which a worker then frees.
+    A running compaction finishes first: its last slice, then a commit, then the rewrite, then the
+    new file takes the old one's place, which a worker then frees.
     """
 
     def __init__(

@@ -153,7 +153,7 @@ class Space:
     ) -> dict[int, Callable[[Any], Any]]:
         """The same operations for a store that is nearly full.
 
-        What does not fit any more was let in while it still did: it is carried out, as on every
+        An entry that was admitted below the quota but no longer fits is carried out, as on every
         other member, but answered with NO_SPACE, and the alarm is raised (as in etcd).
         """
 

@@ -203,7 +203,7 @@ class Applier:
                 self.lessor.detach(key)
 
     def begin_batch(self) -> None:
-        """Entries follow; who watches does not change among them, who listens may."""
+        """Prepare for a batch of entries. Listeners may be added during it, but watchers not."""
         self._watched = self.listeners.waiting or not self.watch.idle
 
     def listen(
@@ -214,7 +214,7 @@ class Applier:
         return self.listeners.listen(key, after, heard, whole=whole)
 
     def end_batch(self) -> None:
-        """Entries were applied: tell who waits for their changes."""
+        """Report the changes of the batch to watchers and listeners."""
         if not self._changes:
             return
         fresh = self._changes[self._heard :]
@@ -238,8 +238,8 @@ class Applier:
         """One round for all changes: it costs little more than one for the first of them.
 
         After a round of many messages there is a pause of about the time that their readers need:
-        what changes meanwhile comes in one message each, or they would never keep up. Whoever
-        changes what is watched must call this first.
+        what changes meanwhile comes in one message each, or they would never keep up. Call this
+        before adding or removing a watcher.
         """
         if self._changes:
             changes, self._changes, self._heard = self._changes, [], 0

@@ -19,8 +19,8 @@ BACKLOG_BATCHES: Final = 4
 """Batches that may gather while one is written."""
 RETRY_NS: Final = NS_PER_S
 IDLE_NS: Final = NS_PER_S
-"""After so long without writes the index rows that were left pending are committed, too: who reads
-then need not look through them."""
+"""After so long without writes the index rows that were left pending are committed, too, so that
+reads need not look through them."""
 
 
 class Commits:

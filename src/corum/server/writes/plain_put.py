@@ -1,7 +1,7 @@
 """The commonest log entry, read from its bytes by hand: a put of a key and a value. Pure.
 
-A follower opens every entry. What is mostly a key and a value need not be taken apart as a message
-in a message (measured: 0.4 of the time), and is applied the short way, as on the leader.
+A follower opens every entry. A plain put need not be taken apart as a message in a message
+(measured: 0.4 of the time), and is applied the short way, as on the leader.
 """
 
 from __future__ import annotations

@@ -82,7 +82,7 @@ _MISSING: Final = _Missing()
 
 
 class _Run:
-    """One template on its way; what it invokes is a run of its own, with variables of its own."""
+    """One evaluation of a template. Each invoked template has its own run and variables."""
 
     def __init__(
         self, template: Template, name: str, out: list[str], depth: int, dot: Value
