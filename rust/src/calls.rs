@@ -4,17 +4,16 @@
 //! call's id has bit 62 set and comes from a counter, since Python needs it at once.
 
 use std::collections::HashMap;
-use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use crate::conn::Conn;
 use crate::h2::IdMap;
 use crate::inbox::lock;
 
 pub const CLIENT: u64 = 1 << 62;
+pub const CALLS_MAX: usize = 1 << 20;
 const CHUNK: usize = 1024;
-const CHUNKS: usize = crate::settings::CALLS_MAX / CHUNK;
+const CHUNKS: usize = CALLS_MAX / CHUNK;
 const GENERATION_MASK: u32 = (1 << 30) - 1;
 
 /// Bytes that may wait, see `Settings`.
@@ -137,15 +136,7 @@ impl Flows {
     }
 }
 
-/// Where a call lives: a connection and the number it has there.
-#[derive(Clone)]
-pub struct Owner {
-    pub conn: Rc<Conn>,
-    pub stream: u32,
-}
-
-#[derive(Default)]
-struct Slot {
+struct Slot<Owner> {
     generation: u32,
     owner: Option<Owner>,
     deadline_ms: u64, // on the runtime's clock; 0: none
@@ -153,8 +144,8 @@ struct Slot {
 }
 
 /// The runtime thread's table of calls.
-pub struct Calls {
-    slots: Vec<Slot>,
+pub struct Calls<Owner> {
+    slots: Vec<Slot<Owner>>,
     free: Vec<u32>,
     pub clients: IdMap<u64, Owner>,
     limit: usize,
@@ -168,7 +159,7 @@ pub const TICK_MS: u64 = 10;
 /// A far deadline is looked at in between, so that reused slots never pile up timer entries.
 const TIMER_SPAN_MS: u64 = 30_000;
 
-impl Calls {
+impl<Owner: Clone> Calls<Owner> {
     pub fn new(limit: usize, flows: Arc<Flows>) -> Self {
         Calls {
             slots: Vec::new(),
@@ -191,7 +182,7 @@ impl Calls {
         let slot = match self.free.pop() {
             Some(slot) => slot,
             None if self.slots.len() < self.limit => {
-                self.slots.push(Slot::default());
+                self.slots.push(Slot { generation: 0, owner: None, deadline_ms: 0, timer_ms: 0 });
                 self.slots.len() as u32 - 1
             }
             None => return None,
@@ -206,7 +197,7 @@ impl Calls {
         Some((entry.generation as u64) << 32 | slot as u64)
     }
 
-    fn slot(&mut self, call: u64) -> Option<&mut Slot> {
+    fn slot(&mut self, call: u64) -> Option<&mut Slot<Owner>> {
         let slot = self.slots.get_mut(call as u32 as usize)?;
         let live = slot.generation == (call >> 32) as u32 && slot.owner.is_some();
         live.then_some(slot)

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use crate::core::{Core, count};
+use crate::core::Core;
 use crate::h1;
 use crate::h2;
 use crate::handshakes;
@@ -23,6 +23,7 @@ use crate::outbound::Command;
 use crate::peer::PeerInfo;
 use crate::rpc_client::RpcClient;
 use crate::server;
+use crate::stats::count;
 
 /// Settings of a listener for its connections.
 pub struct ListenerRules {
@@ -31,6 +32,13 @@ pub struct ListenerRules {
     pub http: bool,
     pub streaming: Vec<String>,
     pub plain_too: bool,
+}
+
+/// Where a call lives: a connection and the number it has there.
+#[derive(Clone)]
+pub struct Owner {
+    pub conn: Rc<Conn>,
+    pub stream: u32,
 }
 
 /// One of `connections_max`.

@@ -2,11 +2,14 @@
 //!
 //! One current-thread runtime owns every socket, so everything in `Core` is plain `Rc` and
 //! `RefCell`. Nothing here runs Python. Other threads reach it through `Shared` only.
+//!
+//! `Core` owns the connections and channels, and their protocols call back into it. So this module,
+//! `conn`, `outbound`, `channel` and the four protocols refer to each other.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::{Duration, Instant};
@@ -15,7 +18,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::calls::{Calls, Flows, TICK_MS};
 use crate::channel::{Channel, Early};
-use crate::conn::Conn;
+use crate::conn::{Conn, Owner};
 use crate::direct::Direct;
 use crate::forks::Home;
 use crate::grpc::code::DEADLINE_EXCEEDED;
@@ -24,44 +27,9 @@ use crate::handshakes::Failures;
 use crate::inbox::{Batch, Event, Inbox};
 use crate::loan::Desk;
 use crate::outbound::Outbound;
+use crate::peer::PeerInfo;
 use crate::settings::Rules;
-
-macro_rules! stats {
-    ($($name:ident),+ $(,)?) => {
-        /// Counters since the start.
-        #[derive(Default)]
-        pub struct Stats { $(pub $name: AtomicU64),+ }
-
-        impl Stats {
-            pub fn all(&self) -> Vec<(&'static str, u64)> {
-                vec![$((stringify!($name), self.$name.load(Relaxed))),+]
-            }
-        }
-    };
-}
-
-stats!(
-    grpc_received_bytes,
-    grpc_sent_bytes,
-    http_received_bytes,
-    http_sent_bytes,
-    accepted,
-    accept_errors,
-    accept_waits,
-    tls_errors,
-    protocol_errors,
-    keepalive_goaways,
-    stale_replies,
-    calls_started,
-    calls_refused,
-    connections,
-    calls,
-    partial_bytes,
-);
-
-pub fn count(counter: &AtomicU64, by: u64) {
-    counter.fetch_add(by, Relaxed);
-}
+use crate::stats::Stats;
 
 /// State shared by Python's threads and the runtime thread.
 pub struct Shared {
@@ -80,7 +48,7 @@ pub struct Shared {
 pub struct Core {
     pub shared: Arc<Shared>,
     pub rules: Arc<Rules>,
-    pub calls: RefCell<Calls>,
+    pub calls: RefCell<Calls<Owner>>,
     pub conns: RefCell<IdMap<u64, Rc<Conn>>>,
     pub listeners: RefCell<HashMap<u64, Rc<Notify>>>,
     /// For connections of limited listeners; None: any number.
@@ -172,6 +140,12 @@ impl Core {
         {
             waker.wake_by_ref();
         }
+    }
+
+    pub fn handshake_failed(&self, listener: u64, peer: PeerInfo, reason: String) {
+        let Some(untold) = self.failures.borrow_mut().add() else { return };
+        let peer = Arc::new(peer);
+        self.push(|_| Event::HandshakeFailed { listener, peer, reason, untold });
     }
 
     pub fn flush_events(self: &Rc<Self>, waker: &Waker) {

@@ -7,8 +7,6 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::PyDict;
 
-use crate::inbox::Headers;
-
 pyo3::create_exception!(
     corum._transport,
     TransportError,
@@ -96,7 +94,7 @@ pub fn rpc_error(py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
     Ok(CLASS.get_or_try_init(py, make)?.bind(py).clone())
 }
 
-pub fn rpc(py: Python<'_>, code: u32, text: String, metadata: Headers) -> PyErr {
+pub fn rpc(py: Python<'_>, code: u32, text: String, metadata: Vec<(String, String)>) -> PyErr {
     let error = rpc_error(py).and_then(|class| class.call1((code, text, metadata)));
     error.map_or_else(|failure| failure, PyErr::from_value)
 }

@@ -8,10 +8,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::calls::Owner;
 use crate::chunked::{self, Piece};
-use crate::conn::{Ctx, ListenerRules, Next};
-use crate::core::{Core, count};
+use crate::conn::{Ctx, ListenerRules, Next, Owner};
+use crate::core::Core;
 use crate::direct;
 use crate::grpc::code::{CANCELLED, RESOURCE_EXHAUSTED};
 use crate::http;
@@ -19,6 +18,7 @@ use crate::inbox::{Event, Headers, HttpHead, SharedHeaders};
 use crate::io::Io;
 use crate::outbound::Command;
 use crate::peer::PeerInfo;
+use crate::stats::count;
 
 const HEADERS_MAX: usize = 256;
 /// Bytes of a streamed body that Python has not consumed yet.

@@ -5,9 +5,6 @@ use std::time::{Duration, Instant};
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-use crate::core::Core;
-use crate::inbox::Event;
-use crate::peer::PeerInfo;
 use crate::rate::Rate;
 
 /// Failures reported in a burst. After that one is reported per `TOLD_EVERY`, so that a retrying
@@ -26,16 +23,14 @@ impl Default for Failures {
     }
 }
 
-impl Core {
-    pub fn handshake_failed(&self, listener: u64, peer: PeerInfo, reason: String) {
-        let mut failures = self.failures.borrow_mut();
-        if failures.rate.add(Instant::now()) > TOLD_AT_ONCE {
-            failures.untold += 1;
-            return;
+impl Failures {
+    /// Count a failure. If it is to be reported, returns how many were left out before it.
+    pub fn add(&mut self) -> Option<u64> {
+        if self.rate.add(Instant::now()) > TOLD_AT_ONCE {
+            self.untold += 1;
+            return None;
         }
-        let untold = std::mem::take(&mut failures.untold);
-        let peer = std::sync::Arc::new(peer);
-        self.push(|_| Event::HandshakeFailed { listener, peer, reason, untold });
+        Some(std::mem::take(&mut self.untold))
     }
 }
 

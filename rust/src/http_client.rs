@@ -3,10 +3,9 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use crate::calls::Owner;
 use crate::channel::Channel;
 use crate::chunked::{self, Piece};
-use crate::conn::{Ctx, Next};
+use crate::conn::{Ctx, Next, Owner};
 use crate::core::Core;
 use crate::grpc::code;
 use crate::h1::STREAMED_BYTES_MAX;

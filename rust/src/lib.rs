@@ -6,6 +6,7 @@
 //! `grpc`, `http`, `chunked` and `x509` are pure, `records` serves clients,
 //! `log_records` restarts. The boundary is `src/corum/_transport.pyi`.
 
+mod batches;
 mod calls;
 mod cert_files;
 mod channel;
@@ -37,8 +38,10 @@ mod records;
 mod rpc_client;
 mod server;
 mod settings;
+mod stats;
 mod tls;
 mod transport;
+mod url;
 mod verifiers;
 mod x509;
 

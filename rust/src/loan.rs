@@ -12,11 +12,11 @@
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
-use crate::core::{Stats, count};
 use crate::grpc;
 use crate::h2;
 use crate::inbox::lock;
 use crate::io::Socket;
+use crate::stats::{Stats, count};
 
 /// The borrower's report.
 #[derive(Default)]

@@ -5,16 +5,16 @@ use std::rc::Rc;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::calls::Owner;
 use crate::channel::Channel;
-use crate::conn::{Ctx, Next};
-use crate::core::{Core, count};
+use crate::conn::{Ctx, Next, Owner};
+use crate::core::Core;
 use crate::grpc::{self, Assembler, Message, Status};
 use crate::h2::{self, Connection, Input, Role};
 use crate::hpack::Fields;
 use crate::http;
 use crate::inbox::{Event, Headers, lock};
 use crate::outbound::{Command, OVERFULL};
+use crate::stats::count;
 
 type Outcome = Result<Vec<u8>, (u32, String, Headers)>;
 

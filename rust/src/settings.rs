@@ -7,7 +7,7 @@ use std::time::Duration;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-use crate::calls::Marks;
+use crate::calls::{CALLS_MAX, Marks};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MethodKind {
@@ -50,8 +50,6 @@ pub struct Rules {
 pub struct Settings {
     pub rules: Arc<Rules>,
 }
-
-pub const CALLS_MAX: usize = 1 << 20;
 
 fn method_kind(name: &str) -> PyResult<MethodKind> {
     match name {

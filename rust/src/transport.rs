@@ -12,20 +12,23 @@ use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyAnyMethods, PyBytes, PyDict, PyList, PySequence, PyTuple};
 use tokio::sync::Notify;
 
+use crate::batches::each;
 use crate::calls::{CLIENT, Flows, Level};
 use crate::channel::{self, ChannelSettings};
-use crate::core::{Core, Shared, Stats, count};
+use crate::core::{Core, Shared};
 use crate::direct::{Direct, Written};
 use crate::errors;
 use crate::forks::Home;
 use crate::http;
 use crate::inbox::{Event, Headers, Inbox, lock};
-use crate::listener::{self, Listener, Url};
+use crate::listener::{self, Listener};
 use crate::loan::{Answer, Desk};
 use crate::outbound::{Command, LARGE_BYTES, Outbound, dispatch};
 use crate::queue::Piece;
 use crate::settings::Settings;
+use crate::stats::{Stats, count};
 use crate::tls::{Acceptor, ServerTls};
+use crate::url::Url;
 
 #[pyclass(frozen, module = "corum._transport")]
 pub struct Transport {
@@ -80,23 +83,6 @@ async fn tick(core: Rc<Core>) {
             core.tick();
         }
     }
-}
-
-/// The items of a batch; a list costs no call per item.
-pub fn each(
-    batch: &Bound<'_, PyAny>,
-    mut act: impl FnMut(&Bound<'_, PyTuple>) -> PyResult<()>,
-) -> PyResult<()> {
-    if let Ok(list) = batch.cast::<PyList>() {
-        for item in list {
-            act(item.cast::<PyTuple>()?)?;
-        }
-        return Ok(());
-    }
-    for item in batch.cast::<PySequence>()?.try_iter()? {
-        act(item?.cast::<PyTuple>()?)?;
-    }
-    Ok(())
 }
 
 fn call_and_bytes<'py>(item: &Bound<'py, PyTuple>) -> PyResult<(u64, Bound<'py, PyBytes>)> {

@@ -15,6 +15,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use tokio::net::{TcpStream, UnixStream};
 
+use crate::batches::each;
 use crate::conn::{Conn, Protocol};
 use crate::core::{Core, Shared};
 use crate::errors;
@@ -22,12 +23,11 @@ use crate::grpc::code;
 use crate::http_client::{HttpClient, Request};
 use crate::inbox::{Headers, lock};
 use crate::io::{Io, Socket};
-use crate::listener::{Address, Url};
 use crate::outbound::{Command, OVERFULL};
 use crate::rpc_client::{RpcClient, Sink, Start, Waiter};
 use crate::settings::nonzero;
 use crate::tls::{ClientRules, ClientTls};
-use crate::transport::each;
+use crate::url::{Address, Url};
 
 pub struct Settings {
     pub tls: Arc<ClientRules>,

@@ -255,10 +255,8 @@ impl<T, F> Connection<T, F> {
     }
 
     fn check_order(&mut self, kind: u8, flags: u8, id: u32) -> Result<(), Fatal> {
-        if !self.settings_seen {
-            if kind != kind::SETTINGS || flags & flag::ACK != 0 {
-                return Err(Fatal(code::PROTOCOL, "the first frame must be SETTINGS"));
-            }
+        if !self.settings_seen && (kind != kind::SETTINGS || flags & flag::ACK != 0) {
+            return Err(Fatal(code::PROTOCOL, "the first frame must be SETTINGS"));
         }
         let continued = self.pending.as_ref().map(|pending| pending.id);
         match (continued, kind) {

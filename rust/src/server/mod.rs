@@ -10,9 +10,8 @@ use std::time::{Duration, Instant};
 
 use pyo3::sync::PyOnceLock;
 
-use crate::calls::Owner;
-use crate::conn::{Ctx, ListenerRules, Next, Protocol};
-use crate::core::{Core, count};
+use crate::conn::{Ctx, ListenerRules, Next, Owner, Protocol};
+use crate::core::Core;
 use crate::grpc::{self, Assembler, Message, Status};
 use crate::h2::{self, Block, Connection, Input, Role};
 use crate::hpack::Fields;
@@ -23,6 +22,7 @@ use crate::peer::PeerInfo;
 use crate::queue::Piece;
 use crate::rate::Rate;
 use crate::settings::{MethodKind, Rules};
+use crate::stats::count;
 
 /// The request in a block of headers.
 enum Request {

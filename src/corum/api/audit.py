@@ -109,7 +109,7 @@ class Audit:
         return handle
 
     def note_v2(
-        self, call: int, verb: str, path: str, headers: Mapping[str, str], peer: Any
+        self, call: int, verb: str, path: str, headers: Mapping[str, str], peer: object
     ) -> None:
         """A request of the v2 API begins."""
         header = headers.get("authorization", "")

@@ -4,7 +4,7 @@ other members, workers, the log."""
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum import _transport
 from corum.api.grpc.dispatch import Calls, Event, Handler
@@ -55,7 +55,7 @@ class HttpPort(Protocol):
         target: str,
         headers: Sequence[tuple[str, str]],
         body: bytes,
-        peer: Any,
+        peer: object,
         /,
     ) -> None: ...
 

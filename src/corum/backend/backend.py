@@ -14,12 +14,9 @@ brings back the rest from the consistent index on, which every committed batch c
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from corum.backend.layers import Overlay
-
-Row = tuple[bytes, bytes]
+from corum.backend.layers import Overlay, Row
 
 
 class BackendError(Exception):

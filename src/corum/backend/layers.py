@@ -14,8 +14,7 @@ from itertools import islice
 from operator import countOf, itemgetter
 from typing import Final, Protocol, cast
 
-from corum.backend.backend import Row
-
+Row = tuple[bytes, bytes]
 Data = dict[bytes, bytes | None]
 
 _Slice = tuple[Data, list[bytes], int, int]

@@ -66,7 +66,7 @@ PROMPT: Final = "corum> "
 @click.option(
     "--flag", multiple=True, help="a flag of etcd: --x=y for all members, NAME:--x=y for one"
 )
-def cluster(command: tuple[str, ...], directory: Path, **options: Any) -> None:
+def cluster(command: tuple[str, ...], directory: Path, **options: object) -> None:
     """Run several members on this machine, or send COMMAND to a running cluster."""
     try:
         if command:

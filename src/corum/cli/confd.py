@@ -118,7 +118,7 @@ def confd(
     detailed_exitcode: bool,
     diff: bool,
     user: str | None,
-    **given: Any,
+    **given: object,
 ) -> None:
     """Keep configuration files up to date with keys in etcd, as confd does.
 

@@ -128,7 +128,7 @@ class Address(click.ParamType[tuple[str, int]]):
         self._usual_port = usual_port
 
     def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[str, int]:
         if isinstance(value, tuple):
             return cast("tuple[str, int]", value)

@@ -51,7 +51,7 @@ _path = click.option(
 @_path
 @cluster_options
 @click.pass_context
-def dns(context: click.Context, **options: Any) -> None:
+def dns(context: click.Context, **options: object) -> None:
     """Answer DNS queries from services in etcd, in the format of SkyDNS and CoreDNS."""
     if context.invoked_subcommand is None:
         _serve(options)
@@ -163,7 +163,7 @@ def _signals() -> Generator[Callable[[float], bool]]:
 @click.argument("name")
 @_path
 @cluster_options
-def unregister(name: str, path: str, **options: Any) -> None:
+def unregister(name: str, path: str, **options: object) -> None:
     """Delete all services of NAME, and of the names below it."""
     from corum.apps.dns.records import path_of
 
@@ -179,7 +179,7 @@ def unregister(name: str, path: str, **options: Any) -> None:
 @click.argument("name", default=".")
 @_path
 @cluster_options
-def list_(name: str, path: str, **options: Any) -> None:
+def list_(name: str, path: str, **options: object) -> None:
     """Show all services below NAME."""
     from rich.console import Console
     from rich.table import Table

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -27,7 +27,7 @@ _COLORS: Final = {"critical": "red", "warning": "yellow", "note": "cyan"}
     help="of --listen-metrics-urls, where the client URLs show no metrics",
 )
 @cluster_options
-def doctor(as_json: bool, metrics_port: int | None, **options: Any) -> None:
+def doctor(as_json: bool, metrics_port: int | None, **options: object) -> None:
     """Examine a cluster of corum or etcd members and print problems.
 
     One endpoint is enough: the command finds the other members by their advertised client URLs.

@@ -8,7 +8,6 @@ import signal
 import socket
 import sys
 from collections.abc import Sequence
-from typing import Any
 
 from corum.addresses import BadAddress, parse, split
 from corum.apps.proxy import srv
@@ -47,7 +46,7 @@ def start(values: Values) -> int:
     return 0
 
 
-def _say(level: str, message: str, **fields: Any) -> None:
+def _say(level: str, message: str, **fields: object) -> None:
     _log.log(level, message, fields)
 
 

@@ -6,7 +6,7 @@ import gc
 import signal
 import sys
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from corum import _transport
 from corum.addresses import split
@@ -152,7 +152,7 @@ def _way_home(
     )
 
 
-def _say(level: str, message: str, **fields: Any) -> None:
+def _say(level: str, message: str, **fields: object) -> None:
     _log.log(level, message, fields)
 
 

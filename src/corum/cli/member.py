@@ -49,7 +49,7 @@ def member() -> None:
 )
 @cluster_options
 def replace(
-    old: str, new_peer_url: str, name: str | None, timeout_s: float, **options: Any
+    old: str, new_peer_url: str, name: str | None, timeout_s: float, **options: object
 ) -> None:
     """Replace the member OLD by a new member at NEW-PEER-URL.
 

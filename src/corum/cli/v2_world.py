@@ -42,7 +42,7 @@ def discovery() -> None:
     help="number of members of the new cluster",
 )
 @cluster_options
-def new(size: int, **options: Any) -> None:
+def new(size: int, **options: object) -> None:
     """Create a token and print its URL, for `etcd --discovery URL` on every new member."""
     path = f"{REGISTRY}/{uuid.uuid4().hex}"
     form = {"value": str(size), "prevExist": "false"}
@@ -57,7 +57,7 @@ def new(size: int, **options: Any) -> None:
 @click.option("--prefix", default="", help="prefix of the v3 keys")
 @click.option("--overwrite", is_flag=True, help="overwrite existing v3 keys")
 @cluster_options
-def copy_v2(below: str, prefix: str, overwrite: bool, **options: Any) -> None:
+def copy_v2(below: str, prefix: str, overwrite: bool, **options: object) -> None:
     """Copy v2 keys to v3 keys, with a lease for each TTL. The v2 keys remain.
 
     If a key changes during the copy, either its old or its new value is copied. Hidden directories

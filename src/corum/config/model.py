@@ -114,7 +114,7 @@ def _settings(cls: type[T]) -> type[T]:
                 flag, default.group, default.kind, default.default, default.help, default.is_idle
             )
 
-    def init(self: T, **given: Any) -> None:
+    def init(self: T, **given: object) -> None:
         for name, found in defaults.items():
             setattr(self, name, given.pop(name, found))
         assert not given, f"no such settings: {', '.join(given)}"

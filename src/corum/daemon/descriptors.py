@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import resource
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from corum._transport import Transport
 from corum.telemetry.process_metrics import fd_limit, open_fds
@@ -64,7 +64,7 @@ class Watch:
         self.due_ns = now_ns + LOOK_NS
         used, limit = open_fds(), fd_limit()
         if limit > 0 and used >= limit // 5 * 4:
-            fields: dict[str, Any] = {"used": used, "limit": limit}
+            fields: dict[str, object] = {"used": used, "limit": limit}
             self._say("warn", "80% of file descriptors are used", **fields)
         found = self._transport.stats()
         if found["accept_errors"] > self._errors:

@@ -112,5 +112,5 @@ class Member:
         self.stop()
 
 
-def _quiet(level: str, message: str, **fields: Any) -> None:
+def _quiet(level: str, message: str, **fields: object) -> None:
     """Says nothing."""

@@ -13,7 +13,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from mypy_extensions import mypyc_attr
 
@@ -38,7 +38,7 @@ NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of a full disk. The failed write is repeated, because space may be freed later."""
 
 
-def _silent(level: str, message: str, **fields: Any) -> None:
+def _silent(level: str, message: str, **fields: object) -> None:
     """Nobody reads lines."""
 
 

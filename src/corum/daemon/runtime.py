@@ -320,7 +320,7 @@ class Runtime:
         """Where the node keeps snapshots: with the log."""
         return self.log
 
-    def transition(self, level: str, message: str, **fields: Any) -> None:
+    def transition(self, level: str, message: str, **fields: object) -> None:
         """A line for operators."""
         self._say(level, message, **fields)
 

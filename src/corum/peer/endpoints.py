@@ -201,7 +201,7 @@ class Endpoints:
     def _downgrade(self, call: int) -> None:
         node = self._node
 
-        def told(*_: Any) -> None:
+        def told(*_: object) -> None:
             enabled = node.members.downgrade_target is not None
             self._peers.reply(call, 200, "true" if enabled else "false")
 
@@ -232,5 +232,5 @@ def _now(node: Node) -> str:
     return f"{when:%Y-%m-%dT%H:%M:%S}.{ns % 1_000_000_000:09d}Z"
 
 
-def _dumps(found: Any) -> str:
+def _dumps(found: object) -> str:
     return json.dumps(found, separators=(",", ":"))

@@ -40,7 +40,7 @@ UNREADABLE_MAX: Final = 64
 class World(Protocol):
     """The process, as far as peers need it."""
 
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
     def removed(self) -> None: ...
 
 
@@ -282,11 +282,11 @@ class Peers:
             message = rules.REFUSED.get(text.strip(), "request to remote peer refused")
             self._say("warn", message, error=text.strip(), **{"remote-peer-id": f"{member:x}"})
 
-    def note(self, text: str, member: int, level: str = "info", **fields: Any) -> None:
+    def note(self, text: str, member: int, level: str = "info", **fields: object) -> None:
         """A line about a member."""
         self._say(level, text, **{"remote-peer-id": f"{member:x}"}, **fields)
 
-    def _say(self, level: str, text: str, **fields: Any) -> None:
+    def _say(self, level: str, text: str, **fields: object) -> None:
         local = {"local-member-id": f"{self.node.members.local:x}"}
         self._world.transition(level, text, **local, **fields)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from corum.values import NS_PER_MS, NS_PER_S
 
@@ -88,7 +88,7 @@ class Prober:
         self._peers.post(member, TARGET, [], b"", TIMEOUT_MS, done, verb="GET")
 
     def _say(self, member: int, health: Health, now_ns: int) -> None:
-        fields: dict[str, Any] = {**NAME, "rtt": f"{health.trip_ns / NS_PER_MS:g}ms"}
+        fields: dict[str, object] = {**NAME, "rtt": f"{health.trip_ns / NS_PER_MS:g}ms"}
         health.say_ns = now_ns + (SAY_AFTER_FAILURE_NS if health.error else SAY_NS)
         if health.error:
             text = "prober detected unhealthy status"

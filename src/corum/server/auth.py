@@ -95,7 +95,7 @@ class World(Protocol):
     @property
     def secrets(self) -> Random: ...
     def unix_time_ns(self) -> int: ...
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class Auth:
@@ -308,7 +308,7 @@ class Auth:
         """
         job = self.store.password_check(request.name, request.password)
 
-        def checked(matches: Any) -> None:
+        def checked(matches: object) -> None:
             if not matches:
                 raise errors.AUTH_FAILED()
             is_simple = isinstance(self.tokens, SimpleTokens)
@@ -319,7 +319,7 @@ class Auth:
             message = internal.SerializeToString()
             self._proposals.add(op.AUTHENTICATE, message, internal, call, answer)
 
-        def answer(_: Any, result: Any) -> None:
+        def answer(_: object, result: object) -> None:
             if self.store.revision == job.revision or isinstance(result, errors.EtcdError):
                 self._out.answer(call, result)
             else:

@@ -84,7 +84,7 @@ class Logins:
             self._jobs.start_login(run, self._ended(who, done))
 
     def _ended(self, who: Visitor, done: Done) -> Done:
-        def ended(result: Any) -> None:
+        def ended(result: object) -> None:
             self._running -= 1
             self._next()
             if result:
@@ -101,7 +101,7 @@ class Logins:
 
         return ended
 
-    def _answer(self, who: Visitor, done: Done, result: Any) -> None:
+    def _answer(self, who: Visitor, done: Done, result: object) -> None:
         for one in {who, Visitor("", who.address), ANYBODY}:
             left = self._open[one] - 1
             if left:
@@ -152,7 +152,7 @@ class Logins:
         name = who.user[:NAME_CHARACTERS]
         self._say("invalid authentication was requested", user=name, address=who.address)
 
-    def _say(self, message: str, **fields: Any) -> None:
+    def _say(self, message: str, **fields: object) -> None:
         self._tell("warn", message, **fields)
 
 

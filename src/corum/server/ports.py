@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import Any, Protocol, TypeAlias
+from typing import Protocol, TypeAlias
 
 from corum.auth import JwtTokens, SimpleTokens
 from corum.auth.passwords import COST_DEFAULT
@@ -95,7 +95,7 @@ class NodeConfig:
 class Say(Protocol):
     """Writes a line for operators: `say(level, message, **fields)`."""
 
-    def __call__(self, level: str, message: str, **fields: Any) -> None: ...
+    def __call__(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class Jobs(Protocol):
@@ -203,7 +203,7 @@ class Ports(Protocol):
         """Random numbers that nobody can predict (tokens)."""
         ...
 
-    def transition(self, level: str, message: str, **fields: Any) -> None:
+    def transition(self, level: str, message: str, **fields: object) -> None:
         """Write a line for operators."""
         ...
 

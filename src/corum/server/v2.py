@@ -195,5 +195,5 @@ def _text(found: Any) -> str:
     return found if isinstance(found, str) else text_of(found)
 
 
-def _nobody_waits(call: Any, result: Any) -> None:
+def _nobody_waits(call: Any, result: object) -> None:
     """Nobody asked for a SYNC."""

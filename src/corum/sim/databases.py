@@ -56,7 +56,7 @@ class Databases:
         self._machine.disk.check_room()
         return _File()
 
-    def discard(self, file: Any) -> None:
+    def discard(self, file: object) -> None:
         """It will not be whole."""
 
     def keep(self, file: Any, index: int) -> int:
@@ -66,7 +66,7 @@ class Databases:
         self._machine.effect("database: kept")
         return 0
 
-    def prepare(self, file: Any, index: int, term: int) -> int:
+    def prepare(self, file: object, index: int, term: int) -> int:
         """Make a backend of it."""
         self._machine.disk.received[index] = self._made(index, term)
         self._machine.effect("database: prepared")

@@ -391,7 +391,7 @@ class SimMember:
         """`.snap` files of the log."""
         self.disk.save(snapshot)
 
-    def transition(self, level: str, message: str, **fields: Any) -> None:
+    def transition(self, level: str, message: str, **fields: object) -> None:
         """A line for operators."""
         self.world.trace(f"{level}: {message}")
 
@@ -421,7 +421,7 @@ class SimMember:
         """There are no others."""
         raise Violation(f"a lone member sends {messages}")
 
-    def install(self, snapshot: Any) -> None:
+    def install(self, snapshot: Snapshot) -> None:
         """A lone member never receives a snapshot."""
         raise Violation("a lone member got a snapshot")
 

@@ -77,7 +77,7 @@ def spawn(process: Process) -> None:
     _advance(process, None)
 
 
-def _advance(process: Process, result: Any) -> None:
+def _advance(process: Process, result: object) -> None:
     try:
         wait = process.send(result)
     except StopIteration:

@@ -206,7 +206,7 @@ class V2Stream:
                 self.heard.append(current[0])
             current[0].events += [json.loads(line) for line in data.splitlines()]
 
-        def end(*_: Any) -> None:
+        def end(*_: object) -> None:
             if done:
                 return
             done.append(True)

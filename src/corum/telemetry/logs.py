@@ -137,26 +137,26 @@ class Logger:
         self.name = name
         self._bound = bound or {}
 
-    def bind(self, **fields: Any) -> Logger:
+    def bind(self, **fields: object) -> Logger:
         """A logger whose records all carry these fields first."""
         return Logger(self.name, {**self._bound, **fields})
 
-    def info(self, message: str, /, **fields: Any) -> None:
+    def info(self, message: str, /, **fields: object) -> None:
         """A transition that an operator may want to see."""
         if _log.level <= 0:
             self._write("info", message, fields)
 
-    def warn(self, message: str, /, **fields: Any) -> None:
+    def warn(self, message: str, /, **fields: object) -> None:
         """Something is slow, refused or odd; we go on."""
         if _log.level <= 1:
             self._write("warn", message, fields)
 
-    def error(self, message: str, /, **fields: Any) -> None:
+    def error(self, message: str, /, **fields: object) -> None:
         """Something failed. Nothing logs this in normal operation."""
         if _log.level <= 2:
             self._write("error", message, fields)
 
-    def fatal(self, message: str, /, **fields: Any) -> None:
+    def fatal(self, message: str, /, **fields: object) -> None:
         """The last line before the process ends; ending it is the caller's."""
         self._write("fatal", message, fields)
 
@@ -165,7 +165,7 @@ class Logger:
         if LEVELS[level] >= _log.level:
             self._write(level, message, fields)
 
-    def bug(self, message: str, error: BaseException, **fields: Any) -> None:
+    def bug(self, message: str, error: BaseException, **fields: object) -> None:
         """An exception that should not have happened, with its stack."""
         import traceback  # 2 ms that only a bug pays
 

@@ -122,7 +122,7 @@ class Registry:
         self._metrics: dict[str, tuple[str, str, Any]] = {}
         self._collectors: list[Callable[[], Iterable[str]]] = []
 
-    def _add(self, name: str, kind: str, meaning: str, metric: Any) -> None:
+    def _add(self, name: str, kind: str, meaning: str, metric: object) -> None:
         assert name not in self._metrics, f"metric {name} declared twice"
         self._metrics[name] = (kind, meaning, metric)
 

@@ -65,7 +65,7 @@ def _loads_deep(text: str) -> Any:
             name, at = _name(text, at)
 
 
-def _put(inside: _Container, name: str, found: Any) -> None:
+def _put(inside: _Container, name: str, found: object) -> None:
     if isinstance(inside, dict):
         inside[name] = found
     else:

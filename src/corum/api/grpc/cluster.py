@@ -57,7 +57,7 @@ class ClusterService(Service):
         node.reconfiguration.check_add(member)
         kind = raftpb.ConfChangeAddLearnerNode if request.isLearner else raftpb.ConfChangeAddNode
 
-        def answer(_: Any, result: Any) -> None:
+        def answer(_: object, result: object) -> None:
             if isinstance(result, BaseException):
                 node.out.error(call, result)
                 return
@@ -115,7 +115,7 @@ class ClusterService(Service):
     def _change(self, call: int, kind: int, member: int, context: bytes, response: Any) -> None:
         node = self.node
 
-        def answer(_: Any, result: Any) -> None:
+        def answer(_: object, result: object) -> None:
             if isinstance(result, BaseException):
                 node.out.error(call, result)
             else:

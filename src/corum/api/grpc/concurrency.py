@@ -64,7 +64,7 @@ class Errand:
         self.node.streams.long_calls[self.call] = self
         self.resume(None)
 
-    def resume(self, result: Any) -> None:
+    def resume(self, result: object) -> None:
         """The step's result, or the error that came of it."""
         try:
             if isinstance(result, BaseException):
@@ -95,7 +95,7 @@ class Errand:
             self._told = True
             raise errors.CLIENT_CANCELED()
 
-    def _end(self, result: Any) -> None:
+    def _end(self, result: object) -> None:
         node = self.node
         node.streams.long_calls.pop(self.call, None)
         if self._gone:

@@ -250,7 +250,7 @@ def _learner_serves(path: str, message: bytes) -> bool:
 def _unimplemented(path: str) -> Callable[..., None]:
     service, _, name = path[1:].partition("/")
 
-    def refuse(*_: Any) -> None:
+    def refuse(*_: object) -> None:
         raise errors.EtcdError(errors.UNIMPLEMENTED, f"unknown method {name} for service {service}")
 
     return refuse

@@ -324,7 +324,7 @@ def _is_repeated(field: Any) -> bool:
     return field.label == field.LABEL_REPEATED if repeated is None else bool(repeated)
 
 
-def _shown(found: Any) -> str:
+def _shown(found: object) -> str:
     return json.dumps(found)[:100].encode(errors="replace").decode()
 
 

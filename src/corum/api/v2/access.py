@@ -79,7 +79,7 @@ class Access:
         return self._node.auth.gate.enabled or self.rights.enabled
 
     def with_right(
-        self, call: int, right: Right, headers: dict[str, str], peer: Any, then: Then
+        self, call: int, right: Right, headers: dict[str, str], peer: object, then: Then
     ) -> None:
         """`then()` if the caller has the right or nobody needs it, else 401."""
 
@@ -114,7 +114,7 @@ class Access:
         path: str,
         recursive: bool,
         headers: dict[str, str],
-        peer: Any,
+        peer: object,
         then: Then,
     ) -> None:
         """`then()` if the caller may read or write (by `verb`) the key, else 401 with code 110."""
@@ -132,7 +132,7 @@ class Access:
         else:
             then()
 
-    def with_user(self, call: int, headers: dict[str, str], peer: Any, then: Then) -> None:
+    def with_user(self, call: int, headers: dict[str, str], peer: object, then: Then) -> None:
         """`then()` for any user, else 401 with code 110; only while v3 authentication is on."""
 
         def known(caller: Caller) -> None:
@@ -194,7 +194,7 @@ class Access:
 
     # ---- who calls
 
-    def _identify(self, call: int, headers: dict[str, str], peer: Any, known: Known) -> None:
+    def _identify(self, call: int, headers: dict[str, str], peer: object, known: Known) -> None:
         """`known(caller)`, perhaps later: by password, token or certificate."""
         header = headers.get("authorization", "")
         guarded = self._node.auth.gate.enabled
@@ -211,7 +211,7 @@ class Access:
         users = self.rights.users if self.rights.enabled else {}
         return rights.with_root_role(users[name]) if name in users else None
 
-    def _by_token(self, call: int, token: str, peer: Any, known: Known) -> None:
+    def _by_token(self, call: int, token: str, peer: object, known: Known) -> None:
         """Identify the caller as in v3: by token, or by certificate if there is none."""
 
         def again() -> None:
@@ -233,7 +233,7 @@ class Access:
             v2_user = None if token else self._certified(peer)
             known(Caller(user, auth.store.is_root(user), v2_user))
 
-    def _by_password(self, call: int, name: str, password: str, peer: Any, known: Known) -> None:
+    def _by_password(self, call: int, name: str, password: str, peer: object, known: Known) -> None:
         """The password may be that of a user of the cluster, of the v2 API, or of both."""
         store = self._node.auth.store
         users = self.rights.users if self.rights.enabled else {}
@@ -280,7 +280,7 @@ class Access:
     ) -> None:
         """`then(result)` of a job about a password, by a worker."""
 
-        def done(result: Any) -> None:
+        def done(result: object) -> None:
             if isinstance(result, BaseException):
                 self.failed(call, result)
             else:
@@ -342,11 +342,11 @@ class Access:
         """A JSON answer."""
         self._front.answer(call, Answer(status, (JSON, self._cluster), text.encode()))
 
-    def failed(self, call: int, error: Any) -> None:
+    def failed(self, call: int, error: object) -> None:
         """A wait failed: answer the error, if the client is still there."""
         self.go_on(call, lambda: self.error(call, error))
 
-    def error(self, call: int, error: Any) -> None:
+    def error(self, call: int, error: object) -> None:
         """End a call: with a Refused's own words, with 500 for anything else."""
         self._open.discard(call)
         status, text = 500, "Internal Server Error"

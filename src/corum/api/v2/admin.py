@@ -188,7 +188,7 @@ class Admin:
         node = self._node
         node.out.converters[call] = _Pending(self, call)
 
-        def answer(_: Any, result: Any) -> None:
+        def answer(_: object, result: object) -> None:
             node.out.converters.pop(call, None)
             if isinstance(result, Exception):
                 self._refuse(call, result, f"{member:x}")
@@ -324,7 +324,7 @@ def _as_list(found: object) -> list[object]:
     return cast("list[object]", found) if isinstance(found, list) else [None]
 
 
-def _dumps(found: Any) -> str:
+def _dumps(found: object) -> str:
     return json.dumps(found, separators=(",", ":"), ensure_ascii=False)
 
 

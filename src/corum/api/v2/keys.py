@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum import errors as grpc_errors
 from corum.api.grpc.bounds import LIGHT_BYTES
@@ -26,7 +26,7 @@ BLOCKED_EVENTS_MAX: Final = 50
 class Streams(Protocol):
     """The transport's streamed answers."""
 
-    def http_start(self, call: int, status: int, headers: Any) -> None: ...
+    def http_start(self, call: int, status: int, headers: list[tuple[str, str]]) -> None: ...
     def http_send(self, call: int, chunk: bytes) -> bool: ...
     def http_finish(self, call: int) -> None: ...
 
@@ -63,7 +63,7 @@ class Keys:
         query: str,
         headers: Sequence[tuple[str, str]],
         body: bytes,
-        peer: Any,
+        peer: object,
     ) -> None:
         """One request; `path` still has its escapes. A long body is read for somebody only."""
         if verb not in VERBS:
@@ -86,7 +86,7 @@ class Keys:
         query: str,
         headers: Sequence[tuple[str, str]],
         body: bytes,
-        peer: Any,
+        peer: object,
     ) -> None:
         try:
             kind = "" if verb in READS else dict(headers).get("content-type", "")
@@ -110,7 +110,7 @@ class Keys:
         verb: str,
         path: str,
         headers: Sequence[tuple[str, str]],
-        peer: Any,
+        peer: object,
         wanted: forms.Wanted,
     ) -> None:
         """Carry a request out if its caller may do it."""

@@ -75,7 +75,7 @@ def _bad_json() -> Refused:
     return Refused(400, "Invalid JSON in request body.")
 
 
-def _shaped(found: Any, shape: dict[str, Any]) -> Document:
+def _shaped(found: object, shape: dict[str, Any]) -> Document:
     """The fields of `shape`, of their kinds; others are left out. Raises Refused."""
     if found is None:
         found = {}
@@ -137,7 +137,7 @@ def _permissions(role: Document, name: str) -> Document:
     return {"kv": {"read": kv.get("read"), "write": kv.get("write")}}
 
 
-def dumps(found: Any) -> str:
+def dumps(found: object) -> str:
     """JSON with Go's escapes and no blanks."""
     if isinstance(found, str):
         return quote(found)

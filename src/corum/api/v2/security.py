@@ -46,7 +46,7 @@ class Security:
         path: str,
         headers: dict[str, str],
         body: bytes,
-        peer: Any,
+        peer: object,
     ) -> None:
         """One request below `/v2/auth`."""
         parts = posixpath.normpath(unquote(path)).removeprefix(PREFIX).split("/")[1:]
@@ -270,7 +270,7 @@ class Security:
         """Replicate changes, one after the other; `refusal` is what the store's own means."""
         (request, may_exist), rest = changes[0], changes[1:]
 
-        def answer(_: Any, result: Any) -> None:
+        def answer(_: object, result: object) -> None:
             if isinstance(result, V2Error) and not (
                 may_exist and result.code == v2_errors.NODE_EXISTS
             ):

@@ -140,7 +140,7 @@ class Parts:
         from google.protobuf.json_format import MessageToDict
 
         about = methods()[METHODS[method][0]]
-        fields: dict[str, Any] = {"grpc.service": about.service, "grpc.method": about.name}
+        fields: dict[str, object] = {"grpc.service": about.service, "grpc.method": about.name}
         name = "grpc.response.content" if is_answer else "grpc.request.content"
         if not about.service.endswith(".Auth"):
             kind = about.response_class() if is_answer else about.request_class()

@@ -55,7 +55,7 @@ def discover(
         found += _ask(full, scheme, problems)
     if not found:
         raise NoRecords(f"dns lookup errors: {' and '.join(problems)}")
-    fields: dict[str, Any] = {"srv_server": domain, "endpoints": [one.url for one in found]}
+    fields: dict[str, object] = {"srv_server": domain, "endpoints": [one.url for one in found]}
     say("info", "discovered cluster from SRV", **fields)
     if accept_insecure:
         return found

@@ -172,13 +172,13 @@ def _repeated(field: Any) -> bool:
     return field.is_repeated if hasattr(field, "is_repeated") else field.label == 3
 
 
-def _plain(value: Any) -> Any:
+def _plain(value: object) -> Any:
     if isinstance(value, bytes):
         return b64encode(value).decode()
     return value if isinstance(value, str | int | bool) else message_object(value)
 
 
-def go_json(value: Any) -> str:
+def go_json(value: object) -> str:
     """Compact, with the escapes of Go's encoder."""
     from json import dumps
 

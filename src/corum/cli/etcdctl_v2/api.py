@@ -152,7 +152,7 @@ class Api:
         *,
         query: Mapping[str, str] | None = None,
         form: Mapping[str, str] | None = None,
-        document: Any = None,
+        document: object = None,
         endpoints: Sequence[str] = (),
         wait: bool = False,
         once: bool = False,
@@ -263,7 +263,7 @@ def _say(text: str) -> None:
     sys.stderr.write(text + "\n")
 
 
-def _body(form: Mapping[str, str] | None, document: Any) -> tuple[bytes | None, dict[str, str]]:
+def _body(form: Mapping[str, str] | None, document: object) -> tuple[bytes | None, dict[str, str]]:
     if form is not None:
         return urlencode(form, errors="surrogateescape").encode(), {"Content-Type": FORM}
     if document is not None:

@@ -220,7 +220,7 @@ def _node(node: dict[str, Any]) -> dict[str, Any]:
     return out
 
 
-def _go_json(value: Any) -> str:
+def _go_json(value: object) -> str:
     text = json.dumps(value, separators=(",", ":"), ensure_ascii=False)
     for char, escape in (("<", "\\u003c"), (">", "\\u003e"), ("&", "\\u0026")):
         text = text.replace(char, escape)

@@ -34,7 +34,7 @@ def _members(run: Run, *, about: str = "") -> list[dict[str, Any]]:
     return _asked(run, "GET", "/v2/members", about=about).json().get("members") or []
 
 
-def _asked(run: Run, verb: str, path: str, document: Any = None, *, about: str = "") -> Answer:
+def _asked(run: Run, verb: str, path: str, document: object = None, *, about: str = "") -> Answer:
     """The answer; whatever it is instead ends the program in words after `about`."""
     try:
         return run.api.request(verb, path, document=document)

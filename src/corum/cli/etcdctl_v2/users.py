@@ -17,7 +17,7 @@ def _complain(text: str) -> Failure:
     return Failure(EXIT_BAD_ARGUMENTS, text)
 
 
-def _ask(run: Run, verb: str, path: str, document: Any = None) -> Answer:
+def _ask(run: Run, verb: str, path: str, document: object = None) -> Answer:
     """The answer; a refusal ends the program with the server's words."""
     try:
         return run.api.request(verb, f"/v2/auth/{path}", document=document)

@@ -7,7 +7,7 @@ on it. Decisions are made by the pure modules `balancer` and `retry`; this one w
 from __future__ import annotations
 
 from time import monotonic_ns
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from corum.client import forks, methods, retry
 from corum.client._async.runtime import Guard, Lock, Network, RpcError, Stream, sleep
@@ -26,16 +26,15 @@ from corum.client.errors import (
 from corum.client.options import DEFAULT, target
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from google.protobuf.message import Message
 
-    from corum.client._async.leases import Keeper
-    from corum.client._async.runtime import Channel, Sink
-    from corum.client._async.watches import Watches
+    from corum.client._async.runtime import Channel, Sink, Work
     from corum.client.methods import Method
     from corum.client.options import Options
 
+    P = TypeVar("P")
     T = TypeVar("T", bound=Message)
     Metadata = tuple[tuple[str, str], ...]
 
@@ -78,9 +77,9 @@ class Session:
         self._token_lock = Lock()
         self._look_ns = 0 if options.prefer_leader else NEVER_NS  # for the leader, next
         self._downloads: dict[Stream, Network] = {}
-        self._watches: Watches | None = None
-        self._keeper: Keeper | None = None
-        self._making = Guard()  # of the two above; also around changes of the endpoints
+        self._parts: dict[object, object] = {}
+        self._closers: list[Work] = []
+        self._making = Guard()  # around changes of the parts and of the endpoints
         self.trouble = Causes()  # what streams ran into since one has worked
         self.was_reached = False
 
@@ -91,8 +90,8 @@ class Session:
         await self.aclose()
 
     async def aclose(self) -> None:
-        if self._keeper is not None:
-            await self._keeper.aclose()
+        for close in self._closers:
+            await close()
         for network in [*self._downloads.values(), self._network]:
             await network.aclose()
 
@@ -195,25 +194,16 @@ class Session:
                 raise self._failure(index, error, causes) from None
             self._failed(index, error, causes)
 
-    @property
-    def watches(self) -> Watches:
-        """The one stream of all watches."""
+    def part(self, kind: Callable[[Session], P]) -> P:
+        """Return this session's one object of a kind, such as the stream of all its watches."""
         with self._making:
-            if self._watches is None:
-                from corum.client._async.watches import Watches
+            if kind not in self._parts:
+                self._parts[kind] = kind(self)
+            return cast("P", self._parts[kind])
 
-                self._watches = Watches(self)
-            return self._watches
-
-    @property
-    def keeper(self) -> Keeper:
-        """The part that renews leases."""
-        with self._making:
-            if self._keeper is None:
-                from corum.client._async.leases import Keeper
-
-                self._keeper = Keeper(self)
-            return self._keeper
+    def before_closing(self, close: Work) -> None:
+        """Have `close` run before the session closes its connections."""
+        self._closers.append(close)
 
     async def login(self, timeout_s: float | None = DEFAULT) -> None:
         """Fetch a token now rather than with the first call; nothing without credentials."""

@@ -8,7 +8,7 @@ stream itself, from the revision that it has not seen; nobody is needed to keep 
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from google.protobuf.message import DecodeError
 
@@ -19,11 +19,27 @@ from corum.client.results import split_events
 from corum.pb import rpc
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from corum.client._async.runtime import Stream
     from corum.client._async.session import Session
-    from corum.client._async.watching import Watching
+    from corum.client.errors import ClientError
+    from corum.client.results import RawEvent
+    from corum.client.watch_state import WatchState
 
 GOING_AWAY = "the stream was closed"
+
+
+class Watching(Protocol):
+    """One watch on the stream, see `watching`."""
+
+    state: WatchState
+    closed: bool
+
+    def arrived(
+        self, head: rpc.WatchResponse, events: Sequence[RawEvent], size_bytes: int
+    ) -> bool: ...
+    def parted(self, failure: ClientError | None) -> None: ...
 
 
 class Watches:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from corum.client import retry
 from corum.client._async.runtime import Mailbox
+from corum.client._async.watches import Watches
 from corum.client.errors import INTERNAL, ClientError, WatchCanceled, from_status
 from corum.client.lease_clock import NS_PER_S
 
@@ -47,7 +48,7 @@ class Watching:
     def _begin(self) -> None:
         """On no stream yet; in a forked child again, which has a session of its own."""
         self._life = self._session.life
-        self._watches = self._session.watches
+        self._watches = self._session.part(Watches)
         self._mailbox: Mailbox[
             tuple[rpc.WatchResponse, Sequence[RawEvent], int] | ClientError | None
         ] = Mailbox()

@@ -72,7 +72,7 @@ class Lease:
         """
         self._life = self._session.life
         self._when_lost = when_lost or self._when_lost
-        self._session.keeper.keep(self)
+        self._session.part(Keeper).keep(self)
 
     def renew(self, timeout_s: float | None = DEFAULT) -> int:
         """Renew the lease once, and return its remaining seconds. Raises NotFound if it is gone."""
@@ -105,7 +105,7 @@ class Lease:
 
     def release(self) -> None:
         """Stop renewing the lease, so that it ends after its TTL."""
-        self._session.keeper.let_go(self)
+        self._session.part(Keeper).let_go(self)
 
     def told_lost(self) -> None:
         """Called by the background renewal when the lease is lost."""
@@ -126,6 +126,7 @@ class Keeper:
         self._closed = False
         # A message of a stream with the stream it came from, its end, or None to look around.
         self._mailbox: Mailbox[tuple[Stream, bytes | RpcError] | None] = Mailbox()
+        session.before_closing(self.close)
 
     def keep(self, lease: Lease) -> None:
         with self._guard:

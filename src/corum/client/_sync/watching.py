@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from corum.client import retry
 from corum.client._sync.runtime import Mailbox
+from corum.client._sync.watches import Watches
 from corum.client.errors import INTERNAL, ClientError, WatchCanceled, from_status
 from corum.client.lease_clock import NS_PER_S
 
@@ -48,7 +49,7 @@ class Watching:
     def _begin(self) -> None:
         """On no stream yet; in a forked child again, which has a session of its own."""
         self._life = self._session.life
-        self._watches = self._session.watches
+        self._watches = self._session.part(Watches)
         self._mailbox: Mailbox[
             tuple[rpc.WatchResponse, Sequence[RawEvent], int] | ClientError | None
         ] = Mailbox()

@@ -30,7 +30,7 @@ class World(Protocol):
 
     @property
     def peers(self) -> Peering: ...
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
     def published(self) -> None: ...
 
 
@@ -124,7 +124,7 @@ class Versions:
             op.CLUSTER_MEMBER_ATTR_SET, request.SerializeToString(), request, self._was_published
         )
 
-    def _was_published(self, _: Any, result: Any) -> None:
+    def _was_published(self, _: object, result: object) -> None:
         if not isinstance(result, BaseException):
             self._state.published = True
             self._world.published()

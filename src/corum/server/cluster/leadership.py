@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum.raft import RawNode, Role, RoleChange, SoftState
 from corum.server.headers import Headers
@@ -27,7 +27,7 @@ class FollowsLeader(Protocol):
 class World(Protocol):
     """The process, as far as it hears of leaders."""
 
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
     def unix_time_ns(self) -> int: ...
 
 

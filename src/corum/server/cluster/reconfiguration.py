@@ -40,7 +40,7 @@ class World(Protocol):
 
     @property
     def peers(self) -> Peering: ...
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
     def members_changed(self) -> None: ...
     def removed(self) -> None: ...
 
@@ -256,7 +256,7 @@ class Reconfiguration:
         conf_state = conf_state_json(self._state.conf_state)
         self._backend.put(schema.META, schema.CONF_STATE, conf_state)
 
-    def _check_replayed(self, change: Any) -> None:
+    def _check_replayed(self, change: object) -> None:
         """After a restart the backend's list is ahead of the log that is being replayed, and would
         refuse what was accepted: Raft would count members that were removed. The v2 store is where
         the log is (etcd does the same).

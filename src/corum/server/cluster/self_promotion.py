@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum import errors
 from corum.membership.members import Members
@@ -18,7 +18,7 @@ PAUSE_NS: Final = 2 * NS_PER_S
 class World(Protocol):
     """Receives log lines."""
 
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class SelfPromotion:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import field
-from typing import Any, Protocol
+from typing import Protocol
 
 from corum.mvcc.store import Store
 from corum.mvcc.watch import WatchHub
@@ -35,7 +35,7 @@ class World(Protocol):
 
     @property
     def snapshots(self) -> SnapshotKeeper: ...
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
     def install(self, snapshot: Snapshot) -> None: ...
     def members_changed(self) -> None: ...
 

@@ -62,7 +62,7 @@ class Ranges:
         self._durations = metrics.range_duration_seconds.labels("true")
         self._requests = metrics.request_duration_seconds.labels("Range", "true")
 
-    def timed(self, serve: Callable[[Any], None], reads: Any) -> None:
+    def timed(self, serve: Callable[[Any], None], reads: object) -> None:
         """Serve a batch of reads: its time is shared evenly by its ranges, but for the big ones,
         which workers measure."""
         before = self.ranges_total - self._in_workers

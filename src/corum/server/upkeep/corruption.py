@@ -82,7 +82,7 @@ def suspects(
         after.compact_revision,
     )
     if same_place and before.hash != after.hash:
-        fields: dict[str, Any] = {"hash-1": before.hash, "hash-2": after.hash}
+        fields: dict[str, object] = {"hash-1": before.hash, "hash-2": after.hash}
         fields["revision-1"] = fields["revision-2"] = before.hash_revision
         found.append((local, ("warn", "found hash mismatch", fields)))
     for member, theirs in peers.items():
@@ -211,7 +211,7 @@ class Corruption:
                 self._busy = True
                 clock.check()
 
-    def _end(self, text: str, **fields: Any) -> None:
+    def _end(self, text: str, **fields: object) -> None:
         self._busy = False
         self._say("info", text, **fields)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import Protocol
 
 from corum.backend.backend import BackendFull
 from corum.server.cluster.leadership import Leadership
@@ -17,7 +17,7 @@ class World(Protocol):
 
     @property
     def log(self) -> Log: ...
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
     def fatal(self, message: str, error: BaseException) -> None: ...
 
 

@@ -8,7 +8,7 @@ forgotten. A follower that needs an older one is sent the whole state.
 
 from __future__ import annotations
 
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum import v2store
 from corum.raft import MemoryStorage, Snapshot
@@ -45,7 +45,7 @@ class World(Network, Protocol):
     def log(self) -> Log: ...
     @property
     def snapshots(self) -> SnapshotKeeper: ...
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class Snapshotting:

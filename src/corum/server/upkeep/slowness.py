@@ -6,7 +6,7 @@ Thresholds are etcd's.
 
 from __future__ import annotations
 
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum.values import NS_PER_MS, NS_PER_S
 
@@ -21,7 +21,7 @@ class World(Protocol):
 
     def clock_ns(self) -> int: ...
     def unix_time_ns(self) -> int: ...
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
     def leaderless(self) -> None: ...
 
 
@@ -74,7 +74,7 @@ class Slowness:
         if late_ns <= self._tick_ns:
             return
         self.late_heartbeats_total += 1
-        fields: dict[str, Any] = {"heartbeat-interval": _ms(self._tick_ns)}
+        fields: dict[str, object] = {"heartbeat-interval": _ms(self._tick_ns)}
         fields["expected-duration"] = _ms(2 * self._tick_ns)
         fields["exceeded-duration"] = _ms(late_ns - self._tick_ns)
         self._world.transition(

@@ -6,7 +6,7 @@ members agree at which entry writes are refused and admitted, whatever their dat
 
 from __future__ import annotations
 
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum.backend.backend import Backend
 from corum.server.cluster.peering import Peering
@@ -31,7 +31,7 @@ class World(Protocol):
 
     @property
     def peers(self) -> Peering: ...
-    def transition(self, level: str, message: str, **fields: Any) -> None: ...
+    def transition(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class SpaceRecovery:

@@ -278,7 +278,7 @@ def timeout_ns(election_ms: int) -> int:
     return 5 * NS_PER_S + 2 * election_ms * 1_000_000
 
 
-def _nobody_waits(call: Any, result: Any) -> None:
+def _nobody_waits(call: Any, result: object) -> None:
     """The answer to a proposal of this member's own."""
 
 
