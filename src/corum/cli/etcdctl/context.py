@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 from corum.addresses import BadAddress, split
 from corum.cli.command import EXIT_BAD_CONNECTION, EXIT_ERROR, ExitError, bad_arguments
 from corum.cli.etcdctl.printers import Printer
-from corum.client.errors import ClientError
+from corum.client.errors import DEADLINE_TEXT, ClientError
 from corum.client.options import DEFAULT, RECV_MAX_BYTES, Options, Tls
 from corum.gotext import GoSyntaxError, parse_int, parse_uint
 
@@ -129,7 +129,9 @@ class Context:
         log_failure(
             error, self.endpoints() if not self._session else self.session.options.endpoints
         )
-        return ExitError(code, wrap.format(error.go_text()))
+        # Scripts compare this line with etcd's. They find the cause in the line above.
+        is_bare = error.text == DEADLINE_TEXT and not sys.stderr.isatty()
+        return ExitError(code, wrap.format(error.text if is_bare else error.go_text()))
 
     def tell_trouble(self) -> None:
         """Say what keeps a command that waits from being served, once until it is served again."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+from threading import Event, Lock, Thread
 from typing import TYPE_CHECKING
 
 from corum import textfiles
@@ -30,7 +31,6 @@ from corum.pb import rpc
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from threading import Event
 
     from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from corum.pb import kv as kvpb
 
 NO_COMMANDS = "bad number of arguments (found separator --, but no commands)"
+_PRINTING = Lock()  # keeps the lines of one response together
 
 
 def watch(invocation: Invocation) -> None:
@@ -109,12 +110,13 @@ def _follow(context: Context, watching: Watching, command: Sequence[str]) -> Non
     try:
         for response in responses(context, watching):
             message = response.message()
-            if not message.events:
-                out.line(f"progress notify: {message.header.revision}")
-                if out.form == "simple":
-                    sys.stdout.flush()
-                    continue
-            show(out, message)
+            with _PRINTING:
+                if not message.events:
+                    out.line(f"progress notify: {message.header.revision}")
+                    if out.form == "simple":
+                        sys.stdout.flush()
+                        continue
+                show(out, message)
             for event in message.events if command else ():
                 _execute(command, event, message.header.revision)
     except (Compacted, WatchCanceled) as error:
@@ -157,8 +159,6 @@ def _interactive(context: Context) -> None:
 
     A last line without an end was cut off, and is not obeyed.
     """
-    from threading import Event, Thread
-
     session = context.session
     running: list[Watching] = []
     ended = Event()  # set before the session closes under the watches

@@ -77,7 +77,7 @@ def run(invocation: Invocation) -> int:
 def summary(copied: int, leases: int, kept: int) -> str:
     """One line for people; `corum copy-v2` prints the same."""
     text = f"copied {copied} keys, {leases} leases"
-    return f"{text}; {kept} keys were there already\n" if kept else f"{text}\n"
+    return f"{text}; {kept} keys already existed\n" if kept else f"{text}\n"
 
 
 def _into_lmdb(data: DataDir, copy: Copy) -> Done:
