@@ -128,12 +128,12 @@ def full_member(**options: Any) -> Lone:
     return member
 
 
-def free(member: Lone) -> None:
+def free(member: Lone, turns: int = 40) -> None:
     """Delete everything, and compact the history."""
     node = member.node
     member.propose(op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"\0", range_end=b"\0"))
     member.propose(op.COMPACTION, rpc.CompactionRequest(revision=node.store.revision))
-    for _ in range(20):
+    for _ in range(turns):
         member.turn(200)
 
 
@@ -145,6 +145,12 @@ def test_the_alarm_ends_when_compaction_has_freed_enough() -> None:
     free(member)
     assert not member.node.alarms.no_space
     assert member.propose(op.PUT, put(b"again", 10_000)) in member.transport.replies
+
+
+def test_a_script_that_compacts_and_disarms_finds_the_alarm_on() -> None:
+    member = full_member()
+    free(member, turns=12)
+    assert member.node.alarms.no_space
 
 
 def test_the_alarm_stays_while_an_etcd_member_takes_part() -> None:
@@ -161,7 +167,7 @@ def test_the_alarm_stays_while_an_etcd_member_takes_part() -> None:
 def test_the_alarm_of_another_member_is_left_to_that_member() -> None:
     member = Lone(recovers_space=True)
     member.propose(op.ALARM, rpc.AlarmRequest(action="ACTIVATE", memberID=7, alarm="NOSPACE"))
-    for _ in range(10):
+    for _ in range(40):
         member.turn(200)
     assert member.node.alarms.get(0, 0) == [(7, NOSPACE)]
 

@@ -22,8 +22,9 @@ MARGIN: Final = 5
 """Per cent below a warning at which it may be given again."""
 RECOVERED: Final = 90
 """Per cent of the quota below which the alarm ends."""
-PAUSE_NS: Final = NS_PER_S
-"""Between two proposals to end an alarm: a request larger than the margin raises it again."""
+PAUSE_NS: Final = 3 * NS_PER_S
+"""Space must be free for this long. So the alarm does not flap, and a script written for etcd
+(compact, defrag, disarm) finds it still on."""
 
 
 class World(Protocol):
@@ -73,7 +74,9 @@ class SpaceRecovery:
             space.reusable_bytes = backend.size - backend.size_in_use if is_large else 0
         percent = space.used_bytes * 100 // quota if quota > 0 else 0
         self._warn(percent)
-        if self._enabled and percent < RECOVERED and now_ns >= self._next_ns and self._may_end():
+        if percent >= RECOVERED or not self._alarms.no_space:
+            self._next_ns = now_ns + PAUSE_NS
+        elif self._enabled and now_ns >= self._next_ns and self._may_end():
             self._next_ns = now_ns + PAUSE_NS
             self._world.transition("info", "there is space again: ending the alarm NOSPACE")
             self._requests.end_no_space()
