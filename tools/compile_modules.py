@@ -24,7 +24,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
 
-from mypyc_source import named_slices, with_dataclasses, with_literal_slices
+from mypyc_source import calls_in_slices, named_slices, with_dataclasses, with_literal_slices
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 PACKAGE: Final = ROOT / "src/corum"
@@ -81,6 +81,8 @@ def _copy_sources(sources: Sequence[str]) -> None:
     texts = {source: (PACKAGE / source).read_text() for source in sources}
     slices = named_slices("".join(texts.values()))
     for source, text in texts.items():
+        if lines := calls_in_slices(text):
+            sys.exit(f"{source}:{lines[0]}: move the call out of the slice, or it may run twice")
         Path("corum", source).write_text(with_dataclasses(with_literal_slices(text, slices)))
 
 

@@ -16,6 +16,14 @@ DECORATORS: Final = {
 }
 FUTURE: Final = "from __future__ import annotations"
 SLICE: Final = re.compile(r"^(\w+): Final = slice\((-?\d+), (?:None|(-?\d+))\)", re.M)
+PURE: Final = frozenset(("len", "min", "max", "bisect_left", "bisect_right"))
+
+
+def calls_in_slices(text: str) -> list[int]:
+    """Return the lines with a call in a slice's bounds, which mypyc may evaluate twice."""
+    slices = [node for node in ast.walk(ast.parse(text)) if isinstance(node, ast.Slice)]
+    calls = [node for one in slices for node in ast.walk(one) if isinstance(node, ast.Call)]
+    return [call.lineno for call in calls if ast.unparse(call.func) not in PURE]
 
 
 def named_slices(text: str) -> dict[str, str]:

@@ -23,7 +23,7 @@ from support.waiting import WAIT_S, until, until_async
 def test_a_registration_comes_back_after_a_lost_session(client: Client, name: str) -> None:
     """Under another lease; leaving the block takes it away."""
     with Services(client, name) as services:
-        with registered(client, name, "10.0.0.1:25", {"load": 1}, ttl_s=60) as here:
+        with registered(client, name, "10.0.0.1:25", {"load": 1}, ttl_s=9) as here:
             lost = here.wait(WAIT_S)._presence.session.lease_id
             client.revoke(lost)
             services.wait_for(lambda found: not found, WAIT_S)
@@ -34,9 +34,9 @@ def test_a_registration_comes_back_after_a_lost_session(client: Client, name: st
 
 def test_a_leader_stands_again_after_a_lost_session(client: Client, name: str) -> None:
     """Another candidate leads meanwhile, and both never at once."""
-    with campaigning(client, name, "one", ttl_s=60) as one:
+    with campaigning(client, name, "one", ttl_s=9) as one:
         first = one.wait(WAIT_S)
-        with campaigning(client, name, "two", ttl_s=60) as two:
+        with campaigning(client, name, "two", ttl_s=9) as two:
             with pytest.raises(TimeoutError, match="s for the leadership of"):
                 two.wait(0.01)
             until(lambda: len(client.range(f"{name}/", prefix=True)) == 2)
@@ -54,7 +54,7 @@ def test_a_leader_stands_again_after_a_lost_session(client: Client, name: str) -
 async def _lead(endpoint: str, name: str) -> None:
     async with (
         corum.AsyncClient(endpoint) as client,
-        campaigning_async(client, name, "me", ttl_s=60) as post,
+        campaigning_async(client, name, "me", ttl_s=9) as post,
     ):
         first = await post.wait(WAIT_S)
         assert isinstance(first, AsyncElection)
@@ -89,7 +89,7 @@ def test_a_timeout_says_what_was_waited_for(client: Client, name: str) -> None:
     """And for how long."""
     with pytest.raises(TimeoutError, match=f"waited 0.01 s for an item of the queue {name}"):
         Queue(client, name).get(timeout_s=0.01)
-    with Session(client, ttl_s=60) as session, Mutex(session, name):
+    with Session(client, ttl_s=9) as session, Mutex(session, name):
         with pytest.raises(TimeoutError, match=f"waited 0.01 s for the lock {name}"):
             Mutex(session, name).acquire(timeout_s=0.01)
         with pytest.raises(TimeoutError, match="for the end of the session"):

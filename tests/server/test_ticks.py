@@ -3,8 +3,12 @@
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from corum.server.ticks import Ticks
 from corum.values import NS_PER_MS
+
+pytestmark = pytest.mark.interpreted
 
 INTERVAL_NS = 100 * NS_PER_MS
 

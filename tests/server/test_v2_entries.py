@@ -36,3 +36,8 @@ def test_changes_of_the_member_list_count_as_with_etcd() -> None:
     assert changed == {
         "createSuccess": 2, "updateSuccess": 1, "setsSuccess": 1, "deleteSuccess": 1,
     }  # fmt: skip
+
+
+def test_a_method_that_is_not_utf8_is_read_as_text() -> None:
+    """Protobuf returns bytes for it, which compiled code would refuse."""
+    assert decode(b"\x08\x01\x12\x01\xff")[1].method == "\udcff"

@@ -80,7 +80,7 @@ def test_a_leader_that_was_removed_hands_over(members: int) -> None:
 
 def test_who_leads_with_its_own_removal_in_the_log_hands_over() -> None:
     """Only the old leader and this member had stored the removal when the old leader crashed."""
-    scene = ClusterScene(members=4)
+    scene = ClusterScene(members=4, strict_reconfig=False)  # or it refuses, with two cut off
     old, (victim, *others) = scene.leader, scene.followers
     me = victim.node.members.local
     at = victim.node.raft.raft.log.last_index

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
+from mypy_extensions import mypyc_attr
+
 from corum.raft.messages import (
     ENTRY_OVERHEAD_BYTES,
     NO_LIMIT,
@@ -72,6 +74,7 @@ class LogStorage(Protocol):
         ...
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)  # the tests of Raft have some
 class MemoryStorage:
     """A LogStorage in a list. Entries go in and come out by identity.
 

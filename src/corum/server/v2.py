@@ -73,7 +73,7 @@ class V2:
             self.queue(request, call, answer)
 
     def queue(self, request: Request, call: Any, answer: Answer) -> None:
-        """Propose what nobody dies of."""
+        """Propose a request that every member can apply."""
         proposals = self._proposals
         request_id, header = proposals.ids.next()
         data = encode(request, header[ID_AT:])
@@ -174,7 +174,7 @@ def decode(data: bytes) -> tuple[int, Request]:
 def request_of(message: Any) -> tuple[int, Request]:
     """(request id, request) of an etcdserverpb.Request."""
     request = Request(
-        message.Method,
+        _text(message.Method),
         _text(message.Path),
         _text(message.Val),
         message.Dir,

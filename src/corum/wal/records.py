@@ -184,7 +184,8 @@ def _look(image: bytes, at: int) -> tuple[Frame | None, int, Fault | None]:
     field: int = _U64.unpack_from(image, at)[0]
     if field == 0:
         # a disk writes a sector completely or not at all; an unwritten one is all zero
-        if any(image[at : _sector_end(at)]):
+        sector_end = _sector_end(at)
+        if any(image[at:sector_end]):
             return None, at, Fault(at, "wal: length field of a record is gone")
         return None, at, None
     length = field & _LENGTH_MASK

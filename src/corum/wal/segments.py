@@ -27,8 +27,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from mypy_extensions import mypyc_attr
-
 from corum.raft.messages import Entry, HardState
 from corum.wal import records
 from corum.wal.codec import WalSnapshot, encode_hard_state, encode_wal_snapshot
@@ -58,7 +56,6 @@ class Write(NamedTuple):
     """Offset behind the last byte."""
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator has one
 class Wal:
     """The log of one member; owned by one thread, except `housekeep` and `Cut.run`."""
 
@@ -307,7 +304,6 @@ class Wal:
         self._held.clear()
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator has one
 class Cut:
     """The end of one segment and the beginning of the next, as one job for a worker thread."""
 

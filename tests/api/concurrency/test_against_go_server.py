@@ -62,8 +62,10 @@ def said(program: servers.Program, folder: Path) -> list[Any]:
         for path, fields in CONVERSATION:
             patience_s = PATIENCE_S if (path, fields) == FOR_EVER else TIMEOUT_S
             answer = talk.call(path, timeout_s=patience_s, **fields)
-            answers.append((path, fields, masked(answer)))
-            if (path, fields) == FOR_EVER:  # the server hears of the caller's leaving when it may
+            if (path, fields) != FOR_EVER:
+                answers.append((path, fields, masked(answer)))
+            else:  # the client or the server may notice the deadline first
+                assert "deadline exceeded" in answer.text.lower()
                 until(lambda: not talk.call("KV/Range", key=b"/1").kvs)
         answers.append(observed(talk))
     return answers

@@ -15,7 +15,7 @@ from corum.api.grpc.dispatch import Calls
 from corum.api.http import gateway, websocket
 from corum.api.http.bodies import check_json
 from corum.pb.methods import Method
-from corum.server.outbox import Converter, Outbox
+from corum.server.outbox import Outbox
 from corum.values import KIB, MIB
 from corum.versions import Emulated
 
@@ -128,7 +128,7 @@ class Sockets:
         self._calls.hang_up(call)
 
 
-class Socket(Converter):
+class Socket:
     """One call of a client; takes what its handler answers."""
 
     __slots__ = (

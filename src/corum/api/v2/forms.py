@@ -65,7 +65,8 @@ def form_of(query: str, content_type: str, body: bytes, verb: str) -> Form:
                 continue
             bad = BAD_ESCAPE.search(pair)
             if bad is not None:
-                cause = f'invalid URL escape "{pair[bad.start() : bad.start() + 3]}"'
+                at = bad.start()
+                cause = f'invalid URL escape "{pair[at : at + 3]}"'
                 raise V2Error(errors.INVALID_FORM, cause)
             if ";" in pair:
                 raise V2Error(errors.INVALID_FORM, "invalid semicolon separator in query")

@@ -29,7 +29,7 @@ class AsyncMirror:
     """A local copy of all keys below a prefix, kept up to date by a watch. Use it as a context
     manager.
 
-    The copy is always the exact state of the cluster at `revision`: it never shows part of a
+    Guarantees: the copy is the exact state of the cluster at `revision`. It never shows part of a
     transaction and never goes back, even after broken connections and compactions. It may be older
     than the cluster's newest state, by one message or for as long as the cluster is unreachable.
     After a write, `wait_revision` waits until the copy contains it. A forked child must open the

@@ -31,9 +31,9 @@ class AsyncStanding(Generic[T]):
     """A registration or a candidacy that is renewed until this object is closed. Use it as a
     context manager.
 
-    If the session is lost (the cluster was unreachable for its TTL, or the process was stopped for
-    that long), a new session is opened as soon as the cluster is reachable, and the registration or
-    candidacy is made again. In between, `held` is false. Close the object to give it up.
+    Guarantees: if the session is lost (the cluster was unreachable for its TTL, or the process was
+    stopped for that long), a new one is opened as soon as the cluster is reachable, and the
+    registration or candidacy is made again. In between, `held` is false. Closing gives it up.
     `registered` and `campaigning` create it.
     """
 

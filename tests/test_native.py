@@ -1,0 +1,102 @@
+"""The compiled form is used only while it is current, and the source stays fit for it."""
+
+import importlib
+import pkgutil
+import runpy
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+
+import corum
+from corum import native
+from support.servers import REPOSITORY
+
+SPELLED_OUT = runpy.run_path(str(REPOSITORY / "tools/mypyc_source.py"))
+LISTED = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["tool"]["corum"]["compiled"]
+COMPILED = {
+    ".".join(Path("corum", folder, name).parts)
+    for folder, names in LISTED.items()
+    for name in names.split()
+}
+
+
+@pytest.mark.parametrize(
+    ("manifest", "is_current"),
+    [
+        (f"{native.checksum('lease.py')} lease.py\n", True),
+        (f"{native.checksum('lease.py')} lease.py\n00000000 errors.py\n", False),
+        ("00000000 removed.py\n", False),
+        ("damaged", False),
+        ("", False),
+    ],
+)
+def test_one_changed_source_makes_all_modules_stale(tmp_path, manifest, is_current):
+    (tmp_path / native.MANIFEST).write_text(manifest)
+    assert native.is_current(str(tmp_path)) == is_current
+
+
+def test_all_listed_modules_are_compiled_or_none():
+    suffixes = {Path(importlib.import_module(name).__spec__.origin).suffix for name in COMPILED}
+    assert suffixes == {".so" if native.is_used() else ".py"}
+
+
+@pytest.mark.process
+def test_the_version_names_the_form(our_program):
+    def version(**environment):
+        return subprocess.check_output([*our_program.argv, "--version"], env=environment, text=True)
+
+    assert "-interpreted\n" in version(CORUM_INTERPRETED="1")
+    assert ("-compiled\n" in version()) == native.is_current(native.FOLDER)
+
+
+@pytest.mark.process
+def test_without_a_c_compiler_the_build_succeeds_and_says_so(tmp_path):
+    command = [sys.executable, REPOSITORY / "tools/compile_modules.py", f"--out={tmp_path}"]
+    printed = subprocess.check_output(command, env={"PATH": str(tmp_path)}, text=True)
+    assert printed.startswith("Corum runs interpreted.")
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.slow
+def test_compiled_base_classes_allow_their_interpreted_subclasses():
+    """Otherwise the subclass fails only when its first object is made."""
+    names = {found.name for found in pkgutil.walk_packages(corum.__path__, "corum.")} - COMPILED
+    bases = {
+        base
+        for name in names
+        if not name.endswith("__main__")
+        for kind in vars(importlib.import_module(name)).values()
+        if isinstance(kind, type) and kind.__module__ == name
+        for base in kind.__bases__
+        if base.__module__ in COMPILED
+    }
+    assert bases
+    for base in bases:
+        source = (REPOSITORY / "src" / f"{base.__module__.replace('.', '/')}.py").read_text()
+        above = source.partition(f"\nclass {base.__name__}")[0].rpartition("\n")[2]
+        assert "allow_interpreted_subclasses=True" in above, base
+
+
+def test_spelled_out_source_means_the_same_on_the_same_lines():
+    source = """from __future__ import annotations
+TAIL: Final = slice(-2, None)
+@value
+class Pair:
+    left: bytes
+    right: int = 7
+
+found = Pair(record[TAIL])
+"""
+    slices = SPELLED_OUT["named_slices"](source)
+    spelled = SPELLED_OUT["with_dataclasses"](SPELLED_OUT["with_literal_slices"](source, slices))
+    assert spelled.splitlines()[7] == "found = Pair(record[-2:])"
+    names = {"__name__": "builtins", "record": b"abc"}
+    exec(spelled, names)
+    assert names["found"] == names["Pair"](left=b"bc", right=7)
+
+
+def test_a_call_that_mypyc_would_repeat_is_found():
+    assert SPELLED_OUT["calls_in_slices"]("a[: len(b)]\nleft[os.write(fd, left) :]") == [2]
