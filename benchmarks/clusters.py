@@ -3,7 +3,6 @@
 import json
 import re
 import statistics
-import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -14,16 +13,12 @@ import corum
 from corum.cluster.process import ClusterError, LocalMember
 from loads import Load, Scene
 from measure import (
-    LOAD_TIMEOUT_S,
-    LOADGEN,
     SETTLE_S,
     Figures,
     LoadFailed,
     cpu_s,
-    figures_of,
+    generate,
     remove_folder,
-    rss_mib,
-    words_of,
 )
 from support.servers import Program
 
@@ -65,23 +60,8 @@ def endpoints(cluster: corum.LocalCluster, load: Load) -> str:
 
 
 def loadgen(cluster: corum.LocalCluster, load: Load, quick: bool) -> Figures:
-    """CPU and memory are sums over the members."""
-    members = running(cluster)
-    where = endpoints(cluster, load)
-    before = sum(cpu_s(member.pid) for member in members)
-    done = subprocess.run(
-        [str(LOADGEN), "-endpoint", where, *words_of(load, quick)],
-        capture_output=True,
-        text=True,
-        timeout=LOAD_TIMEOUT_S,
-        check=False,
-    )
-    if done.returncode:
-        raise LoadFailed(done.stderr.strip())
-    spent = sum(cpu_s(member.pid) for member in members) - before
-    return figures_of(done.stdout, spent) | {
-        "rss_mib": sum(rss_mib(member.pid) for member in members)
-    }
+    pids = [member.pid for member in running(cluster)]
+    return generate(endpoints(cluster, load), pids, load, quick)
 
 
 def idle(cluster: corum.LocalCluster, _load: Load, quick: bool) -> Figures:

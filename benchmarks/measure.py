@@ -69,9 +69,14 @@ def words_of(load: Load, quick: bool) -> list[str]:
 
 
 def loadgen(server: Server, load: Load, quick: bool) -> Figures:
-    before = cpu_s(server.pid)
+    return generate(server.endpoint, [server.pid], load, quick)
+
+
+def generate(endpoints: str, pids: list[int], load: Load, quick: bool) -> Figures:
+    """Run the load generator. CPU and memory are sums over the servers with these pids."""
+    before, client_before = sum(map(cpu_s, pids)), children_cpu_s()
     done = subprocess.run(
-        [str(LOADGEN), "-endpoint", server.endpoint, *words_of(load, quick)],
+        [str(LOADGEN), "-endpoint", endpoints, *words_of(load, quick)],
         capture_output=True,
         text=True,
         timeout=LOAD_TIMEOUT_S,
@@ -79,7 +84,16 @@ def loadgen(server: Server, load: Load, quick: bool) -> Figures:
     )
     if done.returncode:
         raise LoadFailed(done.stderr.strip())
-    return figures_of(done.stdout, cpu_s(server.pid) - before) | {"rss_mib": rss_mib(server.pid)}
+    return figures_of(done.stdout, sum(map(cpu_s, pids)) - before) | {
+        "client_us": figures_of(done.stdout, children_cpu_s() - client_before)["cpu_us"],
+        "rss_mib": sum(map(rss_mib, pids)),
+    }
+
+
+def children_cpu_s() -> float:
+    """CPU time of this process's children that have ended."""
+    times = os.times()
+    return times.children_user + times.children_system
 
 
 def figures_of(line: str, spent_s: float) -> Figures:

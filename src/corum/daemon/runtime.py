@@ -270,7 +270,7 @@ class Runtime:
         elif self._others:
             booted = boot.join(data, first)
         else:
-            data.founder.touch()
+            data.founder.touch(0o600)
             booted = boot.create(data, first)
         assert booted.wal is not None
         if booted.members.local in booted.members.removed:
