@@ -62,7 +62,7 @@ def test_unsaved_edits_are_left_only_after_a_question(page: Page, client: corum.
     page.go("#/leases")
     page.sees("Discard your changes?")
     page.click("Keep editing")
-    page.wait("location.hash === '#/keys?key=draft'")
+    page.wait("location.hash === '#/keys?key=draft' && !document.querySelector('dialog')")
     assert page.run("field('Value').value") == "typed for an hour"
     page.click("Cancel")
     page.sees("Discard your changes?")
@@ -77,6 +77,7 @@ def test_unsaved_edits_are_left_only_after_a_question(page: Page, client: corum.
 def test_search_finds_text_inside_keys_while_typing(page: Page, client: corum.Client) -> None:
     """The search ignores case and covers all folders below. If no key contains the text, the page
     says so."""
+    client.delete("find/", prefix=True)
     for key in ("find/a/Needle/1", "find/b/2needle", "find/c"):
         client.put(key, "x")
     page.go("#/keys?prefix=find%2F")
