@@ -124,6 +124,11 @@ class Lessor:
         if before is not None:
             self._leases[before].keys.pop(key, None)
 
+    def detach_range(self, start: bytes, end: bytes | None) -> None:
+        """Detach all keys of [start, end). This looks at every key that has a lease."""
+        for key in [key for key in self._lease_of if start <= key and (end is None or key < end)]:
+            self.detach(key)
+
     def lease_of(self, key: bytes) -> LeaseId:
         """The lease `key` is attached to; 0 when there is none."""
         return self._lease_of.get(key, LeaseId(0))
@@ -282,10 +287,10 @@ class Lessor:
 
     def leases(self) -> list[LeaseId]:
         """All leases, the first to expire first; where nothing expires, by id."""
-        return ids_by_deadline(self.all())
+        return [lease.id for lease in self._by_deadline()]
 
     def all(self) -> list[Lease]:
-        """All leases in no order, for `ids_by_deadline`."""
+        """All leases in no order."""
         return list(self._leases.values())
 
     # -- inside --------------------------------------------------------------------------------
@@ -367,11 +372,6 @@ def _by_deadline(leases: list[Lease]) -> list[Lease]:
     leases = sorted(leases, key=_ID_OF)
     leases.sort(key=lambda lease: lease.deadline_ns or 0)
     return leases
-
-
-def ids_by_deadline(leases: list[Lease]) -> list[LeaseId]:
-    """The first to expire first; where nothing expires, by id. In any thread."""
-    return [lease.id for lease in _by_deadline(leases)]
 
 
 # -- leasepb.Lease, by hand ----------------------------------------------------------------------

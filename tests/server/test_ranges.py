@@ -7,7 +7,8 @@ from corum.mvcc import store as store_module
 from corum.mvcc.txn import plan_of
 from corum.pb import rpc
 from corum.server.reads import ranges as ranges_module
-from corum.server.reads.ranges import CHUNK_BYTES, JOBS_MAX
+from corum.server.reads.large_answers import CHUNK_BYTES
+from corum.server.reads.ranges import JOBS_MAX
 from corum.server.upkeep.maintenance import DOWNLOADS_MAX, VIEWS_MAX, check_views
 from corum.server.writes import operations as op
 from support.lone_node import Lone

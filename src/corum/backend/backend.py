@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 
-from corum.backend.layers import Overlay, Row
+from corum.backend.layers import Data, Overlay, Row
 
 
 class BackendError(Exception):
@@ -86,8 +86,9 @@ class Bucket(Reader, Protocol):
 
     def delete(self, key: bytes, /) -> None: ...
 
-    def uncommitted(self, start: bytes, end: bytes | None) -> set[bytes]:
-        """Keys in the range that are pending or sealed, deleted ones too."""
+    @property
+    def layers(self) -> tuple[Data, Data]:
+        """The sealed rows and the pending ones."""
         ...
 
     def entries(self) -> int:
@@ -132,6 +133,14 @@ class DefragmentJob(Protocol):
         ...
 
 
+class Unfinished(Protocol):
+    """A write that counts as applied, but is still being made in steps."""
+
+    def covers(self, start: bytes, end: bytes | None) -> bool: ...
+    def step(self) -> None: ...
+    def finish(self) -> None: ...
+
+
 class Backend(Protocol):
     """See the module's docstring. One per member."""
 
@@ -140,6 +149,9 @@ class Backend(Protocol):
 
     copies_as: str
     """The form of its copies (`copying`), for members that name the same one; "": it has none."""
+
+    unfinished: Unfinished | None
+    """`seal` and `view` finish it first."""
 
     defer_own: bool
     """Whether `seal` may leave our own buckets (`schema.OWN_BUCKETS`) pending until they hold

@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from corum.backend import schema
-from corum.backend.backend import Batch, DefragmentJob, Row
-from corum.backend.layers import Base, Data, LayeredBucket, Overlay, overlaid
+from corum.backend.backend import Batch, DefragmentJob, Row, Unfinished
+from corum.backend.layers import Base, Data, LayeredBucket, Overlay, overlaid, pending_rows
 
 OWN_PENDING_MAX: Final = 50_000
 """Entries of our own buckets that may wait in memory (about 15 MB). The index is written all over
@@ -32,6 +32,7 @@ class LayeredBackend(ABC):
     def __init__(self, own_pending_max: int) -> None:
         self.commit_ns = 0
         self.defer_own = False
+        self.unfinished: Unfinished | None = None
         self._own_due = False
         self._own_pending_max = own_pending_max
         self._in_flight: Batch | None = None
@@ -78,18 +79,20 @@ class LayeredBackend(ABC):
 
     @property
     def pending_operations(self) -> int:
-        return self._pending(schema.ETCD_BUCKETS) + len(self._overlays)
+        return pending_rows(self.buckets, schema.ETCD_BUCKETS) + len(self._overlays)
 
     @property
     def own_pending(self) -> int:
-        return self._pending(schema.OWN_BUCKETS)
+        return pending_rows(self.buckets, schema.OWN_BUCKETS)
 
-    def _pending(self, names: Sequence[str]) -> int:
-        return sum([len(self.buckets[name].pending) for name in names])
+    def _finish_write(self) -> None:
+        if self.unfinished is not None:
+            self.unfinished.finish()
 
     def seal(self, consistent_index: int, term: int) -> Batch | None:
         if self._is_busy:
             return None
+        self._finish_write()
         index = (consistent_index, term)
         own_pending = self.own_pending
         due = self._own_due or not self.defer_own or own_pending >= self._own_pending_max

@@ -209,10 +209,6 @@ class LayeredReader:
         keys = self._base.keys(start, end, limit)
         return keys, keys[-1] + b"\0" if len(keys) == limit else None
 
-    def uncommitted(self, start: bytes, end: bytes | None) -> set[bytes]:
-        """Keys in the range that were written or deleted one by one since the last commit."""
-        return {key for _, keys, low, high in self._slices(start, end) for key in keys[low:high]}
-
     def count(self, start: bytes, end: bytes | None, limit: int) -> tuple[int, bytes | None]:
         keys = self._base.keys(start, end, limit)
         bound = keys[-1] if len(keys) == limit else None
@@ -351,3 +347,8 @@ class LayeredBucket(LayeredReader):
         pending, sealed = self.pending.copy(), self._sealed
         keys = self._pending_keys.of_copy(pending), self._sealed_keys.of_copy(sealed)
         return LayeredReader(base, pending, sealed, *keys)
+
+
+def pending_rows(buckets: dict[str, LayeredBucket], names: Sequence[str]) -> int:
+    """Count the pending rows of the named buckets."""
+    return sum(len(buckets[name].pending) for name in names)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
-from corum.backend import schema
+from corum.backend import paced_files, schema
 from corum.backend.backend import (
     Backend,
     BackendError,
@@ -166,7 +166,7 @@ class LmdbView:
 
 
 class _DefragmentJob:
-    __slots__ = ("_env", "_old", "copied", "copy")
+    __slots__ = ("_env", "_old", "copied", "copy", "is_old_unused")
 
     def __init__(self, env: Environment, copy: Path) -> None:
         self._env = env
@@ -174,16 +174,16 @@ class _DefragmentJob:
         """The old file, open: so it does not go with its name, on the loop, but with `free`."""
         self.copy = copy
         self.copied = False
+        self.is_old_unused = False
 
     def run(self) -> BackendError | None:
         try:
-            self._old = os.open(self._env.path(), os.O_RDONLY | os.O_CLOEXEC)
+            self._old = os.open(self._env.path(), os.O_RDWR | os.O_CLOEXEC)
             self.copy.unlink(missing_ok=True)
             fd = os.open(self.copy, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
             try:
                 os.fchmod(fd, S_IMODE(os.fstat(self._old).st_mode))
-                self._env.copyfd(fd, compact=True)
-                os.fsync(fd)
+                paced_files.write_synced(fd, lambda pipe: self._env.copyfd(pipe, compact=True))
             finally:
                 os.close(fd)
         except lmdb.Error as error:
@@ -195,6 +195,9 @@ class _DefragmentJob:
 
     def free(self) -> None:
         if self._old is not None:
+            if self.is_old_unused:
+                with suppress(OSError):  # closing frees the rest
+                    paced_files.free(self._old)
             os.close(self._old)
             self._old = None
 
@@ -243,6 +246,7 @@ class LmdbBackend(LayeredBackend):
     # ---- views, sizes, maintenance
 
     def view(self) -> View:
+        self._finish_write()
         return LmdbView(self, self._views)
 
     @property
@@ -266,6 +270,7 @@ class LmdbBackend(LayeredBackend):
         assert job is self._defragmenting, "not the rewrite in progress"
         assert isinstance(job, _DefragmentJob)
         if job.copied:
+            job.is_old_unused = not self._views
             self._replace(job.copy)
             self._open()
         else:

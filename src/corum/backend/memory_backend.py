@@ -189,6 +189,7 @@ class MemoryBackend(LayeredBackend):
         self._size = max(self._size, self.size_in_use)
 
     def view(self) -> View:
+        self._finish_write()
         return _View(self, self._views)
 
     @property

@@ -42,6 +42,7 @@ RECORD: Final = Struct(">QcQ?QQqQQ")
 HISTORY: Final = Struct(">QQQQ")  # key: birth main and sub, inverted main and sub
 _INVERTED: Final = Struct(">QQ")
 LEASE: Final = Struct(">q")
+NO_LEASE: Final = bytes(8)
 
 # Where things are in a record: big endian, so slices compare as the numbers do.
 STORED: Final = slice(0, 17)

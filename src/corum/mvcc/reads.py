@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 
 from corum import errors
 from corum.backend import Reader, schema
+from corum.backend.backend import Unfinished
 from corum.mvcc.counts import KeyCounts, OverBudget
 from corum.mvcc.index import (
     CREATE,
@@ -127,7 +128,17 @@ def bounds(key: bytes, end: bytes) -> tuple[bytes, bytes | None]:
 class ReadView:
     """Reads of one store at `revision`; the loop's own is moved on by every write."""
 
-    __slots__ = ("compacted", "counts", "dead", "index", "key", "live", "pages", "revision")
+    __slots__ = (
+        "compacted",
+        "counts",
+        "dead",
+        "index",
+        "key",
+        "live",
+        "pages",
+        "revision",
+        "unfinished",
+    )
 
     def __init__(
         self,
@@ -145,17 +156,37 @@ class ReadView:
         self.dead = dead
         self.revision = 1
         self.compacted = -1
+        self.unfinished: Unfinished | None = None
+        """A large deletion, see `deletion_steps`."""
+
+    def settle(self, key: bytes = b"", end: bytes = b"\0") -> None:
+        """Finish a deletion that covers this key or range; call it before using their rows."""
+        if self.unfinished is not None and self.unfinished.covers(*bounds(key, end)):
+            self.unfinished.finish()
+
+    def record(self, key: bytes) -> bytes | None:
+        """The newest record of `key`, dead or alive."""
+        if self.unfinished is not None:
+            self.settle(key, b"")
+        return self.index.get(key)
+
+    def count_deleted(self, keys: list[bytes]) -> None:
+        """Update the counts: these sorted keys were alive and are deleted."""
+        self.live -= len(keys)
+        self.dead += len(keys)
+        if self.counts:
+            self.counts.changed(keys, -1)
 
     def get(self, key: bytes) -> bytes | None:
         """KeyValue of `key` now."""
-        record = self.index.get(key)
+        record = self.record(key)
         if record is None or record[DEAD]:
             return None
         return self.key.get(record[STORED])
 
     def describe(self, key: bytes) -> KeyValue:
         """The numbers of `key` now, without its value, from the index alone; zeros when absent."""
-        record = self.index.get(key)
+        record = self.record(key)
         if record is None or record[DEAD]:
             return KeyValue(key)
         main, _, _, _, create, version, lease, _, _ = RECORD.unpack(record)
@@ -165,7 +196,7 @@ class ReadView:
         """KeyValue of `key` as of `revision`; None when absent then, or compacted."""
         if revision < self.compacted:
             return None
-        record = self.index.get(key)
+        record = self.record(key)
         if record is None:
             return None
         stored = self.index.at(record, revision)
@@ -192,6 +223,7 @@ class ReadView:
 
         With `budget`, raises OverBudget rather than look at more than about so many keys.
         """
+        self.settle(key, end)
         current = self.revision
         at = self._checked(options.revision)
         if not end and not (options.filtered or options.count_only or options.keys_only):
@@ -244,6 +276,7 @@ class ReadView:
 
         Ends after about `limit` changes or 4 MiB; empty only when nothing is left.
         """
+        self.settle()
         rows: list[Row] = []
         start = stored_key(revision, 0)
         step, bytes_left = 8, _CATCH_UP_BYTES

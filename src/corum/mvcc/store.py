@@ -101,6 +101,7 @@ class Store:
     def open(self) -> None:
         """Begin with what the backend holds; again after its content was replaced."""
         backend = self.backend
+        assert backend.unfinished is None, "the content was replaced under a deletion"
         assert backend.pending_operations == 0, "a store opens on what is committed"
         self.buckets = Buckets(backend)
         self.compaction: Compaction | None = None
@@ -257,9 +258,11 @@ class Store:
 
     # ---- writes and compaction
 
-    def begin(self, *, listed: bool = True, hears: Hears = everything) -> Write:
+    def begin(
+        self, *, listed: bool = True, hears: Hears = everything, defers: bool = False
+    ) -> Write:
         """A write transaction; its `end` lists the changes unless nobody wants them."""
-        return Write(self, listed=listed, hears=hears)
+        return Write(self, listed=listed, hears=hears, defers=defers)
 
     def compact(self, revision: int) -> Compaction:
         """Refuse reads below `revision` from now on. Each `step` deletes superseded rows.
@@ -267,6 +270,7 @@ class Store:
         Raises COMPACTED, FUTURE_REV.
         """
         self._check_compaction(revision)
+        self.reads.settle()
         self.reads.compacted = revision
         self.buckets.meta.put(schema.SCHEDULED_COMPACT, stored_key(revision, 0))
         self.compaction = Compaction(self, revision)

@@ -482,19 +482,23 @@ def read(reads: ReadView, plan: Plan, budget: int = 0) -> TxnResult:
     return TxnResult(path[0], [*results])
 
 
-def execute(write: Write, plan: Plan, path: Iterator[bool]) -> TxnResult:
+def execute(
+    write: Write, plan: Plan, path: Iterator[bool], *, is_nested: bool = False
+) -> TxnResult:
     """The operations of the branches that `path` names, in order, on one revision."""
     succeeded = next(path)
     responses: list[RangeResult | PutResult | DeleteResult | TxnResult | None] = []
-    for kind, asked in plan.success if succeeded else plan.failure:
+    steps = plan.success if succeeded else plan.failure
+    for kind, asked in steps:
         if kind == PUT:
             responses.append(execute_put(write, asked))
         elif kind == RANGE:
             responses.append(write.range(asked.key, asked.range_end, range_options(asked)))
         elif kind == DELETE:
-            responses.append(execute_delete(write, asked))
+            is_last = not is_nested and len(responses) == len(steps) - 1
+            responses.append(execute_delete(write, asked, is_last=is_last))
         elif kind == TXN:
-            responses.append(execute(write, asked, path))
+            responses.append(execute(write, asked, path, is_nested=True))
         else:
             responses.append(None)
     return TxnResult(succeeded, responses)
@@ -527,10 +531,11 @@ def execute_put(write: Write, request: PutLike) -> PutResult:
     return PutResult(kv, write.revision)
 
 
-def execute_delete(write: Write, request: DeleteLike) -> DeleteResult:
+def execute_delete(write: Write, request: DeleteLike, *, is_last: bool = True) -> DeleteResult:
     """A delete; cannot fail."""
     if not request.prev_kv:
-        return DeleteResult(write.delete_all(request.key, request.range_end), [], write.revision)
+        number = write.delete_all(request.key, request.range_end, is_last=is_last)
+        return DeleteResult(number, [], write.revision)
     deleted = write.delete_range(request.key, request.range_end)
     return DeleteResult(len(deleted), write.reads.fetch(deleted), write.revision)
 

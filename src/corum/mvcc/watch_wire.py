@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from corum.mvcc.revision import Change
-from corum.pb.wire import varint
+from corum.pb.varints import varint
 
 NO_PUT: Final = 1
 NO_DELETE: Final = 2

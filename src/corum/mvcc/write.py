@@ -7,12 +7,12 @@ rollback, so callers check a request before they write: see `txn.check_apply`.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from itertools import compress, repeat
+from itertools import repeat
 from operator import add
-from typing import Final, Protocol, cast
+from typing import Final
 
-from corum.backend import Backend, schema
-from corum.mvcc.buckets import Buckets
+from corum.backend import schema
+from corum.mvcc.deletion_steps import Deletion, LeaseChange, Written
 from corum.mvcc.index import (
     DEAD,
     HISTORY,
@@ -20,12 +20,11 @@ from corum.mvcc.index import (
     INVERT,
     LEASE,
     LEASE_ID,
+    NO_LEASE,
     RECORD,
     STORED,
-    Row,
 )
-from corum.mvcc.large_deletion import LargeDeletion
-from corum.mvcc.reads import EVERYTHING, RangeOptions, RangeResult, ReadView, bounds
+from corum.mvcc.reads import EVERYTHING, RangeOptions, RangeResult, bounds
 from corum.mvcc.revision import (
     MAIN,
     Change,
@@ -35,15 +34,11 @@ from corum.mvcc.revision import (
     stored_tombstones,
 )
 
-LeaseChange = tuple[bytes, int, int]
-"""(key, lease it was attached to, lease it is attached to now); 0 = none. They differ."""
-
 NOTHING_KNOWN: Final[Mapping[bytes, bytes | None]] = {}
 Hears = Callable[[bytes, bytes], bool]
 """Whether anybody has to be told of changes to keys from the first to the last of these."""
 
 _CHUNK: Final = 1_000  # keys read or deleted at a time: what they need stays in the caches
-_NO_LEASE: Final = bytes(8)
 LARGE_DELETION: Final = 5_000
 """Keys from which on their tombstones are not written by the loop (25 ms)."""
 
@@ -53,41 +48,34 @@ def everything(first: bytes, last: bytes) -> bool:
     return True
 
 
-class Written(Protocol):
-    """The store, as far as a transaction writes to it."""
-
-    @property
-    def backend(self) -> Backend: ...
-    @property
-    def reads(self) -> ReadView: ...
-    @property
-    def buckets(self) -> Buckets: ...
-    @property
-    def between(self) -> Callable[[], None]: ...
-    def advance(self, revision: int) -> None: ...
-
-
 class Write:
     """One write transaction; `end` it before beginning the next."""
 
     __slots__ = (
         "_buckets",
         "_changes",
+        "_defers",
         "_hears",
         "_listed",
         "_main",
         "_store",
         "_sub",
+        "deferred",
         "lease_changes",
         "reads",
     )
 
-    def __init__(self, store: Written, *, listed: bool, hears: Hears = everything) -> None:
+    def __init__(
+        self, store: Written, *, listed: bool, hears: Hears = everything, defers: bool = False
+    ) -> None:
         """`listed`: whether `end` has to list the changes. If nobody `hears` a large deletion, only
         its first key is listed, to report the revision."""
         self._store = store
         self._listed = listed
         self._hears = hears
+        self._defers = defers
+        self.deferred: Deletion | None = None
+        """With `defers`: a deletion that the caller steps, and whose keys it detaches."""
         self.reads = store.reads
         self._buckets = store.buckets
         self._main = store.reads.revision + 1
@@ -132,7 +120,7 @@ class Write:
         self._sub = sub + 1
         stored = stored_key(main, sub)
         short = len(key) <= schema.KEY_SIZE_MAX
-        old = buckets.current.get(key) if short else buckets.long.records.get(key)
+        old = self.reads.record(key)
         prev = None
         if old is None:
             create, version, old_lease = main, 1, 0
@@ -177,6 +165,7 @@ class Write:
         Returns the records, for `kv`, of the keys that were deleted, in key order. All tombstones
         share the main revision.
         """
+        self.reads.settle(key, end)
         if not end:
             record = self.reads.index.get(key)
             if record is None or record[DEAD]:
@@ -190,96 +179,62 @@ class Write:
             self._bury(keys[at : at + _CHUNK], records[at : at + _CHUNK])
         return records
 
-    def delete_all(self, key: bytes, end: bytes = b"") -> int:
-        """Like `delete_range`, but returns only how many keys were deleted. For very many keys that
-        takes a tenth of the time."""
-        if end and self._store.backend.takes_overlay:
+    def delete_all(self, key: bytes, end: bytes = b"", *, is_last: bool = False) -> int:
+        """Like `delete_range`, but returns only the number of keys, and is faster for very many.
+
+        The transaction's last operation may become `deferred`, which then has the number.
+        """
+        if end:
             start, stop = bounds(key, end)
             _, rest = self._buckets.current.keys(start, stop, LARGE_DELETION)
-            if rest is not None:
-                names, leased = self._names(start, stop)
-                lease_of = LEASE.unpack
-                self.lease_changes += [(key, lease_of(r[LEASE_ID])[0], 0) for key, r in leased]
-                return self._delete_many(names, [record[STORED] for _, record in leased])
+            if rest is not None and self._takes_large_deletion():
+                deletion = Deletion(self._store, self._main, self._sub, start, stop)
+                return self._delete_many(deletion, is_last)
         return len(self.delete_range(key, end))
 
-    def _names(self, start: bytes, end: bytes | None) -> tuple[list[bytes], list[Row]]:
-        """The keys alive in a range, and the records of those with a lease."""
-        buckets, index = self._buckets, self.reads.index
-        names: list[bytes] = []
-        leased: list[Row] = []
-        plain = not self.reads.dead and not buckets.leased.range(limit=1)
-        at: bytes | None = start
-        while at is not None:
-            if plain:
-                keys, at = buckets.current.keys(at, end, _CHUNK)
-                names += keys
-            else:
-                rows = buckets.current.range(at, end, _CHUNK)
-                at = rows[-1][0] + b"\0" if len(rows) == _CHUNK else None
-                names += [key for key, record in rows if not record[DEAD]]
-                leased += [r for r in rows if r[1][LEASE_ID] != _NO_LEASE and not r[1][DEAD]]
-            if at is not None:
-                self._store.between()
-        long = [row for row in index.long.range(start, end, 0) if not row[1][DEAD]]
-        if long:
-            names = sorted(names + [key for key, _ in long])
-            leased = sorted(leased + [row for row in long if row[1][LEASE_ID] != _NO_LEASE])
-        return names, leased
-
-    def _delete_many(self, keys: list[bytes], leased: list[bytes]) -> int:
-        """Put tombstones on these living keys, in order, without writing them one by one. `leased`:
-        the stored revisions of those with a lease."""
-        if not keys:
-            return 0
-        buckets, current = self._buckets, self._buckets.current
-        deletion = LargeDeletion(self._main, self._sub, keys)
-        end = keys[-1] + b"\0"
-        newer = sorted(current.uncommitted(keys[0], end))
-        rows = [(k, r) for k, r in zip(newer, current.get_many(newer), strict=True) if r]
-        current.pending.update(deletion.applied(rows))
-        for key, record in self.reads.index.long.range(keys[0], end, 0):
-            buckets.put_long(key, deletion.record(key, record))
-        buckets.leased.pending.update(dict.fromkeys(leased))
-        self._store.backend.overlay(deletion)
-        self._sub += len(keys)
-        self._count(keys)
-        if self._listed:
-            told = keys if self._hears(keys[0], keys[-1]) else keys[:1]
-            self._changes += zip(repeat(self._main), told, repeat(None))
-        return len(keys)
-
-    def _count(self, keys: list[bytes]) -> None:
-        """These keys, in order, were alive and are deleted."""
-        self.reads.live -= len(keys)
-        self.reads.dead += len(keys)
-        if self._buckets.counts:
-            self._buckets.counts.changed(keys, -1)
-
-    def delete_keys(self, keys: list[bytes]) -> None:
-        """Delete the keys of a revoked lease, in order. Those that are not there are passed
-        over. `lease_changes` does not list them."""
-        many = len(keys) >= LARGE_DELETION and self._store.backend.takes_overlay
-        names: list[bytes] = []
-        leased: list[bytes] = []
+    def delete_keys(self, keys: list[bytes], *, is_last: bool = False) -> None:
+        """Delete the sorted keys of a revoked lease; `lease_changes` does not list them."""
+        if len(keys) >= LARGE_DELETION and self._takes_large_deletion():
+            end = keys[-1] + b"\0"
+            self._delete_many(
+                Deletion(self._store, self._main, self._sub, keys[0], end, keys), is_last
+            )
+            return
+        if self.reads.unfinished is not None:
+            for key in keys:
+                self.reads.settle(key, b"")
         changes = len(self.lease_changes)
         for at in range(0, len(keys), _CHUNK):
             if at:
                 self._store.between()
             chunk = keys[at : at + _CHUNK]
-            found = self.reads.index.get_many(chunk)
-            alive = [record is not None and not record[DEAD] for record in found]
-            records = cast("list[bytes]", found)
-            if False in alive:
-                chunk, records = list(compress(chunk, alive)), list(compress(records, alive))
-            if many:
-                names += chunk
-                leased += [record[STORED] for record in records if record[LEASE_ID] != _NO_LEASE]
-            elif chunk:
-                self._bury(chunk, records)
-        if many:
-            self._delete_many(names, leased)
+            rows = zip(chunk, self.reads.index.get_many(chunk), strict=True)
+            alive = {key: record for key, record in rows if record and not record[DEAD]}
+            if alive:
+                self._bury(list(alive), list(alive.values()))
         del self.lease_changes[changes:]
+
+    def _takes_large_deletion(self) -> bool:
+        self.reads.settle()  # overlays must be in the order of their revisions
+        return self._store.backend.takes_overlay
+
+    def _delete_many(self, deletion: Deletion, is_last: bool) -> int:
+        """Finish the deletion, or defer it once it is sure to delete a key."""
+        keys, end = deletion.keys, deletion.end
+        is_heard = self._listed and (end is None or self._hears(deletion.start, end))
+        defers = self._defers and is_last and not is_heard
+        while not (deletion.is_done or (defers and keys)):
+            deletion.step()
+            self._store.between()
+        if deletion.is_done:
+            self.lease_changes += deletion.lease_changes
+        else:
+            self.deferred = deletion
+        self._sub += len(keys)
+        if self._listed and keys:
+            told = keys if is_heard and self._hears(keys[0], keys[-1]) else keys[:1]
+            self._changes += zip(repeat(self._main), told, repeat(None))
+        return len(keys)
 
     def _alive(self, start: bytes, end: bytes | None) -> tuple[list[bytes], list[bytes]]:
         """The keys alive in a range, and their records: all of them before any is deleted, since
@@ -312,10 +267,10 @@ class Write:
         buckets.key.pending.update(tombstones)
         buckets.dead.pending.update(tombstones)
         for key, old in zip(keys, olds, strict=True):
-            if old[LEASE_ID] != _NO_LEASE:
+            if old[LEASE_ID] != NO_LEASE:
                 buckets.leased.pending[old[STORED]] = None
                 self.lease_changes.append((key, LEASE.unpack(old[LEASE_ID])[0], 0))
-        self._count(keys)
+        self.reads.count_deleted(keys)
         if self._listed:
             self._changes += zip(repeat(main), keys, repeat(None))
 
@@ -339,7 +294,7 @@ def put_alone(
     main = reads.revision + 1
     stored = stored_key(main, 0)
     short = len(key) <= schema.KEY_SIZE_MAX
-    old = known[key] if key in known else buckets.current.get(key) if short else None
+    old = known[key] if key in known else reads.record(key)
     # a long key, or a deleted one, needs the general path
     if not short or (old is not None and old[DEAD]):
         write = Write(store, listed=True)

@@ -11,13 +11,14 @@ messages only; a heartbeat of the link is one that says nothing.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
 from struct import Struct
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
 from corum.pb import raftpb
-from corum.pb.wire import varint
+from corum.pb.varints import varint
 from corum.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot
 from corum.values import MIB
 
@@ -34,6 +35,8 @@ _NO_SNAPSHOT: Final = b"\x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
 _UNREADABLE: Final = (DecodeError, ValueError, LookupError)
 """Raised for bytes that are no message, and for a number that its enumeration does not have."""
 _ENTRY_TYPES: Final[tuple[EntryType, ...]] = tuple(EntryType)
+
+_member_varint: Final = lru_cache(64)(varint)  # ids have 64 bits, which take long to encode
 
 
 class CodecError(Exception):
@@ -53,8 +56,8 @@ def encode(message: Message) -> bytes:
         b"\x08%b\x10%b\x18%b\x20%b\x28%b\x30%b"
         % (
             varint(message.type),
-            varint(message.to),
-            varint(message.sender),
+            _member_varint(message.to),
+            _member_varint(message.sender),
             varint(message.term),
             varint(message.log_term),
             varint(message.index),

@@ -13,14 +13,15 @@ from typing import Any, Final
 from corum import errors, v2store
 from corum.membership.members import Members
 from corum.pb import etcdserver
-from corum.pb.wire import bytes_field, text_of, varint
+from corum.pb.varints import varint
+from corum.pb.wire import bytes_field, text_of
 from corum.raft import Entry, EntryType, MemoryStorage
 from corum.server.cluster.cluster_info import ClusterInfo
 from corum.server.outbox import Outbox
 from corum.server.state import NodeState
 from corum.server.v2_guard import Guard, World
 from corum.server.writes.operations import V2_REQUEST
-from corum.server.writes.proposals import Answer, Proposals
+from corum.server.writes.proposals import Answer, Proposals, nobody_waits
 from corum.server.writes.request_ids import ID_AT
 from corum.v2store import Event, Request, V2Error, Waiter
 from corum.values import NS_PER_MS
@@ -113,7 +114,7 @@ class V2:
         self._next_sync_ns = now_ns + SYNC_NS
         request = Request("SYNC", time_ns=self._world.unix_time_ns())
         with contextlib.suppress(errors.EtcdError):  # the next tick repeats it
-            self.propose(request, None, _nobody_waits)
+            self.propose(request, None, nobody_waits)
 
     def told(self) -> list[Waiter]:
         """Waiters that have something to hear."""
@@ -193,7 +194,3 @@ def request_of(message: Any) -> tuple[int, Request]:
 def _text(found: Any) -> str:
     """Go members propose what is no UTF-8, too, and protobuf gives that as bytes."""
     return found if isinstance(found, str) else text_of(found)
-
-
-def _nobody_waits(call: Any, result: object) -> None:
-    """Nobody asked for a SYNC."""

@@ -8,11 +8,10 @@ from __future__ import annotations
 from typing import Any, Final
 
 from corum.api.grpc.calls import OnMessage, Service, decoded
-from corum.lease import Lease, ids_by_deadline
 from corum.pb import rpc
-from corum.pb.varints import varint
 from corum.server.callers import Meta
 from corum.server.node import Node
+from corum.server.reads.lease_list import lease_list
 from corum.server.writes.operations import LEASE_GRANT, LEASE_REVOKE
 from corum.values import LeaseId
 
@@ -165,9 +164,3 @@ class LeaseService(Service):
             self.node.out.answer(call, result)
         if self._asking:
             self._list()
-
-
-def lease_list(leases: list[Lease], header: bytes) -> bytes:
-    """A LeaseLeasesResponse."""
-    ids = [b"\x08" + varint(lease) for lease in ids_by_deadline(leases)]
-    return header + b"".join([b"\x12" + varint(len(one)) + one for one in ids])

@@ -104,6 +104,7 @@ class Installation:
     def install(self, snapshot: Snapshot) -> None:
         """Replace all state by this snapshot. The snapshot is on the disk already."""
         world = self.world
+        self.store.reads.settle()
         world.install(snapshot)
         self._installing = self.commits.paused = False
         self.contents.replaced()

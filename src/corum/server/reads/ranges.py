@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
-from itertools import accumulate
+from threading import Lock
 from typing import Any, Final, Protocol, TypeAlias
 
 from corum import errors
@@ -13,15 +12,14 @@ from corum.mvcc.counts import OverBudget
 from corum.mvcc.reads import RangeResult
 from corum.mvcc.store import INLINE_KEYS_MAX, RangeJob, Store
 from corum.mvcc.txn import range_options, read
-from corum.pb.wire import varint
+from corum.pb.varints import varint
 from corum.server.headers import Headers
 from corum.server.outbox import Outbox
 from corum.server.ports import Jobs
-from corum.server.writes.apply import kv_fields, range_body, range_tail, txn_body
+from corum.server.reads.large_answers import big_body, big_stream, big_txn_body, range_chunks
+from corum.server.writes.apply import range_body, range_tail, txn_body
 from corum.telemetry.metrics import Server
 
-CHUNK_BYTES: Final = 262_144
-"""KeyValues in one message of a RangeStream, at least, and one KeyValue more."""
 JOBS_MAX: Final = 32
 """Big ranges that workers have or that wait for one, each with its view; others wait without."""
 
@@ -56,6 +54,7 @@ class Ranges:
         """Calls that wait for a free worker, or for a count that a worker is making; bounded as
         calls are."""
         self._jobs_out = 0
+        self._reading = Lock()
         self.ranges_total = 0
         self._clock = world.clock_ns
         self._in_workers = 0
@@ -114,7 +113,9 @@ class Ranges:
         elif plan is not None:
             header = self._headers.at(self._store.revision)
             finish = partial(self._store.finish, plan)
-            self._work(call, lambda: big_body(plan, header), self._out.answer, finish)
+            self._work(
+                call, lambda: big_body(plan, header, self._reading), self._out.answer, finish
+            )
 
     def stream(self, call: int, request: Any) -> None:
         """Answer a RangeRequest in chunks (RangeStream, 3.7)."""
@@ -128,10 +129,7 @@ class Ranges:
             self._send_chunks(call, range_chunks([plan.kvs], header, lambda: range_tail(plan)))
         elif plan is not None:
             header = self._headers.at(self._store.revision)
-
-            def run() -> list[bytes]:
-                return range_chunks(plan.stream(), header, lambda: _tail_of(plan))
-
+            run = partial(big_stream, plan, header, self._reading)
             self._work(call, run, self._send_chunks, partial(self._store.finish, plan))
 
     def _send_chunks(self, call: int, chunks: Any) -> None:
@@ -159,9 +157,9 @@ class Ranges:
             return
         view, reads = store.lend()
 
-        def run() -> bytes:
+        def run() -> list[bytes]:
             try:
-                return header + txn_body(read(reads, request))
+                return big_txn_body(read(reads, request), header)
             finally:
                 view.close()
 
@@ -202,34 +200,3 @@ class Ranges:
         if plan is None:
             self._later[call] = again, request
         return plan
-
-
-def big_body(job: RangeJob, header: bytes) -> list[bytes]:
-    """`range_body` of a job, made by a worker in pieces that are never joined. Copying a million
-    records in one go would hold the interpreter, and with it all puts, for 200 ms."""
-    pieces = [header, *map(kv_fields, job.stream())]
-    pieces.append(_tail_of(job))
-    return pieces
-
-
-def _tail_of(job: RangeJob) -> bytes:
-    assert job.result is not None, "a stream that has ended has a result"
-    return range_tail(job.result)
-
-
-def range_chunks(
-    pieces: Iterable[list[bytes]], header: bytes, tail: Callable[[], bytes]
-) -> list[bytes]:
-    """RangeStreamResponses: disjoint kvs; header, more and count come with the last."""
-    chunks: list[bytes] = []
-    waiting: list[bytes] = []
-    for kvs in pieces:
-        waiting += kvs
-        ends = list(accumulate(map(len, waiting)))
-        first = sent = 0
-        while (last := bisect_left(ends, sent + CHUNK_BYTES)) < len(ends):
-            chunks.append(kv_fields(waiting[first : last + 1], nested=1))
-            first, sent = last + 1, ends[last]
-        del waiting[:first]
-    chunks.append(kv_fields(waiting, header, tail(), nested=1))
-    return chunks

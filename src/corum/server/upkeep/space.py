@@ -15,7 +15,7 @@ from corum.backend.backend import Backend
 from corum.mvcc import txn
 from corum.mvcc.guarded import GuardedPut
 from corum.mvcc.txn import Plan, Step
-from corum.pb.wire import varint
+from corum.pb.varints import varint
 from corum.server.ports import Say
 from corum.server.writes import operations as op
 from corum.values import GIB
@@ -163,7 +163,7 @@ class Space:
             def guarded(request: Any) -> Any:
                 over = self.exceeded(cost_of(operation, request))
                 result = carry_out(request)
-                if over and type(result) is bytes:
+                if over and not isinstance(result, errors.EtcdError):
                     self._raise_alarm()
                     return errors.NO_SPACE()
                 return result

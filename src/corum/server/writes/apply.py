@@ -1,8 +1,7 @@
 """A committed entry becomes a change of state: deterministic and total.
 
 Every member applies every entry alike; the result of one is response bytes or an EtcdError, and
-only
-the member where somebody waits for it sends it. Nothing here reads a clock that matters to state.
+only the member where a client waits sends it. Nothing here reads a clock that matters to state.
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.lease import Lessor
+from corum.mvcc.deletion_steps import Deletion
 from corum.mvcc.guarded import GuardedPut, holds
 from corum.mvcc.reads import RangeResult
 from corum.mvcc.revision import Change
@@ -33,7 +33,8 @@ from corum.mvcc.txn import (
 from corum.mvcc.watch import WatchHub
 from corum.mvcc.write import NOTHING_KNOWN, Write, put_alone
 from corum.pb import rpc
-from corum.pb.wire import BYTES, bytes_field, tag, varint
+from corum.pb.varints import varint
+from corum.pb.wire import BYTES, bytes_field, tag
 from corum.server.headers import Headers, revision_only
 from corum.server.outbox import Outbox
 from corum.server.reads.key_waiters import Ear, Listeners
@@ -42,7 +43,7 @@ from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.space import Alarms, alarm_bytes
 from corum.server.writes import operations as op
 from corum.telemetry.prometheus import Histogram
-from corum.values import NS_PER_MS, LeaseId
+from corum.values import NS_PER_MS, LeaseId, value
 
 MANY_MESSAGES: Final = 200
 """Fewer watchers than that are told at once, always."""
@@ -52,7 +53,29 @@ machine)."""
 TELL_PAUSE_MAX_NS: Final = 20 * NS_PER_MS
 
 Result = Any
-"""Response bytes, or the EtcdError that came of it."""
+"""Response bytes, an EtcdError, or a `Deferred`."""
+
+
+@value
+class Deferred:
+    """The result of a request whose deletion is still being made in steps."""
+
+    deletion: Deletion
+    header: bytes
+    result: DeleteResult | TxnResult | None
+    """Its number of deleted keys is not final. None: the response is a header alone."""
+
+    def response(self) -> bytes:
+        """Return the response, once the deletion is done."""
+        result, number = self.result, len(self.deletion.keys)
+        if result is None:
+            return self.header
+        if isinstance(result, DeleteResult):
+            return self.header + delete_body(DeleteResult(number, [], result.revision))
+        last = result.responses[-1]
+        assert isinstance(last, DeleteResult), "only the last operation is deferred"
+        result.responses[-1] = DeleteResult(number, [], last.revision)
+        return self.header + txn_body(result)
 
 
 class Applier:
@@ -147,6 +170,8 @@ class Applier:
         write = self._begin()
         result = execute_delete(write, request)
         self._finish(write)
+        if write.deferred is not None:
+            return self._defer_range(write.deferred, result)
         return self.headers.at(self.store.revision) + delete_body(result)
 
     def txn(self, request: Any) -> Result:
@@ -182,13 +207,20 @@ class Applier:
         except errors.EtcdError as error:
             return error
         self._finish(write)
+        if write.deferred is not None:
+            return self._defer_range(write.deferred, result)
         return self.headers.at(self.store.revision) + txn_body(result)
+
+    def _defer_range(self, deletion: Deletion, result: DeleteResult | TxnResult) -> Deferred:
+        # Leases lose their keys at once, since the next entry may revoke one.
+        self.lessor.detach_range(deletion.start, deletion.end)
+        return Deferred(deletion, self.headers.at(self.store.revision), result)
 
     def _lease_exists(self, lease: int) -> bool:
         return LeaseId(lease) in self.lessor
 
     def _begin(self) -> Write:
-        return self.store.begin(listed=self._watched, hears=self._hears)
+        return self.store.begin(listed=self._watched, hears=self._hears, defers=True)
 
     def _hears(self, first: bytes, last: bytes) -> bool:
         return self.listeners.waiting or self.watch.hears(first, last)
@@ -291,8 +323,10 @@ class Applier:
         self.backend.delete(schema.LEASE, key)
         if keys:
             write = self._begin()
-            write.delete_keys(keys)
+            write.delete_keys(keys, is_last=True)
             self._finish(write)
+            if write.deferred is not None:
+                return Deferred(write.deferred, self.headers.at(self.store.revision), None)
         return self.headers.at(self.store.revision)
 
     def lease_checkpoint(self, request: Any) -> Result:

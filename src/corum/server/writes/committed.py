@@ -16,10 +16,10 @@ from corum.server.upkeep.slowness import Slowness
 from corum.server.upkeep.space import PUT_COST, Space
 from corum.server.v2 import V2
 from corum.server.wiring import wired
-from corum.server.writes.apply import Applier
+from corum.server.writes.apply import Applier, Deferred
 from corum.server.writes.durations import ApplyDurations
 from corum.server.writes.entries import decode
-from corum.server.writes.proposals import Proposals, Waiter
+from corum.server.writes.proposals import Proposals, Waiter, nobody_waits
 from corum.server.writes.skipped_entries import SkippedEntries, failure_fields
 
 
@@ -44,7 +44,7 @@ class CommittedEntries:
     say: Say
 
     def apply(self, entries: list[Entry]) -> None:
-        """Apply committed entries in order and answer who waits for them.
+        """Apply committed entries in order and answer their callers.
 
         An exception ends the member before any effect of this batch is on its disk.
         """
@@ -83,12 +83,10 @@ class CommittedEntries:
                     counts[operation] += 1
                 if waiter is None:
                     continue
-                if waiter.answer is not None:
-                    waiter.answer(waiter.call, result)
-                elif type(result) is bytes:
+                if waiter.answer is None and type(result) is bytes:
                     replies.append((waiter.call, result))
                 else:
-                    self.out.error(waiter.call, result)
+                    self._answer(waiter, result)
         except (OSError, BackendError):  # the disk failed, not the entry
             raise
         except Exception as error:
@@ -97,6 +95,23 @@ class CommittedEntries:
         self.applier.end_batch()
         self._measure(len(entries), start_ns, oldest)
         self.state.applied(entries[-1].index, entries[-1].term)
+
+    def _answer(self, waiter: Waiter, result: object) -> None:
+        if isinstance(result, Deferred):
+            self._answer_later(waiter, result)
+        elif waiter.answer is not None:
+            waiter.answer(waiter.call, result)
+        else:
+            self.out.answer(waiter.call, result)
+
+    def _answer_later(self, waiter: Waiter, result: Deferred) -> None:
+        if isinstance(waiter.call, int) and waiter.answer is None:
+            result.deletion.when_done(lambda: self.out.answer(waiter.call, result.response()))
+        elif (
+            waiter.answer is not nobody_waits
+        ):  # code of this process, which may use the store at once
+            result.deletion.finish()
+            self._answer(waiter, result.response())
 
     def _measure(self, entries: int, start_ns: int, oldest: object) -> None:
         """`oldest`: the request of the first entry, if it came to this member."""

@@ -16,7 +16,8 @@ from typing import Any, Final, TypeAlias
 
 from corum import errors
 from corum.pb import raftpb
-from corum.pb.wire import BYTES, tag, varint
+from corum.pb.varints import varint
+from corum.pb.wire import BYTES, tag
 from corum.raft import Entry, EntryType, Message
 from corum.server.state import Clock
 from corum.server.writes.request_ids import ID_AT, RequestIds
@@ -146,7 +147,7 @@ class Proposals:
 
     def add_own(self, op: int, message: bytes, request: Any, answer: Answer | None = None) -> None:
         """Queue a request of this member's own. Raises as `add`."""
-        self.add(op, message, request, None, answer or _nobody_waits, self._signature())
+        self.add(op, message, request, None, answer or nobody_waits, self._signature())
 
     def add_as_leader(self, op: int, message: bytes, request: Any) -> None:
         """Queue what only a leader may say; it is dropped, not forwarded, when another one leads.
@@ -278,7 +279,7 @@ def timeout_ns(election_ms: int) -> int:
     return 5 * NS_PER_S + 2 * election_ms * 1_000_000
 
 
-def _nobody_waits(call: Any, result: object) -> None:
+def nobody_waits(call: Any, result: object) -> None:
     """The answer to a proposal of this member's own."""
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from corum.pb.wire import varint
+from corum.pb.varints import varint
 
 _LOW_BITS: Final = 7
 _LOW_MASK: Final = (1 << _LOW_BITS) - 1

@@ -1,0 +1,95 @@
+"""Encodes large answers in pieces, in a worker.
+
+This module is not compiled, so that the loop's thread can run between two pieces.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Iterator
+from itertools import accumulate
+from threading import Lock
+from typing import Final
+
+from corum.mvcc.reads import RangeResult, in_pieces
+from corum.mvcc.store import RangeJob
+from corum.mvcc.txn import TxnResult
+from corum.pb.wire import varint
+from corum.server.headers import revision_only
+from corum.server.writes.apply import kv_fields, range_tail, txn_body
+
+CHUNK_BYTES: Final = 262_144
+"""KeyValues in one message of a RangeStream, at least, and one KeyValue more."""
+SLICE_KEYS: Final = 5_000
+TURN_S: Final = 0.02
+
+
+def big_body(job: RangeJob, header: bytes, reading: Lock) -> list[bytes]:
+    """`range_body` of a job, made by a worker in pieces that are never joined. Copying a million
+    records in one go would hold the interpreter, and with it all puts, for 200 ms."""
+    pieces = [header, *map(kv_fields, _read(job, reading))]
+    pieces.append(_tail_of(job))
+    return pieces
+
+
+def big_txn_body(result: TxnResult, header: bytes) -> list[bytes]:
+    """`txn_body` of a transaction of ranges, in pieces like `big_body`."""
+    pieces = [header + txn_body(TxnResult(result.succeeded, []))]
+    for one in result.responses:
+        assert isinstance(one, RangeResult), "a transaction without writes"
+        body = [revision_only(one.revision)]
+        for at in range(0, len(one.kvs), SLICE_KEYS):
+            kvs = one.kvs[at : at + SLICE_KEYS]
+            one.kvs[at : at + SLICE_KEYS] = [b""] * len(kvs)  # freeing all at once takes long
+            body += [kv_fields(piece) for piece in in_pieces(kvs)]
+        body.append(range_tail(one))
+        size = sum(map(len, body))
+        head = b"\x0a" + varint(size)
+        pieces += [b"\x1a" + varint(len(head) + size) + head, *body]
+    return pieces
+
+
+def _read(job: RangeJob, reading: Lock) -> Iterator[list[bytes]]:
+    """Yield the job's pieces. Workers take turns, but wait at most `TURN_S` for a slow one.
+
+    LMDB releases the GIL for each row, so two readers spend half of their time passing it on.
+    """
+    pieces = job.stream()
+    while True:
+        has_turn = reading.acquire(timeout=TURN_S)
+        try:
+            piece = next(pieces, None)
+        finally:
+            if has_turn:
+                reading.release()
+        if piece is None:
+            return
+        yield piece
+
+
+def _tail_of(job: RangeJob) -> bytes:
+    assert job.result is not None, "a stream that has ended has a result"
+    return range_tail(job.result)
+
+
+def range_chunks(
+    pieces: Iterable[list[bytes]], header: bytes, tail: Callable[[], bytes]
+) -> list[bytes]:
+    """RangeStreamResponses: disjoint kvs; header, more and count come with the last."""
+    chunks: list[bytes] = []
+    waiting: list[bytes] = []
+    for kvs in pieces:
+        waiting += kvs
+        ends = list(accumulate(map(len, waiting)))
+        first = sent = 0
+        while (last := bisect_left(ends, sent + CHUNK_BYTES)) < len(ends):
+            chunks.append(kv_fields(waiting[first : last + 1], nested=1))
+            first, sent = last + 1, ends[last]
+        del waiting[:first]
+    chunks.append(kv_fields(waiting, header, tail(), nested=1))
+    return chunks
+
+
+def big_stream(job: RangeJob, header: bytes, reading: Lock) -> list[bytes]:
+    """`range_chunks` of a job."""
+    return range_chunks(_read(job, reading), header, lambda: _tail_of(job))
