@@ -106,6 +106,7 @@ soak: dev ## property tests with new examples, again and again; ROUNDS=10
 compat: dev native $(if $(shell command -v go),.build/.go) ## the long differential and process tests
 	@$(BIN)/python -m pytest tests/compat tests/processes tests/recipes tests/acceptance \
 	  tests/api/v2 tests/docs tests/cli/etcdutl tests/sim tests/install --long
+	@CORUM_INTERPRETED=1 $(BIN)/python -m pytest -m interpreted --long
 
 wheel: native ## one wheel that installs where there is no Rust
 	@$(BIN)/maturin build --release -q --out dist && ls dist

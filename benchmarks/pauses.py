@@ -9,6 +9,7 @@ A run without options writes its table into docs/operating/large-stores.md.
 
 import argparse
 import multiprocessing
+import os
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -122,6 +123,8 @@ def timed(act: Act) -> float:
 
 def beside_puts(endpoint: str, act: Act) -> tuple[float, float]:
     """Run `act` while another process puts."""
+    time.sleep(AFTERWARDS_S)  # the data that it needs is still being written
+    os.sync()
     processes = multiprocessing.get_context("spawn")
     child, parent = processes.Pipe()
     processes.Process(target=put_until_told, args=(endpoint, parent), daemon=True).start()

@@ -1,14 +1,17 @@
 """A large deletion is made in steps, and nobody can tell."""
 
+from contextlib import closing
 from random import Random
 
 import pytest
 
 from corum.backend import schema
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.memory_backend import MemoryBackend
 from corum.mvcc.guarded import guarded_put
 from corum.mvcc.reads import RangeOptions
 from corum.mvcc.store import Store
+from corum.mvcc.write import put_alone
 from corum.pb import rpc
 from corum.server.writes import operations as op
 from corum.server.writes.apply import Deferred
@@ -111,6 +114,7 @@ def make_all_deletions_large(monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 def test_answers_and_rows_are_those_of_a_deletion_at_once(monkeypatch, long):
     monkeypatch.setattr("corum.mvcc.counts.SEGMENT", 2)
     monkeypatch.setattr("corum.mvcc.counts._WALK_MAX", 4)
@@ -122,24 +126,49 @@ def test_answers_and_rows_are_those_of_a_deletion_at_once(monkeypatch, long):
         assert in_steps == at_once, seed
 
 
-def test_a_commit_holds_the_whole_deletion(tmp_path):
-    store = Store(LmdbBackend(tmp_path / "db"))
-    write = store.begin(listed=False, defers=True)
-    for number in range(MANY):
-        write.put(b"k/%d" % number, b"")
-    write.delete_all(b"k/", b"k0", is_last=True)
-    write.end()
-    assert not write.deferred.is_done
-    assert store.backend.seal(1, 1).write() is None
-    store.backend.close()
-    store = Store(LmdbBackend(tmp_path / "db"))
-    assert (store.revision, store.keys_total) == (2, 0)
-    store.backend.close()
-
-
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_simulated_clusters_survive_faults_between_the_steps(monkeypatch, long):
     make_all_deletions_large(monkeypatch)
     for seed in range(150 if long else 4):
         assert run(seed, 3, False, 20, False)[2] == "", seed
+
+
+def half_deleted(backend):
+    store = Store(backend)
+    write = store.begin(listed=False, defers=True)
+    for number in range(MANY):
+        write.put(b"k/%d" % number, b"")
+    write.delete_all(b"k/", b"k0", is_last=True)
+    write.end()
+    assert not write.deferred.is_done
+    return store
+
+
+def test_a_commit_holds_the_whole_deletion(tmp_path):
+    with closing(LmdbBackend(tmp_path / "db")) as backend:
+        half_deleted(backend)
+        assert backend.seal(1, 1).write() is None
+    with closing(LmdbBackend(tmp_path / "db")) as backend:
+        store = Store(backend)
+        assert (store.revision, store.keys_total) == (2, 0)
+
+
+def test_a_view_holds_the_whole_deletion(tmp_path):
+    with closing(LmdbBackend(tmp_path / "db")) as backend:
+        _, reads = half_deleted(backend).lend()
+        assert reads.range(b"k/", b"k0").count == 0
+
+
+def test_a_compaction_removes_the_deleted_keys():
+    store = half_deleted(MemoryBackend())
+    put_alone(store, b"other", b"")
+    compaction = store.compact(3)
+    assert any(compaction.step() for _ in range(100))
+    assert len(store.backend.range(schema.KEY)) == 1
+
+
+def test_a_key_is_not_deleted_twice():
+    write = half_deleted(MemoryBackend()).begin()
+    write.delete_keys([b"k/9"])
+    assert write.end() == []

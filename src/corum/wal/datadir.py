@@ -15,6 +15,7 @@ from typing import Final
 
 from corum.wal.errors import DataDirLocked
 from corum.wal.locks import try_lock
+from corum.wal.snapshot_files import sync_directory
 
 DIRECTORY_MODE: Final = 0o700
 
@@ -119,6 +120,7 @@ def _purge(directory: Path, suffix: str, keep: int, *, spare_locked: bool) -> li
         if spare_locked and not _is_free(path):
             break
         path.unlink(missing_ok=True)
+        sync_directory(directory)  # or the next sync of the log waits until all of them are freed
         removed.append(path)
     return removed
 
