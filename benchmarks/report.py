@@ -13,7 +13,7 @@ import plots
 import sections
 from loads import NEWEST, OLD, OURS, SCENES, Goal, Load
 
-SERIES = (OLD, NEWEST, OURS)
+SERIES = (NEWEST, OURS)
 UNITS = {
     "rate": "/s",
     "p50_us": " µs",
@@ -75,7 +75,7 @@ def shown(value: float | None, figure: str) -> str:
     return "" if value is None else plots.number(value) + UNITS.get(figure, "")
 
 
-HEAD = "| load | etcd 3.5.1 | newest etcd | corum | corum / etcd | CPU | p99 |"
+HEAD = "| load | etcd | corum | corum / etcd | CPU | p99 | µs of CPU: corum, client |"
 
 
 def table(results: dict[str, Rounds], found: Medians, before: list[str]) -> list[str]:
@@ -88,11 +88,13 @@ def table(results: dict[str, Rounds], found: Medians, before: list[str]) -> list
             if load.title in kept:
                 lines.append(kept[load.title])
             continue
-        figures = [by_program.get(program, {}).get(load.main) for program in SERIES]
-        cells = [shown(value, load.main) for value in figures]
+        ours, theirs = by_program[OURS], by_program.get(NEWEST) or by_program.get(OLD, {})
+        cells = [shown(figures.get(load.main), load.main) for figures in (theirs, ours)]
         cells += [compared(load, one, results[name]) for one in (load.main, "cpu_us", "p99_us")]
         if load.main == "p99_us":
             cells[-1] = ""
+        spent = ("cpu_us", "client_us") if load.main == "rate" and "client_us" in ours else ()
+        cells.append(", ".join(plots.number(ours[figure]) for figure in spent))
         lines.append(f"| {load.title} | {' | '.join(cells)} |")
     return lines
 
