@@ -54,6 +54,7 @@ def test_what_failed_once_stays_repaired(long: bool) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 def test_many_seeds(long: bool) -> None:
     """Among them is everything that may happen."""
     if not long:

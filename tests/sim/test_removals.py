@@ -111,3 +111,17 @@ def test_who_stays_alone_remembers_it_when_its_process_dies() -> None:
     scene.cut_off(old)
     heir.crash(power=False)
     scene.until(lambda: heir.is_up and heir.node.state.is_leader, "it waits for a vote")
+
+
+@pytest.mark.parametrize("has_learner", [False, True])
+def test_the_last_voter_is_not_removed_even_without_strict_checks(has_learner: bool) -> None:
+    scene = ClusterScene(members=1, strict_reconfig=False)
+    voter = scene.leader
+    if has_learner:
+        scene.add(learner=True)
+    request = rpc.MemberRemoveRequest(ID=voter.node.members.local)
+    assert "not enough started members" in scene.ask(voter, "Cluster/MemberRemove", request).text
+    scene.put(b"k", b"v")
+    scene.wait(1)
+    voter.crash(power=True)
+    assert scene.get(b"k") == b"v"

@@ -36,6 +36,8 @@ ACT_NS: Final = 900 * NS_PER_S
 """Virtual time that an act may take."""
 CONVERGED_NS: Final = 60 * NS_PER_S
 """After which all members must hold the same, when nothing fails."""
+LATE_ANSWERS_NS: Final = 10 * NS_PER_S
+"""Time for the writes that their clients sent without waiting."""
 COMPARE_NS: Final = 700 * NS_PER_MS
 REPLICATED: Final = tuple(
     name for name in schema.ETCD_BUCKETS if name not in (schema.META, schema.CLUSTER)
@@ -160,6 +162,10 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         """See `Acts`."""
         return any(len(each.node.lessor) for each in self.cluster.up)
 
+    def await_slow_disks(self) -> None:
+        """See `Acts`."""
+        self._converge()
+
     # ---- act two
 
     def _settle(self) -> int:
@@ -177,6 +183,8 @@ class ClusterSimulation(Acts[ClusterWorkload]):
             self.act(lambda: not self.workload.busy(), complaint, CONVERGED_NS)
         if self.workload.v2 is not None:
             self._let_v2_keys_expire(self.workload.v2)
+        unanswered = [each for each in self.workload.operations if not each.returned]
+        self.world.run_until(lambda: all(each.returned for each in unanswered), LATE_ANSWERS_NS)
         before = self.everything()
         self._converge()
         self.world.trace("power failure of all")

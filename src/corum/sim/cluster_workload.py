@@ -238,6 +238,9 @@ class ClusterWorkload(Workload):
         Did the cluster say who its members are?"""
         request = rpc.MemberListRequest(linearizable=True)
         listed: Operation = yield client.ask("Cluster/MemberList", request, 10 * NS_PER_S)
+        is_current = listed.succeeded
+        if not is_current and self.chaos.is_over:  # the quorum may need the missing member
+            listed = yield client.ask("Cluster/MemberList", rpc.MemberListRequest(), 10 * NS_PER_S)
         if not listed.succeeded:
             return False
         known = {url for each in self.cluster.machines for url in each.urls}
@@ -245,7 +248,7 @@ class ClusterWorkload(Workload):
             if not known.intersection(member.peerURLs):
                 name = member.peerURLs[0].split("//")[1].split(":")[0]
                 self._join(name, listed.response.header.cluster_id, listed.response.members)
-        return True
+        return is_current
 
     def _join(self, name: str, cluster: int, listed: Any) -> None:
         member = next(one.ID for one in listed if one.peerURLs[0] == url_of(name))

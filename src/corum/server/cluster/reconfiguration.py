@@ -206,7 +206,10 @@ class Reconfiguration:
         error: errors.EtcdError | None = None
         target = change.node_id
         replayed = entry.index <= self._state.consistent_index
+        removes = change.type == raftpb.ConfChangeRemoveNode
         try:
+            if removes and tuple(self._state.conf_state.voters) == (target,):
+                raise errors.MEMBER_NOT_ENOUGH_STARTED()  # Raft needs a voter; etcd panics here
             if replayed:
                 self._check_replayed(change)
                 writes: Writes = []
