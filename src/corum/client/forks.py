@@ -39,22 +39,27 @@ class Lock:
     def forked(self) -> None:
         self._made = {}
 
+    def _lock(self) -> LockType:
+        # `setdefault`: several threads all get the same one
+        return self._made.get(None) or self._made.setdefault(None, _thread.allocate_lock())
+
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
-        made = self._made.get(None)
-        if made is None:  # `setdefault`: of several threads all get the same
-            made = self._made.setdefault(None, _thread.allocate_lock())
-        return made.acquire(blocking, timeout)
+        return self._lock().acquire(blocking, timeout)
 
     def release(self) -> None:
         made = self._made.get(None)
         if made is not None and made.locked():  # else the process was forked inside the block
             made.release()
 
-    def __enter__(self) -> None:
-        self.acquire()
+    if TYPE_CHECKING:
 
-    def __exit__(self, *_: object) -> None:
-        self.release()
+        def __enter__(self) -> object: ...
+        def __exit__(self, *_: object) -> None: ...
+
+    else:
+        # `with` calls the lock's own methods: Ctrl-C inside one of ours would leave it locked.
+        __enter__ = property(lambda self: self._lock().__enter__)
+        __exit__ = property(lambda self: self._lock().__exit__)
 
 
 _told: dict[int, ref[Forkable]] = {}
