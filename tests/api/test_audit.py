@@ -10,6 +10,7 @@ import threading
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 
 from corum.api.audit import READS, fields_of, shown
@@ -174,3 +175,20 @@ def status(port: int, path: str) -> int:
     found = connection.getresponse().status
     connection.close()
     return found
+
+
+@pytest.mark.process
+def test_a_refused_request_need_not_be_valid(our_program: servers.Program, tmp_path: Path) -> None:
+    """Long requests of strangers are refused before they are decoded."""
+    path = tmp_path / "audit.log"
+    flags = (f"--audit-log={path}", "--bcrypt-cost=4")
+    with (
+        servers.running(our_program, tmp_path / "ours", *flags) as server,
+        Talk(server.endpoint) as talk,
+    ):
+        talk.with_users()
+        for name in ("Txn", "DeleteRange"):
+            with pytest.raises(grpc.RpcError, match="user name is empty"):
+                talk._channel.unary_unary(f"/etcdserverpb.KV/{name}")(b"\xff" * 5_000, timeout=10)
+        until(lambda: path.read_text().count('"refused"') == 2)
+        assert server.alive()

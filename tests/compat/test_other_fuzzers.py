@@ -60,10 +60,13 @@ def test_differ(
     differ: Path, newest: Program, our_program: Program, seed: int, tmp_path: Path
 ) -> None:
     """No difference but those that are left out."""
+    left_out = differences.left_out("differ")
+    if seed % 4 == 0:
+        left_out += differences.left_out("differ with users")
     said = run(
         *(differ, "--ref", folder_of(newest), "--sut", folder_of(our_program)),
         *("--seed", seed, "--ops", OPS, "--out", tmp_path),
-        *("--ignore", ",".join(differences.left_out("differ"))),
+        *("--ignore", ",".join(left_out)),
     )
     assert said.splitlines()[-1].startswith("ok: "), said
 

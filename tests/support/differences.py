@@ -1,5 +1,6 @@
 """docs/reference/differences.md: what comparisons with Go etcd may leave out, and nothing else."""
 
+import re
 from collections.abc import Iterator
 
 from support.servers import REPOSITORY
@@ -25,6 +26,10 @@ def left_out(program: str) -> list[str]:
 def _rows(width: int) -> Iterator[list[str]]:
     """Rows of the page's table with so many columns, without its head."""
     lines = PAGE.read_text().splitlines()
-    tables = [line.strip("|").split("|") for line in lines if line.startswith("|")]
-    rows = [[cell.strip().strip("`") for cell in row] for row in tables if len(row) == width]
+    tables = [re.split(r"(?<!\\)\|", line.strip("|")) for line in lines if line.startswith("|")]
+    rows = [
+        [cell.strip().strip("`").replace("\\|", "|") for cell in row]
+        for row in tables
+        if len(row) == width
+    ]
     yield from rows[2:]

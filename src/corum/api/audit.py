@@ -8,14 +8,18 @@ are told, values and passwords never. Bounds: `OPEN_MAX` calls, `CHANGES_MAX` ke
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import islice
 from typing import Any, Final
 
+from google.protobuf.message import DecodeError
+
 from corum import errors
+from corum.api.grpc.deep_txn import read_deep
 from corum.api.v2.access import BASIC
 from corum.api.v2.callers import basic
-from corum.pb import rpc
+from corum.pb import lenient, rpc
 from corum.pb.methods import methods
 from corum.server.callers import PEER, Meta
 from corum.server.logins import address_of
@@ -206,10 +210,10 @@ class Audit:
             "method": shown(method),
             "result": result,
         }
-        if method in methods():
-            kind = methods()[method]
-            request = kind.request_class().FromString(asked.message)
-            done = kind.response_class().FromString(whole(reply)) if reply else None
+        request = self._decoded(asked) if method in methods() else None
+        if request is not None:
+            kind = methods()[method].response_class()
+            done = lenient.message(kind, whole(reply)) if reply else None
             if done is not None and hasattr(done, "header"):
                 record["revision"] = done.header.revision
             if method == ALARM and request.action == rpc.AlarmRequest.GET and result != REFUSED:
@@ -225,6 +229,16 @@ class Audit:
             if method == AUTHENTICATE:
                 record["user"] = shown(request.name)
         self._file.write(record)
+
+    def _decoded(self, asked: Asked) -> Any:
+        """The request; None if it is invalid, as one that was refused unread may be."""
+        with suppress(DecodeError):
+            return methods()[asked.method].request_class().FromString(asked.message)
+        if asked.method == TXN:
+            with suppress(errors.EtcdError):
+                deep = read_deep(asked.message, self._node.config.txn_ops_max)
+                return None if deep is None else deep[0]
+        return None
 
 
 def changes_of(request: Any, response: Any) -> Iterator[dict[str, Any]]:

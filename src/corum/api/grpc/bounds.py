@@ -17,8 +17,8 @@ LIGHT_BYTES: Final = 4_096
 NESTED_SHARE: Final = 16
 """A transaction with all that is nested in it has at most so many times --max-txn-ops operations
 (etcd bounds each list by itself)."""
-DEPTH_MAX: Final = 100
-"""Protobuf's own bound."""
+DEPTH_MAX: Final = 128
+"""Levels of nested transactions; etcd's default --max-txn-ops allows no more."""
 FREE: Final = frozenset(
     (
         *("/etcdserverpb.Auth/Authenticate", "/etcdserverpb.Auth/AuthStatus"),
@@ -43,19 +43,30 @@ def check_operations(message: bytes, ops_max: int) -> None:
         _Count(message, ops_max).transaction(0, len(message), 0)
 
 
+def depth_of(message: bytes, ops_max: int) -> int:
+    """Return how deep a TxnRequest of any length is nested. Raises like `check_operations`."""
+    count = _Count(message, ops_max)
+    count.transaction(0, len(message), 0)
+    return count.depth
+
+
 class _Count:
     """Walks over the fields of a transaction without decoding them."""
 
     def __init__(self, message: bytes, ops_max: int) -> None:
         self._message = message
         self._ops_max = ops_max
+        self.depth = 0
         self._left = 2 * NESTED_SHARE * max(ops_max, 1)
         """Fields: an operation is one of its list, and has one."""
 
     def transaction(self, at: int, end: int, depth: int) -> None:
         """The fields of a TxnRequest: compares (1), success (2), failure (3)."""
         counts = [0, 0, 0, 0]
-        while at < end and depth < DEPTH_MAX:
+        if depth > DEPTH_MAX:
+            raise errors.TOO_MANY_OPS()
+        self.depth = max(self.depth, depth)
+        while at < end:
             field, start, at = self._field(at, end)
             if 0 < field < len(counts):
                 counts[field] += 1

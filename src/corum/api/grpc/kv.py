@@ -9,6 +9,7 @@ from typing import Any, Final
 from corum import errors
 from corum.api.grpc.bounds import LIGHT_BYTES, check_operations
 from corum.api.grpc.calls import OnMessage, Service, decoded
+from corum.api.grpc.deep_txn import read_deep
 from corum.mvcc.guarded import guarded_put
 from corum.mvcc.txn import (
     Plan,
@@ -114,7 +115,15 @@ class KvService(Service):
         if len(message) > LIGHT_BYTES:
             node.auth.gate.any_user(meta)
             check_operations(message, node.config.txn_ops_max)
-        request = decoded(rpc.TxnRequest, message)
+        try:
+            request = decoded(rpc.TxnRequest, message)
+        except errors.EtcdError:
+            deep = read_deep(message, node.config.txn_ops_max)
+            if deep is None:
+                raise
+            plan = check_txn(deep[0], node.config.txn_ops_max)
+            node.key_writes.txn(call, deep[1], meta, plan, plan_cost(plan))
+            return
         guarded = None if node.auth.gate.enabled else guarded_put(request)
         if guarded is not None and max(1, len(guarded.checks)) <= node.config.txn_ops_max:
             if COMPARE_END in message:

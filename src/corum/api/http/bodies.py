@@ -24,10 +24,14 @@ def check_json(body: bytes, message_bytes_max: int, ops_max: int) -> None:
     size = len(body)
     if size <= LIGHT_BYTES:
         return
-    limit = JSON_SHARE * message_bytes_max
-    if size > limit:
-        text = f"grpc: received message larger than max ({size} vs. {limit})"
-        raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, text)
+    check_size(size, JSON_SHARE * message_bytes_max)
     allowed = max(ITEMS_MAX, TXN_ITEMS * NESTED_SHARE * ops_max)
     if sum(map(body.count, _SEPARATORS)) > allowed:
         raise errors.TOO_MANY_OPS()
+
+
+def check_size(size: int, limit: int) -> None:
+    """Raises gRPC's error for a message that is too long."""
+    if size > limit:
+        text = f"grpc: received message larger than max ({size} vs. {limit})"
+        raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, text)

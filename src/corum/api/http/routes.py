@@ -18,7 +18,7 @@ from corum._transport import Transport
 from corum.api.grpc.bounds import FREE, LIGHT_BYTES
 from corum.api.grpc.dispatch import Calls
 from corum.api.http import gateway, profiling, status
-from corum.api.http.bodies import check_json
+from corum.api.http.bodies import check_json, check_size
 from corum.api.http.node_metrics import measure, refresh
 from corum.api.http.rules import (
     BAD_ESCAPE,
@@ -363,6 +363,7 @@ class Front:
                 self._ask_stream(converter, meta, messages)
                 return
             message = gateway.decode(method, body)
+            check_size(len(message), self._node.config.message_bytes_max)
             self._node.out.converters[call] = converter
             if method.kind == "server_stream":
                 converter.begin()
