@@ -294,6 +294,8 @@ def test_etcdctl_elect(go_tools: Path, endpoint: str, client: Client, name: str)
     with Session(client) as session, Observer(client, name).observe() as leaders:
         theirs = etcdctl(go_tools, endpoint, "elect", name, "theirs")
         assert next(leaders).value == b"theirs"
+        assert theirs.stdout is not None
+        theirs.stdout.readline()  # before it knows that it leads, it would exit without resigning
         election = Election(session, name)
         waiting = beside(election.campaign, "ours")
         until(lambda: len(keys(client, name)) == 2)

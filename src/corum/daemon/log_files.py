@@ -258,6 +258,8 @@ class LogFiles:
             self._jobs.start_urgent(cut.run, lambda result: self._cut_done(cut, result))
 
     def _cut_done(self, cut: Cut, result: object) -> None:
+        if isinstance(result, OSError) and result.filename is None:
+            result.filename = str(self.wal.path)
         if cut.ended_old:
             self._synced_bytes = self.wal.offset
         if isinstance(result, OSError) and result.errno in NO_ROOM and not cut.failed_sync:

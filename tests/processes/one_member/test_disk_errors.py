@@ -229,6 +229,8 @@ def test_a_running_member_loses_nothing_when_a_call_fails(
             for _ in range(2):
                 _ = server.alive() and writes.put(client)
         assert failing.count, "the call was never made"
+        if error == IO_ERROR and case.io_error == STOPS:  # it is healthy until its worker reports
+            server.wait()
         until(lambda: outcome(server, seen) in (STOPS, ALARM) or server.healthy())
         found = outcome(server, seen)
         if found == STOPS:

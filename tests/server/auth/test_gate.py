@@ -17,6 +17,8 @@ from corum.server.writes import operations as op
 from corum.values import LeaseId
 from support.talk import delete, get, nested, put
 
+pytestmark = pytest.mark.interpreted
+
 MINE, YOURS = LeaseId(7), LeaseId(8)
 
 
