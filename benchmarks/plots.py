@@ -5,7 +5,7 @@ from html import escape
 
 WIDTH = 760
 LABELS = 300  # left column with the names of the groups
-RIGHT = 90  # room for the figures at the bars' ends
+RIGHT = 90  # space for the figures at the bars' ends
 BAR = 13
 GAP = 10
 HEAD = 58
@@ -14,9 +14,9 @@ _STYLE = """
   text { font: 12px system-ui, sans-serif; fill: #222 }
   .title { font-size: 15px; font-weight: 600 }
   .axis { stroke: #888; stroke-width: 1 }
-  .c0 { fill: #9aa5b1 } .c1 { fill: #52616f } .c2 { fill: #e0742f }
+  .c0 { fill: #52616f } .c1 { fill: #e0742f }
   .good { fill: #3a8f5c } .bad { fill: #c8503c }
-  @media (prefers-color-scheme: dark) { text { fill: #ddd } .c1 { fill: #c4ccd4 } }
+  @media (prefers-color-scheme: dark) { text { fill: #ddd } .c0 { fill: #c4ccd4 } }
 """
 
 
