@@ -140,9 +140,9 @@ def test_watches(both: Both) -> None:
             ):
                 create = rpc.WatchCreateRequest(key=b"w", range_end=b"x", **options)
                 stream.send(rpc.WatchRequest(create_request=create))
-                created = stream.receive()
-                assert created.created
-                told[created.watch_id] = []
+                while not (answer := stream.receive()).created:  # past events may come first
+                    told[answer.watch_id] += [masked(event) for event in answer.events]
+                told[answer.watch_id] = []
             client.call("KV/Put", rpc.PutRequest(key=b"w", value=b"1"))
             client.call("KV/DeleteRange", rpc.DeleteRangeRequest(key=b"w"))
             client.call("KV/Put", rpc.PutRequest(key=b"w", value=b"2"))
