@@ -38,6 +38,8 @@ CONVERGED_NS: Final = 60 * NS_PER_S
 """After which all members must hold the same, when nothing fails."""
 LATE_ANSWERS_NS: Final = 10 * NS_PER_S
 """Time for the writes that their clients sent without waiting."""
+FORWARDED_NS: Final = NS_PER_S
+"""Time for a proposal that a follower has sent to reach the leader's log."""
 COMPARE_NS: Final = 700 * NS_PER_MS
 REPLICATED: Final = tuple(
     name for name in schema.ETCD_BUCKETS if name not in (schema.META, schema.CLUSTER)
@@ -183,8 +185,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
             self.act(lambda: not self.workload.busy(), complaint, CONVERGED_NS)
         if self.workload.v2 is not None:
             self._let_v2_keys_expire(self.workload.v2)
-        unanswered = [each for each in self.workload.operations if not each.returned]
-        self.world.run_until(lambda: all(each.returned for each in unanswered), LATE_ANSWERS_NS)
+        self._await_late_writes()
         before = self.everything()
         self._converge()
         self.world.trace("power failure of all")
@@ -197,6 +198,19 @@ class ClusterSimulation(Acts[ClusterWorkload]):
             complaint = "who waits for v2 events does not get them"
             self.act(self.workload.v2.caught_up, complaint, CONVERGED_NS)
         return after.revision
+
+    def _await_late_writes(self) -> None:
+        """Wait for writes that are still on their way, also those whose clients gave up."""
+        unanswered = [each for each in self.workload.operations if not each.returned]
+
+        def is_quiet() -> bool:
+            proposals = [each.node.proposals for each in self.cluster.up]
+            is_queued = any(each.queued or each.forwarded for each in proposals)
+            return not is_queued and all(each.returned for each in unanswered)
+
+        self.world.run_until(is_quiet, LATE_ANSWERS_NS)
+        self.world.run_for(FORWARDED_NS)
+        self._converge()
 
     def _let_v2_keys_expire(self, v2: V2Workload) -> None:
         """All wall clocks go to where the last is due: they are hours apart by now."""
