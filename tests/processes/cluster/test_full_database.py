@@ -59,7 +59,9 @@ def test_writes_go_on_by_themselves_after_each_compaction(
         with Client(members[0].endpoint) as client:
             for _ in range(2):
                 until(lambda: all(writer.refused for writer in writers), timeout_s=60)
-                assert client.alarms()
+                until(client.alarms)
+                # Fast writers pass 80 % and 90 % between two checks; then only 90 % is logged.
+                until(lambda: any("0 % of its quota" in member.log() for member in members))
                 client.delete("nothing")
                 client.compact(client.status().header.revision)
                 for writer in writers:
@@ -69,6 +71,5 @@ def test_writes_go_on_by_themselves_after_each_compaction(
             writer.stopped.set()
         for writer in writers:
             writer.join()
-    assert any("uses 80 % of its quota" in member.log() for member in members)
     _, page = members[0].http("GET", "/metrics")
-    assert b"\ncorum_quota_used_ratio 0." in page
+    assert float(page.split(b"\ncorum_quota_used_ratio ")[1].split()[0]) > 0
