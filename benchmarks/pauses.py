@@ -95,6 +95,14 @@ def acts(client: corum.Client, keys: int) -> Iterator[tuple[str, Act]]:
     yield from value_acts(client, min(1_000, max(keys // 1_000, 10)))
     yield from lease_acts(client, keys // 10)
     yield f"deletion of {keys:,} keys", lambda: client.delete(b"k/", prefix=True, timeout_s=LONG_S)
+    fill(client.endpoints[0], f"-prefix w/ -keys {keys} -value-bytes 100")
+
+    def delete_watched() -> None:
+        with client.watch(b"w/", prefix=True) as watch:
+            client.delete(b"w/", prefix=True, timeout_s=LONG_S)
+            next(iter(watch))
+
+    yield "the same with a watcher, until it has the events", delete_watched
 
 
 def put_until_told(endpoint: str, parent: Connection) -> None:

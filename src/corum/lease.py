@@ -302,7 +302,9 @@ class Lessor:
         return lease
 
     def _by_deadline(self) -> list[Lease]:
-        return _by_deadline(self.all())
+        leases = sorted(self.all(), key=_ID_OF)  # sorting pairs takes three times as long
+        leases.sort(key=lambda lease: lease.deadline_ns or 0)
+        return leases
 
     def _extend(self, lease: Lease, now_ns: int, extend_ns: int) -> None:
         """Start the remaining TTL now, plus `extend_ns`."""
@@ -365,13 +367,6 @@ class Lessor:
             delay_ns = NS_PER_S * count // EXPIRIES_PER_SECOND - (left_ns - base_ns)
             next_ns = base_ns + delay_ns
             self._extend(lease, now_ns, extend_ns + delay_ns)
-
-
-def _by_deadline(leases: list[Lease]) -> list[Lease]:
-    """Sorted twice: comparing pairs takes three times as long, and nobody else runs meanwhile."""
-    leases = sorted(leases, key=_ID_OF)
-    leases.sort(key=lambda lease: lease.deadline_ns or 0)
-    return leases
 
 
 # -- leasepb.Lease, by hand ----------------------------------------------------------------------

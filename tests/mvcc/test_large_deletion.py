@@ -15,7 +15,6 @@ from corum.backend.memory_backend import MemoryBackend
 from corum.mvcc import write as write_module
 from corum.mvcc.reads import RangeOptions
 from corum.mvcc.store import Store
-from corum.mvcc.watch import WatchHub
 
 LONG = b"k03" + bytes(600)
 KEYS = [*(b"k%02d" % number for number in range(40)), LONG]
@@ -191,21 +190,16 @@ def test_a_copy_of_the_backend_holds_a_large_deletion(tmp_path: Path) -> None:
     backend.close()
 
 
-def test_a_deletion_that_nobody_watches_is_told_as_one_change() -> None:
-    """Watchers elsewhere hear of the revision; making a change for each key takes long."""
+def test_a_large_deletion_lists_one_change_unless_all_are_needed() -> None:
     write_module.LARGE_DELETION = 1
     store = Store(MemoryBackend())
     write = store.begin()
     for key in KEYS:
         write.put(key, key)
     write.end()
-    hub = WatchHub(store, lambda revision: b"")
-    hub.open(1, 0, 1)
-    hub.create(1, b"x", b"z")
-    write = store.begin(hears=hub.hears)
+    write = store.begin(needs_keys=lambda start, end: False)
     assert write.delete_all(b"k10", b"k30") == 20
     assert write.end() == [(3, b"k10", None)]
-    hub.create(1, b"k20")
-    write = store.begin(hears=hub.hears)
+    write = store.begin()
     assert write.delete_all(b"k00", b"k40") == 21
     assert len(write.end()) == 21

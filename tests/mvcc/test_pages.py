@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
 from corum.backend.layers import LayeredReader
@@ -80,7 +82,7 @@ def test_a_page_looks_at_its_own_keys_only(rows: list[int], limit: int, keys_onl
 
 
 def test_a_scan_that_starts_in_the_past_counts_once(rows: list[int]) -> None:
-    """The first page walks over all keys, the others over their own."""
+    """The first page may walk over all keys, the others only over their own."""
     store = store_of(10_000)
     revision = store.revision
     change(store)
@@ -93,6 +95,25 @@ def test_a_scan_that_starts_in_the_past_counts_once(rows: list[int]) -> None:
         start = key_of(page.kvs[-1]) + b"\0" if page.more else b""
     assert counts == list(range(10_000, 0, -500))
     assert max(walked[1:]) <= 1_100
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+def test_a_recent_revision_is_counted_from_the_changes_since(rows, compacts) -> None:
+    store, random, alive = store_of(20_000), Random(1), {}
+    for _ in range(200):
+        write = store.begin()
+        write.put(random.choice([b"a", b"l", b"k%06d" % random.randrange(19_990, 20_010)]), b"")
+        write.delete_range(b"k%06d" % random.randrange(19_990, 20_010))
+        write.end()
+        alive[store.revision] = store.range(b"k", b"l", RangeOptions(count_only=True)).count
+    if compacts:
+        compaction = store.compact(50)
+        assert any(compaction.step() for _ in range(100))
+    for revision in range(50, store.revision):
+        rows.clear()
+        page = store.plan_range(b"k", b"l", RangeOptions(revision, limit=500))
+        assert page.count == alive[revision]
+        assert sum(rows) < 1_500
 
 
 def test_pages_that_other_members_served_are_walked_over() -> None:

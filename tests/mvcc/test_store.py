@@ -381,12 +381,12 @@ def test_crc32c() -> None:
 def values_read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """The sizes of what is read from the store in one go."""
     sizes: list[int] = []
-    for name in ("range", "get_many"):
+    for name in ("range", "get_some"):
         plain = getattr(LayeredReader, name)
 
         def measured(self, *args, plain=plain, name=name):
             found = plain(self, *args)
-            sizes.append(sum(len(one if name == "get_many" else one[1]) for one in found if one))
+            sizes.append(sum(len(one if name == "get_some" else one[1]) for one in found if one))
             return found
 
         monkeypatch.setattr(LayeredReader, name, measured)
@@ -407,8 +407,8 @@ def test_large_values_behind_small_ones_come_in_small_steps(
         slices.append(sum(len(kv or b"") for _, _, kv in changes))
         revision = changes[-1][0] + 1
     assert revision == store.revision + 1
-    assert max(sizes) < 34 << 20
-    assert max(slices) < 6 << 20
+    assert max(sizes) < 2 << 20
+    assert max(slices) < 2 << 20
 
 
 @pytest.mark.parametrize("options", [RangeOptions(), RangeOptions(limit=150), RangeOptions(2)])
@@ -421,9 +421,9 @@ def test_few_keys_with_large_values_are_a_workers_job(
     sizes = values_read(monkeypatch)
     job = store.plan_range(b"k", b"l", options)
     assert isinstance(job, RangeJob)
-    assert sum(sizes) < 34 << 20
+    assert sum(sizes) < 2 << 20
     pieces = [sum(map(len, kvs)) for kvs in job.stream()]
-    assert max(pieces) < 34 << 20
+    assert max(pieces) < 2 << 20
     assert sum(pieces) > (options.limit or 200) << 20
     assert store.finish(job).count == 200
 

@@ -11,6 +11,7 @@ from corum.backend.memory_backend import MemoryBackend
 from corum.mvcc.guarded import guarded_put
 from corum.mvcc.reads import RangeOptions
 from corum.mvcc.store import Store
+from corum.mvcc.txn import plan_of
 from corum.mvcc.write import put_alone
 from corum.pb import rpc
 from corum.server.writes import operations as op
@@ -57,6 +58,44 @@ def test_a_later_put_is_answered_before_the_deletion(operation, asked, deleted):
     assert rpc.LeaseRevokeResponse.FromString(replies[100]).header.revision == 3
     assert deleted is None or deleted(replies[100]) == MANY
     assert (member.node.store.keys_total, member.node.lessor.lease_of(b"k/9")) == (1, 0)
+
+
+def filled():
+    member = Lone()
+    puts = [{"request_put": {"key": b"k/%05d" % n, "value": b"v"}} for n in range(MANY)]
+    member.propose(op.TXN, rpc.TxnRequest(success=puts))
+    return member
+
+
+def test_a_watcher_gets_a_deletion_in_one_response_while_puts_go_on():
+    member = filled()
+    member.node.watch.open(1, 0, 1 << 60)
+    member.node.watch.create(1, b"k/", b"\0", prev_kv=True)
+    one_turn(member, op.DELETE_RANGE, DELETE, 100)
+    for call in range(101, 115):  # 8 turns find the keys, and 8 more encode the events
+        one_turn(member, op.PUT, rpc.PutRequest(key=b"other"), call)
+        assert call in member.transport.replies
+        assert not member.transport.sent
+    member.turn()
+    deletion, puts = [rpc.WatchResponse.FromString(data) for _, data in member.transport.sent]
+    found = [(event.kv.key, event.prev_kv.value) for event in deletion.events]
+    assert found == [(b"k/%05d" % n, b"v") for n in range(MANY)]
+    assert [event.kv.mod_revision for event in puts.events] == list(range(4, 18))
+
+
+def test_reads_of_its_keys_wait_for_a_deletion_and_others_do_not():
+    member = filled()
+    ranges, replies = member.node.ranges, member.transport.replies
+    one_turn(member, op.DELETE_RANGE, DELETE, 100)
+    ranges.serve_key(101, b"k/07999")
+    ranges.serve(102, rpc.RangeRequest(key=b"k/07", range_end=b"k/08"))
+    ranges.read_txn(103, plan_of(rpc.TxnRequest(compare=[{"key": b"k/07999", "version": 0}])))
+    ranges.serve_key(104, b"other")
+    one_turn(member, op.PUT, rpc.PutRequest(key=b"other"), 105)
+    assert {call for call in replies if call >= 100} == {104, 105}
+    member.turn()
+    assert [rpc.RangeResponse.FromString(replies[call]).count for call in (101, 102)] == [0, 0]
+    assert rpc.TxnResponse.FromString(replies[103]).succeeded
 
 
 def any_act(node, random):
@@ -130,6 +169,8 @@ def test_answers_and_rows_are_those_of_a_deletion_at_once(monkeypatch, long):
 @pytest.mark.timeout(900)
 def test_simulated_clusters_survive_faults_between_the_steps(monkeypatch, long):
     make_all_deletions_large(monkeypatch)
+    monkeypatch.setattr("corum.mvcc.changes.LONG_REVISION", 1)
+    monkeypatch.setattr("corum.mvcc.watch.SLICE_CHANGES", 1)
     for seed in range(150 if long else 4):
         assert run(seed, 3, False, 20, False)[2] == "", seed
 

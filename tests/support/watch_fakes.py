@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from corum.mvcc.changes import LongRevision
+
 
 def varint(number: int) -> bytes:
     number &= (1 << 64) - 1
@@ -26,6 +28,8 @@ class FakeStore:
     def __init__(self) -> None:
         self.revision = 1
         self.compacted = 0
+        self.long: set[int] = set()
+        """Revisions that must be read in parts."""
         self.history: list[tuple[int, bytes, bytes | None]] = []
         self._live: dict[bytes, tuple[int, int]] = {}
 
@@ -54,8 +58,18 @@ class FakeStore:
                 continue
             if len(found) >= limit and found[-1][0] != change[0]:
                 break
+            if change[0] in self.long:
+                if found:
+                    break
+                raise LongRevision(change[0])
             found.append(change)
         return found
+
+    def changes_of(self, revision: int, position: bytes, limit: int) -> tuple[list, bytes]:
+        assert revision >= self.compacted, "read of compacted history"
+        at = int(position or 0)
+        part = [change for change in self.history if change[0] == revision][at : at + limit]
+        return part, b"%d" % (at + limit) if len(part) == limit else b""
 
     def kv_at(self, key: bytes, revision: int) -> bytes | None:
         if revision < self.compacted:

@@ -42,6 +42,10 @@ class Reader(Protocol):
         """The values of `keys`, in their order; the fast way to fetch thousands."""
         ...
 
+    def get_some(self, keys: list[bytes], size_bytes: int, /) -> list[bytes]:
+        """The values of the first `keys`, until they have `size_bytes`. All keys must exist."""
+        ...
+
     def range(self, start: bytes = b"", end: bytes | None = None, limit: int = 0) -> list[Row]:
         """Rows with start <= key < end, ascending; `end` None = to the last, `limit` 0 = all."""
         ...

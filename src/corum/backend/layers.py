@@ -11,7 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from operator import countOf, itemgetter
+from operator import itemgetter
 from typing import Final, Protocol, cast
 
 Row = tuple[bytes, bytes]
@@ -178,6 +178,18 @@ class LayeredReader:
             found[at] = value
         return found
 
+    def get_some(self, keys: list[bytes], size_bytes: int) -> list[bytes]:
+        is_layered, committed = bool(self.pending or self._sealed), self._base.get
+        values: list[bytes] = []
+        for key in keys:
+            value = self.get(key) if is_layered else committed(key)
+            assert value is not None, f"no row {key.hex()}"
+            values.append(value)
+            size_bytes -= len(value)
+            if size_bytes <= 0:
+                break
+        return values
+
     def range(self, start: bytes = b"", end: bytes | None = None, limit: int = 0) -> list[Row]:
         out: list[Row] = []
         at: bytes | None = start
@@ -202,27 +214,20 @@ class LayeredReader:
         return [value for _, value in rows], rest
 
     def keys(self, start: bytes, end: bytes | None, limit: int) -> tuple[list[bytes], bytes | None]:
-        slices = self._slices(start, end)
-        if slices:
-            rows, rest = self._merge(slices, start, end, limit)
-            return [key for key, _ in rows], rest
-        keys = self._base.keys(start, end, limit)
-        return keys, keys[-1] + b"\0" if len(keys) == limit else None
-
-    def count(self, start: bytes, end: bytes | None, limit: int) -> tuple[int, bytes | None]:
         keys = self._base.keys(start, end, limit)
         bound = keys[-1] if len(keys) == limit else None
         parts, bound = _cut(self._slices(start, end), bound, limit)
         if parts:
-            known: Data = dict.fromkeys(
-                keys if bound is None else keys[: bisect_right(keys, bound)], b""
-            )
+            below = len(keys) if bound is None else bisect_right(keys, bound)
+            known: Data = dict.fromkeys(keys[:below], b"")
             for data, part in parts:
                 known.update(zip(part, map(data.__getitem__, part), strict=True))
-            number = len(known) - countOf(known.values(), None)
-        else:
-            number = len(keys)
-        return number, None if bound is None else bound + b"\0"
+            keys = sorted([key for key, value in known.items() if value is not None])
+        return keys, None if bound is None else bound + b"\0"
+
+    def count(self, start: bytes, end: bytes | None, limit: int) -> tuple[int, bytes | None]:
+        keys, rest = self.keys(start, end, limit)
+        return len(keys), rest
 
     def last(self) -> Row | None:
         keys = set(islice(reversed(self._pending_keys.refreshed()), 1))

@@ -196,6 +196,7 @@ class _DefragmentJob:
     def free(self) -> None:
         if self._old is not None:
             if self.is_old_unused:
+                self._env.close()
                 with suppress(OSError):  # closing frees the rest
                     paced_files.free(self._old)
             os.close(self._old)
@@ -286,16 +287,17 @@ class LmdbBackend(LayeredBackend):
         """
         assert self._in_flight is None, "a batch is being written"
         assert self._defragmenting is None, "the file is being rewritten"
+        old = None if self._views else self.env
         self._replace(path)
+        if old is not None:
+            old.close()
         self._forget_pending()
         self._open()
         self._read_index()
 
     def _replace(self, path: Path) -> None:
-        """`path` becomes our file; the old one is closed, by its last view if there are any."""
+        """Make `path` our file. The old one stays mapped: unmapping gigabytes takes long."""
         self._txn.abort()
-        if not self._views:
-            self.env.close()
         self._views = set()
         os.replace(path, self.path)
         # The old file's lock table must not be shared with the new one.

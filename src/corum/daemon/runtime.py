@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import gc
 import random
+import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -62,6 +63,9 @@ FINISH_POLL_MS: Final = 5
 FINISH_POLLS: Final = 2
 """In so many turns no call must be open: the transport begins to refuse in its own time."""
 GC_THRESHOLD: Final = 100_000
+SWITCH_S: Final = 0.001
+"""The loop waits this long for a busy worker whenever it has released the GIL, which it does
+many times for one put. Python's default is 5 ms."""
 REMOVED_NS: Final = 1_000 * NS_PER_MS
 """A member that was removed stays so long, to tell others and to answer."""
 PURGE_NS: Final = 30_000 * NS_PER_MS
@@ -446,6 +450,7 @@ class Runtime:
             gc.freeze()  # imported modules stay in memory, so the garbage collector can skip them
             gc.set_threshold(GC_THRESHOLD, 50, 1000)
             gc.enable()
+            sys.setswitchinterval(SWITCH_S)
         try:
             node.loop.begin(now_ns())
             node.loop.end()

@@ -68,6 +68,8 @@ class Deletion:
         self.keys: list[bytes] = []
         """The keys found so far, in order."""
         self.lease_changes: list[LeaseChange] = []
+        self.lists_leases = only is None
+        """Whether `lease_changes` is filled; otherwise the caller detaches the keys."""
         store.reads.unfinished = store.backend.unfinished = self
 
     @property
@@ -104,7 +106,7 @@ class Deletion:
                 self._above.append((key, stone + record))
             if record[LEASE_ID] != NO_LEASE:
                 self._unleased[record[STORED]] = None
-                if self._only is None:
+                if self.lists_leases:
                     self.lease_changes.append((key, LEASE.unpack(record[LEASE_ID])[0], 0))
             self.keys.append(key)
         if self.is_done:

@@ -94,6 +94,12 @@ class LargeDeletion:
         high = len(self._keys) if end is None else self._from(end)
         return self._numbered(low, min(high, low + limit) if limit else max(low, high))
 
+    def tombstone_keys(self, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
+        """The stored keys of the first `limit` tombstones in a range."""
+        low = self._from(start)
+        high = len(self._keys) if end is None else self._from(end)
+        return stored_tombstones(self._main, self._sub + low, max(0, min(high - low, limit)))
+
     def _from(self, stored: bytes) -> int:
         """Number of the first tombstone at or behind `stored`."""
         if stored <= self.first:
@@ -159,7 +165,8 @@ class _Tombstones:
         return rows + self._deletion.tombstones(start, end, limit and limit - len(rows))
 
     def keys(self, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
-        return [key for key, _ in self.range(start, end, limit)]
+        keys = self._base.keys(start, end, limit)
+        return keys + self._deletion.tombstone_keys(start, end, limit - len(keys))
 
     def values(
         self, start: bytes, end: bytes | None, limit: int

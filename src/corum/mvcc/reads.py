@@ -6,15 +6,15 @@ a `RangeJob` on a view). Results are the stored KeyValue bytes, to be spliced in
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Callable, Generator, Iterable, Iterator
-from itertools import accumulate, chain
+from collections.abc import Callable, Generator, Iterator
+from itertools import chain
 from operator import itemgetter
 from typing import Final, TypeVar
 
 from corum import errors
 from corum.backend import Reader, schema
 from corum.backend.backend import Unfinished
+from corum.mvcc.changes import LongRevision, changes_since
 from corum.mvcc.counts import KeyCounts, OverBudget
 from corum.mvcc.index import (
     CREATE,
@@ -30,15 +30,12 @@ from corum.mvcc.index import (
 from corum.mvcc.pages import PageCounts
 from corum.mvcc.revision import (
     MAIN,
-    Change,
     KeyValue,
     decode_kv,
     encode_kv,
     from_stored_key,
     is_tombstone,
     key_of,
-    main_of,
-    stored_key,
 )
 from corum.values import value
 
@@ -61,15 +58,9 @@ _FIELDS: Final[dict[int, Callable[[bytes], bytes]]] = {
 _STEP_MIN: Final = 16
 _CHUNK: Final = 1_000  # keys looked at in one go
 _COUNT_DISCOUNT: Final = 8  # counting keys costs so much less than fetching them
-_CATCH_UP_BYTES: Final = 4 << 20  # of values in one answer of `changes_since`
-_STEP_VALUES: Final = 32
-"""Values that are read before their size is looked at, whatever the size of those before: 48 MiB if
-all are as large as a request may be by default."""
-PIECE_BYTES: Final = 2 << 20
-"""Bytes of KeyValues, and one step more, that are copied at once by a worker, which holds the
-interpreter meanwhile, or fetched by a read with a budget."""
-_KEY_OF: Final = itemgetter(0)
-_VALUE_OF: Final = itemgetter(1)
+PIECE_BYTES: Final = 1 << 20
+"""Bytes of KeyValues that a worker copies at once, or that a read with a budget fetches."""
+_CHANGE_COST: Final = 16  # looking at one change takes as long as counting this many keys
 
 T = TypeVar("T")
 
@@ -252,7 +243,7 @@ class ReadView:
     def chunks(
         self, key: bytes, end: bytes, options: RangeOptions
     ) -> Generator[list[bytes], None, tuple[int, bytes | None]]:
-        """A plain range, at most `PIECE_BYTES` of KeyValues and a step more at a time; returns
+        """A plain range, at most `PIECE_BYTES` of KeyValues and one more at a time; returns
         `count`, and where the next page begins if there is more.
 
         So a big answer is in memory once, as what is sent, and not also as what it is made of."""
@@ -270,36 +261,6 @@ class ReadView:
         for piece in self.pieces(found[:limit]):
             yield piece
         return count, key_of(piece[-1]) + b"\0" if len(found) > limit else None
-
-    def changes_since(self, revision: int, limit: int) -> list[Change]:
-        """Changes with main >= `revision` in (main, sub) order; never ends within a revision.
-
-        Ends after about `limit` changes or 4 MiB; empty only when nothing is left.
-        """
-        self.settle()
-        rows: list[Row] = []
-        start = stored_key(revision, 0)
-        step, bytes_left = 8, _CATCH_UP_BYTES
-        while limit > len(rows) and bytes_left > 0:
-            chunk = self.key.range(start, None, min(step, limit - len(rows)))
-            if not chunk:
-                break
-            size = sum(map(len, map(_VALUE_OF, chunk)))
-            if size > bytes_left:  # the rest is for the next answer
-                ends = list(accumulate(map(len, map(_VALUE_OF, chunk))))
-                del chunk[bisect_left(ends, bytes_left) + 1 :]
-            rows += chunk
-            start = chunk[-1][0] + b"\0"
-            bytes_left -= size
-            step = min(max(1, bytes_left * len(chunk) // max(size, 1)), _STEP_VALUES)
-        else:
-            if rows:
-                rows += self.key.range(start, stored_key(main_of(rows[-1][0]) + 1, 0))
-        mains = map(MAIN.unpack_from, map(_KEY_OF, rows))
-        return [  # written out: a call for each of the two halves of a row takes as long as both
-            (main, kv[2 : 2 + kv[1]] if kv[1] < 0x80 else key_of(kv), None if stored[17:] else kv)
-            for (main,), (stored, kv) in zip(mains, rows, strict=True)
-        ]
 
     # ---- the parts of a range
 
@@ -444,6 +405,8 @@ class ReadView:
     def _count(self, start: bytes, end: bytes | None, at: int, budget: int) -> int:
         if at:
             known = self._known(start, end, at, budget)
+            if known is None:
+                known = self._count_by_changes(start, end, at, budget)
             return self._count_past(start, end, at, budget) if known is None else known
         if end is None and start <= b"\0":
             return self.live
@@ -451,17 +414,56 @@ class ReadView:
         live, dead = self.live, self.dead
         return self.counts.count(start, end, self._walk, live=live, dead=dead, budget=budget)
 
+    def _count_by_changes(
+        self, start: bytes, end: bytes | None, at: int, budget: int
+    ) -> int | None:
+        """Count at a past revision: the keys of now, corrected by the changes since.
+
+        Returns None if counting one by one is faster.
+        """
+        if self.revision - at > self.live // _CHANGE_COST:
+            return None
+        count = self._count(start, end, 0, budget)
+        left = min(count // _CHANGE_COST, budget or count)
+        if self.revision - at > left:
+            return None
+        changed: set[bytes] = set()
+        revision = at
+        try:
+            while changes := changes_since(self.key, revision + 1, min(left + 1, _CHUNK)):
+                revision = changes[-1][0]
+                # a step of a few large values costs as much as a full one
+                left -= len(changes) if revision >= self.revision else _CHUNK
+                if left < 0 or (left == 0 and revision < self.revision):
+                    return None
+                changed.update([key for _, key, _ in changes])
+        except LongRevision:
+            return None
+        for key in changed:
+            record = self.index.get(key) if start <= key and (end is None or key < end) else None
+            if record is not None:
+                count += self._was_alive(record, at, MAIN.pack(at + 1)) - (not record[DEAD])
+        return count
+
     def _count_past(self, start: bytes, end: bytes | None, at: int, budget: int) -> int:
         """Keys in [start, end) at a past revision, one by one."""
         number = looked = 0
+        after = MAIN.pack(at + 1)
         rest: bytes | None = start
         while rest is not None:
             if budget and looked > budget:
                 raise OverBudget
-            rows, rest = self._alive(rest, end, at, _CHUNK)
-            number += len(rows)
+            records, rest = self.index.records(rest, end, _CHUNK)
+            number += sum([self._was_alive(record, at, after) for record in records])
             looked += _CHUNK
         return number
+
+    def _was_alive(self, record: bytes, at: int, after: bytes) -> bool:
+        """Whether the record's key existed at revision `at`. `after` is `at + 1`, packed."""
+        if record < after:
+            return not record[DEAD]
+        stored = self.index.at(record, at)
+        return stored is not None and not is_tombstone(stored)
 
     def _walk(self, start: bytes, end: bytes | None, rows: int) -> tuple[int, bytes | None]:
         if self.dead:
@@ -498,47 +500,36 @@ class ReadView:
 
         With a `budget` of keys, raises OverBudget when they are more than one piece.
         """
-        if len(records) <= _STEP_VALUES:
-            return self._fetch_step(records)
-        pieces = self.pieces(records)
-        kvs = next(pieces)
-        if budget and len(kvs) < len(records):
-            raise OverBudget
-        for more in pieces:
-            kvs += more
+        kvs: list[bytes] = []
+        for piece in self.pieces(records):
+            kvs += piece
+            if budget and len(kvs) < len(records) and sum(map(len, kvs)) >= PIECE_BYTES:
+                raise OverBudget
         return kvs
 
     def pieces(self, records: list[bytes]) -> Iterator[list[bytes]]:
-        """The same in lists that together hold about `PIECE_BYTES` each."""
-        return pieces_of(self._steps(records))
-
-    def _steps(self, records: list[bytes]) -> Iterator[list[bytes]]:
-        for at in range(0, len(records), _STEP_VALUES):
-            yield self._fetch_step(records[at : at + _STEP_VALUES])
-
-    def _fetch_step(self, records: list[bytes]) -> list[bytes]:
-        kvs = self.key.get_many([record[:17] for record in records])
-        assert None not in kvs, "a key is in the index but not in the store"
-        return kvs  # type: ignore[return-value]  # just asserted
+        """Like `fetch`, in lists that end after `PIECE_BYTES`."""
+        for at in range(0, len(records), _CHUNK):
+            keys = [record[STORED] for record in records[at : at + _CHUNK]]
+            while keys:
+                kvs = self.key.get_some(keys, PIECE_BYTES)
+                done = len(kvs)
+                del keys[:done]
+                yield kvs
 
 
-def pieces_of(steps: Iterable[list[bytes]]) -> Iterator[list[bytes]]:
-    """Joins small lists until they have `PIECE_BYTES`."""
+def in_pieces(kvs: list[bytes]) -> Iterator[list[bytes]]:
+    """Split KeyValues into lists that end after `PIECE_BYTES`."""
     piece: list[bytes] = []
     bytes_left = PIECE_BYTES
-    for step in steps:
-        piece += step
-        bytes_left -= sum(map(len, step))
+    for kv in kvs:
+        piece.append(kv)
+        bytes_left -= len(kv)
         if bytes_left <= 0:
             yield piece
             piece, bytes_left = [], PIECE_BYTES
     if piece:
         yield piece
-
-
-def in_pieces(kvs: list[bytes]) -> Iterator[list[bytes]]:
-    """A list of KeyValues in pieces of about `PIECE_BYTES`."""
-    return pieces_of([kvs[at : at + _STEP_VALUES] for at in range(0, len(kvs), _STEP_VALUES)])
 
 
 def _filtered(rows: list[Row], options: RangeOptions) -> list[Row]:

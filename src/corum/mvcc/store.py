@@ -13,21 +13,21 @@ from typing import Final
 from corum import errors
 from corum.backend import Backend, Bucket, View, schema
 from corum.mvcc.buckets import Buckets
+from corum.mvcc.changes import changes_of, changes_since
 from corum.mvcc.compaction import Compaction
 from corum.mvcc.counts import KeyCounts, OverBudget, Uncounted
 from corum.mvcc.hashing import HashJob, HashKvJob
 from corum.mvcc.index import INDEXED_KEY, LAYOUT, LAYOUT_KEY, LEASE
 from corum.mvcc.reads import (
     EVERYTHING,
-    Change,
     RangeOptions,
     RangeResult,
     ReadView,
     bounds,
     in_pieces,
 )
-from corum.mvcc.revision import MAIN, key_of, main_of, stored_key
-from corum.mvcc.write import Hears, Write, everything
+from corum.mvcc.revision import MAIN, Change, key_of, main_of, stored_key
+from corum.mvcc.write import NeedsKeys, Write, always
 
 INLINE_KEYS_MAX: Final = 1_000
 """Keys that a read may look at on the loop (about 3 ms); more go to a worker, and so do values that
@@ -247,8 +247,13 @@ class Store:
         return self.reads.kv_at(key, revision)
 
     def changes_since(self, revision: int, limit: int) -> list[Change]:
-        """See `ReadView.changes_since`."""
-        return self.reads.changes_since(revision, limit)
+        """See `changes.changes_since`."""
+        self.reads.settle()
+        return changes_since(self.reads.key, revision, limit)
+
+    def changes_of(self, revision: int, position: bytes, limit: int) -> tuple[list[Change], bytes]:
+        """See `changes.changes_of`."""
+        return changes_of(self.reads.key, revision, position, limit)
 
     def leased_keys(self) -> Iterator[tuple[int, bytes]]:
         """(lease, key) of every live key with a lease, to rebuild the lessor at start."""
@@ -259,10 +264,10 @@ class Store:
     # ---- writes and compaction
 
     def begin(
-        self, *, listed: bool = True, hears: Hears = everything, defers: bool = False
+        self, *, listed: bool = True, needs_keys: NeedsKeys = always, defers: bool = False
     ) -> Write:
         """A write transaction; its `end` lists the changes unless nobody wants them."""
-        return Write(self, listed=listed, hears=hears, defers=defers)
+        return Write(self, listed=listed, needs_keys=needs_keys, defers=defers)
 
     def compact(self, revision: int) -> Compaction:
         """Refuse reads below `revision` from now on. Each `step` deletes superseded rows.

@@ -8,6 +8,7 @@ with an id of its own. A watcher is in exactly one state:
               (stream blocked, or the notify is too big)  ▼                               │
     PARKED ◀──(stream blocked)── UNSYNCED ◀───────────────┘                               │
        └──────(unblocked)──────▶ UNSYNCED ──── sync_slice ────────────────────────────────┘
+                                     ├──(a long revision is read in parts)──▶ GATHERING, and back
                                      └──(its revision was compacted)──▶ LOST
 
 A watcher that lost its history is told so and hears nothing more, but keeps its id until the client
@@ -26,10 +27,13 @@ from heapq import heapify, heappop, heappush
 from typing import Final, Protocol
 
 from corum.mvcc import watch_wire as wire
+from corum.mvcc.changes import LongRevision
 from corum.mvcc.revision import Change
+from corum.mvcc.watch_long_revision import RevisionInParts
 from corum.mvcc.watch_ranges import RangeIndex
 from corum.mvcc.watch_streams import (
     FUTURE,
+    GATHERING,
     GONE,
     LOST,
     PARKED,
@@ -72,8 +76,14 @@ class History(Protocol):
         """Changes with main revision >= `revision` in (main, sub) order.
 
         Never ends within a revision. May end early, after about `limit` changes or whatever size
-        in bytes is sensible; it is empty only when nothing is left.
+        in bytes is sensible; it is empty only when nothing is left. Raises LongRevision.
         """
+        ...
+
+    def changes_of(
+        self, revision: int, position: bytes, limit: int, /
+    ) -> tuple[Sequence[Change], bytes]:
+        """The next part of a long revision, and the position after it; empty at both ends."""
         ...
 
     def kv_at(self, key: bytes, revision: int, /) -> bytes | None:
@@ -107,8 +117,9 @@ class WatchHub:
         self._index = RangeIndex()  # synced watchers only
         self._unsynced = RevisionQueue(UNSYNCED)
         self._future = RevisionQueue(FUTURE)
+        self._long: RevisionInParts | None = None
         self._blocked = 0  # blocked streams
-        self._room = 0  # bytes that the current notify may still send
+        self._bytes_left = 0  # bytes that the current notify may still send
         # streams that get a progress notification in the next step
         self._ready: dict[Stream, None] = {}
         self._timers: list[tuple[int, int]] = []  # (due, stream), stale ones included
@@ -118,14 +129,10 @@ class WatchHub:
         """Nobody waits for new changes: `notify` may be left out, the hub follows the store."""
         return not len(self._index) and not len(self._future)
 
-    def hears(self, first: bytes, last: bytes) -> bool:
-        """Whether changes to keys from `first` to `last` may concern a synced watcher."""
-        return self._index.touches(first, last)
-
     @property
     def has_work(self) -> bool:
         """`sync_slice` has something to do: call it soon."""
-        return len(self._unsynced) > 0 or bool(self._ready)
+        return len(self._unsynced) > 0 or bool(self._ready) or self._long is not None
 
     @property
     def stream_count(self) -> int:
@@ -286,12 +293,21 @@ class WatchHub:
             assert changes[-1][0] <= revision, f"change {changes[-1][0]} > revision {revision}"
             matched = self._index.match(changes)
             if matched:
-                self._room = NOTIFY_BYTES
+                self._bytes_left = NOTIFY_BYTES
                 self._tell(matched, self._batch(changes, revision), out)
         self.revision = max(revision, self.revision)
         if len(self._future):
             self._wake_future()
         return out
+
+    def leave_behind(self, start: bytes, end: bytes | None) -> None:
+        """Let the watchers of [start, end) read the coming changes from the store.
+
+        Call it before the `notify` of a deletion that does not list all its keys.
+        """
+        for group in self._index.overlapping(start, end):
+            for watcher in (*group.plain, *(group.special or ())):
+                self._fall_behind(watcher, self.revision + 1)
 
     def sync_slice(self) -> Output:
         """One bounded step of catching up for the watchers that are furthest behind."""
@@ -300,10 +316,19 @@ class WatchHub:
         for stream in self._ready:
             self._answer_progress(stream, out)
         self._ready.clear()
+        if self._long is not None:
+            self._step_long(self._long, out)
+            return out
         first = self._next_unsynced(out)
         if first is None:
             return out
-        changes = self._store.changes_since(first.next, SLICE_CHANGES)
+        try:
+            changes = self._store.changes_since(first.next, SLICE_CHANGES)
+        except LongRevision as long:
+            if long.revision <= self.revision:
+                self._begin_long(long.revision, out)
+                return out
+            changes = []
         high = changes[-1][0] if changes else self.revision
         assert high >= first.next, f"changes since {first.next} end at {high}"
         if high > self.revision:  # the store is ahead of `notify`, which will bring the rest
@@ -381,6 +406,8 @@ class WatchHub:
         elif state == PARKED:
             watcher.stream.behind -= 1
             del watcher.stream.parked[watcher]
+        elif state == GATHERING:
+            watcher.stream.behind -= 1
         elif state == FUTURE:
             self._future.forget()
 
@@ -447,10 +474,10 @@ class WatchHub:
     def _shed_excess(self, watchers: list[Watcher], bodies: list[bytes]) -> None:
         """Let the watchers that do not fit into the byte limit of this notify catch up later."""
         size = sum(map(len, bodies)) + 1
-        fitting = self._room // size
+        fitting = self._bytes_left // size
         for watcher in watchers[fitting:]:
             self._fall_behind(watcher, self.revision + 1)
-        self._room -= size * min(fitting, len(watchers))
+        self._bytes_left -= size * min(fitting, len(watchers))
 
     def _batch(self, changes: Sequence[Change], revision: int) -> wire.EventBatch:
         head = self._header(revision)
@@ -511,10 +538,45 @@ class WatchHub:
                     total += size
                     watcher.quiet = False
                     self.events_total += len(hits) - start
-            watcher.next = high + 1
-            stream.behind -= 1
-            self._place(watcher)
-            self._answer_progress(stream, out)
+            self._advance(watcher, high, out)
+
+    def _advance(self, watcher: Watcher, revision: int, out: Output) -> None:
+        """Note that a watcher that is behind has everything up to `revision`."""
+        watcher.next = revision + 1
+        watcher.stream.behind -= 1
+        self._place(watcher)
+        self._answer_progress(watcher.stream, out)
+
+    def _begin_long(self, revision: int, out: Output) -> None:
+        long = self._long = RevisionInParts(revision)
+        while (watcher := self._next_unsynced(out)) is not None and watcher.next <= revision:
+            self._unsynced.pop().state = GATHERING
+            long.join(watcher)
+
+    def _step_long(self, long: RevisionInParts, out: Output) -> None:
+        """Read the next part of a long revision, or send all of it to the next watchers."""
+        if not long.is_read and long.revision >= self._store.compacted:
+            changes, position = self._store.changes_of(long.revision, long.position, SLICE_CHANGES)
+            long.add(changes, self._batch(changes, self.revision), position)
+            return
+        batch, total = self._batch((), self.revision), 0
+        for _ in range(min(len(long.waiting), SLICE_WATCHERS_MAX)):
+            watcher, events = long.waiting.pop()
+            if watcher.state != GATHERING:
+                continue
+            if watcher.stream.blocked or not long.is_read:
+                self._unsynced.push(watcher)  # `_next_unsynced` parks or cancels it
+                continue
+            if bodies := events.bodies(batch):
+                _deliver((watcher,), batch.head, bodies, out)
+                watcher.quiet = False
+                self.events_total += events.count
+            self._advance(watcher, long.revision, out)
+            total += sum(map(len, bodies))
+            if total >= SLICE_BYTES:
+                break
+        if not long.waiting:
+            self._long = None
 
 
 def _deliver(

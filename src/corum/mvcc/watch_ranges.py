@@ -86,13 +86,12 @@ class RangeIndex:
             del self._spans[key, end]
             self._intervals.remove(group)
 
-    def touches(self, first: bytes, last: bytes) -> bool:
-        """Whether any of the ranges may hold a key from `first` to `last`."""
-        if any(first <= key <= last for key in self._exact):
-            return True
-        tables = (self._prefix, self._from, self._spans)
-        groups = [group for table in tables for group in table.values()]
-        return any(each.key <= last and (not each.end or first < each.end) for each in groups)
+    def overlapping(self, start: bytes, end: bytes | None) -> list[Group]:
+        """Return the groups that share a key with [start, end); `end` None: to the last key."""
+        groups = [group for key, group in self._exact.items() if start <= key]
+        for table in (self._prefix, self._from, self._spans):
+            groups += [group for group in table.values() if not group.end or start < group.end]
+        return [group for group in groups if end is None or group.key < end]
 
     def match(self, changes: Sequence[Change]) -> dict[Group, list[int]]:
         """For each group that is concerned: positions in `changes`, ascending."""

@@ -17,6 +17,7 @@ PARKED: Final = 2
 FUTURE: Final = 3
 LOST: Final = 4
 GONE: Final = 5
+GATHERING: Final = 6
 
 
 class Watcher:
@@ -73,7 +74,7 @@ class Stream:
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0
         self.blocked = False
-        self.behind = 0  # watchers that are UNSYNCED or PARKED
+        self.behind = 0  # watchers that are UNSYNCED, PARKED or GATHERING
         self.parked: dict[Watcher, None] = {}
         self.progress_wanted = False
         self.interval_ns = interval_ns

@@ -109,10 +109,7 @@ class EventBatch:
 
     def bodies(self, hits: Sequence[int], form: int) -> list[bytes]:
         """Response bodies for these changes, in order; none when the filters leave nothing."""
-        if form & (NO_PUT | NO_DELETE):
-            changes = self._changes
-            unwanted = (NO_DELETE, NO_PUT)
-            hits = [at for at in hits if not form & unwanted[changes[at][2] is not None]]
+        hits = self._wanted(hits, form)
         encode = self._encode_with_previous if form & PREV_KV else self._encode
         if len(hits) == 1:
             return [encode(hits[0])]
@@ -125,11 +122,29 @@ class EventBatch:
                 return [b"".join(events)]
         bodies: list[bytes] = []
         for run in self._runs(hits, events):
-            if form & FRAGMENT:
-                bodies += _fragments(run, self._fragment_bytes)
-            else:
-                bodies.append(b"".join(run))
+            bodies += self.joined(run, form)
         return bodies
+
+    def pieces(self, hits: Sequence[int], form: int) -> list[bytes]:
+        """Encode a part of one revision for `joined`. Each piece fits into a fragment."""
+        encode = self._encode_with_previous if form & PREV_KV else self._encode
+        events = [encode(at) for at in self._wanted(hits, form)]
+        return _packed(events, self._fragment_bytes) if events else []
+
+    def joined(self, events: list[bytes], form: int) -> list[bytes]:
+        """Return one response body for the events, or its fragments."""
+        if not events:
+            return []
+        if not form & FRAGMENT:
+            return [b"".join(events)]
+        bodies = _packed(events, self._fragment_bytes)
+        return [_FRAGMENT_FIELD + body for body in bodies[:-1]] + bodies[-1:]
+
+    def _wanted(self, hits: Sequence[int], form: int) -> Sequence[int]:
+        if not form & (NO_PUT | NO_DELETE):
+            return hits
+        changes, unwanted = self._changes, (NO_DELETE, NO_PUT)
+        return [at for at in hits if not form & unwanted[changes[at][2] is not None]]
 
     def _encode(self, at: int) -> bytes:
         event = self._plain[at]
@@ -165,8 +180,8 @@ class EventBatch:
         return runs
 
 
-def _fragments(events: list[bytes], bytes_max: int) -> list[bytes]:
-    """Pieces of at most `bytes_max` (or of one event), all but the last marked as fragments."""
+def _packed(events: list[bytes], bytes_max: int) -> list[bytes]:
+    """Join events into pieces of at most `bytes_max`, or of one event."""
     pieces: list[list[bytes]] = [[]]
     size = 0
     for event in events:
@@ -175,5 +190,4 @@ def _fragments(events: list[bytes], bytes_max: int) -> list[bytes]:
             size = 0
         pieces[-1].append(event)
         size += len(event)
-    bodies = [b"".join(piece) for piece in pieces]
-    return [_FRAGMENT_FIELD + body for body in bodies[:-1]] + bodies[-1:]
+    return [b"".join(piece) for piece in pieces]

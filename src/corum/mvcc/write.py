@@ -35,16 +35,16 @@ from corum.mvcc.revision import (
 )
 
 NOTHING_KNOWN: Final[Mapping[bytes, bytes | None]] = {}
-Hears = Callable[[bytes, bytes], bool]
-"""Whether anybody has to be told of changes to keys from the first to the last of these."""
+NeedsKeys = Callable[[bytes, bytes | None], bool]
+"""Whether a large deletion of [start, end) must list all its keys."""
 
 _CHUNK: Final = 1_000  # keys read or deleted at a time: what they need stays in the caches
 LARGE_DELETION: Final = 5_000
 """Keys from which on their tombstones are not written by the loop (25 ms)."""
 
 
-def everything(first: bytes, last: bytes) -> bool:
-    """The `Hears` of somebody who wants all changes."""
+def always(start: bytes, end: bytes | None) -> bool:
+    """The `NeedsKeys` of a caller that wants all changes."""
     return True
 
 
@@ -55,24 +55,27 @@ class Write:
         "_buckets",
         "_changes",
         "_defers",
-        "_hears",
         "_listed",
         "_main",
+        "_needs_keys",
         "_store",
         "_sub",
         "deferred",
         "lease_changes",
         "reads",
+        "unlisted",
     )
 
     def __init__(
-        self, store: Written, *, listed: bool, hears: Hears = everything, defers: bool = False
+        self, store: Written, *, listed: bool, needs_keys: NeedsKeys = always, defers: bool = False
     ) -> None:
-        """`listed`: whether `end` has to list the changes. If nobody `hears` a large deletion, only
-        its first key is listed, to report the revision."""
+        """`listed`: whether `end` has to list the changes. Unless the caller `needs_keys`, a large
+        deletion lists only its first key, to report the revision."""
         self._store = store
         self._listed = listed
-        self._hears = hears
+        self._needs_keys = needs_keys
+        self.unlisted: tuple[Deletion, ...] = ()
+        """The deletions that listed only their first key."""
         self._defers = defers
         self.deferred: Deletion | None = None
         """With `defers`: a deletion that the caller steps, and whose keys it detaches."""
@@ -220,9 +223,9 @@ class Write:
 
     def _delete_many(self, deletion: Deletion, is_last: bool) -> int:
         """Finish the deletion, or defer it once it is sure to delete a key."""
-        keys, end = deletion.keys, deletion.end
-        is_heard = self._listed and (end is None or self._hears(deletion.start, end))
-        defers = self._defers and is_last and not is_heard
+        keys = deletion.keys
+        lists_all = self._listed and self._needs_keys(deletion.start, deletion.end)
+        defers = self._defers and is_last and not lists_all
         while not (deletion.is_done or (defers and keys)):
             deletion.step()
             self._store.between()
@@ -230,10 +233,12 @@ class Write:
             self.lease_changes += deletion.lease_changes
         else:
             self.deferred = deletion
+            deletion.lists_leases = False
         self._sub += len(keys)
         if self._listed and keys:
-            told = keys if is_heard and self._hears(keys[0], keys[-1]) else keys[:1]
-            self._changes += zip(repeat(self._main), told, repeat(None))
+            self._changes += zip(repeat(self._main), keys if lists_all else keys[:1], repeat(None))
+            if not lists_all:
+                self.unlisted += (deletion,)
         return len(keys)
 
     def _alive(self, start: bytes, end: bytes | None) -> tuple[list[bytes], list[bytes]]:
@@ -294,7 +299,7 @@ def put_alone(
     main = reads.revision + 1
     stored = stored_key(main, 0)
     short = len(key) <= schema.KEY_SIZE_MAX
-    old = known[key] if key in known else reads.record(key)
+    old = known[key] if key in known else reads.record(key) if short else None
     # a long key, or a deleted one, needs the general path
     if not short or (old is not None and old[DEAD]):
         write = Write(store, listed=True)

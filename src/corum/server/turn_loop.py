@@ -107,6 +107,7 @@ class TurnLoop:
         if reads:
             self.ranges.timed(self.auth.gate.serve, reads)
         self.upkeep.step(now_ns)
+        self.ranges.resume()
         for call in self.out.flush(self.transport):
             self.streams.blocked(call)
 

@@ -109,7 +109,8 @@ class Watching(RuleBasedStateMachine):
             assert (event.mod, event.key) in stored
             previous = self.store.kv_at(event.key, event.mod - 1)
             if watcher.flags["prev_kv"] and (event.deleted or event.create != event.mod):
-                assert event.prev == previous
+                was_read_earlier = event.mod in self.store.long and previous is None
+                assert event.prev == previous or was_read_earlier
             else:
                 assert event.prev is None
 
@@ -131,6 +132,21 @@ class Watching(RuleBasedStateMachine):
             changes += self.store.transact(*writes)
         if not self.hub.idle:
             self.take(self.hub.notify(self.store.revision, changes))
+
+    @rule(
+        first=st.sampled_from(KEYS), end=st.none() | st.sampled_from(KEYS), steps=st.integers(0, 9)
+    )
+    def delete_many(self, first, end, steps) -> None:
+        """A large deletion lists its first key only, and is read in parts."""
+        keys = sorted(key for key in KEYS if first <= key and (end is None or key < end))
+        changes = self.store.transact(*[(key, b"v") for key in keys])
+        changes += self.store.transact(*[(key, None) for key in keys])[:1]
+        if keys and not self.hub.idle:
+            self.store.long.add(self.store.revision)
+            self.hub.leave_behind(first, end)
+            self.take(self.hub.notify(self.store.revision, changes))
+        for _ in range(steps):
+            self.catch_up()
 
     @rule(writes=WRITES)
     def slice_between_apply_and_notify(self, writes) -> None:

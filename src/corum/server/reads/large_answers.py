@@ -52,7 +52,7 @@ def big_txn_body(result: TxnResult, header: bytes) -> list[bytes]:
 def _read(job: RangeJob, reading: Lock) -> Iterator[list[bytes]]:
     """Yield the job's pieces. Workers take turns, but wait at most `TURN_S` for a slow one.
 
-    LMDB releases the GIL for each row, so two readers spend half of their time passing it on.
+    LMDB releases the GIL for each row, so two readers spend a third of their time passing it on.
     """
     pieces = job.stream()
     while True:

@@ -9,9 +9,9 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from corum import errors
 from corum.mvcc.counts import OverBudget
-from corum.mvcc.reads import RangeResult
+from corum.mvcc.reads import RangeResult, bounds
 from corum.mvcc.store import INLINE_KEYS_MAX, RangeJob, Store
-from corum.mvcc.txn import range_options, read
+from corum.mvcc.txn import range_options, read, steps_of
 from corum.pb.varints import varint
 from corum.server.headers import Headers
 from corum.server.outbox import Outbox
@@ -51,8 +51,9 @@ class Ranges:
         self._out = out
         self._jobs = world.jobs
         self._later: dict[int, tuple[ForCall, Any]] = {}
-        """Calls that wait for a free worker, or for a count that a worker is making; bounded as
-        calls are."""
+        """Calls that wait for a free worker, for a worker's count, or for the end of a large
+        deletion. The limit on calls bounds them."""
+        self._awaits_deletion = False
         self._jobs_out = 0
         self._reading = Lock()
         self.ranges_total = 0
@@ -88,14 +89,18 @@ class Ranges:
             self._measured(self._clock() - start_ns, 1)
             send(call, result)
             finish()
+            self._jobs_out -= 1
             self._wake()
 
         self._jobs.start(run, ended)
 
     def serve_key(self, call: int, key: bytes) -> None:
         """Answer a RangeRequest for one key and nothing else, the commonest read."""
-        self.ranges_total += 1
         store = self._store
+        if store.reads.unfinished is not None and self._is_being_deleted(key, b""):
+            self._wait(call, self.serve_key, key)
+            return
+        self.ranges_total += 1
         kv = store.get(key)
         body = b"" if kv is None else b"\x12" + varint(len(kv)) + kv + b"\x20\x01"
         self._out.replies.append((call, self._headers.at(store.revision) + body))
@@ -143,6 +148,11 @@ class Ranges:
         """Answer a transaction without writes."""
         store, counts = self._store, self._store.buckets.counts
         header = self._headers.at(store.revision)
+        if store.reads.unfinished is not None:
+            parts = [*request.compares, *(asked for _, asked in steps_of(request))]
+            if any(self._is_being_deleted(part.key, part.range_end) for part in parts):
+                self._wait(call, self.read_txn, request)
+                return
         try:
             result = read(store.reads, request, budget=INLINE_KEYS_MAX)
         except errors.EtcdError as error:
@@ -150,7 +160,7 @@ class Ranges:
             return
         except OverBudget:
             if self._crowded:
-                self._later[call] = self.read_txn, request
+                self._wait(call, self.read_txn, request)
                 return
         else:
             self._out.answer(call, header + txn_body(result))
@@ -170,11 +180,24 @@ class Ranges:
         """The result at once, for a range that is known to be small."""
         return self._store.range(request.key, request.range_end, range_options(request))
 
+    def resume(self) -> None:
+        """Once per turn: serve the calls that waited for a large deletion, if it has ended."""
+        if self._awaits_deletion and self._store.reads.unfinished is None:
+            self._awaits_deletion = False
+            self._wake()
+
+    def _is_being_deleted(self, key: bytes, end: bytes) -> bool:
+        unfinished = self._store.reads.unfinished
+        return unfinished is not None and unfinished.covers(*bounds(key, end))
+
+    def _wait(self, call: int, again: ForCall, request: object) -> None:
+        self._later[call] = again, request
+        self._awaits_deletion |= self._store.reads.unfinished is not None
+
     def _wake(self) -> None:
-        """A worker is free: plan the calls that wait for one."""
-        self._jobs_out -= 1
+        """Plan the waiting calls again."""
         for call in tuple(self._later):
-            if self._crowded:
+            if self._jobs_out >= JOBS_MAX:
                 return
             answer, request = self._later.pop(call)
             answer(call, request)
@@ -185,11 +208,15 @@ class Ranges:
 
     @property
     def _crowded(self) -> bool:
-        return self._jobs_out >= JOBS_MAX
+        """Whether a job must wait. Its view would make the loop finish a deletion at once."""
+        return self._jobs_out >= JOBS_MAX or self._store.reads.unfinished is not None
 
     def _planned(self, call: int, request: Any, again: ForCall) -> RangeResult | RangeJob | None:
         """How to serve `request`; None when the call was refused, or has to wait: `again` is then
         called with it later."""
+        if self._is_being_deleted(request.key, request.range_end):
+            self._wait(call, again, request)
+            return None
         try:
             plan = self._store.plan_range(
                 request.key, request.range_end, range_options(request), crowded=self._crowded
@@ -198,5 +225,5 @@ class Ranges:
             self._out.error(call, error)
             return None
         if plan is None:
-            self._later[call] = again, request
+            self._wait(call, again, request)
         return plan

@@ -220,14 +220,17 @@ class Applier:
         return LeaseId(lease) in self.lessor
 
     def _begin(self) -> Write:
-        return self.store.begin(listed=self._watched, hears=self._hears, defers=True)
+        return self.store.begin(listed=self._watched, needs_keys=self._needs_keys, defers=True)
 
-    def _hears(self, first: bytes, last: bytes) -> bool:
-        return self.listeners.waiting or self.watch.hears(first, last)
+    def _needs_keys(self, start: bytes, end: bytes | None) -> bool:
+        """Locks and elections need each deleted key. Watchers can read them from the store."""
+        return self.listeners.waiting
 
     def _finish(self, write: Write) -> None:
         """Update leases and watchers after a transaction's writes."""
         self._changes += write.end()
+        for deletion in write.unlisted:
+            self.watch.leave_behind(deletion.start, deletion.end)
         for key, _, lease in write.lease_changes:
             if lease:
                 self.lessor.attach(LeaseId(lease), key)

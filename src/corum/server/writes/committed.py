@@ -107,9 +107,8 @@ class CommittedEntries:
     def _answer_later(self, waiter: Waiter, result: Deferred) -> None:
         if isinstance(waiter.call, int) and waiter.answer is None:
             result.deletion.when_done(lambda: self.out.answer(waiter.call, result.response()))
-        elif (
-            waiter.answer is not nobody_waits
-        ):  # code of this process, which may use the store at once
+        elif waiter.answer is not nobody_waits:
+            # Code of this process may use the store at once.
             result.deletion.finish()
             self._answer(waiter, result.response())
 

@@ -1,0 +1,80 @@
+"""Reads the changes since a revision from the `key` bucket, a limited amount at a time.
+
+The rows' keys are listed first. So no value is read that is not returned: any may have megabytes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from corum.backend import Reader
+from corum.mvcc.revision import MAIN, Change, key_of, main_of, stored_key
+
+STEP_BYTES: Final = 1 << 20
+LONG_REVISION: Final = 2_000
+"""A revision with this many changes beyond a step is read in parts."""
+
+
+class LongRevision(Exception):
+    """The next revision is too long for one step: read it with `changes_of`."""
+
+    def __init__(self, revision: int) -> None:
+        super().__init__(revision)
+        self.revision = revision
+
+
+def changes_since(bucket: Reader, revision: int, limit: int) -> list[Change]:
+    """Return whole revisions from `revision` on, with about `limit` changes or `STEP_BYTES`.
+
+    The list is empty only at the end of the history. Raises LongRevision.
+    """
+    keys = _keys(bucket, stored_key(revision, 0), None, limit)
+    if not keys:
+        return []
+    kvs = bucket.get_some(keys, STEP_BYTES)
+    changes = _changes(zip(keys, kvs, strict=False))
+    last = keys[len(kvs) - 1]
+    main = main_of(last)
+    rest = _keys(bucket, last + b"\0", stored_key(main + 1, 0), LONG_REVISION)
+    if len(rest) < LONG_REVISION:
+        return changes + _read(bucket, rest)
+    if changes[0][0] == main:
+        raise LongRevision(main)
+    return [change for change in changes if change[0] < main]
+
+
+def changes_of(
+    bucket: Reader, revision: int, position: bytes, limit: int
+) -> tuple[list[Change], bytes]:
+    """Return the next changes of one revision, and the position after them.
+
+    The position is empty before the first part and after the last one.
+    """
+    keys = _keys(bucket, position or stored_key(revision, 0), stored_key(revision + 1, 0), limit)
+    return _read(bucket, keys), keys[-1] + b"\0" if len(keys) == limit else b""
+
+
+def _keys(bucket: Reader, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
+    keys: list[bytes] = []
+    rest: bytes | None = start
+    while rest is not None and len(keys) < limit:
+        found, rest = bucket.keys(rest, end, limit)
+        keys += found
+    return keys[:limit]
+
+
+def _read(bucket: Reader, keys: list[bytes]) -> list[Change]:
+    """Return the changes of consecutive rows."""
+    return _changes(bucket.range(keys[0], None, len(keys))) if keys else []
+
+
+def _changes(rows: Iterable[tuple[bytes, bytes]]) -> list[Change]:
+    return [  # `main_of` and `key_of` are written out, which halves the time
+        (
+            MAIN.unpack_from(stored)[0],
+            kv[2 : 2 + kv[1]] if kv[1] < 0x80 else key_of(kv),
+            None if len(stored) > 17 else kv,
+        )
+        for stored, kv in rows
+    ]

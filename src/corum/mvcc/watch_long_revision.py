@@ -1,0 +1,60 @@
+"""Encodes a revision with very many changes in parts, so that others are served in between.
+
+Watchers get nothing before the last part: the events of one revision belong into one response.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from corum.mvcc import watch_wire as wire
+from corum.mvcc.revision import Change
+from corum.mvcc.watch_ranges import RangeIndex
+from corum.mvcc.watch_streams import Group, Watcher
+
+
+class Events:
+    """The encoded events for all watchers with the same range and options."""
+
+    __slots__ = ("_form", "_pieces", "count")
+
+    def __init__(self, form: int) -> None:
+        self._form = form
+        self._pieces: list[bytes] = []
+        self.count = 0
+
+    def add(self, batch: wire.EventBatch, hits: list[int]) -> None:
+        self._pieces += batch.pieces(hits, self._form)
+        self.count += len(hits)
+
+    def bodies(self, batch: wire.EventBatch) -> list[bytes]:
+        """Return the bodies of the responses."""
+        bodies = batch.joined(self._pieces, self._form)
+        if len(bodies) == 1:
+            self._pieces = bodies  # the next watcher shares this copy
+        return bodies
+
+
+class RevisionInParts:
+    """One long revision and the watchers that wait for it."""
+
+    def __init__(self, revision: int) -> None:
+        self.revision = revision
+        self.position = b""
+        self.is_read = False
+        self.waiting: list[tuple[Watcher, Events]] = []
+        self._ranges = RangeIndex()
+        self._events: dict[Group, dict[int, Events]] = {}
+
+    def join(self, watcher: Watcher) -> None:
+        """Add a watcher, before the first part."""
+        by_form = self._events.setdefault(self._ranges.group(watcher.key, watcher.end), {})
+        form = watcher.bits & wire.FORM
+        self.waiting.append((watcher, by_form.setdefault(form, Events(form))))
+
+    def add(self, changes: Sequence[Change], batch: wire.EventBatch, position: bytes) -> None:
+        """Encode the next part. An empty `position` marks the last one."""
+        for group, hits in self._ranges.match(changes).items():
+            for events in self._events[group].values():
+                events.add(batch, hits)
+        self.position, self.is_read = position, not position
