@@ -3,9 +3,9 @@
 //! One current-thread runtime owns every socket, so everything in `Core` is plain `Rc` and
 //! `RefCell`. Nothing here runs Python. Other threads reach it through `Shared` only.
 //!
-//! `Core` owns the connections and channels, and their protocols call back into it. So this module,
-//! `conn`, `outbound`, `channel` and the four protocols refer to each other.
+//! `Core` owns the connections and channels, and knows them only as `Connection` and `Dialer`.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -17,19 +17,71 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::calls::{Calls, Flows, TICK_MS};
-use crate::channel::{Channel, Early};
-use crate::conn::{Conn, Owner};
 use crate::direct::Direct;
 use crate::forks::Home;
 use crate::grpc::code::DEADLINE_EXCEEDED;
 use crate::h2::IdMap;
 use crate::handshakes::Failures;
-use crate::inbox::{Batch, Event, Inbox};
+use crate::inbox::{Batch, Event, Inbox, lock};
 use crate::loan::Desk;
-use crate::outbound::Outbound;
+use crate::outbound::{Command, Commands, OVERFULL};
 use crate::peer::PeerInfo;
 use crate::settings::Rules;
 use crate::stats::Stats;
+
+pub type Outbound = Commands<Box<dyn FnOnce(&Rc<Core>) + Send>>;
+
+/// A connection, as the runtime drives it.
+pub trait Connection {
+    /// Set while the dispatcher plans to flush the connection at the end of its batch.
+    fn is_dirty(&self) -> &Cell<bool>;
+    /// Carry out a command for a call. Returns true if there is something to flush.
+    fn perform(
+        &self,
+        core: &Rc<Core>,
+        stream: u32,
+        call: u64,
+        command: Command,
+        arena: &[u8],
+    ) -> bool;
+    /// Write from outside the connection's task, which goes on if the socket is full.
+    fn flush(&self, core: &Rc<Core>);
+    /// Let the thread that answers `call` write the answer, if the connection is idle otherwise.
+    fn lend(&self, core: &Core, stream: u32, call: u64);
+    /// Go on with a piece of a streamed answer that its sender has begun to write.
+    fn send_rest(&self, core: &Rc<Core>, rest: &[u8]);
+    /// End a call whose deadline has passed.
+    fn deadline(&self, core: &Rc<Core>, stream: u32, call: u64);
+    /// Check the timeouts of handshake, lingering and keepalive.
+    fn tick(&self, core: &Rc<Core>, now: Instant);
+    /// When the connection may be closed to admit a new one; None: not in its present state.
+    fn spared_until(&self) -> Option<Instant>;
+    /// Close the connection to admit a new one. Output that the client has not read is dropped.
+    fn evict(&self, core: &Rc<Core>);
+    /// Finish the open calls and accept no new ones.
+    fn drain(&self, core: &Rc<Core>);
+    /// Release everything, so that the socket closes even if other references remain.
+    fn destroy(&self, core: &Rc<Core>);
+}
+
+/// The connection of a call, and its stream there.
+#[derive(Clone)]
+pub struct Owner {
+    pub conn: Rc<dyn Connection>,
+    pub stream: u32,
+}
+
+/// A channel, which keeps client calls until they have a connection.
+pub trait Dialer {
+    /// End such a call: silently, or with this status.
+    fn give_up(&self, core: &Rc<Core>, call: u64, status: Option<(u32, &str)>);
+}
+
+/// A client call that has no connection yet, and its commands so far.
+pub struct Early {
+    channel: Rc<dyn Dialer>,
+    commands: Vec<(Command, Vec<u8>)>,
+}
 
 /// State shared by Python's threads and the runtime thread.
 pub struct Shared {
@@ -45,17 +97,41 @@ pub struct Shared {
     pub rules: Arc<Rules>,
 }
 
+impl Shared {
+    /// Hand commands over; the runtime is woken only if it is not about to look anyway.
+    pub fn command(&self, fill: impl FnOnce(&mut Outbound)) {
+        if self.home.is_left() {
+            return;
+        }
+        let mut outbound = lock(&self.outbound);
+        let idle = outbound.commands.is_empty();
+        fill(&mut outbound);
+        let wake = idle && !outbound.commands.is_empty();
+        drop(outbound);
+        if wake {
+            self.outbound_arrived.notify_one();
+        }
+    }
+
+    pub fn run(&self, task: impl FnOnce(&Rc<Core>) + Send + 'static) {
+        self.command(|outbound| {
+            outbound.commands.push(Command::Run);
+            outbound.tasks.push_back(Box::new(task));
+        });
+    }
+}
+
 pub struct Core {
     pub shared: Arc<Shared>,
     pub rules: Arc<Rules>,
     pub calls: RefCell<Calls<Owner>>,
-    pub conns: RefCell<IdMap<u64, Rc<Conn>>>,
+    pub conns: RefCell<IdMap<u64, Rc<dyn Connection>>>,
     pub listeners: RefCell<HashMap<u64, Rc<Notify>>>,
     /// For connections of limited listeners; None: any number.
     pub places: Option<Arc<Semaphore>>,
     /// For large answers being compressed; names are looked up by helpers of the same kind.
     pub packing: Semaphore,
-    pub channels: RefCell<HashMap<u64, Rc<Channel>>>,
+    pub channels: RefCell<HashMap<u64, Rc<dyn Any>>>,
     /// Client calls that have no connection yet.
     pub early: RefCell<IdMap<u64, Early>>,
     pub scratch: RefCell<Vec<u8>>,
@@ -71,7 +147,7 @@ pub struct Core {
     batch: RefCell<Batch>,
     flusher: RefCell<Option<Waker>>,
     stalled: RefCell<Vec<Waker>>,
-    lazy: RefCell<Vec<Rc<Conn>>>,
+    lazy: RefCell<Vec<Rc<dyn Connection>>>,
     lazy_due_ms: Cell<u64>,
     next_conn: Cell<u64>,
     conns_due_ms: Cell<u64>,
@@ -231,13 +307,13 @@ impl Core {
     }
 
     /// Acknowledgements may wait for the answer that is being computed: at most one tick.
-    pub fn flush_later(&self, conn: &Rc<Conn>) {
+    pub fn flush_later(&self, conn: Rc<dyn Connection>) {
         let mut lazy = self.lazy.borrow_mut();
         if lazy.is_empty() {
             self.lazy_due_ms.set(self.now_ms() + TICK_MS);
             self.tick_by(self.lazy_due_ms.get());
         }
-        lazy.push(Rc::clone(conn));
+        lazy.push(conn);
     }
 
     /// Wake the ticker if it would sleep longer.
@@ -290,7 +366,7 @@ impl Core {
         let (now, now_ms) = (Instant::now(), self.now_ms());
         if now_ms >= self.conns_due_ms.get() {
             self.conns_due_ms.set(now_ms + self.conn_tick_ms());
-            let conns: Vec<Rc<Conn>> = self.conns.borrow().values().cloned().collect();
+            let conns: Vec<Rc<dyn Connection>> = self.conns.borrow().values().cloned().collect();
             for conn in conns {
                 conn.tick(self, now);
             }
@@ -330,7 +406,7 @@ impl Core {
 
     /// The runtime ends: break every tie, so that all sockets close.
     pub fn shut(self: &Rc<Self>) {
-        let conns: Vec<Rc<Conn>> = self.conns.take().into_values().collect();
+        let conns: Vec<Rc<dyn Connection>> = self.conns.take().into_values().collect();
         for conn in conns {
             conn.destroy(self);
         }
@@ -348,7 +424,7 @@ impl Core {
         for stop in self.listeners.borrow().values() {
             stop.notify_one();
         }
-        let conns: Vec<Rc<Conn>> = self.conns.borrow().values().cloned().collect();
+        let conns: Vec<Rc<dyn Connection>> = self.conns.borrow().values().cloned().collect();
         for conn in conns {
             conn.drain(self);
         }
@@ -358,7 +434,7 @@ impl Core {
     /// End connections that nobody uses, the longest silent first: somebody waits for a place.
     pub fn evict_idle(self: &Rc<Self>) {
         let now = Instant::now();
-        let due = |conn: &Rc<Conn>| Some((conn.spared_until()?, Rc::clone(conn)));
+        let due = |conn: &Rc<dyn Connection>| Some((conn.spared_until()?, Rc::clone(conn)));
         let mut idle: Vec<_> = self.conns.borrow().values().filter_map(due).collect();
         idle.retain(|(until, _)| *until <= now);
         idle.sort_by_key(|(until, _)| *until);
@@ -373,5 +449,54 @@ impl Core {
         if (open == 0 || now >= until) && !self.drained.replace(true) {
             self.push(|_| Event::Drained(open as u64));
         }
+    }
+}
+
+// Calls without a connection --------------------------------------------------------------------
+
+impl Core {
+    pub fn early_calls(
+        &self,
+        call: u64,
+        channel: Rc<dyn Dialer>,
+        commands: Vec<(Command, Vec<u8>)>,
+    ) {
+        let early = Early { channel, commands };
+        self.early.borrow_mut().insert(call, early);
+    }
+
+    /// The commands for a call from before it had a connection; None if the call was given up.
+    pub fn take_early(&self, call: u64) -> Option<Vec<(Command, Vec<u8>)>> {
+        self.early.borrow_mut().remove(&call).map(|early| early.commands)
+    }
+
+    /// A command for a call that has no connection yet; false: there is no such call.
+    pub fn early_command(self: &Rc<Self>, call: u64, command: Command, arena: &[u8]) -> bool {
+        if matches!(command, Command::Cancel { .. } | Command::Abort { .. }) {
+            return self.give_up_early(call, None);
+        }
+        if matches!(command, Command::Overfull { .. }) {
+            let status = (crate::grpc::code::RESOURCE_EXHAUSTED, OVERFULL);
+            return self.give_up_early(call, Some(status));
+        }
+        let mut early = self.early.borrow_mut();
+        let Some(entry) = early.get_mut(&call) else { return false };
+        let kept = match command {
+            Command::Send { at, len, .. } => {
+                (Command::Send { call, at: 0, len }, arena[at..at + len].to_vec())
+            }
+            other => (other, Vec::new()),
+        };
+        entry.commands.push(kept);
+        true
+    }
+
+    /// The call ends before it had a connection: silently, or with this status.
+    pub fn give_up_early(self: &Rc<Self>, call: u64, status: Option<(u32, &str)>) -> bool {
+        let Some(Early { channel, .. }) = self.early.borrow_mut().remove(&call) else {
+            return false;
+        };
+        channel.give_up(self, call, status);
+        true
     }
 }

@@ -7,10 +7,11 @@ use std::io::Write;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use crate::chunked::{self, Piece};
-use crate::conn::{Ctx, ListenerRules, Next, Owner};
-use crate::core::Core;
+use crate::conn::{Ctx, ListenerRules, Next, Protocol, SPARED, Times};
+use crate::core::{Core, Owner};
 use crate::direct;
 use crate::grpc::code::{CANCELLED, RESOURCE_EXHAUSTED};
 use crate::http;
@@ -18,11 +19,13 @@ use crate::inbox::{Event, Headers, HttpHead, SharedHeaders};
 use crate::io::Io;
 use crate::outbound::Command;
 use crate::peer::PeerInfo;
+use crate::settings::Rules;
 use crate::stats::count;
 
 const HEADERS_MAX: usize = 256;
 /// Bytes of a streamed body that Python has not consumed yet.
 pub const STREAMED_BYTES_MAX: usize = 1 << 20;
+const PIPELINED_BYTES_MAX: usize = 64 << 10;
 
 /// Longer header lines are not kept.
 const FIELDS_BYTES_MAX: usize = 1 << 10;
@@ -114,6 +117,157 @@ pub struct Server {
     head_begun: bool,
 }
 
+impl Protocol for Server {
+    fn may_read(&self, unread: usize) -> bool {
+        self.wants_more() || unread < PIPELINED_BYTES_MAX
+    }
+
+    fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
+        loop {
+            let before = rest.len();
+            let next = match &mut self.reading {
+                Reading::Done => return Next::Go,
+                Reading::Head if self.call != 0 => return Next::Go,
+                Reading::Head => match self.read_head(ctx, rest) {
+                    Some(next) => next,
+                    None => return Next::Go,
+                },
+                Reading::Length(_) | Reading::Chunked(_) | Reading::Tunnel => {
+                    self.read_body(ctx, rest)
+                }
+            };
+            let waits = !matches!(self.reading, Reading::Head | Reading::Done);
+            if next == Next::Close || (waits && rest.len() == before) {
+                return next;
+            }
+        }
+    }
+
+    fn perform(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        _: u32,
+        call: u64,
+        command: Command,
+        arena: &[u8],
+    ) -> Next {
+        if call != self.call {
+            return Next::Go;
+        }
+        match command {
+            Command::HttpReply { status, at, head, len, .. } => {
+                let (lines, body) = arena[at..at + head + len].split_at(head);
+                let sends_body = !self.is_head && http::may_have_body(status);
+                let length = http::may_have_body(status).then_some(body.len());
+                self.write_head(ctx.out, status, lines, length);
+                if sends_body {
+                    ctx.out.extend_from_slice(body);
+                }
+                self.answered(ctx.core)
+            }
+            Command::HttpStart { status, headers, is_direct, .. } => {
+                if let Answer::None = self.answer {
+                    if status == 101 {
+                        (self.reading, self.streaming) = (Reading::Tunnel, true);
+                    }
+                    let chunked = self.is_http11
+                        && http::may_have_body(status)
+                        && !headers.iter().any(|h| h.0.eq_ignore_ascii_case("content-length"));
+                    self.answer = Answer::Begun { chunked };
+                    self.is_direct = is_direct && chunked && !self.is_head;
+                    let mut lines = Vec::new();
+                    http::write_lines(&mut lines, &headers);
+                    self.write_head(ctx.out, status, &lines, None);
+                }
+                Next::Go
+            }
+            Command::Send { at, len, .. } => {
+                self.send(ctx, &arena[at..at + len]);
+                Next::Go
+            }
+            Command::SendPieces { pieces, .. } => {
+                for piece in pieces {
+                    self.send(ctx, (*piece).as_ref());
+                }
+                Next::Go
+            }
+            Command::Finish { .. } => {
+                if let (Answer::Begun { chunked: true }, false) = (&self.answer, self.is_head) {
+                    ctx.out.extend_from_slice(b"0\r\n\r\n");
+                }
+                self.answered(ctx.core)
+            }
+            Command::Consume { size, .. } => {
+                self.unconsumed = self.unconsumed.saturating_sub(size);
+                Next::Go
+            }
+            Command::Overfull { .. } => {
+                self.keep_alive = false;
+                let call = self.take_call(ctx.core);
+                ctx.core.cancelled(call, RESOURCE_EXHAUSTED);
+                Next::Close
+            }
+            Command::Abort { .. } | Command::Cancel { .. } => {
+                self.keep_alive = false;
+                self.answered(ctx.core);
+                Next::Close
+            }
+            // gRPC answers do not fit here.
+            Command::Reply { .. }
+            | Command::ReplyPieces { .. }
+            | Command::Fail { .. }
+            | Command::Resume
+            | Command::Hold { .. }
+            | Command::Run => Next::Go,
+        }
+    }
+
+    fn send_rest(&mut self, out: &mut Vec<u8>, rest: &[u8]) {
+        self.queued += rest.len();
+        out.extend_from_slice(rest);
+    }
+
+    fn on_sent(&mut self, core: &Core, unsent: usize) {
+        if self.queued > 0 && self.queued > unsent {
+            let left = self.queued - unsent;
+            self.queued = unsent;
+            core.sent(self.call, left);
+        }
+    }
+
+    fn drain(&mut self, _: &mut Ctx<'_>) -> Next {
+        self.keep_alive = false;
+        if self.call == 0 { Next::Close } else { Next::Go }
+    }
+
+    fn gone(&mut self, core: &Core, _: u64) {
+        self.give_up(core);
+    }
+
+    /// Let the sender of a streamed answer write to the socket, if it wants to and all is sent.
+    fn on_flushed(&self, core: &Core, io: &Io) {
+        let call = self.call;
+        if self.is_direct
+            && !core.shared.direct.is_lent(call)
+            && let Some(socket) = io.duplicate()
+        {
+            core.shared.direct.lend(call, socket, || core.shared.flows.is_empty(call));
+        }
+    }
+
+    fn on_end(&mut self, _: &Core) -> bool {
+        self.call == 0
+    }
+
+    fn is_late(&self, rules: &Rules, times: &Times) -> bool {
+        self.is_within_request() && times.silence >= rules.handshake_timeout
+    }
+
+    fn spared(&self) -> Option<Duration> {
+        (self.call == 0).then_some(SPARED)
+    }
+}
+
 impl Server {
     pub fn new(listener: Rc<ListenerRules>, peer: Arc<PeerInfo>) -> Self {
         Server {
@@ -137,13 +291,8 @@ impl Server {
         }
     }
 
-    /// Is a request being served?
-    pub fn is_waiting(&self) -> bool {
-        self.call != 0
-    }
-
     /// May more than a little be read ahead?
-    pub fn wants_more(&self) -> bool {
+    fn wants_more(&self) -> bool {
         match self.reading {
             Reading::Head => self.call == 0,
             Reading::Done => false,
@@ -152,32 +301,11 @@ impl Server {
     }
 
     /// In the middle of a request head or of a body that we wait for?
-    pub fn is_late(&self) -> bool {
+    fn is_within_request(&self) -> bool {
         match self.reading {
             Reading::Head => self.head_begun,
             Reading::Done => false,
             _ => !self.streaming,
-        }
-    }
-
-    pub fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
-        loop {
-            let before = rest.len();
-            let next = match &mut self.reading {
-                Reading::Done => return Next::Go,
-                Reading::Head if self.call != 0 => return Next::Go,
-                Reading::Head => match self.read_head(ctx, rest) {
-                    Some(next) => next,
-                    None => return Next::Go,
-                },
-                Reading::Length(_) | Reading::Chunked(_) | Reading::Tunnel => {
-                    self.read_body(ctx, rest)
-                }
-            };
-            let waits = !matches!(self.reading, Reading::Head | Reading::Done);
-            if next == Next::Close || (waits && rest.len() == before) {
-                return next;
-            }
         }
     }
 
@@ -250,7 +378,7 @@ impl Server {
     }
 
     fn begin(&mut self, ctx: &mut Ctx<'_>, continues: bool) -> Next {
-        let owner = Owner { conn: Rc::clone(ctx.me), stream: 0 };
+        let owner = Owner { conn: ctx.me.shared(), stream: 0 };
         let allocated = ctx.core.calls.borrow_mut().allocate(owner);
         let stats = ctx.core.stats();
         let Some(call) = allocated else {
@@ -395,84 +523,6 @@ impl Server {
 
     // Answers ---------------------------------------------------------------------------------
 
-    pub fn perform(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        call: u64,
-        command: Command,
-        arena: &[u8],
-    ) -> Next {
-        if call != self.call {
-            return Next::Go;
-        }
-        match command {
-            Command::HttpReply { status, at, head, len, .. } => {
-                let (lines, body) = arena[at..at + head + len].split_at(head);
-                let sends_body = !self.is_head && http::may_have_body(status);
-                let length = http::may_have_body(status).then_some(body.len());
-                self.write_head(ctx.out, status, lines, length);
-                if sends_body {
-                    ctx.out.extend_from_slice(body);
-                }
-                self.answered(ctx.core)
-            }
-            Command::HttpStart { status, headers, is_direct, .. } => {
-                if let Answer::None = self.answer {
-                    if status == 101 {
-                        (self.reading, self.streaming) = (Reading::Tunnel, true);
-                    }
-                    let chunked = self.is_http11
-                        && http::may_have_body(status)
-                        && !headers.iter().any(|h| h.0.eq_ignore_ascii_case("content-length"));
-                    self.answer = Answer::Begun { chunked };
-                    self.is_direct = is_direct && chunked && !self.is_head;
-                    let mut lines = Vec::new();
-                    http::write_lines(&mut lines, &headers);
-                    self.write_head(ctx.out, status, &lines, None);
-                }
-                Next::Go
-            }
-            Command::Send { at, len, .. } => {
-                self.send(ctx, &arena[at..at + len]);
-                Next::Go
-            }
-            Command::SendPieces { pieces, .. } => {
-                for piece in pieces {
-                    self.send(ctx, (*piece).as_ref());
-                }
-                Next::Go
-            }
-            Command::Finish { .. } => {
-                if let (Answer::Begun { chunked: true }, false) = (&self.answer, self.is_head) {
-                    ctx.out.extend_from_slice(b"0\r\n\r\n");
-                }
-                self.answered(ctx.core)
-            }
-            Command::Consume { size, .. } => {
-                self.unconsumed = self.unconsumed.saturating_sub(size);
-                Next::Go
-            }
-            Command::Overfull { .. } => {
-                self.keep_alive = false;
-                let call = self.take_call(ctx.core);
-                ctx.core.cancelled(call, RESOURCE_EXHAUSTED);
-                Next::Close
-            }
-            Command::Abort { .. } | Command::Cancel { .. } => {
-                self.keep_alive = false;
-                self.answered(ctx.core);
-                Next::Close
-            }
-            // gRPC answers do not fit here.
-            Command::Reply { .. }
-            | Command::ReplyPieces { .. }
-            | Command::Fail { .. }
-            | Command::Resume
-            | Command::Hold { .. }
-            | Command::Run(_) => Next::Go,
-        }
-    }
-
     fn send(&mut self, ctx: &mut Ctx<'_>, data: &[u8]) {
         let Answer::Begun { chunked } = self.answer else { return };
         self.queued += data.len();
@@ -484,23 +534,6 @@ impl Server {
         } else {
             ctx.out.extend_from_slice(data);
         }
-    }
-
-    /// Let the sender of a streamed answer write to the socket, if it wants to and all is sent.
-    pub fn lend(&self, core: &Core, io: &Io) {
-        let call = self.call;
-        if self.is_direct
-            && !core.shared.direct.is_lent(call)
-            && let Some(socket) = io.duplicate()
-        {
-            core.shared.direct.lend(call, socket, || core.shared.flows.is_empty(call));
-        }
-    }
-
-    /// See `Conn::send_rest`.
-    pub fn send_rest(&mut self, out: &mut Vec<u8>, rest: &[u8]) {
-        self.queued += rest.len();
-        out.extend_from_slice(rest);
     }
 
     /// The call is over here.
@@ -565,23 +598,6 @@ impl Server {
             });
         }
         out.extend_from_slice(b"\r\n");
-    }
-
-    pub fn on_sent(&mut self, core: &Core, unsent: usize) {
-        if self.queued > 0 && self.queued > unsent {
-            let left = self.queued - unsent;
-            self.queued = unsent;
-            core.sent(self.call, left);
-        }
-    }
-
-    pub fn drain(&mut self) -> Next {
-        self.keep_alive = false;
-        if self.call == 0 { Next::Close } else { Next::Go }
-    }
-
-    pub fn gone(&mut self, core: &Core) {
-        self.give_up(core);
     }
 }
 

@@ -3,16 +3,16 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use crate::channel::Channel;
 use crate::chunked::{self, Piece};
-use crate::conn::{Ctx, Next, Owner};
-use crate::core::Core;
+use crate::conn::{Ctx, Next, Protocol};
+use crate::core::{Core, Owner};
 use crate::grpc::code;
 use crate::h1::STREAMED_BYTES_MAX;
 use crate::hpack::latin1_bytes;
 use crate::http;
 use crate::inbox::{Event, Headers};
 use crate::outbound::{Command, OVERFULL};
+use crate::target::Target;
 
 const HEADERS_MAX: usize = 256;
 const HEAD_BYTES_MAX: usize = 1 << 20;
@@ -50,7 +50,7 @@ enum Reading {
 }
 
 pub struct HttpClient {
-    channel: Rc<Channel>,
+    target: Rc<Target>,
     reading: Reading,
     call: u64, // 0: idle, or given up
     is_head: bool,
@@ -63,9 +63,9 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    pub fn new(channel: Rc<Channel>) -> Self {
+    pub fn new(target: Rc<Target>) -> Self {
         HttpClient {
-            channel,
+            target,
             reading: Reading::Idle,
             call: 0,
             is_head: false,
@@ -78,10 +78,6 @@ impl HttpClient {
         }
     }
 
-    pub fn wants_more(&self) -> bool {
-        self.unconsumed < STREAMED_BYTES_MAX
-    }
-
     pub fn start(&mut self, ctx: &mut Ctx<'_>, request: Request) {
         let Request { call, verb, target, headers, body, .. } = request;
         self.call = call;
@@ -90,15 +86,15 @@ impl HttpClient {
         self.keep_alive = true;
         self.unconsumed = 0;
         self.queued = 0;
-        let owner = Owner { conn: Rc::clone(ctx.me), stream: 0 };
+        let owner = Owner { conn: ctx.me.shared(), stream: 0 };
         ctx.core.calls.borrow_mut().clients.insert(call, owner);
         let has = |name: &str| headers.iter().any(|h| h.0.eq_ignore_ascii_case(name));
         let mut head = format!("{verb} {target} HTTP/1.1\r\n");
         if !has("host") {
-            head += &format!("Host: {}\r\n", self.channel.authority);
+            head += &format!("Host: {}\r\n", self.target.authority);
         }
         if !has("user-agent") {
-            head += &format!("User-Agent: {}\r\n", self.channel.settings.user_agent);
+            head += &format!("User-Agent: {}\r\n", self.target.settings.user_agent);
         }
         for (name, value) in &headers {
             if http::is_clean(name, value) {
@@ -119,19 +115,13 @@ impl HttpClient {
         ctx.out.extend_from_slice(&latin1_bytes(&head));
         ctx.out.extend_from_slice(&body);
         for (command, data) in ctx.core.take_early(call).unwrap_or_default() {
-            self.perform(ctx, call, command, &data);
+            self.perform(ctx, 0, call, command, &data);
         }
-    }
-
-    pub fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
-        let was_idle = self.is_idle();
-        let next = self.understand(ctx, rest);
-        self.park(ctx, was_idle, next)
     }
 
     /// A connection that has become idle is kept for the next request, if it is needed.
     fn park(&mut self, ctx: &mut Ctx<'_>, was_idle: bool, next: Next) -> Next {
-        if next == Next::Go && !was_idle && self.is_idle() && !self.channel.park(ctx.me) {
+        if next == Next::Go && !was_idle && self.is_idle() && !self.target.park(ctx.me.shared()) {
             return Next::Close;
         }
         next
@@ -277,21 +267,36 @@ impl HttpClient {
         matches!(self.reading, Reading::Idle) && self.keep_alive && self.body_done
     }
 
-    pub fn channel(&self) -> &Rc<Channel> {
-        &self.channel
+    fn cut(&mut self, ctx: &mut Ctx<'_>, code: u32, text: &str) -> Next {
+        self.finish(ctx.core, code, text.to_owned(), Headers::new());
+        self.keep_alive = false;
+        Next::Close
     }
 
-    /// The server has closed its half.
-    pub fn on_end(&mut self, core: &Core) {
-        if matches!(self.reading, Reading::UntilClose) {
-            self.keep_alive = false;
-            self.complete(core, Headers::new());
-        }
+    pub fn close(&mut self, core: &Core) {
+        self.finish(core, code::CANCELLED, "the channel is closed".to_owned(), Headers::new());
+    }
+}
+
+impl Protocol for HttpClient {
+    fn is_client(&self) -> bool {
+        true
     }
 
-    pub fn perform(
+    fn may_read(&self, _: usize) -> bool {
+        self.unconsumed < STREAMED_BYTES_MAX
+    }
+
+    fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
+        let was_idle = self.is_idle();
+        let next = self.understand(ctx, rest);
+        self.park(ctx, was_idle, next)
+    }
+
+    fn perform(
         &mut self,
         ctx: &mut Ctx<'_>,
+        _: u32,
         call: u64,
         command: Command,
         arena: &[u8],
@@ -332,20 +337,14 @@ impl HttpClient {
         Next::Go
     }
 
-    pub fn deadline(&mut self, ctx: &mut Ctx<'_>, call: u64) -> Next {
+    fn deadline(&mut self, ctx: &mut Ctx<'_>, _: u32, call: u64) -> Next {
         if call != self.call {
             return Next::Go;
         }
         self.cut(ctx, code::DEADLINE_EXCEEDED, "context deadline exceeded")
     }
 
-    fn cut(&mut self, ctx: &mut Ctx<'_>, code: u32, text: &str) -> Next {
-        self.finish(ctx.core, code, text.to_owned(), Headers::new());
-        self.keep_alive = false;
-        Next::Close
-    }
-
-    pub fn on_sent(&mut self, core: &Core, unsent: usize) {
+    fn on_sent(&mut self, core: &Core, unsent: usize) {
         if self.queued > unsent {
             let left = self.queued - unsent;
             self.queued = unsent;
@@ -353,15 +352,20 @@ impl HttpClient {
         }
     }
 
-    pub fn failed(&mut self, reason: String) {
+    fn failed(&mut self, reason: String) {
         self.reason = reason;
     }
 
-    pub fn gone(&mut self, core: &Core) {
-        self.finish(core, code::UNAVAILABLE, self.reason.clone(), Headers::new());
+    fn on_end(&mut self, core: &Core) -> bool {
+        if matches!(self.reading, Reading::UntilClose) {
+            self.keep_alive = false;
+            self.complete(core, Headers::new());
+        }
+        false
     }
 
-    pub fn close(&mut self, core: &Core) {
-        self.finish(core, code::CANCELLED, "the channel is closed".to_owned(), Headers::new());
+    fn gone(&mut self, core: &Core, conn: u64) {
+        self.finish(core, code::UNAVAILABLE, self.reason.clone(), Headers::new());
+        self.target.forget(conn);
     }
 }

@@ -1,11 +1,13 @@
 //! The transport of corum: sockets, HTTP, gRPC framing, TLS and log writes for Python.
 //!
-//! Reading order: `transport` (what Python holds), `core` (the runtime thread), `conn` (one
-//! socket), `loan` and `direct` (how answers avoid that thread), `server` and `h1` (what it says),
-//! `channel`, `rpc_client` and `http_client` (the other direction). `h2`, `queue`, `hpack`,
-//! `grpc`, `http`, `chunked` and `x509` are pure, `records` serves clients,
-//! `log_records` restarts. The boundary is `src/corum/_transport.pyi`.
+//! Reading order: `transport` (the object that Python holds), `core` and `dispatch` (the runtime
+//! thread), `conn` (one socket and its `Protocol`), `loan` and `direct` (answers that avoid that
+//! thread), `accepted`, `server` and `h1` (the server's protocols), `channel`, `target`,
+//! `rpc_client` and `http_client` (the client's). `h2`, `queue`, `hpack`, `grpc`, `http`, `chunked`
+//! and `x509` are pure. `records` decodes answers for clients, and `log_records` reads the log.
+//! The boundary is `src/corum/_transport.pyi`.
 
+mod accepted;
 mod batches;
 mod calls;
 mod cert_files;
@@ -15,6 +17,7 @@ mod conn;
 mod core;
 mod crc;
 mod direct;
+mod dispatch;
 mod errors;
 mod forks;
 mod grpc;
@@ -39,6 +42,7 @@ mod rpc_client;
 mod server;
 mod settings;
 mod stats;
+mod target;
 mod tls;
 mod transport;
 mod url;

@@ -13,7 +13,8 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Notify, Semaphore};
 
-use crate::conn::{Conn, ListenerRules, Place, Protocol};
+use crate::accepted::Accepted;
+use crate::conn::{Conn, ListenerRules, Place};
 use crate::core::{Core, Shared};
 use crate::errors;
 use crate::inbox::lock;
@@ -281,6 +282,6 @@ fn start(
             return core.handshake_failed(rules.id, PeerInfo::new(address), error.to_string());
         }
     };
-    let protocol = Protocol::Unknown { listener: Rc::clone(rules), address };
+    let protocol = Box::new(Accepted { listener: Rc::clone(rules), address });
     Conn::spawn(core, Io::new(socket, tls, rules.plain_too), protocol, place);
 }

@@ -5,16 +5,17 @@ use std::rc::Rc;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::channel::Channel;
-use crate::conn::{Ctx, Next, Owner};
-use crate::core::Core;
+use crate::conn::{Ctx, Next, Protocol, Times};
+use crate::core::{Connection as _, Core, Dialer, Owner};
 use crate::grpc::{self, Assembler, Message, Status};
 use crate::h2::{self, Connection, Input, Role};
 use crate::hpack::Fields;
 use crate::http;
 use crate::inbox::{Event, Headers, lock};
 use crate::outbound::{Command, OVERFULL};
+use crate::settings::Rules;
 use crate::stats::count;
+use crate::target::Target;
 
 type Outcome = Result<Vec<u8>, (u32, String, Headers)>;
 
@@ -137,38 +138,27 @@ impl Request {
 
 pub struct RpcClient {
     h2: Connection<Stream, ()>,
-    channel: Rc<Channel>,
+    channel: Rc<dyn Dialer>,
+    target: Rc<Target>,
     waiting: VecDeque<Start>, // beyond the server's limit of streams
     paused_until: Option<Instant>,
     ready: bool,
     leaving: bool, // GOAWAY seen, or ids used up: no new calls here
     reason: String,
-    opened: Instant,
 }
 
 impl RpcClient {
-    pub fn new(channel: Rc<Channel>, out: &mut Vec<u8>) -> Self {
+    pub fn new(channel: Rc<dyn Dialer>, target: Rc<Target>, out: &mut Vec<u8>) -> Self {
         RpcClient {
             h2: Connection::new(Role::Client, 0, 1 << 20, out),
             channel,
+            target,
             waiting: VecDeque::new(),
             paused_until: None,
             ready: false,
             leaving: false,
             reason: "transport is closing".to_owned(),
-            opened: Instant::now(),
         }
-    }
-
-    pub fn keepalive(&self) -> (Option<Duration>, Duration) {
-        let settings = &self.channel.settings;
-        let wanted = !self.h2.streams.is_empty() || settings.keepalive_permit_without_stream;
-        (settings.keepalive_time.filter(|_| wanted), settings.keepalive_timeout)
-    }
-
-    /// Has the server not said a word in time?
-    pub fn is_late(&self, now: Instant) -> bool {
-        !self.ready && now >= self.opened + self.channel.settings.connect_timeout
     }
 
     pub fn start(&mut self, ctx: &mut Ctx<'_>, start: Start) {
@@ -192,13 +182,13 @@ impl RpcClient {
         let id = match self.h2.open(stream) {
             Ok(id) => id,
             Err(stream) => {
-                self.leave(ctx.core);
+                self.leave();
                 let text = "the connection's stream ids are used up".to_owned();
                 let outcome = Err((grpc::code::UNAVAILABLE, text, Headers::new()));
                 return finish(ctx.core, call, &stream.sink, outcome);
             }
         };
-        let owner = Owner { conn: Rc::clone(ctx.me), stream: id };
+        let owner = Owner { conn: ctx.me.shared(), stream: id };
         ctx.core.calls.borrow_mut().clients.insert(call, owner);
         self.write_head(ctx, id, &path, &metadata, deadline);
         if let Some(message) = &message {
@@ -223,8 +213,8 @@ impl RpcClient {
         metadata: &Headers,
         deadline: Option<Instant>,
     ) {
-        let settings = &self.channel.settings;
-        let scheme = if self.channel.url.tls { "https" } else { "http" };
+        let settings = &self.target.settings;
+        let scheme = if self.target.url.tls { "https" } else { "http" };
         let timeout = deadline.map(|at| {
             let left = at.saturating_duration_since(Instant::now());
             grpc::timeout_text((left.as_millis() as u64).max(1))
@@ -233,7 +223,7 @@ impl RpcClient {
             encoder.remembered(out, ":method", "POST");
             encoder.remembered(out, ":scheme", scheme);
             encoder.remembered(out, ":path", path);
-            encoder.remembered(out, ":authority", &self.channel.authority);
+            encoder.remembered(out, ":authority", &self.target.authority);
             encoder.remembered(out, "te", "trailers");
             encoder.remembered(out, "content-type", "application/grpc");
             encoder.remembered(out, "user-agent", &settings.user_agent);
@@ -255,53 +245,12 @@ impl RpcClient {
 
     /// One message; its framed size, and whether all of it is in the output.
     fn message(&mut self, ctx: &mut Ctx<'_>, id: u32, data: &[u8]) -> (usize, bool) {
-        if self.channel.settings.gzip {
+        if self.target.settings.gzip {
             let packed = grpc::gzip([data]);
             return (packed.len(), self.h2.data(id, &[], &packed, ctx.out));
         }
         let prefix = grpc::prefix(false, data.len());
         (prefix.len() + data.len(), self.h2.data(id, &prefix, data, ctx.out))
-    }
-
-    pub fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
-        if !rest.is_empty() && !self.ready {
-            self.ready = true;
-            self.channel.connected();
-        }
-        loop {
-            match self.h2.next(rest, ctx.out) {
-                Ok(None) => break,
-                Ok(Some(Input::Headers { id, block, end })) => {
-                    self.on_headers(ctx, id, &block.fields, end);
-                }
-                Ok(Some(Input::Data { id, data, end })) => {
-                    match self.h2.streams.get_mut(&id) {
-                        Some(stream) if stream.app.is_held => stream.app.withheld += data.len(),
-                        _ => self.h2.release(id, data.len(), ctx.out),
-                    }
-                    if let Err(status) = self.on_data(ctx.core, id, data) {
-                        self.end(ctx, id, status.0, status.1, Headers::new());
-                    } else if end {
-                        let text = "server closed the stream without sending trailers";
-                        self.end(ctx, id, grpc::code::INTERNAL, text.to_owned(), Headers::new());
-                    }
-                }
-                Ok(Some(Input::Reset { app, code })) => self.on_reset(ctx, app, code),
-                Ok(Some(Input::Goaway { last_id, code, debug })) => {
-                    self.on_goaway(ctx, last_id, code, debug);
-                }
-                Ok(Some(Input::Ping | Input::Pong)) => {}
-                Err(h2::Fatal(code, text)) => {
-                    count(&ctx.core.stats().protocol_errors, 1);
-                    self.reason = format!("connection error: {text}");
-                    self.leave(ctx.core);
-                    self.h2.goaway(0, code, text.as_bytes(), ctx.out);
-                    return Next::Close;
-                }
-            }
-        }
-        self.start_waiting(ctx);
-        self.check_done()
     }
 
     fn check_done(&self) -> Next {
@@ -360,7 +309,7 @@ impl RpcClient {
     fn on_data(&mut self, core: &Core, id: u32, mut data: &[u8]) -> Result<(), Status> {
         let Some(stream) = self.h2.streams.get_mut(&id) else { return Ok(()) };
         let stream = &mut stream.app;
-        let max = self.channel.settings.recv_max;
+        let max = self.target.settings.recv_max;
         while let Some(message) = stream.assembler.next(&mut data, max)? {
             let plain = match message {
                 Message::Borrowed(false, bytes) => bytes.to_vec(),
@@ -438,7 +387,7 @@ impl RpcClient {
             ctx.core.shared.flows.adjust(call, data.len() as isize); // it counts once more
         }
         ctx.core.calls.borrow_mut().clients.remove(&call);
-        ctx.core.early_calls(call, &self.channel, commands);
+        ctx.core.early_calls(call, Rc::clone(&self.channel), commands);
         let refusals = refusals + 1;
         self.waiting.push_back(Start { call, path, metadata, message, deadline, sink, refusals });
         self.pause(ctx);
@@ -449,7 +398,7 @@ impl RpcClient {
             return;
         }
         self.paused_until = Some(Instant::now() + PAUSE);
-        let (core, conn) = (Rc::clone(ctx.core), Rc::clone(ctx.me));
+        let (core, conn) = (Rc::clone(ctx.core), ctx.me.shared());
         tokio::task::spawn_local(async move {
             tokio::time::sleep(PAUSE).await;
             conn.flush(&core);
@@ -462,19 +411,111 @@ impl RpcClient {
             h2::code::NO_ERROR => "the connection is draining".to_owned(),
             _ => format!("received GOAWAY with error code {code}, debug data: {debug:?}"),
         };
-        self.leave(ctx.core);
+        self.leave();
         let unseen: Vec<u32> = self.h2.streams.keys().copied().filter(|id| *id > last_id).collect();
         for id in unseen {
             self.end(ctx, id, grpc::code::UNAVAILABLE, self.reason.clone(), Headers::new());
         }
     }
 
-    fn leave(&mut self, core: &Core) {
+    fn leave(&mut self) {
         self.leaving = true;
-        self.channel.disconnected(core, None);
+        self.target.disconnected(None);
     }
 
-    pub fn perform(
+    fn remember(&mut self, id: u32, command: Command, data: &[u8]) {
+        let stream = self.h2.streams.get_mut(&id);
+        if let Some(request) = stream.and_then(|stream| stream.app.request.as_mut()) {
+            request.bytes += data.len();
+            if request.bytes <= REPEATED_BYTES_MAX {
+                request.commands.push((command, data.to_vec()));
+            }
+        }
+    }
+
+    /// End a call from here: the caller is told, the server that it was cancelled.
+    fn cut(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64, (code, text): (u32, &str)) -> Next {
+        if let Some(stream) = self.h2.reset(id, h2::code::CANCEL, ctx.out) {
+            let outcome = Err((code, text.to_owned(), Headers::new()));
+            finish(ctx.core, call, &stream.sink, outcome);
+        }
+        self.pause(ctx);
+        self.start_waiting(ctx);
+        self.check_done()
+    }
+
+    /// A call that waits for a free stream was given up.
+    pub fn drop_waiting(&mut self, call: u64) -> Option<Start> {
+        let at = self.waiting.iter().position(|start| start.call == call)?;
+        self.waiting.remove(at)
+    }
+
+    /// The channel is closed: every call ends with CANCELLED.
+    pub fn close(&mut self, ctx: &mut Ctx<'_>) {
+        self.leaving = true;
+        let ids: Vec<u32> = self.h2.streams.keys().copied().collect();
+        for id in ids {
+            let text = "the channel is closed".to_owned();
+            self.end(ctx, id, grpc::code::CANCELLED, text, Headers::new());
+        }
+        for start in std::mem::take(&mut self.waiting) {
+            start.fail(ctx.core, grpc::code::CANCELLED, "the channel is closed".to_owned());
+        }
+        self.h2.goaway(0, h2::code::NO_ERROR, b"", ctx.out);
+    }
+}
+
+impl Protocol for RpcClient {
+    fn is_grpc(&self) -> bool {
+        true
+    }
+
+    fn is_client(&self) -> bool {
+        true
+    }
+
+    fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
+        if !rest.is_empty() && !self.ready {
+            self.ready = true;
+            self.target.connected();
+        }
+        loop {
+            match self.h2.next(rest, ctx.out) {
+                Ok(None) => break,
+                Ok(Some(Input::Headers { id, block, end })) => {
+                    self.on_headers(ctx, id, &block.fields, end);
+                }
+                Ok(Some(Input::Data { id, data, end })) => {
+                    match self.h2.streams.get_mut(&id) {
+                        Some(stream) if stream.app.is_held => stream.app.withheld += data.len(),
+                        _ => self.h2.release(id, data.len(), ctx.out),
+                    }
+                    if let Err(status) = self.on_data(ctx.core, id, data) {
+                        self.end(ctx, id, status.0, status.1, Headers::new());
+                    } else if end {
+                        let text = "server closed the stream without sending trailers";
+                        self.end(ctx, id, grpc::code::INTERNAL, text.to_owned(), Headers::new());
+                    }
+                }
+                Ok(Some(Input::Reset { app, code })) => self.on_reset(ctx, app, code),
+                Ok(Some(Input::Goaway { last_id, code, debug })) => {
+                    self.on_goaway(ctx, last_id, code, debug);
+                }
+                Ok(Some(Input::Ping | Input::Pong)) => {}
+                Err(h2::Fatal(code, text)) => {
+                    count(&ctx.core.stats().protocol_errors, 1);
+                    self.reason = format!("connection error: {text}");
+                    self.leave();
+                    self.h2.goaway(0, code, text.as_bytes(), ctx.out);
+                    return Next::Close;
+                }
+            }
+        }
+        self.start_waiting(ctx);
+        self.check_done()
+    }
+
+    fn perform(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: u32,
@@ -522,39 +563,7 @@ impl RpcClient {
         self.check_done()
     }
 
-    fn remember(&mut self, id: u32, command: Command, data: &[u8]) {
-        let stream = self.h2.streams.get_mut(&id);
-        if let Some(request) = stream.and_then(|stream| stream.app.request.as_mut()) {
-            request.bytes += data.len();
-            if request.bytes <= REPEATED_BYTES_MAX {
-                request.commands.push((command, data.to_vec()));
-            }
-        }
-    }
-
-    pub fn deadline(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64) -> Next {
-        let status = (grpc::code::DEADLINE_EXCEEDED, "context deadline exceeded");
-        self.cut(ctx, id, call, status)
-    }
-
-    /// End a call from here: the caller is told, the server that it was cancelled.
-    fn cut(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64, (code, text): (u32, &str)) -> Next {
-        if let Some(stream) = self.h2.reset(id, h2::code::CANCEL, ctx.out) {
-            let outcome = Err((code, text.to_owned(), Headers::new()));
-            finish(ctx.core, call, &stream.sink, outcome);
-        }
-        self.pause(ctx);
-        self.start_waiting(ctx);
-        self.check_done()
-    }
-
-    /// A call that waits for a free stream was given up.
-    pub fn drop_waiting(&mut self, call: u64) -> Option<Start> {
-        let at = self.waiting.iter().position(|start| start.call == call)?;
-        self.waiting.remove(at)
-    }
-
-    pub fn pump(&mut self, ctx: &mut Ctx<'_>) {
+    fn pump(&mut self, ctx: &mut Ctx<'_>) {
         self.h2.pump(ctx.out);
         let mut moved = std::mem::take(&mut self.h2.moved);
         for (id, size) in moved.drain(..) {
@@ -568,12 +577,22 @@ impl RpcClient {
         }
     }
 
-    pub fn ping(&mut self, out: &mut Vec<u8>) {
+    fn deadline(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64) -> Next {
+        let status = (grpc::code::DEADLINE_EXCEEDED, "context deadline exceeded");
+        self.cut(ctx, id, call, status)
+    }
+
+    fn keepalive(&self, _: &Rules) -> Option<(Duration, Duration)> {
+        let settings = &self.target.settings;
+        let wanted = !self.h2.streams.is_empty() || settings.keepalive_permit_without_stream;
+        Some((settings.keepalive_time.filter(|_| wanted)?, settings.keepalive_timeout))
+    }
+
+    fn ping(&mut self, out: &mut Vec<u8>) {
         self.h2.ping(out);
     }
 
-    /// Why the connection is about to end.
-    pub fn failed(&mut self, reason: String) {
+    fn failed(&mut self, reason: String) {
         if !self.leaving {
             self.reason = if self.ready {
                 format!("error reading from server: {reason}")
@@ -583,11 +602,11 @@ impl RpcClient {
         }
     }
 
-    pub fn gone(&mut self, core: &Core) {
+    fn gone(&mut self, core: &Core, _: u64) {
         let failure = (!self.ready).then(|| self.reason.clone());
         if !self.leaving {
             self.leaving = true;
-            self.channel.disconnected(core, failure);
+            self.target.disconnected(failure);
         }
         for (_, stream) in self.h2.streams.drain().collect::<Vec<_>>() {
             let outcome = Err((grpc::code::UNAVAILABLE, self.reason.clone(), Headers::new()));
@@ -598,17 +617,10 @@ impl RpcClient {
         }
     }
 
-    /// The channel is closed: every call ends with CANCELLED.
-    pub fn close(&mut self, ctx: &mut Ctx<'_>) {
-        self.leaving = true;
-        let ids: Vec<u32> = self.h2.streams.keys().copied().collect();
-        for id in ids {
-            let text = "the channel is closed".to_owned();
-            self.end(ctx, id, grpc::code::CANCELLED, text, Headers::new());
+    fn is_late(&self, rules: &Rules, times: &Times) -> bool {
+        if times.is_closing {
+            return times.closes_too_slowly(rules);
         }
-        for start in std::mem::take(&mut self.waiting) {
-            start.fail(ctx.core, grpc::code::CANCELLED, "the channel is closed".to_owned());
-        }
-        self.h2.goaway(0, h2::code::NO_ERROR, b"", ctx.out);
+        !self.ready && times.age >= self.target.settings.connect_timeout
     }
 }

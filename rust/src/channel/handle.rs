@@ -40,7 +40,7 @@ pub fn open(
     let status = Arc::<Status>::default();
     let for_runtime = Arc::clone(&status);
     shared.run(move |core| {
-        let channel = Channel::new(url, settings, for_runtime);
+        let channel = Channel::new(Target::new(url, settings, for_runtime));
         core.channels.borrow_mut().insert(id, channel);
     });
     Ok(Handle { id, shared: Arc::clone(shared), status })
@@ -63,7 +63,7 @@ impl Handle {
         let id = self.id;
         self.shared.run(move |core| {
             let channel = core.channels.borrow().get(&id).cloned();
-            if let Some(channel) = channel {
+            if let Some(Ok(channel)) = channel.map(Rc::downcast) {
                 act(core, &channel);
             }
         });

@@ -3,7 +3,7 @@
 use super::*;
 
 impl Server {
-    pub fn perform(
+    pub(super) fn answer(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: u32,
@@ -56,7 +56,7 @@ impl Server {
                 self.drop_local(ctx, id, h2::code::INTERNAL);
             }
             Command::Consume { size, .. } => self.h2.release(id, size, ctx.out),
-            Command::Hold { .. } | Command::Resume | Command::Run(_) => {}
+            Command::Hold { .. } | Command::Resume | Command::Run => {}
         }
         self.check_drained()
     }
@@ -92,7 +92,7 @@ impl Server {
 
     /// The frames around the answer to a unary call, for somebody else to write: what comes before
     /// it (appended), what comes after, and how much DATA may be between. None: not this answer.
-    pub fn prepare_answer(
+    pub(super) fn prepare_answer(
         &self,
         id: u32,
         call: u64,
@@ -110,13 +110,6 @@ impl Server {
         let known = self.h2.known_headers(id, false, &head, before)
             && self.h2.known_headers(id, true, &[("grpc-status", "0")], &mut after);
         known.then(|| (after, self.h2.room(id)))
-    }
-
-    /// Somebody else has written the whole answer.
-    pub fn answered(&mut self, core: &Core, id: u32, data_bytes: usize) {
-        self.acks_wait = false;
-        self.finished(core, id);
-        self.h2.answered(id, data_bytes);
     }
 
     pub(super) fn send(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64, data: &[u8]) {
@@ -210,7 +203,7 @@ impl Server {
     /// Have a message compressed by a helper: 300 MB take seconds, and all others would wait.
     /// Later answers on the stream wait behind it.
     fn pack(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64, pieces: Vec<Piece>) {
-        let (core, me) = (Rc::clone(ctx.core), Rc::clone(ctx.me));
+        let (core, me) = (Rc::clone(ctx.core), ctx.me.shared());
         let hole = self.h2.leave_hole(id);
         let size = size_of(&pieces);
         tokio::task::spawn_local(async move {
@@ -221,11 +214,9 @@ impl Server {
                 grpc::gzip_while(slices, || wanted.strong_count() > 0)
             });
             let Ok(Some(packed)) = packing.await else { return };
-            me.with(&core, |protocol, ctx| {
-                if let Protocol::H2(server) = protocol {
-                    ctx.core.shared.flows.adjust(call, packed.len() as isize - size as isize);
-                    server.h2.fill(id, &hole, packed);
-                }
+            me.with(&core, |server: &mut Server, ctx| {
+                ctx.core.shared.flows.adjust(call, packed.len() as isize - size as isize);
+                server.h2.fill(id, &hole, packed);
             });
         });
     }

@@ -10,13 +10,15 @@ use std::time::{Duration, Instant};
 
 use pyo3::sync::PyOnceLock;
 
-use crate::conn::{Ctx, ListenerRules, Next, Owner, Protocol};
-use crate::core::Core;
+use crate::conn::{Ctx, ListenerRules, Next, Protocol};
+use crate::core::{Core, Owner};
 use crate::grpc::{self, Assembler, Message, Status};
 use crate::h2::{self, Block, Connection, Input, Role};
 use crate::hpack::Fields;
 use crate::http;
 use crate::inbox::{Batch, Event, Headers, HttpHead, Meta, Payload, SharedHeaders};
+use crate::io::Io;
+use crate::loan::Loan;
 use crate::outbound::Command;
 use crate::peer::PeerInfo;
 use crate::queue::Piece;
@@ -106,7 +108,7 @@ pub struct Server {
     open_at_resets: usize, // the most since `resets` began to count
     draining: bool,
     /// The output holds nothing but acknowledgements of pings, and an answer will follow.
-    pub acks_wait: bool,
+    acks_wait: bool,
 }
 
 impl Server {
@@ -133,7 +135,7 @@ impl Server {
         }
     }
 
-    pub fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
+    fn read_frames(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
         let before = ctx.out.len();
         let mut pings = 0;
         loop {
@@ -176,7 +178,7 @@ impl Server {
         let waited = self.acks_wait;
         self.acks_wait = only_acks && self.open > 0 && (before == 0 && pings > 0 || waited);
         if self.acks_wait && !waited {
-            ctx.core.flush_later(ctx.me);
+            ctx.core.flush_later(ctx.me.shared());
         }
         self.check_drained()
     }
@@ -297,7 +299,7 @@ impl Server {
     }
 
     fn allocate(&mut self, ctx: &mut Ctx<'_>, id: u32) -> Option<u64> {
-        let owner = Owner { conn: Rc::clone(ctx.me), stream: id };
+        let owner = Owner { conn: ctx.me.shared(), stream: id };
         let mut calls = ctx.core.calls.borrow_mut();
         let call = calls.allocate(owner);
         let stats = ctx.core.stats();
@@ -462,8 +464,80 @@ impl Server {
         }
         self.strikes > PING_STRIKES_MAX
     }
+}
 
-    pub fn deadline(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64) -> Next {
+fn size_of(pieces: &[Piece]) -> usize {
+    pieces.iter().map(|piece| (**piece).as_ref().len()).sum()
+}
+
+fn unpack(gzip: bool, bytes: &[u8], max: usize) -> Result<Vec<u8>, Status> {
+    if !gzip {
+        let text = "grpc: compressed flag set with identity or empty encoding";
+        return Err(Status(grpc::code::INTERNAL, text.to_owned()));
+    }
+    grpc::gunzip(bytes, max)
+}
+
+/// Like `conn::SPARED`, but longer: gRPC clients keep their connections for later.
+const GRPC_SPARED: Duration = Duration::from_secs(30);
+
+impl Protocol for Server {
+    fn is_grpc(&self) -> bool {
+        true
+    }
+
+    fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
+        let next = self.read_frames(ctx, rest);
+        if next == Next::Close {
+            self.gone(ctx.core, ctx.me.id); // its calls need not wait until the socket is closed
+        }
+        next
+    }
+
+    fn perform(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        stream: u32,
+        call: u64,
+        command: Command,
+        arena: &[u8],
+    ) -> Next {
+        self.answer(ctx, stream, call, command, arena)
+    }
+
+    fn acks_wait(&self) -> bool {
+        self.acks_wait
+    }
+
+    fn loan(&self, io: &mut Io, conn: u64, stream: u32, call: u64) -> Option<Loan> {
+        let (socket, mut before) = io.lend(self.acks_wait)?;
+        let (after, room) = self.prepare_answer(stream, call, &mut before)?;
+        Some(Loan { call, conn, stream, socket, before, after, room, used: None })
+    }
+
+    fn answered_elsewhere(&mut self, core: &Core, id: u32, data_bytes: usize) {
+        self.acks_wait = false;
+        self.finished(core, id);
+        self.h2.answered(id, data_bytes);
+    }
+
+    fn pump(&mut self, ctx: &mut Ctx<'_>) {
+        self.acks_wait = false;
+        self.h2.pump(ctx.out);
+        let mut moved = std::mem::take(&mut self.h2.moved);
+        for (id, size) in moved.drain(..) {
+            if let Some(stream) = self.h2.streams.get_mut(&id) {
+                ctx.core.sent(stream.app.call, size);
+                if stream.app.unread > 0 && stream.queued() <= ctx.core.rules.marks.low {
+                    let unread = std::mem::take(&mut stream.app.unread);
+                    self.h2.release(id, unread, ctx.out);
+                }
+            }
+        }
+        self.h2.moved = moved;
+    }
+
+    fn deadline(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64) -> Next {
         let Some(stream) = self.h2.streams.get_mut(&id) else { return Next::Go };
         if stream.app.call != call {
             return Next::Go;
@@ -479,31 +553,11 @@ impl Server {
         self.check_drained()
     }
 
-    pub fn pump(&mut self, ctx: &mut Ctx<'_>) {
-        self.h2.pump(ctx.out);
-        let mut moved = std::mem::take(&mut self.h2.moved);
-        for (id, size) in moved.drain(..) {
-            if let Some(stream) = self.h2.streams.get_mut(&id) {
-                ctx.core.sent(stream.app.call, size);
-                if stream.app.unread > 0 && stream.queued() <= ctx.core.rules.marks.low {
-                    let unread = std::mem::take(&mut stream.app.unread);
-                    self.h2.release(id, unread, ctx.out);
-                }
-            }
-        }
-        self.h2.moved = moved;
-    }
-
-    /// Is every call answered, whether the client has read it or not?
-    pub fn is_idle(&self) -> bool {
-        self.open == 0
-    }
-
-    pub fn ping(&mut self, out: &mut Vec<u8>) {
+    fn ping(&mut self, out: &mut Vec<u8>) {
         self.h2.ping(out);
     }
 
-    pub fn drain(&mut self, ctx: &mut Ctx<'_>) -> Next {
+    fn drain(&mut self, ctx: &mut Ctx<'_>) -> Next {
         if !self.draining {
             self.draining = true;
             self.h2.goaway(self.h2.last_peer_id(), h2::code::NO_ERROR, b"graceful_stop", ctx.out);
@@ -511,21 +565,17 @@ impl Server {
         self.check_drained()
     }
 
-    pub fn gone(&mut self, core: &Core) {
+    fn gone(&mut self, core: &Core, _: u64) {
         for (_, stream) in self.h2.streams.drain().collect::<Vec<_>>() {
             self.drop_stream(core, stream.app);
         }
     }
-}
 
-fn size_of(pieces: &[Piece]) -> usize {
-    pieces.iter().map(|piece| (**piece).as_ref().len()).sum()
-}
-
-fn unpack(gzip: bool, bytes: &[u8], max: usize) -> Result<Vec<u8>, Status> {
-    if !gzip {
-        let text = "grpc: compressed flag set with identity or empty encoding";
-        return Err(Status(grpc::code::INTERNAL, text.to_owned()));
+    fn keepalive(&self, rules: &Rules) -> Option<(Duration, Duration)> {
+        Some((rules.keepalive_interval?, rules.keepalive_timeout))
     }
-    grpc::gunzip(bytes, max)
+
+    fn spared(&self) -> Option<Duration> {
+        (self.open == 0).then_some(GRPC_SPARED)
+    }
 }
