@@ -20,11 +20,7 @@ from corum.raft.messages import (
 from corum.raft.quorum import VoteResult
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from corum.raft.raft import Raft
-
-    Handlers = dict[MessageType, Callable[[Raft, Message], None]]
+    from corum.raft.raft import Handlers, Raft
 
 
 # From the leader

@@ -25,11 +25,9 @@ from corum.raft.read_index import PENDING_READS_MAX
 from corum.raft.storage import SnapshotTemporarilyUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
-    from corum.raft.raft import Raft
-
-    Handlers = dict[MessageType, Callable[[Raft, Message], None]]
+    from corum.raft.raft import Handlers, Raft
 
 
 # Time

@@ -28,6 +28,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from corum.raft import follower, leader
 from corum.raft.conf_entry import encode
 from corum.raft.confchange import Configuration
 from corum.raft.messages import (
@@ -50,7 +51,7 @@ from corum.raft.messages import (
     StepLocalMessage,
     StepPeerNotFound,
 )
-from corum.raft.raft import WITHOUT_TERM, Raft
+from corum.raft.raft import ANY_ROLE, WITHOUT_TERM, Raft, Roles
 from corum.values import value
 
 if TYPE_CHECKING:
@@ -119,6 +120,19 @@ class Status:
     progress: dict[int, Progress]  # empty unless leader; keys sorted; copies
 
 
+_ROLES = Roles(
+    {
+        Role.FOLLOWER: ANY_ROLE | follower.FOLLOWER,
+        Role.PRE_CANDIDATE: ANY_ROLE | follower.PRE_CANDIDATE,
+        Role.CANDIDATE: ANY_ROLE | follower.CANDIDATE,
+        Role.LEADER: ANY_ROLE | leader.LEADER,
+    },
+    leader.tick,
+    leader.append,
+    leader.configuration_changed,
+)
+
+
 class RawNode:
     """One member of a Raft group. Not thread-safe; nothing in here blocks."""
 
@@ -133,7 +147,7 @@ class RawNode:
 
     def __init__(self, config: Config, storage: LogStorage) -> None:
         """A follower with what `storage` remembers. Raises ValueError for an invalid config."""
-        self.raft = Raft(config, storage)
+        self.raft = Raft(config, storage, _ROLES)
         self._async = config.async_storage_writes
         self._soft_state = self.raft.soft_state()
         self._hard_state = self.raft.hard_state()

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corum.raft import confchange, follower, leader
+from corum.raft import confchange
 from corum.raft.conf_entry import as_v2, encode
 from corum.raft.confchange import Configuration, Membership
 from corum.raft.log import Log
@@ -59,6 +59,22 @@ _SCAN_BYTES_MAX = 1024 * 1024
 """Read at once when looking for configuration changes among committed entries."""
 
 
+class Roles:
+    """The behaviour of each role. `node` assembles it from `leader` and `follower`."""
+
+    def __init__(
+        self,
+        handlers: dict[Role, Handlers],
+        leader_tick: Callable[[Raft], None],
+        leader_append: Callable[[Raft, list[Entry]], bool],
+        configuration_changed: Callable[[Raft], None],
+    ) -> None:
+        self.handlers = handlers
+        self.leader_tick = leader_tick
+        self.leader_append = leader_append
+        self.configuration_changed = configuration_changed
+
+
 class Raft:
     """The state machine under RawNode. `step` and `tick` go in, the outboxes and the log come out.
 
@@ -69,6 +85,7 @@ class Raft:
     __slots__ = (
         "_handlers",
         "_randomized_ticks",
+        "_roles",
         "acknowledged",
         "after_append",
         "config",
@@ -95,7 +112,8 @@ class Raft:
         "votes",
     )
 
-    def __init__(self, config: Config, storage: LogStorage) -> None:
+    def __init__(self, config: Config, storage: LogStorage, roles: Roles) -> None:
+        self._roles = roles
         config.validate()
         self.config = config
         self.id = config.id
@@ -180,13 +198,13 @@ class Raft:
         # entries are applied is simpler than searching for one.
         self.pending_conf_index = self.log.last_index
         # An entry of the own term must be committed before older ones count (Raft §5.4.2).
-        appended = leader.append(self, [Entry()])
+        appended = self._roles.leader_append(self, [Entry()])
         assert appended, "the empty entry has no size to be refused for"
 
     def _enter(self, role: Role, leader_id: int) -> None:
         self.role = role
         self.leader = leader_id
-        self._handlers = _HANDLERS[role]
+        self._handlers = self._roles.handlers[role]
         self.role_changes.append(RoleChange(role, self.term, leader_id))
 
     def _reset(self, term: int) -> None:
@@ -219,7 +237,7 @@ class Raft:
         """One unit of time: the leader counts to the heartbeat, the others to an election."""
         self.election_elapsed += 1
         if self.role == Role.LEADER:
-            leader.tick(self)
+            self._roles.leader_tick(self)
         elif self.election_elapsed >= self._randomized_ticks and self.is_promotable:
             self.election_elapsed = 0
             self.step(Message(MessageType.HUP))
@@ -406,7 +424,7 @@ class Raft:
     def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
         """Switch to the configuration after `change`. Raises ConfChangeRefused."""
         self.switch(confchange.apply(self.membership(), as_v2(change)))
-        leader.configuration_changed(self)
+        self._roles.configuration_changed(self)
         return self.configuration.conf_state()
 
     def switch(self, membership: Membership) -> None:
@@ -486,16 +504,10 @@ _FROM_LEADER = frozenset({MessageType.APP, MessageType.HEARTBEAT, MessageType.SN
 _WITH_OWN_TERM = frozenset(_ANSWER_TO) | frozenset(_ANSWER_TO.values())
 WITHOUT_TERM = frozenset({MessageType.PROP, MessageType.READ_INDEX})
 _AFTER_APPEND = frozenset(_ANSWER_TO.values()) | {MessageType.APP_RESP}
-_ANY_ROLE: Handlers = {
+ANY_ROLE: Handlers = {
     MessageType.HUP: _on_hup,
     MessageType.VOTE: _on_vote_request,
     MessageType.PRE_VOTE: _on_vote_request,
     MessageType.STORAGE_APPEND_RESP: _on_storage_append_resp,
     MessageType.STORAGE_APPLY_RESP: _on_storage_apply_resp,
-}
-_HANDLERS: dict[Role, Handlers] = {
-    Role.FOLLOWER: _ANY_ROLE | follower.FOLLOWER,
-    Role.PRE_CANDIDATE: _ANY_ROLE | follower.PRE_CANDIDATE,
-    Role.CANDIDATE: _ANY_ROLE | follower.CANDIDATE,
-    Role.LEADER: _ANY_ROLE | leader.LEADER,
 }
