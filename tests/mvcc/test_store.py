@@ -10,7 +10,7 @@ from corum import errors
 from corum.backend import schema
 from corum.backend.layers import LayeredReader
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.backend.memory_backend import MemoryBackend
+from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.mvcc import store as store_module
 from corum.mvcc.hashing import _crc32c_slow, crc32c
 from corum.mvcc.reads import RangeOptions
@@ -446,3 +446,17 @@ def test_the_keys_of_a_lease_are_looked_up_together(
     write.delete_keys(keys)
     write.end()
     assert (looks, len(pauses), store.keys_total) == ([1_000] * 3, 2, 0)
+
+
+def test_a_start_after_a_crash_reads_few_large_values(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = MemoryDisk()
+    store = Store(MemoryBackend(disk))
+    for number in range(1, 141):
+        put(store, b"%d" % number, value=bytes(1 << 20))
+        batch = store.backend.seal(number, 1)
+        assert batch.write() is None
+        store.backend.committed(batch)
+    sizes = values_read(monkeypatch)
+    assert Store(MemoryBackend(disk)).keys_total == 140
+    assert 0 < sum(sizes) < 64 << 20
+    assert max(sizes) < 2 << 20

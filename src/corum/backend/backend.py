@@ -75,7 +75,7 @@ class Reader(Protocol):
     def scan(
         self, start: bytes = b"", end: bytes | None = None, rows: int = 1_000
     ) -> Iterator[list[Row]]:
-        """The range in lists of at most `rows` rows, so that the whole never is in memory."""
+        """Yield the range in lists that end after `rows` rows or `layers.SCAN_BYTES`."""
         ...
 
 

@@ -18,6 +18,10 @@ OWN_PENDING_MAX: Final = 50_000
 its trees, a page for each entry: in batches of 2,000 puts on 1,000,000 keys that is 45 kB written
 per put, competing with the log's syncs; the more entries go at once, the more share a page."""
 
+UNINDEXED_BYTES_MAX: Final = 64 << 20
+"""Bytes of KeyValues that may be committed without their index rows. A start after a crash reads
+them all."""
+
 OVERLAYS_MAX: Final = 4
 """Overlays that may wait to be written, or be on their way to the disk: each slows reads down."""
 
@@ -34,6 +38,7 @@ class LayeredBackend(ABC):
         self.defer_own = False
         self.unfinished: Unfinished | None = None
         self._own_due = False
+        self._unindexed_bytes = 0
         self._own_pending_max = own_pending_max
         self._in_flight: Batch | None = None
         self._overlays: list[Overlay] = []
@@ -95,6 +100,9 @@ class LayeredBackend(ABC):
         self._finish_write()
         index = (consistent_index, term)
         own_pending = self.own_pending
+        values = self.buckets[schema.KEY].pending.values()
+        self._unindexed_bytes += sum(map(len, filter(None, values)))
+        self._own_due |= self._unindexed_bytes >= UNINDEXED_BYTES_MAX
         due = self._own_due or not self.defer_own or own_pending >= self._own_pending_max
         own = due and (own_pending > 0 or bool(self._overlays))
         if index == self._committed_index and not (own or self.pending_operations):
@@ -106,7 +114,8 @@ class LayeredBackend(ABC):
         names = schema.BUCKETS if own else schema.ETCD_BUCKETS
         buckets = self.buckets
         sealed = {name: buckets[name].seal() for name in names if buckets[name].pending}
-        self._own_due = self._own_due and not own
+        if own:
+            self._own_due, self._unindexed_bytes = False, 0
         self._sealed_overlays, self._overlays = self._overlays, []
         self._in_flight = self._batch(sealed, self._sealed_overlays)
         return self._in_flight

@@ -24,6 +24,7 @@ _MISSING: Final = b"\0missing"  # compared by identity; no value is this object
 _KEY_OF: Final = itemgetter(0)
 # up to so many new keys, single insertions are faster than sorting the whole list
 _INSORT_MAX: Final = 64
+SCAN_BYTES: Final = 1 << 20
 _CHUNK: Final = 1_000  # rows merged at a time when the caller sets no limit
 
 
@@ -249,9 +250,14 @@ class LayeredReader:
     def scan(
         self, start: bytes = b"", end: bytes | None = None, rows: int = _CHUNK
     ) -> Iterator[list[Row]]:
-        while chunk := self.range(start, end, rows):
-            yield chunk
-            start = chunk[-1][0] + b"\0"
+        rest: bytes | None = start
+        while rest is not None:
+            keys, rest = self.keys(rest, end, rows)
+            values = self.get_some(keys[:rows], SCAN_BYTES)
+            if len(values) < len(keys):
+                rest = keys[len(values)]
+            if values:
+                yield list(zip(keys, values, strict=False))
 
     def _slices(self, start: bytes, end: bytes | None) -> list[_Slice]:
         """The rows of a range in the layers above the committed one, the newest last."""

@@ -16,7 +16,7 @@ from typing import Final
 
 from corum.backend import schema
 from corum.backend.layers import Base, Data, Row
-from corum.mvcc.index import DEAD
+from corum.mvcc.index import DEAD, SUB
 from corum.mvcc.revision import encode_tombstones, stored_tombstone, stored_tombstones
 
 _CHUNK: Final = 1_000
@@ -85,7 +85,7 @@ class LargeDeletion:
         """The value of one tombstone, if it is of this deletion."""
         if not self.first <= stored <= self.last:
             return None
-        at = self._from(stored)
+        at = int.from_bytes(stored[SUB], "big") - self._sub
         return encode_tombstones(self._keys[at : at + 1])[0] if self._stone(at) == stored else None
 
     def tombstones(self, start: bytes, end: bytes | None, limit: int) -> list[Row]:

@@ -149,7 +149,7 @@ class Ranges:
         store, counts = self._store, self._store.buckets.counts
         header = self._headers.at(store.revision)
         if store.reads.unfinished is not None:
-            parts = [*request.compares, *(asked for _, asked in steps_of(request))]
+            parts = [*request.compares, *[asked for _, asked in steps_of(request)]]
             if any(self._is_being_deleted(part.key, part.range_end) for part in parts):
                 self._wait(call, self.read_txn, request)
                 return
