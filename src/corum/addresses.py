@@ -22,7 +22,7 @@ _SCHEMES: Final = ("", "http", "https", "unix", "unixs")
 
 
 class BadAddress(ValueError):
-    """No address of a server; `str()` says why, and what to write."""
+    """The text is not a server's address; `str()` says why and shows the right form."""
 
 
 class Address(NamedTuple):
@@ -50,7 +50,7 @@ def bracketed(host: str) -> str:
 
 
 def tidied(text: str) -> str:
-    """The same address without what surrounds it, its scheme in lower case."""
+    """Strip the address and put its scheme in lower case."""
     text = text.strip(AROUND)
     scheme = _SCHEME.match(text)
     return text if scheme is None else scheme[0].lower() + text[scheme.end() :]
@@ -104,7 +104,7 @@ def _host_and_port(typed: str, place: str, usual_port: int) -> tuple[str, int]:
 
 
 def _parted(place: str) -> tuple[str, str]:
-    """Host and port, "" for what is missing. An IPv6 address may lack its brackets."""
+    """Return host and port; a missing part is "". An IPv6 address may lack its brackets."""
     inside = re.fullmatch(r"\[([^\[\]]*)\](?::(.*))?", place)
     if inside is not None:
         return inside[1], inside[2] or ""

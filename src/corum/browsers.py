@@ -75,7 +75,7 @@ def is_loopback(host: str) -> bool:
 
 
 def is_public(host: str) -> bool:
-    """May somebody outside have pointed this name here (DNS rebinding)? A page of such a name is of
+    """Whether an outsider could point this name at us (DNS rebinding). A page of such a name is of
     the same origin as the server it was pointed to, so nothing but the name gives it away."""
     host = host.lower().rstrip(".")
     try:

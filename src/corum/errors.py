@@ -58,7 +58,7 @@ class EtcdError(Exception):
     text: str = ""
 
     def __init__(self, code: int | None = None, text: str | None = None) -> None:
-        """Without arguments: this kind's own code and text."""
+        """Code and text default to those of the class."""
         if code is not None:
             self.code = code
         if text is not None:

@@ -22,7 +22,7 @@ REVOKES_PER_SECOND: Final = 1_000
 REVOKE_RETRY_NS: Final = 3 * NS_PER_S
 CHECKPOINT_INTERVAL_NS: Final = 300 * NS_PER_S
 EXPIRIES_PER_SECOND: Final = REVOKES_PER_SECOND * 3 // 4
-"""After a change of primary, so that a pile of leases leaves revocations for the others."""
+"""Rate at which expiries are spread after a change of primary."""
 _ID_OF: Final = attrgetter("id")
 
 
@@ -220,7 +220,7 @@ class Lessor:
         return deadline_ns is not None and deadline_ns <= now_ns
 
     def expired(self, now_ns: int, limit: int) -> list[LeaseId]:
-        """At most `limit` leases due, oldest deadline first; each is named again after 3 s.
+        """Return at most `limit` expired leases, oldest first; each is returned again after 3 s.
 
         They stay granted until their revocation is applied.
         """
@@ -328,7 +328,7 @@ class Lessor:
             heapify(self._deadlines)
 
     def _schedule_checkpoint(self, lease: Lease, now_ns: int) -> None:
-        """In 5 minutes, if that much is left; replaces what was scheduled before."""
+        """Reschedule the lease's checkpoint for 5 minutes from now, if it lives that long."""
         if (lease.remaining_s or lease.ttl_s) * NS_PER_S <= CHECKPOINT_INTERVAL_NS:
             return
         at_ns = now_ns + CHECKPOINT_INTERVAL_NS

@@ -143,7 +143,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture(scope="session")
 def etcd_shared(request: pytest.FixtureRequest) -> Iterator[Etcd]:
-    """One etcd for the whole run, not emptied: what `etcd` lends out."""
+    """One etcd for the whole run, which is not emptied; the fixture `etcd` builds on it."""
     from corum import Member
 
     endpoint = request.config.getoption("--etcd-endpoint")

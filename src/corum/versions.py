@@ -1,4 +1,4 @@
-"""Which etcd we say we are: the reported version, and what depends on it.
+"""The etcd version that corum reports, and the behaviour that depends on it.
 
 `--emulate-version 3.4|3.5|3.6|3.7` changes reported versions and JSON shapes for old clients. It
 takes nothing away: every RPC, flag and endpoint stays.
@@ -47,7 +47,7 @@ GIT_SHA: Final = f"corum-{CORUM_VERSION}"
 
 
 def go_version() -> str:
-    """Stands where etcd prints its Go version: what runs us instead."""
+    """Name the Python runtime, in place of etcd's Go version."""
     form = "compiled" if native.is_used() else "interpreted"
     return f"{sys.implementation.name}{platform.python_version()}-{form}"
 

@@ -1,4 +1,4 @@
-"""The audit log: which user, from which address, changed what, or was refused it.
+"""The audit log: records each change and each refusal, with the user and the address.
 
 A call is noted when its handler gets it, and told when its answer is in the outbox. Keys and names
 are told, values and passwords never. Bounds: `OPEN_MAX` calls, `CHANGES_MAX` keys of a transaction,
@@ -57,7 +57,7 @@ return all data."""
 TEXTS: Final = frozenset(
     ("key", "range_end", "name", "user", "role", "peerURLs", "version", "targetVersion")
 )
-"""Fields with text or bytes that are told; any other may be a secret."""
+"""Text and bytes fields that are logged. Others may hold secrets."""
 REFUSALS: Final = frozenset(
     (
         errors.AUTH_PERMISSION_DENIED.text,
@@ -148,7 +148,7 @@ class Audit:
     # ---- answers
 
     def _answered(self, out: Outbox) -> None:
-        """Before the outbox is emptied."""
+        """Record the answers in the outbox before it is flushed."""
         if self._open:
             for call, reply in out.replies:
                 asked = self._open.pop(call, None)

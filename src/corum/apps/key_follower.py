@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from corum.recipes import Change
 
 PROBE_S: Final = 2.0
-"""After so long a silence the cluster is asked whether it is there, and waited for as long."""
+"""Silence after which the cluster is probed, and the timeout of that probe."""
 RETRY_S: Final = 1.0
 _log = logs.get()
 
@@ -37,7 +37,7 @@ class Follower:
         self.prefix = prefix
         self.revision = 0
         self.loaded = asyncio.Event()
-        """Set once everything has been told."""
+        """Set once all existing keys were delivered."""
         self._client = client
         self._tell = tell
         self._told: Mapping[bytes, KeyValue] = {}
@@ -50,7 +50,7 @@ class Follower:
         return 0.0 if self._lost_at is None else monotonic() - self._lost_at
 
     async def run(self) -> None:
-        """For ever."""
+        """Follow the keys until cancelled."""
         while True:
             try:
                 async with AsyncMirror(self._client, self.prefix) as mirror:

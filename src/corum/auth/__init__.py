@@ -1,4 +1,4 @@
-"""Authentication: users and roles, who may do what, tokens (rpc.md §9).
+"""Authentication: users, roles, permissions and tokens (rpc.md §9).
 
 In: committed changes (`AuthStore`), identities to check. Out: the client's error or nothing; jobs
 (`CheckPassword`, `HashPassword`) that the server runs in a worker, since bcrypt takes 50 ms.

@@ -24,7 +24,7 @@ _BASE64: Final = (ascii_uppercase + ascii_lowercase + digits + "+/").encode()
 _TO_BCRYPT: Final = bytes.maketrans(_BASE64, b"./" + _BASE64[:-2])
 """bcrypt's own base64 has the same letters in another order."""
 _BYTES_MAX: Final = 72
-"""bcrypt ignores what follows. Hashes of longer passwords exist: etcd up to 3.5 made them."""
+"""bcrypt ignores further bytes. Hashes of longer passwords exist: etcd up to 3.5 made them."""
 
 
 def check_length(password: str) -> None:

@@ -1,4 +1,4 @@
-"""The algebra of key ranges: what a user's permissions cover taken together.
+"""Merges a user's permissions into the key ranges that they cover.
 
 Ranges are etcd's: end b"" = the key alone, b"\\0" = all keys from it on, else [key, end).
 """
@@ -33,7 +33,7 @@ class Permission:
 
     @property
     def is_valid(self) -> bool:
-        """Not an empty range (3.5.1 takes those, newer etcd refuses them)."""
+        """Whether the range is not empty (etcd 3.5.1 accepts empty ones, later versions do not)."""
         if not self.key:
             return False
         return self.range_end in (b"", FROM_KEY) or self.key < self.range_end

@@ -63,7 +63,7 @@ def encode_permission(permission: Permission) -> bytes:
 
 
 def decode_user(data: bytes) -> User:
-    """Raises ValueError for what is no authpb.User."""
+    """Decode an authpb.User; raises ValueError."""
     name = password_hash = b""
     roles: list[str] = []
     no_password = False
@@ -80,7 +80,7 @@ def decode_user(data: bytes) -> User:
 
 
 def decode_role(data: bytes) -> Role:
-    """Raises ValueError for what is no authpb.Role."""
+    """Decode an authpb.Role; raises ValueError."""
     name = b""
     permissions: list[Permission] = []
     for field, content in _contents(data):

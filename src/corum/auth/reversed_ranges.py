@@ -15,7 +15,7 @@ Interval: TypeAlias = tuple[bytes, bytes | None]
 
 
 class _Grant:
-    """A node of the tree; `last` is the largest end in what hangs below it, itself included."""
+    """A node of the tree; `last` is the largest end in its subtree."""
 
     __slots__ = ("end", "is_red", "last", "left", "parent", "right", "start")
 

@@ -254,7 +254,8 @@ class AuthStore:
         return CheckPassword(password, user.password_hash, self.revision)
 
     def may_have_token(self, name: str) -> None:
-        """At apply of an Authenticate whose password was checked. Raises as `password_check`."""
+        """Check the user when an Authenticate is applied; the password was checked before. Raises
+        as `password_check`."""
         if not self.enabled:
             raise errors.AUTH_NOT_ENABLED()
         user = self._users.get(name)
@@ -273,7 +274,7 @@ class AuthStore:
             raise errors.AUTH_PERMISSION_DENIED()
 
     def check_read(self, who: Identity, key: bytes, range_end: bytes = b"") -> None:
-        """Range, watch, and what transactions read."""
+        """Check the permission for a range, a watch, or a read in a transaction."""
         access = self._checked(who)
         if access is not None and not access.read.covers(key, range_end):
             raise errors.AUTH_PERMISSION_DENIED()
@@ -306,7 +307,7 @@ class AuthStore:
             self.check_admin(who)
 
     def check_role_get(self, who: Identity, role: str) -> None:
-        """Admins, and who holds the role."""
+        """Allow admins and the users that have the role."""
         user = self._users.get(who.user)
         if user is None or role not in user.roles:
             self.check_admin(who)

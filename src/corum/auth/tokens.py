@@ -1,4 +1,4 @@
-"""Tokens: simple ones, remembered by each member, and JSON Web Tokens, remembered by nobody.
+"""Tokens: simple ones, which each member remembers, and stateless JSON Web Tokens.
 
 Pure but for the signing library: times and the random prefix come in, key files are read elsewhere.
 """
@@ -98,7 +98,7 @@ class SimpleTokens:
         return len(self._users)
 
     def assign(self, user: str, prefix: str, index: int, now_ns: int) -> str:
-        """At apply; the prefix was drawn before the proposal."""
+        """Create a token at apply, from the random prefix in the proposal."""
         token = f"{prefix}.{index}"
         self._users[token] = user
         self._deadlines[token] = now_ns + self._ttl_ns
@@ -234,7 +234,7 @@ class JwtTokens:
         return Identity(user, revision) if isinstance(user, str) else None
 
     def forget_user(self, user: str) -> None:
-        """Nothing to forget: the revision has moved."""
+        """Do nothing: the new auth revision invalidates the tokens."""
 
     def forget_all(self) -> None:
-        """Nothing to forget."""
+        """Do nothing: these tokens are not stored."""

@@ -28,7 +28,7 @@ class BackendFull(BackendError):
 
 
 class BackendCorrupt(BackendError):
-    """The file is not what we wrote; `args` says which file and what was found."""
+    """The file is damaged; `args` names the file and the damage."""
 
 
 class Reader(Protocol):
@@ -53,8 +53,8 @@ class Reader(Protocol):
     def values(
         self, start: bytes, end: bytes | None, limit: int
     ) -> tuple[list[bytes], bytes | None]:
-        """The values alone of the first rows in the range, about `limit`: a third of what the rows
-        cost. The second item is where to go on, or None when the range is at its end."""
+        """Return about `limit` values from the start of the range, at a third of the cost of rows.
+        The second item is where to go on, or None when the range is at its end."""
         ...
 
     def keys(self, start: bytes, end: bytes | None, limit: int) -> tuple[list[bytes], bytes | None]:
@@ -244,5 +244,5 @@ class Backend(Protocol):
         ...
 
     def close(self) -> None:
-        """Forget what is not committed (the log has it) and close the file."""
+        """Close the file. Uncommitted writes are dropped, since the log has them."""
         ...

@@ -32,7 +32,7 @@ from corum.backend.bbolt_read import Page, leaf_elements, leaf_rows
 MARK_AT: Final = 1_024
 """Place in page 0."""
 HEAD_BYTES: Final = PAGE_BYTES
-"""So much of a file shows whether it is in order."""
+"""The first bytes of a file, which show whether its pages are in order."""
 _MARK: Final = b"corum: buckets in order, 1\n"
 _COUNT: Final = Struct("<I")
 _SPAN: Final = Struct("<HQQ")
@@ -134,7 +134,7 @@ class Arrival:
         return rows
 
     def _check_catalog(self, elements: list[tuple[int, bytes, bytes]]) -> None:
-        """It must name the same buckets, and the roots that have come."""
+        """Check that the catalog names the buckets and roots that were received."""
         expected = [
             (NESTED, span.name, BUCKET.pack(root, 0))
             for span, root in zip(self._spans, self._roots, strict=True)
@@ -153,6 +153,6 @@ class Arrival:
         return self._spans[self._at - 1].name
 
     def finish(self) -> None:
-        """Nothing more comes. Raises BboltError if something is missing."""
+        """Complete the import after the last piece. Raises BboltError if something is missing."""
         if not self._whole or self._rest:
             raise BboltError(f"the file ends at page {self._page}, before its catalog")

@@ -1,4 +1,4 @@
-"""Between a backend and files: take over what a file holds, send what a backend holds as bbolt.
+"""Imports a bbolt file into a backend, and exports a backend as bbolt.
 
 etcd's buckets have the same keys and values on both sides, so rows are copied as they are. Our own
 buckets (the key index) are derived: they are left out on the way out, rebuilt on the way in.
@@ -91,7 +91,7 @@ def _refuse_long_keys(name: str, rows: Sequence[Row]) -> None:
 
 
 def commit(backend: Backend, consistent_index: int, term: int) -> None:
-    """Write what is pending, on the spot. Raises BackendError."""
+    """Commit the pending writes on this thread. Raises BackendError."""
     batch = backend.seal(consistent_index, term)
     if batch is not None:
         error = batch.write()

@@ -87,7 +87,7 @@ class Copy:
         """Bytes still missing of the frame that is arriving."""
         self._rows: list[bytes] = []
         self._above: list[tuple[str, Data]] = []
-        """Not more than the sender had in memory."""
+        """Uncommitted rows, bounded by the sender's memory."""
 
     def feed(self, pieces: Sequence[bytes]) -> None:
         """The next bytes, from the mark on. Raises BackendCorrupt, OSError."""
@@ -149,5 +149,5 @@ class Copy:
             backend.close()
 
     def close(self) -> None:
-        """It will not be whole. Idempotent."""
+        """Abandon an incomplete copy. Idempotent."""
         self._file.close()

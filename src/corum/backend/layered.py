@@ -133,7 +133,7 @@ class LayeredBackend(ABC):
         self._sealed_overlays = []
 
     def _forget_pending(self) -> None:
-        """Drop what is not committed: another content takes the place of this one."""
+        """Drop the uncommitted writes, because the content is being replaced."""
         self._overlays = []
         for bucket in self.buckets.values():
             bucket.forget()

@@ -29,7 +29,7 @@ _CHUNK: Final = 1_000  # rows merged at a time when the caller sets no limit
 
 
 class Get(Protocol):
-    """From a key of 1 to `schema.KEY_SIZE_MAX` bytes to its value."""
+    """Returns the value of a key of 1 to `schema.KEY_SIZE_MAX` bytes."""
 
     def __call__(self, key: bytes, /) -> bytes | None: ...
 
@@ -104,7 +104,7 @@ class SortedKeys:
         self._keys: list[bytes] = keys or []
 
     def of_copy(self, data: Data) -> SortedKeys:
-        """Those of a copy of the dict, as far as they have been sorted."""
+        """Return the sorted keys for a copy of the dict, reusing the work done so far."""
         return SortedKeys(data, self._keys.copy())
 
     def refreshed(self) -> list[bytes]:
@@ -341,13 +341,13 @@ class LayeredBucket(LayeredReader):
         self._base = overlay.over(name, self._base)
 
     def committed(self, base: Base) -> None:
-        """`base` now holds what was sealed."""
+        """Switch to `base`, which includes the sealed rows."""
         self._base = base
         self._sealed = {}
         self._sealed_keys = SortedKeys(self._sealed)
 
     def forget(self) -> None:
-        """Drop what is not committed: another file takes the place of this one."""
+        """Drop the uncommitted writes, because the file is being replaced."""
         self.pending = {}
         self._pending_keys = SortedKeys(self.pending)
         self._sealed = {}

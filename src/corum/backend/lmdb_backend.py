@@ -123,12 +123,11 @@ class CommittedFile:
         return first + found if first else found
 
     def close(self) -> None:
-        """Nothing more is read."""
         os.close(self._fd)
 
 
 class LmdbView:
-    """`View`, and what `copying` needs."""
+    """A `View` with the extra methods for `copying`."""
 
     __slots__ = ("_bases", "_buckets", "_env", "_overlays", "_txn", "_views")
 

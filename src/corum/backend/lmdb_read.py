@@ -106,7 +106,7 @@ class LmdbBucket:
 
 
 def _open(path: Path) -> Environment:
-    """With a place among the readers, so that a running member keeps what we look at."""
+    """Open as a registered reader, so that a running member does not reuse our pages."""
     words: dict[str, Any] = {
         "subdir": False,
         "readonly": True,

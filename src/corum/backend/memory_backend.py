@@ -64,7 +64,7 @@ class _Base:
         return self._sorted[low : min(high, low + limit) if limit else high]
 
     def merged(self, data: Data, *, in_place: bool) -> _Base:
-        """With `data` applied; a copy when somebody may still read this one."""
+        """Apply `data`, to a copy if this one may still be read."""
         base = self if in_place else _Base(self._rows.copy(), self.data_bytes)
         rows, known = base._rows, base._sorted
         added: list[bytes] = []
@@ -170,7 +170,7 @@ class MemoryBackend(LayeredBackend):
         self.reread()
 
     def reread(self) -> None:
-        """The committed layer is another one: what is known of it is read again."""
+        """Reload the state after the committed layer was replaced."""
         self._read_index()
         self._size = self.size_in_use
 

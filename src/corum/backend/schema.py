@@ -1,4 +1,4 @@
-"""Names and bytes of what lives in the backend: etcd's buckets, and the few of our own.
+"""Names and encodings of the backend's buckets: etcd's, and a few of our own.
 
 Only constants and codecs; no reading or writing. etcd's buckets hold etcd's keys and values byte
 for byte (etcd: server/storage/schema@v3.6). Our own start with an underscore: they are derived from

@@ -40,7 +40,7 @@ def bad_arguments(text: str) -> ExitError:
 
 
 class Command:
-    """One word of the command line, and what may follow it.
+    """One command, with its flags and subcommands.
 
     usage: the line after the program's name ("get [options] <key> [range_end]").
     run: "package.module:function", called with an `Invocation`; its int is the exit status.
@@ -121,7 +121,7 @@ VERSION = flagging.boolean("version", "show the version")
 
 
 def run(program: Command, words: Sequence[str]) -> int:
-    """Do what `words` (without the program's name) ask for; the exit status."""
+    """Run the command in `words`, without the program's name, and return the exit status."""
     try:
         return _dispatch(program, words)
     except ExitError as error:

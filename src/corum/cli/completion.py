@@ -29,7 +29,7 @@ def script(program: Command, shell: str) -> str:
 
 
 def _rows(path: list[Command]) -> list[tuple[str, str]]:
-    """(words of a command, what may follow) for a command and all below it."""
+    """List (words, completions) for a command and its subcommands."""
     command = path[-1]
     follow = [c.name for c in command.commands if not c.hidden]
     follow += [f"--{flag.name}" for flag in accepted(path) if not flag.hidden]

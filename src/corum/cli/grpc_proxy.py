@@ -203,7 +203,7 @@ def _own_tls(values: Values) -> tls.PortTls | None:
 
 
 def _members_tls(values: Values, domain: str | None) -> _transport.ClientTls | None:
-    """How members are checked, and what they are shown; None: endpoints say it by their scheme.
+    """Return the TLS settings towards members, or None if the endpoints' schemes decide.
 
     Certificates may name the `domain` that the members were found in instead of their hosts.
     """

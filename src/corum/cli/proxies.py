@@ -17,7 +17,7 @@ COMMANDS: Final = {
     "gateway": ("the gateway", GATEWAY, "corum.cli.gateway"),
     "grpc-proxy": ("the grpc proxy", GRPC_PROXY, "corum.cli.grpc_proxy"),
 }
-"""Name, what `start` starts, its flags, and the module whose `start(values)` does it."""
+"""Each proxy's name, description, flags, and the module with its `start(values)`."""
 
 HELP: Final = Flag("help", "bool", False, "help for start", short="h")
 

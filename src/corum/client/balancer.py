@@ -47,7 +47,7 @@ class Balancer:
         self._current = index
 
     def grow(self) -> int:
-        """There is one more endpoint, in place of one that is retired or behind the others."""
+        """Add an endpoint, in the slot of a retired one or at the end."""
         if RETIRED in self._rest_until_ns:
             index = self._rest_until_ns.index(RETIRED)
             self._failures[index] = self._rest_until_ns[index] = 0

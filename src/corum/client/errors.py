@@ -98,7 +98,7 @@ class OutOfRange(ClientError):
 
 
 class Compacted(OutOfRange):
-    """The revision asked for is compacted; `revision` is the oldest one left, 0 if not told."""
+    """The requested revision is compacted; `revision` is the oldest one left, or 0 if unknown."""
 
     revision = 0
 
@@ -152,7 +152,8 @@ def from_status(code: int, text: str, *, detail: str = "") -> ClientError:
 
 
 def compacted(revision: int = 0) -> Compacted:
-    """The exception for a revision that is gone; `revision` is the oldest one left, if told."""
+    """Return the exception for a compacted revision; `revision` is the oldest one left, if
+    known."""
     error = _named(Compacted, by_text(COMPACTED_TEXT))(COMPACTED_TEXT)
     error.revision = revision
     return error

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Forkable(Protocol):
-    """Something that holds threads or connections."""
+    """An object that holds threads or connections."""
 
     def forked(self) -> None:
         """This process is a child of the one that made the object. Must not wait or fail."""
@@ -24,7 +24,7 @@ class Forkable(Protocol):
 
 
 class Lock:
-    """A lock that nobody holds in a forked child.
+    """A lock that is released in a forked child.
 
     The lock behind it is made when first needed: a worker may let gevent replace locks after it was
     forked, and one of the system's would then hold up all greenlets.

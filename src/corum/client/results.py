@@ -262,7 +262,7 @@ _tag = _Tags().__getitem__
 
 
 def split_events(message: bytes) -> tuple[list[RawEvent], bytes]:
-    """The events of a WatchResponse, not taken apart, and what else it says. Raises ValueError."""
+    """Split a WatchResponse into its undecoded events and its other fields. Raises ValueError."""
     events, rest = _EVENTS.decode(message)
     return cast("list[RawEvent]", events), rest
 
@@ -273,7 +273,7 @@ class Events:
     __slots__ = ("_deleted", "_found", "_previous")
 
     def __init__(self, raw: Sequence[RawEvent]) -> None:
-        """Raises ValueError for what is no Event."""
+        """Raises ValueError for an invalid Event."""
         # The decoder takes apart what repeats, so the keys are put down as in a RangeResponse.
         kvs = [kv for _, kv, _ in raw]
         pairs = chain.from_iterable(zip(map(_tag, map(len, kvs)), kvs, strict=True))

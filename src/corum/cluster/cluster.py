@@ -166,7 +166,7 @@ class LocalCluster:
         self._finalizer()
 
     def start(self, *names: str, wait: bool = True) -> None:
-        """Start those that do not run, and wait until they serve, unless told not to."""
+        """Start the stopped members and, by default, wait until they serve."""
         chosen = self._named(names)
         for member in chosen:
             if not member.is_running:
@@ -243,7 +243,7 @@ class LocalCluster:
             return None
 
     def leader(self, timeout_s: float = LEADER_TIMEOUT_S) -> str:
-        """The member that leads: of those who say so, that of the highest term.
+        """Return the leader; if several members claim to lead, the one with the highest term.
 
         Waits for one. Raises ClusterError when there is none within `timeout_s`.
         """
@@ -274,7 +274,7 @@ class LocalCluster:
         return self._wires().links_cut if self._network else frozenset()
 
     def partition(self, *groups: Sequence[str]) -> None:
-        """Members of different groups hear nothing of each other; replaces what was cut.
+        """Block traffic between the groups, replacing earlier cuts.
 
         Unnamed members form one more group: `partition(["m1"])` cuts m1 off.
         """
@@ -292,7 +292,7 @@ class LocalCluster:
         )
 
     def cut(self, source: str, target: str) -> None:
-        """`target` hears nothing of `source` any more; the other direction stays as it is."""
+        """Block traffic from `source` to `target`, in that direction only."""
         self._named((source, target))
         self._wires().cut({*self._wires().links_cut, (source, target)})
 

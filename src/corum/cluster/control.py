@@ -25,7 +25,7 @@ ASK_TIMEOUT_S: Final = 120.0
 READ_TIMEOUT_S: Final = 5.0
 
 Obey = Callable[[list[str]], str]
-"""Does what the words say and returns what there is to say; raises ClusterError."""
+"""Runs a command and returns its output; raises ClusterError."""
 
 
 class Control:

@@ -25,7 +25,7 @@ LOOPBACK: Final = "127.0.0.1"
 CONNECTIONS_MAX: Final = 128
 """Per member, on average; further ones are refused (a pair of members keeps fewer than ten)."""
 UNANSWERED_BYTES_MAX: Final = 1 << 16
-"""Read from a caller whose dial waits, so that we hear of it when it gives up."""
+"""Bytes read from a caller while its dial waits, to notice when it hangs up."""
 CALL_TIMEOUT_S: Final = 10.0
 
 
@@ -57,7 +57,7 @@ class Network:
     # ---- for the cluster
 
     def open(self, name: str, listener: socket.socket, target_port: int) -> None:
-        """Pass on what arrives at `listener` (bound, becomes ours) to a member's own port."""
+        """Take over the bound `listener`, and relay its connections to a member's port."""
         opening = self._loop.create_server(
             lambda: _Half(self, name, target_port), sock=listener, start_serving=True
         )
@@ -66,7 +66,7 @@ class Network:
         )
 
     def cut(self, links: Collection[tuple[str, str]]) -> None:
-        """From now on exactly these (sender, receiver) hear nothing of each other."""
+        """Block exactly these (sender, receiver) pairs."""
 
         def act() -> None:
             self._cut = frozenset(links)
@@ -79,7 +79,7 @@ class Network:
 
     @property
     def links_cut(self) -> frozenset[tuple[str, str]]:
-        """(sender, receiver), as told to `cut`."""
+        """The blocked (sender, receiver) pairs."""
         return self._cut
 
     @property
@@ -118,7 +118,8 @@ class Network:
     # ---- for connections, on the thread
 
     def is_cut(self, source: str, target: str) -> bool:
-        """Does `target` hear nothing of `source`? Who is no member is always heard."""
+        """Whether traffic from `source` to `target` is blocked. Who is no member is always
+        heard."""
         return (source, target) in self._cut
 
     def joined(self, half: _Half) -> bool:
@@ -129,11 +130,11 @@ class Network:
         return True
 
     def left(self, half: _Half) -> None:
-        """It is gone."""
+        """Forget a closed connection."""
         self._halves.discard(half)
 
     def caller(self, near: tuple[str, int], far: tuple[str, int]) -> str | None:
-        """The member at the other end, "" for anybody else, None when it has hung up."""
+        """Return the member at the other end: "" for another process, None if it has hung up."""
         members = self._processes()
         pid = owner(far, near, members)
         if pid == GONE:
@@ -158,7 +159,7 @@ class Network:
 
 
 class _Half(asyncio.Protocol):
-    """One end of a relayed connection: what is read here is written at the other half.
+    """One end of a relayed connection; its input is written to the other half.
 
     While it is cut, at most what one read gives is held; then the kernel's buffers fill.
     """
@@ -238,7 +239,7 @@ class _Half(asyncio.Protocol):
             self._transport.abort()
 
     def settle(self) -> None:
-        """Do what the wires, as they are now, allow."""
+        """Apply the current cuts to this connection."""
         is_cut = self._network.is_cut
         if is_cut(self._source, self._target):
             self._flow()
@@ -256,7 +257,7 @@ class _Half(asyncio.Protocol):
         self._flow()
 
     def _flow(self) -> None:
-        """Read only what can be passed on."""
+        """Read only while the data can be passed on."""
         if self._transport is None or self._is_lost or self._transport.is_closing():
             return
         if self.other is None:

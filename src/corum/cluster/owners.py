@@ -1,4 +1,4 @@
-"""Finds the process at the other end of a connection, from what the kernel tells (Linux only)."""
+"""Asks the kernel for the process at the other end of a connection (Linux only)."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from typing import Final
 TABLE: Final = "/proc/net/tcp"
 Address = tuple[str, int]
 GONE: Final = 0
-"""No process: the socket is closed already, and whose it was cannot be told any more."""
+"""The socket is closed already, so its process is unknown."""
 
 
 def can_tell() -> bool:
-    """Does this system have what `owner` asks?"""
+    """Whether `owner` works on this system."""
     return os.path.exists(TABLE)
 
 

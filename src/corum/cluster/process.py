@@ -34,7 +34,7 @@ class ClusterError(OSError):
 
 
 def free_listener(port: int = 0) -> socket.socket:
-    """A bound socket on `port`, or on one that nobody has. Raises ClusterError."""
+    """Return a socket bound to `port`, or to a free one. Raises ClusterError."""
     for _ in range(1 if port else 1_000):
         wanted = port or random.choice(PORTS)
         if not port and wanted in _given:
@@ -86,7 +86,7 @@ class LocalMember:
         self.peer_port = peer_port
         self.listen_port = listen_port
         self.bootstrap: list[str] = []
-        """Flags that say what it is to join; etcd ignores them once there are data."""
+        """Flags that name the cluster to join; etcd ignores them once it has data."""
         self.is_paused = False
         self._process: subprocess.Popen[bytes] | None = None
         self._log = log
@@ -190,7 +190,7 @@ class LocalMember:
             threading.Thread(target=self._tell, args=(self._process,), name=name).start()
 
     def _tell(self, process: subprocess.Popen[bytes]) -> None:
-        """Every line to the file and to who listens, until the process ends."""
+        """Copy each output line to the file and the listener, until the process ends."""
         assert process.stdout is not None
         assert self._log is not None
         with process.stdout as lines, self.log_path.open("ab", buffering=0) as log:

@@ -55,7 +55,7 @@ STOP_TIMEOUT_S: Final = 10.0
 
 
 class Warden:
-    """Ends the processes it is told of when this one has ended, and removes a folder, if given."""
+    """Ends the registered processes when this one ends, and optionally removes a folder."""
 
     def __init__(self, folder: Path | None) -> None:
         self._process = subprocess.Popen(
@@ -80,7 +80,7 @@ class Warden:
             self._process.stdin.close()
 
     def close(self) -> None:
-        """End it, with all it was told of. Idempotent."""
+        """End the warden and all registered processes. Idempotent."""
         if self._process.stdin is not None:
             with contextlib.suppress(OSError):
                 self._process.stdin.close()

@@ -150,7 +150,7 @@ def _refuse_both(old: str, values: Mapping[str, Any], gates: Mapping[str, bool])
 
 
 def _complete(config: Config, notes: list[Note]) -> None:
-    """Fill in what follows from other settings."""
+    """Fill in the settings that derive from others."""
     found_elsewhere = (
         config.discovery
         or config.discovery_srv

@@ -12,7 +12,7 @@ from corum.values import value
 
 @value
 class Alias:
-    """An old flag: the text it takes, and what it sets instead."""
+    """An old flag: the kind of its value, and the flags that it sets."""
 
     kind: Kind
     sets: Callable[[Any], dict[str, Any]]

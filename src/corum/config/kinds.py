@@ -15,7 +15,7 @@ from corum.values import value
 
 
 class BadValue(ValueError):
-    """A text that is no value of its kind; `str()` is what etcd says about it."""
+    """The text is not a valid value; `str()` is etcd's message."""
 
 
 @value
@@ -126,7 +126,7 @@ def choice(*words: str) -> Kind:
 
 
 def _parse_level(text: str) -> str:
-    """In any case, as etcd takes them; `rules` refuses what is none."""
+    """Parse a level in upper or lower case, as etcd does; `rules` refuses unknown ones."""
     return text.lower() if text.lower() in LEVELS else text
 
 

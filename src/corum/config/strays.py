@@ -28,7 +28,7 @@ SURE_MAP: Final = 0.9
 """The same for maps, because client-transport-security and peer-transport-security resemble each
 other."""
 _HARMLESS: Final = ("peer-skip-client-san-verification", "self-signed-cert-validity")
-"""Settings about security that keep nobody out."""
+"""Security settings that do not restrict access."""
 _OTHERS: Final = ("audit-log", "auth-token", "cors", "host-whitelist")
 """Settings of other groups that do, or that record access."""
 _OFF: Final = ("", "false", "no", "off", "0", "*")

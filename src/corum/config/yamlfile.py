@@ -141,7 +141,7 @@ def read(path: str) -> FileSettings:
 
 
 def _plain(text: str) -> str:
-    """With plain blanks around the keys, also where it was copied from a web page."""
+    """Replace unusual blanks around the keys, as in text copied from a web page."""
     if not ODD_BLANK.search(text):
         return text
     for blanks in (_BLANKS, _BLANKS_BEHIND):

@@ -1,4 +1,4 @@
-"""From a data directory (or nothing) to a node: new or restarted, what lies there decides.
+"""Creates or loads a member's state, depending on the content of its data directory.
 
 A new member computes ids from its flags and writes one configuration-change entry per initial
 member

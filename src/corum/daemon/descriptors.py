@@ -31,7 +31,7 @@ class TooFew(OSError):
 
 
 def raise_limit() -> None:
-    """To what the system lets this process have, as Go does at a start; best effort."""
+    """Try to raise the limit of open files to the hard limit, as Go does at a start."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
         try:

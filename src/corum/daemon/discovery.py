@@ -26,7 +26,7 @@ from corum.values import value
 
 TIMEOUT_S: Final = 5.0
 WAIT_S: Final = 60.0
-"""For one long poll; then it is asked again."""
+"""Timeout of one long poll."""
 BACKOFF_EXPONENT_MAX: Final = 8
 
 Say = Callable[..., None]
@@ -118,7 +118,7 @@ class Discovery:
             time.sleep(1)
 
     def _ask(self, verb: str, path: str, body: bytes = b"") -> Answer:
-        """Until there is an answer: a service that is away comes back, or somebody stops us."""
+        """Repeat a request until the service answers or the member is stopped."""
         attempt = 0
         while True:
             try:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from corum.config import Config
 
 WAIT_S: Final = 60.0
-"""Without news the list is read again: a watch that lost its server may have missed some."""
+"""Interval at which the list is read again: a watch that lost its server may miss changes."""
 
 
 @value
@@ -64,12 +64,12 @@ class Registry:
         return size
 
     def register(self, member: int, config: str) -> None:
-        """Put ourselves on the list; again while nobody answers: a second time changes nothing."""
+        """Register this member, retrying until there is an answer; the request is idempotent."""
         request = rpc.PutRequest(key=f"{self._members}/{member:x}".encode(), value=config.encode())
         self._ask("register", lambda: self._call(methods.PUT, request))
 
     def registered(self) -> Registered:
-        """Everybody on the list, in the order of registration."""
+        """Return all registered members, in the order of registration."""
         request = requests.range_request(self._members, prefix=True)
         found = self._ask("list members", lambda: self._call(methods.RANGE, request))
         ids: list[int] = []
@@ -172,7 +172,7 @@ def _check_place(found: Registered, member: int, size: int, *, is_registered: bo
 
 
 def _checked(members: Sequence[str]) -> str:
-    """All that was registered; raises BootstrapError for what cannot be members."""
+    """Validate the registrations; raises BootstrapError for invalid ones."""
     names: set[str] = set()
     for one in members:
         pieces = [piece.partition("=") for piece in one.split(",")]

@@ -1,4 +1,4 @@
-"""A member inside somebody else's program: tests, notebooks, tools.
+"""A member inside another program: tests, notebooks, tools.
 
     with corum.Member() as member:
         client = corum.Client(member.endpoint)

@@ -20,7 +20,7 @@ from corum.wal.segments import write_all
 
 
 def go_on_alone(wal: Wal, snapshot: Snapshot | None, consistent_index: int) -> None:
-    """Change the log, durably, and what was replayed of it."""
+    """Rewrite the membership in the log, durably, and in its replayed entries."""
     found = wal.replay
     assert found is not None
     local = etcdserver.Metadata.FromString(found.metadata).NodeID

@@ -18,11 +18,11 @@ PATIENCE_S: Final = 30.0
 RETRY_S: Final = 1.0
 
 Warn = Callable[[str, str], None]
-"""`warn(url, what was wrong)`: a name is not known yet."""
+"""`warn(url, reason)` is called while a name does not resolve."""
 
 
 def nobody(url: str, problem: str) -> None:
-    """Warns nobody."""
+    """Ignore the warning."""
 
 
 def resolver(warn: Warn = nobody, patience_s: float = PATIENCE_S) -> Callable[[str], str]:

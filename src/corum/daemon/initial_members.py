@@ -64,7 +64,7 @@ def of_flags(settings: Settings, config: Config, say: Say) -> Settings:
 
 
 def check_version(found: str | None, own: str) -> None:
-    """A cluster may have gone on to what this member does not know; raises BootstrapError."""
+    """Raise BootstrapError if the cluster's version is too new for this member."""
     if found is not None and minor(own) < minor(found):
         raise BootstrapError(
             "invalid downgrade; server version is lower than determined cluster version"

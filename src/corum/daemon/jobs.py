@@ -81,7 +81,7 @@ class Jobs:
             self._transport.post((done, result))
 
     def close(self) -> None:
-        """Finish what runs and what is urgent, drop the rest, join the threads. Idempotent."""
+        """Finish running and urgent jobs, drop the rest, and join the threads. Idempotent."""
         for queue in (self._queue, self._logins):
             with suppress(Empty):
                 while True:

@@ -1,4 +1,4 @@
-"""Joining a cluster that runs: its members are asked who they are (peer-wire §4)."""
+"""Joins a running cluster by asking its members for the member list (peer-wire §4)."""
 
 from __future__ import annotations
 

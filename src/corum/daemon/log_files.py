@@ -33,13 +33,13 @@ QUICK_NS: Final = 10 * NS_PER_MS
 FAST_NS: Final = 2 * NS_PER_MS
 """Up to here the loop of a cluster's member had better sync itself than wake the log thread."""
 FAST_SYNCS: Final = 16
-"""So many syncs in a row must have been fast; after a slow one the log thread does as many."""
+"""Consecutive fast syncs that the log thread must see before the loop syncs by itself."""
 NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of a full disk. The failed write is repeated, because space may be freed later."""
 
 
 def _silent(level: str, message: str, **fields: object) -> None:
-    """Nobody reads lines."""
+    """Discard a log line."""
 
 
 class Writer(Protocol):
@@ -87,7 +87,7 @@ class LogFiles:
         self._stopped = False
         """A failure was final; the member ends."""
         self._failed: dict[int, Write] = {}
-        """Nothing else is written until these are, with the same bytes."""
+        """Failed writes. They are repeated with the same bytes before anything else is written."""
         self._say = say
         self._metrics = metrics or Disk(Registry())
         self._quick = True
@@ -241,7 +241,7 @@ class LogFiles:
             self._submit(token, write)
 
     def _has_room(self) -> None:
-        """Something was written: go on with what waited for that."""
+        """Resume the work that waited for free space, after a successful write."""
         if self._full and not self._failed:
             self._full = None
         if self.ready and self._later:
@@ -286,6 +286,6 @@ class LogFiles:
             self._housekeep()
 
     def close(self) -> None:
-        """Finish what was submitted, close the files."""
+        """Finish the submitted writes and close the files."""
         self._writer.close()
         self.wal.close()

@@ -9,7 +9,7 @@ from typing import Final
 _CURRENT: Final = 1
 _FUTURE: Final = 2
 _ON_FAULT: Final = 4
-"""Once it was used: the database's address space is larger than what it holds."""
+"""Lock pages at first use: the database's address space is larger than its data."""
 
 
 def lock_memory() -> None:

@@ -17,24 +17,24 @@ class MemoryLog:
     full: str | None = None
 
     def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
-        """Nothing to wait for."""
+        """Complete the write at once."""
         return False
 
     def write_now(
         self, token: int, state: HardState | None, entries: list[Entry], sync: bool
     ) -> bool:
-        """Nothing to do."""
+        """Do nothing: there is no file."""
         return True
 
     def retry(self, now_ns: int) -> None:
-        """Nothing fails."""
+        """Do nothing: writes cannot fail."""
 
     def synced(self, token: int, error: OSError | None, took_ns: int) -> bool:
         """Never called."""
         return True
 
     def save(self, snapshot: Snapshot) -> None:
-        """Nothing to keep."""
+        """Do nothing: there is no file."""
 
     def record(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
         """Noted."""

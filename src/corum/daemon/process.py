@@ -35,7 +35,7 @@ _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 def _lock_memory() -> None:
-    """Raises BootstrapError that says what to do."""
+    """Lock the process's memory; raises BootstrapError with a remedy."""
     from corum.daemon.memory_lock import lock_memory
 
     try:
@@ -148,7 +148,7 @@ class Daemon:
             os.kill(os.getpid(), self.signal)
 
     def _secured(self, settings: Settings) -> Settings:
-        """With the certificates that the flags name or ask for; raises TlsError."""
+        """Add the certificates that the flags name or request; raises TlsError."""
         client, peer = tls.prepare(self.config, settings.data_dir or "", self._say)
         for what, port in (("peer", peer), ("client", client)):
             if port is not None:

@@ -63,11 +63,11 @@ class Received:
         return self._ready.with_name(f"{self._ready.name}{next(self._count)}")
 
     def discard(self, file: Arriving) -> None:
-        """It will not be whole."""
+        """Delete an incomplete database."""
         file.close()
 
     def keep(self, file: Arriving, index: int) -> int:
-        """It is whole: make it durable, if it is a file. Raises OSError."""
+        """Keep a complete database, and sync it if it is a file. Raises OSError."""
         if file.building is not None:
             return 0
         began_ns = time.monotonic_ns()
@@ -113,7 +113,7 @@ class Received:
                 left.unlink(missing_ok=True)
 
     def take_over_etcd(self, say: Say) -> None:
-        """At the start: what a Go etcd left here becomes our backend, if it is newer than ours.
+        """Import Go etcd's database at the start, if it is newer than ours.
 
         Its file stays, under a name that Go etcd does not open: what is older than the log must not
         be taken for the present. Raises DataDirLocked while a Go etcd uses it.
@@ -180,7 +180,7 @@ class Arriving:
         sync_directory(path.parent)
 
     def close(self) -> None:
-        """It will not be whole; idempotent."""
+        """Abandon the incomplete database; idempotent."""
         self._file.close()
         self.path.unlink(missing_ok=True)
         if self.building is not None:
@@ -224,13 +224,13 @@ class Building:
             self._backend.close()
 
     def close(self) -> None:
-        """It will not be whole."""
+        """Abandon the incomplete database."""
         self._backend.close()
 
 
 @contextmanager
 def _bbolt_locked(path: Path) -> Generator[None]:
-    """Nobody writes to the file meanwhile; raises DataDirLocked when a Go etcd may."""
+    """Lock the file against writers; raises DataDirLocked if a Go etcd holds it."""
     with path.open("rb") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -307,7 +307,7 @@ def consistent_index(backend: Backend) -> int:
 
 
 def take_over(database: Path, backend: Backend, snapshot: Snapshot) -> None:
-    """At the start: a crash came between a snapshot's record and its backend.
+    """Install a snapshot's backend at the start, after a crash that followed its log record.
 
     Raises FileNotFoundError when the database is not there.
     """

@@ -56,12 +56,12 @@ if TYPE_CHECKING:
 
 EVENTS_MAX: Final = 4_096
 FINISH_MS: Final = 500
-"""For the calls that a member has taken when it is told to stop."""
+"""Time that a stopping member has for its open calls."""
 LINGER_MS: Final = 100
-"""A leader that handed over passes on what others send it until they know of the new one."""
+"""After a handover, the old leader forwards messages for this long."""
 FINISH_POLL_MS: Final = 5
 FINISH_POLLS: Final = 2
-"""In so many turns no call must be open: the transport begins to refuse in its own time."""
+"""Consecutive turns without an open call; the transport starts refusing with a delay."""
 GC_THRESHOLD: Final = 100_000
 SWITCH_S: Final = 0.001
 """The loop waits this long for a busy worker whenever it has released the GIL, which it does
@@ -202,8 +202,8 @@ class Runtime:
         )
 
     def _node_config(self) -> NodeConfig:
-        """With the addresses that clients reach us at, where none are told, and what depends on
-        the data directory."""
+        """Complete the node's settings with default client URLs and facts from the data
+        directory."""
         settings = self.settings
         urls = settings.node.client_urls
         if not urls:
@@ -426,7 +426,7 @@ class Runtime:
             self.meet_peers()
 
     def leaderless(self) -> None:
-        """There has been no leader for long."""
+        """End the streams that require a leader."""
         self.calls.no_leader()
 
     def install(self, snapshot: Snapshot) -> None:
@@ -436,7 +436,7 @@ class Runtime:
         self.jobs.start(lambda: self._received.release(snapshot.index), _nothing)
 
     def fatal(self, message: str, error: BaseException) -> None:
-        """Stop without answering anybody: what is not on the disk was not done."""
+        """Stop without answering: writes that are not on disk must not be acknowledged."""
         self._say("fatal", message, **failures.fields(error))
         self.failure = error
         self._stop_wanted = True
@@ -481,7 +481,7 @@ class Runtime:
             self._peers.turn()
 
     def _campaign_alone(self) -> None:
-        """A lone voter need not wait for an election timeout: nobody can object."""
+        """Elect a lone voter without waiting for an election timeout."""
         node = self.node
         node.driver.pump(node.proposals)
         if node.state.conf_state.voters == (node.members.local,):
@@ -512,7 +512,7 @@ class Runtime:
             self._say("info", "purged", path=str(path))
 
     def stop(self) -> None:
-        """From any thread: end the loop after the turn it is in."""
+        """End the loop after its current turn; safe from any thread."""
         self.transport.post((self._leave, None))
 
     def _leave(self, _: object) -> None:

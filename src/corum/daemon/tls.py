@@ -1,4 +1,4 @@
-"""Certificates of the ports, by the flags: what a port presents, and which certificates it accepts.
+"""Derives from the flags which certificates each port presents and accepts.
 
     config -> prepare -> PortTls of the client port and of the peer port -> ServerTls, ClientTls
 
@@ -22,7 +22,7 @@ from corum.values import value
 SECURE_SCHEMES: Final = ("https", "unixs")
 KEY_MODE: Final = 0o600
 _SAFE_SUITES: Final = re.compile(r"TLS_(ECDHE_(ECDSA|RSA)_WITH_)?(AES_\w+_GCM|CHACHA20_POLY1305).*")
-"""Those that we have: with keys for one connection only, and none of the old modes."""
+"""The supported suites: all have forward secrecy, and none uses an old mode."""
 
 Say = Callable[..., None]
 Version = Literal["1.2", "1.3"]
@@ -58,8 +58,9 @@ class PortTls:
     """Certificates must name where connections come from (the peer port's; see `peer.vetting`)."""
 
     def server(self, *, ask_clients: bool = True) -> ServerTls:
-        """For listeners. As in etcd, a CA alone makes them demand certificates of clients, as
-        --client-cert-auth does. `ask_clients` False: they never do (metrics listeners)."""
+        """Return the TLS settings for listeners. As in etcd, a CA alone makes them demand
+        certificates of clients, as --client-cert-auth does. `ask_clients` False: they never do
+        (metrics listeners)."""
         wanted = ask_clients and bool(self.ca_file or self.client_auth)
         rules: dict[str, Any] = {}
         if wanted and self.allowed_common_names:
@@ -79,7 +80,7 @@ class PortTls:
         )
 
     def client(self) -> ClientTls:
-        """For calls to the same kind of port of other members."""
+        """Return the TLS settings for calls to the same port of other members."""
         return ClientTls(
             ca_file=self.ca_file or None,
             cert_file=self.client_cert_file,
@@ -135,7 +136,7 @@ def prepare(config: Config, data_dir: str, say: Say) -> tuple[PortTls | None, Po
 
 
 def _check_urls(config: Config, client: PortTls | None, peer: PortTls | None, say: Say) -> None:
-    """Every https URL has a certificate; certificates that serve nothing are told."""
+    """Check that every https URL has a certificate, and report unused certificates."""
     for url in (*config.listen_client_urls, *config.listen_client_http_urls):
         if is_secure(url):
             if client is None:
@@ -222,7 +223,7 @@ def _port(
 
 
 def usable_suites(names: Sequence[str], say: Say) -> tuple[str, ...]:
-    """Without old ones, which many lists name for clients of old; all of them if none is left."""
+    """Drop the old suites that many lists still name; if none is left, allow all of ours."""
     usable = tuple(name for name in names if _SAFE_SUITES.fullmatch(name))
     if not usable or len(usable) == len(names):
         return tuple(names)

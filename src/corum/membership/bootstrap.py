@@ -24,7 +24,7 @@ class WasRemoved(BootstrapError):
 
 
 class ClusterFull(BootstrapError):
-    """Discovery: all places are taken; `cluster` is what the others registered."""
+    """Discovery has no place left; `cluster` lists the registered members."""
 
     def __init__(self, cluster: str) -> None:
         super().__init__("failed to join discovery cluster (discovery: cluster is full)")

@@ -40,7 +40,7 @@ def write_rows(backend: Backend, writes: Writes) -> None:
 
 @dataclass(slots=True)
 class Member:
-    """One member: the part that configuration changes carry, and what it says of itself."""
+    """One member: its Raft attributes, and the name and client URLs that it publishes."""
 
     id: MemberId
     peer_urls: list[str]
@@ -140,7 +140,7 @@ class Members:
     # ---- changes, in the order of the log
 
     def check_add(self, member: Member) -> None:
-        """Raise what forbids adding `member`."""
+        """Raise an error if `member` may not be added."""
         if member.id in self.removed:
             raise errors.MEMBER_NOT_FOUND()
         if member.id in self.by_id:
@@ -150,13 +150,13 @@ class Members:
             raise errors.TOO_MANY_LEARNERS()
 
     def check_promote(self, member: int) -> None:
-        """Raise what forbids making `member` a voter."""
+        """Raise an error if `member` may not become a voter."""
         found = self.get(member)
         if not found.is_learner:
             raise errors.MEMBER_NOT_LEARNER()
 
     def check_update(self, member: Member) -> None:
-        """Raise what forbids giving `member` its new peer URLs."""
+        """Raise an error if `member` may not get its new peer URLs."""
         self.get(member.id)
         self._check_urls(member)
 

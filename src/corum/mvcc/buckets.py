@@ -83,8 +83,8 @@ class Buckets:
             self.long.delete(key)
 
     def supersede_tombstone(self, record: bytes, main: int, compacted: int) -> tuple[int, int]:
-        """Something at `main` follows a dead key's `record`: its tombstone is history now, and so
-        is the put before, unless `compacted` takes that. Returns the key's birth, main and sub."""
+        """Move a deleted key's tombstone and last put to the history when it is written again at
+        `main`, unless the put is `compacted`. Returns the key's birth, main and sub."""
         stone, last = record[STONE], record[LAST_STORED]
         put_main, _, put_sub, _, _, _, _, *birth = RECORD.unpack_from(record, LAST)
         self.dead.pending[stone] = None

@@ -55,7 +55,7 @@ class Compaction:
         self.done = False
 
     def step(self, limit: int = 1_000) -> bool:
-        """Look at the next `limit` rows and delete what has to go; True when all is done."""
+        """Delete the superseded rows among the next `limit`; returns True when finished."""
         if not self.done:
             # The index on disk may be older than the revisions there. Write it before deleting any
             # revision: if a tombstone were deleted first, a crash would bring its key back to life.

@@ -30,11 +30,11 @@ Walk = Callable[[bytes, bytes | None, int], tuple[int, bytes | None]]
 
 
 class OverBudget(Exception):
-    """Not an error: more keys than the caller wanted to look at on the loop."""
+    """Signals that a read has too many keys for the loop."""
 
 
 class Uncounted(OverBudget):
-    """The keys themselves are few; it is their count that nobody has made yet."""
+    """Signals that a read returns few keys, but its range has not been counted yet."""
 
 
 class KeyCounts:
@@ -51,7 +51,7 @@ class KeyCounts:
         self._journaled = 0
 
     def __bool__(self) -> bool:
-        """Whether writes have to be told (`changed`)."""
+        """Whether writes must call `changed`."""
         return len(self._fences) > 1 or self._lent is not None
 
     def changed(self, keys: Sequence[bytes], by: int) -> None:
@@ -136,7 +136,7 @@ class KeyCounts:
         self._has_cut = True
 
     def _join(self) -> None:
-        """Make one of neighbours with few live keys: what was there has been deleted."""
+        """Merge neighbouring segments that deletions have left nearly empty."""
         fences, live = self._fences[:1], self._live[:1]
         for fence, number in zip(self._fences[1:], self._live[1:], strict=True):
             if live[-1] + number < SEGMENT // 2:
@@ -162,7 +162,7 @@ class KeyCounts:
         return copy
 
     def take_back(self, copy: KeyCounts, *, failed: bool) -> None:
-        """Keep what a worker has cut, with what was changed since; of several, the first lent."""
+        """Adopt the segments of the first lent copy, and apply the changes made since."""
         if copy is not self._lent:
             return
         journal, self._journal, self._journaled = self._journal, [], 0

@@ -32,7 +32,7 @@ COMPARES_MAX: Final = 16
 _OPERATORS: Final[tuple[Callable[[Any, Any], bool], ...]] = (
     *(operator.eq, operator.gt, operator.lt, operator.ne),
 )
-"""By Compare.CompareResult: what is there, then what it is compared with."""
+"""Operators by Compare.CompareResult; the stored value is the left operand."""
 
 # Places among the unpacked fields of an index record.
 _MAIN: Final = 0
@@ -50,7 +50,7 @@ Put = tuple[bytes, bytes]
 
 @value
 class GuardedPut:
-    """At least one of the branches has a put; None: it is empty."""
+    """Compares and at most one put in each branch; at least one branch has a put."""
 
     checks: list[Check]
     success: Put | None

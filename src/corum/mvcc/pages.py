@@ -31,7 +31,7 @@ class PageCounts:
         self._oldest: deque[Mark] = deque()
 
     def copy(self) -> PageCounts:
-        """For a worker."""
+        """Return a copy for a worker."""
         return PageCounts(self._marks.copy())
 
     def remember(self, revision: int, start: bytes, end: bytes | None, count: int) -> None:

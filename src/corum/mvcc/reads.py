@@ -82,7 +82,7 @@ class RangeOptions:
 
     @property
     def plain(self) -> bool:
-        """In key order and without filters, so it can be answered as it is read."""
+        """Whether the range is in key order and unfiltered, so it can be sent as it is read."""
         in_order = self.sort_order != DESCEND and self.sort_target == BY_KEY
         return in_order and not self.filtered
 

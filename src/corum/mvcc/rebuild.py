@@ -48,7 +48,7 @@ class Indexing:
 
 
 def rebuild_index(backend: Backend) -> None:
-    """Drop the index and make it anew, committing on the way; nobody else may use the backend.
+    """Rebuild the index, with commits in between; needs exclusive use of the backend.
 
     Raises BackendError. To be called before `Store(backend)`; not on the loop of a running member.
     """

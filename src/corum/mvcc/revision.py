@@ -132,8 +132,8 @@ def key_of(kv: bytes) -> bytes:
 
 
 def facts_of(kv: bytes) -> tuple[bytes, int, int, int]:
-    """Key, create revision, version and lease: what the index keeps. The value, of which there may
-    be a megabyte, is passed over; a tombstone has the key alone."""
+    """Return the fields that the index keeps: key, create revision, version and lease. The value,
+    of which there may be a megabyte, is passed over; a tombstone has the key alone."""
     key = key_of(kv)
     create = version = lease = 0
     at, end = len(key) + 1, len(kv)

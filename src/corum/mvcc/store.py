@@ -37,7 +37,7 @@ VIEW_PENDING_MAX: Final = 20_000
 
 
 def _nothing() -> None:
-    """Nobody has anything to do in between."""
+    """The default of `between`."""
 
 
 class RangeJob:
@@ -92,14 +92,14 @@ class Store:
     """
 
     def __init__(self, backend: Backend, between: Callable[[], None] = _nothing) -> None:
-        """`between()` is called every 1,000 keys of a long write, which nobody may see half of: for
-        what cannot wait and has nothing to do with the store."""
+        """`between()` is called every 1,000 keys of a long write, for urgent work such as
+        heartbeats. It must not use the store."""
         self.backend: Final = backend
         self.between: Final = between
         self.open()
 
     def open(self) -> None:
-        """Begin with what the backend holds; again after its content was replaced."""
+        """Load the state from the backend; call it again after the content was replaced."""
         backend = self.backend
         assert backend.unfinished is None, "the content was replaced under a deletion"
         assert backend.pending_operations == 0, "a store opens on what is committed"
@@ -160,7 +160,7 @@ class Store:
             buckets.index_meta.pending[INDEXED_KEY] = MAIN.pack(main_of(rows[-1][0]))
 
     def advance(self, revision: int) -> None:
-        """For `Write.end`: what was written has become `revision`."""
+        """Move to `revision`; called by `Write.end`."""
         assert revision == self.reads.revision + 1, f"{revision} after {self.reads.revision}"
         self.reads.revision = revision
         self.buckets.index_meta.pending[INDEXED_KEY] = MAIN.pack(revision)
@@ -233,7 +233,7 @@ class Store:
         result: RangeResult,
         next_key: bytes | None,
     ) -> None:
-        """Keep what this range tells about the count of others at the same revision."""
+        """Remember this range's count for later pages at the same revision."""
         start, stop = bounds(key, end)
         pages = self.reads.pages
         if 0 < options.revision < result.revision and (options.limit > 0 or options.count_only):
@@ -266,7 +266,7 @@ class Store:
     def begin(
         self, *, listed: bool = True, needs_keys: NeedsKeys = always, defers: bool = False
     ) -> Write:
-        """A write transaction; its `end` lists the changes unless nobody wants them."""
+        """Begin a write transaction; with `listed`, its `end` returns the changes."""
         return Write(self, listed=listed, needs_keys=needs_keys, defers=defers)
 
     def compact(self, revision: int) -> Compaction:
@@ -288,7 +288,7 @@ class Store:
             raise errors.FUTURE_REV()
 
     def compaction_done(self, compaction: Compaction) -> None:
-        """For `Compaction.step`: its last deletion is pending."""
+        """Record the end of a compaction; called by its last step."""
         if self.compaction is compaction:
             self.buckets.meta.put(schema.FINISHED_COMPACT, stored_key(compaction.revision, 0))
             self.compaction = None

@@ -168,7 +168,7 @@ Step = tuple[int, Any]
 
 @value
 class Plan:
-    """A TxnRequest taken apart, since asking a message what it holds costs more than using it."""
+    """A TxnRequest as Python objects, because reading protobuf fields repeatedly is slow."""
 
     compares: Sequence[CompareLike]
     success: list[Step]
@@ -243,7 +243,7 @@ def check_delete(request: DeleteLike) -> None:
 
 
 def check_txn(request: TxnLike, ops_max: int) -> Plan:
-    """The request taken apart, if it may be proposed at all; raises what etcd answers when not.
+    """Validate a request and return its plan; raises etcd's error if it is invalid.
 
     `ops_max` (`--max-txn-ops`) bounds the longest of the three lists. Nested transactions get the
     remainder.
@@ -329,7 +329,7 @@ def _check_writes(steps: list[Step]) -> _Writes:
 
 
 def steps_of(plan: Plan) -> Iterator[Step]:
-    """All operations of both branches and of what is nested in them, depth first."""
+    """Yield the operations of both branches, nested ones included, depth first."""
     for steps in (plan.success, plan.failure):
         for step in steps:
             if step[0] == TXN:
@@ -339,12 +339,12 @@ def steps_of(plan: Plan) -> Iterator[Step]:
 
 
 def is_read_only(plan: Plan) -> bool:
-    """Nothing but ranges, none of them nested: it needs no log entry."""
+    """Whether it has only ranges, none of them nested, and so needs no log entry."""
     return all(kind == RANGE for kind, _ in (*plan.success, *plan.failure))
 
 
 def has_put(plan: Plan) -> bool:
-    """It may grow the store."""
+    """Whether the transaction may grow the store."""
     return any(kind == PUT for kind, _ in steps_of(plan))
 
 
@@ -416,8 +416,8 @@ def _order(left: int, right: int) -> int:
 def check_apply(
     reads: ReadView, plan: Plan, path: Sequence[bool], lease_exists: Callable[[int], bool]
 ) -> None:
-    """Raises what would fail on this path, the first operation's first: EMPTY_KEY,
-    LEASE_NOT_FOUND, KEY_NOT_FOUND, FUTURE_REV, COMPACTED."""
+    """Raise the first error on this path: EMPTY_KEY, LEASE_NOT_FOUND, KEY_NOT_FOUND, FUTURE_REV or
+    COMPACTED."""
     _check_steps(reads, plan, iter(path), lease_exists)
 
 

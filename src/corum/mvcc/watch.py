@@ -126,7 +126,7 @@ class WatchHub:
 
     @property
     def idle(self) -> bool:
-        """Nobody waits for new changes: `notify` may be left out, the hub follows the store."""
+        """Whether no watcher waits for new changes, so that `notify` may be skipped."""
         return not len(self._index) and not len(self._future)
 
     @property
@@ -234,7 +234,7 @@ class WatchHub:
         return [(stream, self._response(watcher.id_field, wire.created_body()))]
 
     def refuse(self, stream: int, reason: str) -> Output:
-        """Created + canceled with id -1: what a request that may not watch is answered."""
+        """Refuse a watch with a response that is created and canceled, with id -1."""
         self._follow()
         body = wire.created_body(reason)
         return [(stream, self._response(wire.id_field(wire.INVALID_ID), body))]

@@ -94,7 +94,7 @@ class RangeIndex:
         return [group for group in groups if end is None or group.key < end]
 
     def match(self, changes: Sequence[Change]) -> dict[Group, list[int]]:
-        """For each group that is concerned: positions in `changes`, ascending."""
+        """Return the ascending positions in `changes` for each affected group."""
         if len(self) == 1:
             return self._match_only(changes)
         hits: dict[Group, list[int]] = {}

@@ -78,7 +78,7 @@ class Write:
         """The deletions that listed only their first key."""
         self._defers = defers
         self.deferred: Deletion | None = None
-        """With `defers`: a deletion that the caller steps, and whose keys it detaches."""
+        """A deletion that the caller must step and detach from its leases; needs `defers`."""
         self.reads = store.reads
         self._buckets = store.buckets
         self._main = store.reads.revision + 1
@@ -242,8 +242,8 @@ class Write:
         return len(keys)
 
     def _alive(self, start: bytes, end: bytes | None) -> tuple[list[bytes], list[bytes]]:
-        """The keys alive in a range, and their records: all of them before any is deleted, since
-        what is deleted is pending and would have to be sorted again for each piece."""
+        """Return the live keys of a range and their records. Deleting while reading would sort the
+        pending rows again for each piece."""
         keys: list[bytes] = []
         records: list[bytes] = []
         while True:

@@ -47,7 +47,7 @@ def pool() -> Any:
 
 
 def load(name: str) -> Any:
-    """The FileDescriptor of `name`; it and what it imports are in the pool afterwards."""
+    """Load the file `name` and its imports into the pool, and return its FileDescriptor."""
     if name not in _built:
         proto = file_protos()[name]
         for dependency in dependencies(proto):
@@ -62,9 +62,9 @@ def load(name: str) -> Any:
 
 @contextmanager
 def _own_descriptors_left_out() -> Generator[None]:
-    """Protobuf 7.37 imports its own descriptors with every file, in case that somebody asks for
-    options, and would do so then anyway: 18 ms of a process's start. Only while no other thread
-    could meet the empty module in their place."""
+    """Save 18 ms at the start: protobuf 7.37 imports its own descriptors with every file, though it
+    also loads them on demand. Only while no other thread could meet the empty module in their
+    place."""
     name = "google.protobuf.descriptor_pb2"
     if name in sys.modules or len(sys._current_frames()) > 1:
         yield

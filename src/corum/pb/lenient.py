@@ -29,7 +29,8 @@ _ENUM: Final = 14
 
 
 def message(kind: Any, data: bytes) -> Any:
-    """A message of class `kind`, or what reads like one. Raises DecodeError for anything else."""
+    """Decode a message of class `kind`, or a stand-in with the same attributes. Raises DecodeError
+    for anything else."""
     try:
         return kind.FromString(data)
     except DecodeError:
@@ -42,7 +43,7 @@ def internal_request(data: bytes) -> Any:
 
 
 def read(kind: Any, data: bytes) -> Any:
-    """By hand: a message that reads like one of class `kind`, however deep it is nested.
+    """Decode a stand-in for a message of class `kind`, at any depth of nesting.
 
     Bytes of a text that are not UTF-8 become surrogates, as in Python's file names. Packed fields
     are passed over: neither entries nor answers have any. Raises DecodeError.
@@ -139,7 +140,7 @@ class _Field:
 
 @cache
 def _fields_of(descriptor: Any) -> dict[int, _Field]:
-    """By number."""
+    """Return the fields by number."""
     return {
         one.number: _Field(
             one.name,

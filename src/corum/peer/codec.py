@@ -162,7 +162,7 @@ class MessageWriter:
 
 
 def frame(body: bytes) -> bytes:
-    """A length and what it measures."""
+    """Prefix the data with its length."""
     return U64.pack(len(body)) + body
 
 

@@ -117,7 +117,7 @@ class Peer:
         self.changed_ns = 0
         """When something between us failed last, or they came anew."""
         self.is_corum = False
-        """It has said that it is no Go etcd."""
+        """Whether the member has identified itself as corum."""
         self.copies_as = ""
         """The value that the member reported last; see `Identity`."""
         self.statistics = LinkStatistics()
@@ -214,7 +214,7 @@ class Peer:
             self._hub.gone(self.id)
 
     def refused(self, status: int, text: str) -> None:
-        """They did not open a stream to us."""
+        """Handle the member's refusal to open a stream."""
         if status == 410:
             self._hub.we_were_removed()
         elif status != 404:
@@ -226,7 +226,7 @@ class Peer:
             self._hub.active(self.id, True, "")
 
     def deactivate(self, why: str) -> None:
-        """Something failed."""
+        """Mark the member as inactive after a failure."""
         self.changed_ns = self._hub.now_ns
         if self.active_since_ns:
             self.active_since_ns = 0
@@ -234,21 +234,21 @@ class Peer:
             self._hub.active(self.id, False, why)
 
     def attach(self, kind: str, call: int) -> None:
-        """They opened a stream to hear from us."""
+        """Register a stream that the member opened to receive our messages."""
         stream = self.app if kind == APP else self.message
         stream.attach(call, self._hub.now_ns)
         self.changed_ns = self._hub.now_ns
         self._activate()
 
     def detached(self, stream: OutStream) -> None:
-        """They closed it."""
+        """Forget a stream that the member closed."""
         stream.closed()
         self._hub.unreachable(self.id)
 
     # ---- sending
 
     def send(self, messages: Sequence[Message]) -> None:
-        """By the stream for their kind, else by the other one, else by posts."""
+        """Send messages by the stream for their kind, else by the other stream, else by POST."""
         if not self.message.attached:
             for message in messages:
                 if message.type == MessageType.APP and self.app.attached:
@@ -266,7 +266,7 @@ class Peer:
             self._send_by(self.message, [m for m in messages if m.type != MessageType.APP], 0)
 
     def _send_by(self, stream: OutStream, messages: Sequence[Message], appends: int) -> None:
-        """By a stream; so many are appends."""
+        """Send messages by a stream, and count the appends among them."""
         hub, before = self._hub, stream.sent_bytes
         if not stream.send(messages, hub.now_ns):
             hub.unreachable(self.id)
@@ -305,7 +305,7 @@ class Peer:
             self._post(self._posts.popleft())
 
     def count_bytes(self) -> None:
-        """Bring the statistics up to date with what the streams have carried."""
+        """Add the streams' traffic to the statistics."""
         self.statistics.sent_bytes = self.app.sent_bytes + self.message.sent_bytes
         self.statistics.received_bytes = sum(one.received_bytes for one in self.incoming)
 

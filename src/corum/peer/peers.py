@@ -34,7 +34,7 @@ STREAMS: Final = "/raft/stream/"
 REMOTES_MAX: Final = 64
 """Unknown members that are remembered."""
 UNREADABLE_MAX: Final = 64
-"""Addresses of which it is remembered that they sent what could not be read; then the rest."""
+"""Addresses whose unreadable messages are counted separately; others share one counter."""
 
 
 class World(Protocol):
@@ -158,7 +158,7 @@ class Peers:
 
     @property
     def readers(self) -> int:
-        """Streams that others hold open to hear from us."""
+        """The number of streams that other members hold open to receive our messages."""
         every = (*self._peers.values(), *self._remotes.values())
         return sum(each.app.attached + each.message.attached for each in every)
 
@@ -265,7 +265,7 @@ class Peers:
                 peer.copies_as = headers.get("x-corum-copies", "")
 
     def gone(self, member: int) -> None:
-        """Nobody listens where a member was."""
+        """Handle a member whose address refuses connections."""
         self._succession.gone(member, self.now_ns)
 
     def we_were_removed(self) -> None:
@@ -382,7 +382,7 @@ class Peers:
         self.wire.http_reply(call, status, headers, text.encode())
 
     def _stream(self, call: int, verb: str, path: str, headers: dict[str, str]) -> None:
-        """Another member wants to hear from us."""
+        """Serve a stream that another member opens to receive our messages."""
         kind, _, who = path.removeprefix(STREAMS).partition("/")
         members = self.node.members
         member = rules.member_id(who)
@@ -430,7 +430,7 @@ class Peers:
         self.unreadable[label] = self.unreadable.get(label, 0) + 1
 
     def _raft(self, event: tuple[Any, ...], headers: dict[str, str]) -> None:
-        """One message, from somebody without a stream."""
+        """Receive one message that was posted without a stream."""
         _, call, _, verb, _, _, body, _ = event
         refusal = self.identity.refusal(headers)
         if verb != "POST":

@@ -1,4 +1,4 @@
-"""How far away the other members are, and what their clocks say: `GET /raft/probing`, every 4 s.
+"""Measures round-trip times and clock drift of other members: `GET /raft/probing`, every 4 s.
 
 The answer holds the other member's time of day. Findings are logged every 30 s, or 5 s after a
 failure: that a member does not answer, and that a clock is more than a second off (as etcd, which
@@ -35,13 +35,14 @@ class Health:
         self.probe_ns = now_ns
         self.say_ns = now_ns + SAY_AFTER_FAILURE_NS
         self.trip_ns = 0
-        """There and back, smoothed."""
+        """Smoothed round-trip time."""
         self.drift_ns = 0
         """Our clock minus theirs."""
         self.error = "probe is not finished"
 
     def answered(self, trip_ns: int, sent_unix_ns: int, theirs_ns: int) -> None:
-        """It was alive: its clock showed `theirs_ns` half a round trip after `sent_unix_ns`."""
+        """Record an answer: the member's clock showed `theirs_ns` half a round trip after
+        `sent_unix_ns`."""
         self.trip_ns = (self.trip_ns + trip_ns) // 2 if self.trip_ns else trip_ns
         self.drift_ns = sent_unix_ns + trip_ns // 2 - theirs_ns
         self.error = ""
@@ -55,7 +56,7 @@ class Prober:
         self._health: dict[int, Health] = {}
 
     def tick(self, now_ns: int) -> None:
-        """Probe and say what is due."""
+        """Send the probes and log the warnings that are due."""
         peers = self._peers.peers
         for peer in peers:
             health = self._health.get(peer.id)

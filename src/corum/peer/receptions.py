@@ -90,7 +90,7 @@ class Incoming:
         return any(each.sender == member for each in self._receptions.values())
 
     def tick(self, now_ns: int) -> None:
-        """Give up what does not come any more."""
+        """Abort stalled receptions."""
         step_ns = min(now_ns - self._ticked_ns, STEP_MAX_NS)
         self._ticked_ns = now_ns
         for each in list(self._receptions.values()):
@@ -146,12 +146,12 @@ class Reception:
         self._ahead = 0
         """Bytes taken from the transport and not written."""
         self._owed = 0
-        """Consumed bytes that the transport has not been told of."""
+        """Consumed bytes that are not reported to the transport yet."""
         self._writing = False
         self._whole = False
         self._gone = False
         self._idle_ns = 0
-        """For so long everything that came has been written, and nothing came."""
+        """Time without new data, while all received data was written."""
         self._began_ns = peers.node.state.now_ns
         self._saved_ns = self._synced_ns = 0
 
@@ -164,7 +164,7 @@ class Reception:
             self._refuse(500, f"failed to save KV snapshot (silent for {IDLE_NS // NS_PER_S} s)")
 
     def replaced(self) -> None:
-        """Its sender begins anew: what is not whole never will be."""
+        """Abort an incomplete reception, because its sender has started again."""
         if not self._whole:
             self._refuse(500, "failed to save KV snapshot (its sender sends another one)")
 
@@ -309,4 +309,4 @@ class Reception:
 
 
 def _nothing(_: object) -> None:
-    """Nobody waits."""
+    """Ignore a job's result."""

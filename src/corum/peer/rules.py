@@ -70,7 +70,7 @@ class Identity:
 
 
 def minor(version: str) -> tuple[int, int]:
-    """(major, minor) of `3.5.1`-like text; (0, 0) for what is none."""
+    """Return (major, minor) of a version like `3.5.1`, or (0, 0) if it is invalid."""
     parts = version.split(".")
     try:
         return int(parts[0]), int(parts[1])
@@ -79,7 +79,7 @@ def minor(version: str) -> tuple[int, int]:
 
 
 def member_id(text: str) -> int:
-    """An id in a header or path; 0 for what is none."""
+    """Parse an id from a header or path; returns 0 if it is invalid."""
     try:
         return int(text, 16)
     except ValueError:
@@ -87,7 +87,7 @@ def member_id(text: str) -> int:
 
 
 def address_of(event: tuple[Any, ...]) -> str:
-    """Where an HTTP or HTTP_OPEN event comes from; empty where nobody knows."""
+    """Return the sender's address of an HTTP or HTTP_OPEN event, or "" if unknown."""
     peer = event[-1]
     return peer.address if peer is not None else ""
 

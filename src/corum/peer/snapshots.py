@@ -33,10 +33,10 @@ member is asked whether it is still at it: a machine that lost power does not cl
 """
 ASK_MS: Final = 5_000
 FEED_NS: Final = 2 * NS_PER_S
-"""Before its first piece is made, all rows are looked at: a byte of the message this often keeps a
-Go etcd listening, which hangs up after 5 s of silence."""
+"""Interval at which one byte is sent while the snapshot is prepared: Go etcd hangs up after 5 s of
+silence."""
 HOLES_MAX: Final = 2
-"""A backend whose file is more than so many times what it holds is sent without its holes."""
+"""A file that is this many times larger than its data is sent without its free pages."""
 SENT_MAX: Final = 16
 """Snapshots under way from one member."""
 
@@ -93,7 +93,7 @@ class Outgoing:
         self._peers.snapshot_ended(transfer.peer.id, ok)
 
     def tick(self, now_ns: int) -> None:
-        """Keep readers awake; ask about transfers that may go to nobody."""
+        """Keep the receivers' connections alive, and check on stalled transfers."""
         for transfer in list(self._transfers.values()):
             transfer.feed(now_ns)
             changed = transfer.peer.changed_ns > transfer.started_ns
@@ -111,7 +111,7 @@ class Outgoing:
 
 
 class Transfer:
-    """One snapshot on its way out; also hears of the answer (see `links.Call`)."""
+    """One outgoing snapshot, which also receives the answer (see `links.Call`)."""
 
     def __init__(
         self,
@@ -139,7 +139,7 @@ class Transfer:
         self._head = b""
         """The message, from the worker, as soon as it is made."""
         self._fed = 0
-        """So much of it has been sent ahead."""
+        """Bytes that were sent in advance."""
         self._begun = False
         """Has a whole piece been made?"""
         self._fed_ns = peers.node.state.now_ns
@@ -218,7 +218,8 @@ class Transfer:
             self._fed += 1
 
     def ask(self) -> None:
-        """Is anybody there still? A large database takes its time once it is there."""
+        """Ask the receiver whether it is still receiving. A large database takes its time once it
+        is there."""
         self.moved_ns = self._peers.node.state.now_ns
         headers = self._peers.identity.headers(self._peers.peer_urls)
         self.peer.request("GET", RECEIVING, headers, b"", ASK_MS, self._told)
@@ -234,7 +235,7 @@ class Transfer:
         self._finish(False, why)
 
     def head(self, status: int, headers: Headers, now_ns: int) -> None:
-        """They answer."""
+        """Handle the head of the receiver's answer."""
         self._status = status
 
     def chunk(self, data: bytes, now_ns: int) -> None:

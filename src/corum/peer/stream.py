@@ -66,7 +66,7 @@ class OutStream:
 
     @property
     def attached(self) -> bool:
-        """Is there somebody to write to?"""
+        """Whether the stream has a reader."""
         return self.call is not None
 
     def attach(self, call: int, now_ns: int) -> None:
@@ -96,7 +96,7 @@ class OutStream:
             self._blocked_ns = now_ns
 
     def writable(self, now_ns: int) -> None:
-        """The reader has caught up: what waited goes, until it is slow again."""
+        """Send queued messages until the reader falls behind again."""
         self._blocked_ns = 0
         while self._waiting and not self._blocked_ns:
             self._write(self._writer.encode((self._waiting.popleft(),)), now_ns)

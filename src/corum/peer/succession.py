@@ -39,8 +39,8 @@ class Succession:
         """When to campaign; 0: there is no reason to."""
 
     def gone(self, member: int, now_ns: int) -> None:
-        """Both streams of `member` have ended, and nobody listens at its address; or it was
-        removed."""
+        """Handle a member that was removed, or whose streams ended and whose address refuses
+        connections."""
         state, members = self._state, self._members
         if member != state.leader or state.is_leader or state.stopping:
             return
@@ -54,7 +54,7 @@ class Succession:
         self._campaign_ns = now_ns + turn * self._tick_ns
 
     def tick(self, now_ns: int) -> None:
-        """Campaign when it is time to and nobody leads yet."""
+        """Campaign when it is due and there is still no leader."""
         if self._campaign_ns and now_ns >= self._campaign_ns:
             self._campaign_ns = 0
             if not self._state.leader:

@@ -19,7 +19,7 @@ HELD_MAX: Final = 64
 """Events that wait for names; further requests are refused."""
 KNOWN_MAX: Final = 256
 FITS_NS: Final = 60 * NS_PER_S
-"""So long names count as found out,"""
+"""How long a successful look-up is cached,"""
 UNFIT_NS: Final = 5 * NS_PER_S
 """and so long if they did not fit."""
 SAY_NS: Final = 60 * NS_PER_S

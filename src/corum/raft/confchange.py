@@ -1,4 +1,5 @@
-"""From one configuration to the next (diss. §4). Pure: nothing here sends, commits or elects.
+"""Computes the next configuration from a change (diss. §4). Pure: nothing here sends, commits or
+elects.
 
 A *simple* change alters at most one voter, so that old and new majorities overlap. Any other one
 goes through a *joint* configuration in which both the outgoing and the incoming voters must agree.
@@ -47,7 +48,7 @@ class Configuration:
         return bool(self.outgoing)
 
     def voters(self) -> frozenset[int]:
-        """Everybody who is asked for votes."""
+        """All members that vote."""
         return self.incoming | self.outgoing
 
     def conf_state(self) -> ConfState:

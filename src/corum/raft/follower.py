@@ -149,7 +149,7 @@ def _on_read_index_resp(raft: Raft, msg: Message) -> None:
 
 
 def _on_forget_leader(raft: Raft, msg: Message) -> None:
-    """Not with lease-based reads: the leader counts on our not voting during its lease."""
+    """Forget the leader, except with lease-based reads, which rely on followers not voting."""
     if raft.config.read_only != ReadOnly.LEASE_BASED:
         raft.leader = NO_MEMBER
 

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 
 def tick(raft: Raft) -> None:
-    """Heartbeats; once per election timeout a look at who is still there."""
+    """Send heartbeats, and check the quorum once per election timeout."""
     raft.heartbeat_elapsed += 1
     if raft.election_elapsed >= raft.config.election_ticks:
         raft.election_elapsed = 0

@@ -135,7 +135,8 @@ class Log:
     # Writing
 
     def append(self, entries: Sequence[Entry]) -> int:
-        """Put entries at their index, dropping what was there and after. Returns the last index."""
+        """Put entries at their index, replacing all entries from there on. Returns the last
+        index."""
         assert entries[0].index > self.committed, (
             f"entry {entries[0].index} would replace a committed one ({self.committed})"
         )
@@ -205,7 +206,7 @@ class Log:
         return entries
 
     def applied_to(self, index: int, size: int) -> None:
-        """The application has applied up to `index`; `size` bytes of what it was given."""
+        """Record that entries up to `index`, with `size` bytes, were applied."""
         assert self.applied <= index <= self.committed, f"applied {index}, {self}"
         self.applied = index
         self.applying = max(self.applying, index)
@@ -219,5 +220,5 @@ class Log:
 
 
 def entries_bytes(entries: Sequence[Entry]) -> int:
-    """Size for the limits of messages and of what is being applied."""
+    """Return the size that counts against the limits of messages and of applying."""
     return payload_bytes(entries) + ENTRY_OVERHEAD_BYTES * len(entries)

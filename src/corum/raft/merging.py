@@ -1,4 +1,4 @@
-"""Fewer messages that say the same: what leaves for one member in one go need not be told twice.
+"""Merges redundant messages that go to the same member in one batch.
 
 A leader says in one message that more is committed, and in the next what is new; a follower
 acknowledges one append after the other. Such a pair becomes one message, which its sender might as

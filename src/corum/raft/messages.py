@@ -15,14 +15,14 @@ from typing import Final
 from corum.values import value
 
 NO_MEMBER: Final = 0
-"""In place of a member id: nobody (no leader known, no vote cast)."""
+"""The member id for no known leader or no vote."""
 INDEX_MAX: Final = 2**64 - 1
 APPEND_THREAD: Final = 2**64 - 1
 """`Message.to` of storage-append work and `sender` of its answer (asynchronous storage writes)."""
 APPLY_THREAD: Final = 2**64 - 2
 """`Message.to` of storage-apply work and `sender` of its answer (asynchronous storage writes)."""
 NO_LIMIT: Final = 2**63 - 1
-"""In place of a size in bytes: unlimited."""
+"""The size in bytes that means unlimited."""
 ENTRY_OVERHEAD_BYTES: Final = 24
 """Counted for each entry beside its data: an upper bound of raftpb's tags and varints."""
 CAMPAIGN_TRANSFER: Final = b"CampaignTransfer"
@@ -286,7 +286,7 @@ class StepLocalMessage(RaftError):
 
 
 class StepPeerNotFound(RaftError):
-    """An answer from somebody who is not in the configuration."""
+    """An answer came from a member outside the configuration."""
 
 
 class MessageInvalid(RaftError):

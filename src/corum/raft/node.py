@@ -104,7 +104,7 @@ class Ready:
 
 @value
 class Status:
-    """A copy of what a member knows, for status calls and metrics."""
+    """A copy of a member's Raft state, for status calls and metrics."""
 
     id: int
     role: Role
@@ -146,7 +146,8 @@ class RawNode:
     )
 
     def __init__(self, config: Config, storage: LogStorage) -> None:
-        """A follower with what `storage` remembers. Raises ValueError for an invalid config."""
+        """Start as a follower with the state in `storage`. Raises ValueError for an invalid
+        config."""
         self.raft = Raft(config, storage, _ROLES)
         self._async = config.async_storage_writes
         self._soft_state = self.raft.soft_state()

@@ -41,7 +41,8 @@ class Inflights:
 
     @property
     def full(self) -> bool:
-        """At one of the two limits. A message may overshoot the bytes, then it is the last."""
+        """Whether the limit of messages or of bytes is reached. A message may overshoot the bytes,
+        then it is the last."""
         return len(self._queue) >= self._messages_max or self._bytes >= self._bytes_max
 
     def add(self, last_index: int, size: int) -> None:
@@ -156,7 +157,7 @@ class Progress:
                 self.paused_until_answer = True
 
     def acknowledged(self, index: int) -> bool:
-        """It has everything up to `index`. Was that news?"""
+        """Record that the follower has all entries up to `index`. Was that news?"""
         if index <= self.match:
             return False
         self.match = index
@@ -165,7 +166,7 @@ class Progress:
         return True
 
     def rejected(self, index: int, hint: int) -> bool:
-        """It lacks the entry at `index` that we sent after; `hint` is where logs may agree.
+        """Record that the follower lacks the entry at `index`; the logs may agree at `hint`.
 
         Sets `next` back and returns True, or False for an answer that is out of date.
         """

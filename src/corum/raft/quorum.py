@@ -35,7 +35,7 @@ def committed_index(voters: Collection[int], acked: Mapping[int, int]) -> int:
 
 
 def vote_result(voters: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
-    """Outcome among these voters; `votes` lacks those who have not answered.
+    """Return the outcome among these voters; `votes` holds the answers so far.
 
     An empty voter set has won, so that in a joint configuration the other half decides.
     """

@@ -173,7 +173,7 @@ class Raft:
         self._enter(Role.FOLLOWER, leader_id)
 
     def become_pre_candidate(self) -> None:
-        """Ask whether an election could be won, without disturbing anybody (diss. §9.6).
+        """Ask whether an election could be won, without raising the term (diss. §9.6).
 
         Neither term nor vote change: nothing is promised yet.
         """
@@ -409,7 +409,7 @@ class Raft:
     # Configuration
 
     def new_progress(self, is_learner: bool) -> Progress:
-        """For a member of which nothing is known: assume that it has the log, and is alive.
+        """Return the progress of an unknown member, assumed to be alive and up to date.
 
         Otherwise check-quorum could count it as silent before it had a chance to answer.
         """
@@ -458,7 +458,7 @@ def _on_hup(raft: Raft, msg: Message) -> None:
 
 
 def _on_vote_request(raft: Raft, msg: Message) -> None:
-    """Grant if we have not voted for somebody else and the log there is not behind ours.
+    """Grant the vote if it is still free and the candidate's log is up to date.
 
     A pre-vote for a later term is granted on the log alone: it promises nothing. Learners vote too:
     the candidate may know of a configuration in which this member is a voter.

@@ -12,7 +12,7 @@ PENDING_READS_MAX: Final = 4096
 
 
 class PendingRead:
-    """A request with the commit index when it came, and who has confirmed us since."""
+    """A read request, the commit index at its arrival, and the confirmations since."""
 
     __slots__ = ("acks", "index", "request")
 
@@ -37,7 +37,7 @@ class PendingReads:
         return len(self._reads)
 
     def add(self, context: bytes, request: Message, index: int, acks: dict[int, bool]) -> bool:
-        """Remember a request, and who confirms us by it; False if there are too many.
+        """Remember a request and its first confirmation; returns False if there are too many.
 
         A known context is not added twice.
         """

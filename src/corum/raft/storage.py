@@ -27,7 +27,7 @@ _CHUNK: Final = 512
 
 
 class StorageError(RaftError):
-    """The log cannot give what was asked for."""
+    """The log cannot provide the requested data."""
 
 
 class Compacted(StorageError):
@@ -100,7 +100,7 @@ class MemoryStorage:
         return self._hard_state, self._snapshot.conf_state
 
     def set_hard_state(self, hard_state: HardState) -> None:
-        """Remember what the WAL has; read again only by a new RawNode."""
+        """Remember the WAL's hard state; only a new RawNode reads it."""
         self._hard_state = hard_state
 
     def first_index(self) -> int:
@@ -131,7 +131,7 @@ class MemoryStorage:
         return self._snapshot
 
     def append(self, entries: list[Entry]) -> None:
-        """Put `entries` (consecutive) into the log; they replace what is at and after the first.
+        """Append consecutive `entries`, replacing all entries from the first one's index on.
 
         Entries at compacted indexes are skipped: they are in the snapshot.
         """
@@ -190,7 +190,7 @@ class MemoryStorage:
         return self._before + place + 1
 
     def compact(self, index: int) -> None:
-        """Forget entries up to and including `index`; at most what is applied. Raises Compacted.
+        """Forget the entries up to and including `index`, which must be applied. Raises Compacted.
 
         One memmove of what stays (8 bytes an entry) and the release of what goes.
         """

@@ -50,7 +50,7 @@ class Unstable:
         return self.snapshot
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Add entries; they replace what is here at and after the first of them."""
+        """Append entries, replacing all entries from the first one's index on."""
         first = entries[0].index
         place = first - self.offset
         assert place <= len(self.entries), f"gap: log ends at {self.last_index}, next is {first}"
@@ -87,7 +87,7 @@ class Unstable:
             self.snapshot_in_progress = False
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Nothing but this snapshot."""
+        """Replace all content with this snapshot."""
         self.entries = []
         self.offset = snapshot.index + 1
         self.offset_in_progress = self.offset

@@ -63,7 +63,7 @@ class RoundRobin:
 
 
 class LeastLoaded:
-    """The one with the smallest sum of what it reports as `load` and our requests under way.
+    """Picks the instance with the smallest sum of its reported `load` and our open requests.
 
     So a load is to be reported in requests, or in anything comparable. Instances with equal load
     take turns.

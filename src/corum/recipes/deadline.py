@@ -1,4 +1,4 @@
-"""When waiting is over, and what was waited for."""
+"""A deadline, with a description of the awaited thing."""
 
 from __future__ import annotations
 

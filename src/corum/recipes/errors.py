@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class RecipeError(Exception):
-    """A recipe that cannot do, or has not got, what it was asked for."""
+    """Base class of the recipes' errors."""
 
 
 class SessionExpired(RecipeError):

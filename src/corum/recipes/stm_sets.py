@@ -54,16 +54,16 @@ class Sets:
         self.reads: dict[bytes, KeyValue | None] = {}
         self.writes: dict[bytes, bytes | None] = {}
         self.revision = 0
-        """At which the first read took place; 0: none yet."""
+        """Revision of the first read; 0 before it."""
 
     def fetch(self, keys: Iterable[bytes], kvs: Iterable[KeyValue], revision: int) -> None:
-        """`kvs` is what there was of `keys` at `revision`."""
+        """Record `kvs` as the result of reading `keys` at `revision`."""
         found = {kv.key: kv for kv in kvs}
         self.fetched.update((key, found.get(key)) for key in keys)
         self.revision = self.revision or revision
 
     def missing(self, keys: Iterable[bytes]) -> list[bytes]:
-        """Those of `keys` that must be fetched before they can be read."""
+        """Return the `keys` that must be fetched before they can be read."""
         known = self.fetched.keys()
         if self.isolation is not Isolation.READ_COMMITTED:
             known |= self.reads.keys()

@@ -22,7 +22,7 @@ class Admission:
         """Bytes left of the quota at the beginning of this turn."""
 
     def begin_turn(self) -> None:
-        """Find out once what holds for all calls of a turn."""
+        """Compute the conditions that apply to all calls of this turn."""
         state = self._state
         self._writable = not (
             state.stopping or state.log_full or state.backend_full or self._alarms.corrupt

@@ -80,8 +80,8 @@ class NewerToken(EarlyToken):
 
 
 class NotCaughtUp(EarlyToken):
-    """This member has just started and may have missed changes of users: ask again when it has
-    published itself, as it has then applied what was committed before."""
+    """This member has just started and may have missed changes of users. Retry once it has
+    published itself, which proves that it has caught up."""
 
     def __init__(self) -> None:
         super().__init__(NEVER)
@@ -147,7 +147,7 @@ class Auth:
         self.operations = self._operations()
 
     def restore(self, backend: Backend) -> None:
-        """Take over what the backend holds."""
+        """Load the state from the backend."""
         self.store.restore(backend)
         self._choose_gate()
 
@@ -180,8 +180,9 @@ class Auth:
         return {each: self._applied(do) for each, do in changes.items()}
 
     def check_still_reads(self, user: str, key: bytes, range_end: bytes) -> None:
-        """May who began to read under this name go on? Raises AUTH_PERMISSION_DENIED; and for
-        nobody INVALID_AUTH_TOKEN, at which clients that know a user log in and begin anew."""
+        """Check that the user of an open stream may still read its keys. Raises
+        AUTH_PERMISSION_DENIED; and for nobody INVALID_AUTH_TOKEN, at which clients that know a user
+        log in and begin anew."""
         if self.store.enabled and not user:
             raise errors.INVALID_AUTH_TOKEN()
         self.store.check_read(Identity(user, self.store.revision), key, range_end)
@@ -273,7 +274,7 @@ class Auth:
                 again(None)
 
     def tick(self, now_ns: int) -> None:
-        """Tokens that nobody used and calls that waited long enough are gone."""
+        """Expire unused tokens and calls that have waited too long."""
         if isinstance(self.tokens, SimpleTokens):
             self.tokens.expire(now_ns)
         self.logins.tick(now_ns)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any, Final, TypeAlias
 
 METADATA_KEYS: Final = ("token", "authorization", "hasleader", "client-api-version")
-"""The headers that the transport is told to pass on; they come first, None for those not sent."""
+"""The headers that the transport passes on; they come first in `meta`, and are None if absent."""
 TOKEN: Final = 0
 AUTHORIZATION: Final = 1
 HAS_LEADER: Final = 2

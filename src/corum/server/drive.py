@@ -1,4 +1,4 @@
-"""The driver: what Raft is ready for becomes log writes, messages and applied entries.
+"""The driver: turns Raft's output into log writes, messages and applied entries.
 
 One log write is under way at a time. Everything that arrives meanwhile forms the next batch:
 requests of our own clients, those that other members forward to a leader, entries that a leader
@@ -41,7 +41,7 @@ LONE_STREAK: Final = 1
 
 
 WITH_THE_LAST: Final = 0
-"""In place of a token: nothing to write, durable as soon as the write before it is."""
+"""The token of an empty write, which is durable together with the previous one."""
 
 
 class Applies(Protocol):
@@ -63,7 +63,7 @@ class Installs(Protocol):
 
 
 class Follows(Protocol):
-    """Gets what Raft says about leaders and roles."""
+    """Receives Raft's changes of leader and role."""
 
     def changed(self, soft: SoftState, /) -> None: ...
     def roles_changed(self, changes: list[RoleChange], /) -> None: ...
@@ -111,7 +111,7 @@ class Driver:
         """The newest state, if it is not written: a commit index travels with the next write
         (etcd writes it at once, unsynced)."""
         self._was_alone = not raft.raft.peers
-        """At the last write."""
+        """Whether the member was alone at the last write."""
 
     @property
     def busy(self) -> bool:
@@ -120,7 +120,7 @@ class Driver:
 
     @property
     def wants_turn(self) -> bool:
-        """There is work that only waits for the next turn."""
+        """Whether work is waiting for the next turn."""
         return not self._silent and self.raft.has_ready()
 
     @property
@@ -129,7 +129,7 @@ class Driver:
         return self._log.full is not None or self._state.backend_full
 
     def synced(self, token: int, error: OSError | None, took_ns: int) -> None:
-        """The write with this token is durable: what waited for it may go on."""
+        """Resume the work that waited for the write with this token, which is durable."""
         if not self._log.synced(token, error, took_ns):
             return
         if not self._in_flight or self._in_flight[0][0] != token:
@@ -147,7 +147,7 @@ class Driver:
             self._write([])
 
     def pump(self, proposals: Proposals) -> None:
-        """Propose what is queued (unless a write is under way) and do what follows."""
+        """Propose the queued entries, unless a write is under way, and handle Raft's output."""
         log, raft = self._log, self.raft
         if (
             (proposals.queued or proposals.forwarded)
@@ -225,7 +225,7 @@ class Driver:
             self._read_confirmed(state.context, state.index)
 
     def _append(self, message: Message) -> None:
-        """Persist what a STORAGE_APPEND holds, then deliver its responses."""
+        """Persist a STORAGE_APPEND, then deliver its responses."""
         if message.snapshot is not None:
             # the entries must precede the snapshot's record in the log, and the hard state must
             # follow it
@@ -264,8 +264,8 @@ class Driver:
         return state is not None and (state.term, state.vote) != self._promised
 
     def _note_commit(self) -> None:
-        """The log has nothing else to do: a new commit index goes to the page cache, before anybody
-        hears of what was committed. Alone, the last member of a cluster knows it by no other way
+        """Write a new commit index to the page cache while the log is idle, before any answer
+        leaves. Alone, the last member of a cluster knows it by no other way
         (`--force-new-cluster`), nor that it has become the last one."""
         if self._log.idle and not (self._promises or self._silent):
             self._write([], here=True)

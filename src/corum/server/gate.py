@@ -89,7 +89,7 @@ class Gate:
         who: Callable[[Any], Identity],
         refuse: Callable[[Any, errors.EtcdError], None],
     ) -> None:
-        """`who(meta)` finds the caller, `refuse(call, error)` ends a read that may not be."""
+        """`who(meta)` identifies the caller; `refuse(call, error)` ends a forbidden read."""
         self._store = store
         self._lessor = lessor
         self._who = who
@@ -251,13 +251,13 @@ class Gate:
         self._owners.clear()
 
     def _may_empty_lease(self, who: Identity, lease: LeaseId) -> None:
-        """With keys, the right to write them decides; without, the lease is its owner's. etcd lets
-        anybody end it, before the owner can attach a key."""
+        """Require write access to the lease's keys, or ownership if it has none. etcd lets anybody
+        end it, before the owner can attach a key."""
         if lease in self._lessor and not self._lessor.keys(lease) and not self._is_admin(who):
             raise errors.AUTH_PERMISSION_DENIED()
 
     def _may_lease(self, who: Identity, lease: int, write: bool) -> None:
-        """A lease without keys is anybody's, and an admin's revision may be old (as etcd)."""
+        """As in etcd, any user may use a lease without keys, and an admin's revision may be old."""
         keys = self._lessor.keys(LeaseId(lease)) if LeaseId(lease) in self._lessor else ()
         if keys and not self._is_admin(who):
             self._store.check_lease(who, keys, write=write)

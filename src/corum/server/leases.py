@@ -54,7 +54,7 @@ class Leases:
         *,
         checkpoints: bool,
     ) -> None:
-        """`extend_ns`: what a new leader adds to the remaining TTL of every lease."""
+        """`extend_ns`: the time that a new leader adds to every lease's remaining TTL."""
         self._state = state
         self.lessor = lessor
         self._reads = reads
@@ -167,7 +167,8 @@ class Leases:
         done(response)
 
     def tick(self, now_ns: int) -> None:
-        """Propose what is due; does nothing between two checks or on a follower."""
+        """Propose due revocations and checkpoints; does nothing between two checks or on a
+        follower."""
         if self._ending:
             self._ask_again(now_ns)
         if not self.primary or now_ns < self._next_check_ns:

@@ -1,4 +1,4 @@
-"""Passwords at work: bcrypt in workers of its own, fair to all, and slow to who guesses.
+"""Runs bcrypt in its own workers, shares them fairly, and slows down password guessing.
 
 A check takes 50 ms of a processor. The first of each user and address goes before the second of
 any, so that a guesser holds up nobody else. Right passwords are answered at once; wrong ones ever
@@ -24,7 +24,7 @@ SUSPECT_MAX: Final = 32
 REMEMBERED_MAX: Final = 10_000
 FREE_OF_USER: Final = 3
 FREE_OF_ADDRESS: Final = 20
-"""So many failures cost nothing."""
+"""Failures that are not delayed."""
 DELAY_NS: Final = 100 * NS_PER_MS
 DELAY_MAX_NS: Final = 5 * NS_PER_S
 FORGET_NS: Final = 300 * NS_PER_S
@@ -38,7 +38,7 @@ Done: TypeAlias = Callable[[Any], None]
 
 @value
 class Visitor:
-    """Somebody with a password: the name that they give, and the IP address they have."""
+    """A client that logs in: the name that it gives, and its IP address."""
 
     user: str = ""
     address: str = ""
@@ -160,5 +160,5 @@ ANYBODY: Final = Visitor("", "*")
 
 
 def address_of(peer: Any) -> str:
-    """The IP address of the other end of a connection; "" where nobody knows."""
+    """Return the IP address of a connection's other end, or "" if unknown."""
     return "" if peer is None else peer.address.rpartition(":")[0].strip("[]")

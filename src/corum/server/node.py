@@ -195,7 +195,7 @@ class Node:
         self.v2.recover(self.raft_storage.snapshot().data)
 
     def _make_membership(self) -> None:
-        """Create the parts that change members and that hear of a new leader."""
+        """Create the parts that handle changes of members and of the leader."""
         config, state, members, ports = self.config, self.state, self.members, self.ports
         self.reconfiguration = Reconfiguration(
             state,
@@ -346,7 +346,7 @@ class Node:
         )
 
     def _make_driver(self) -> None:
-        """Create the parts that carry out what Raft asks for, and those that act in each turn."""
+        """Create the parts that handle Raft's output, and those that run in each turn."""
         config, state, ports = self.config, self.state, self.ports
         self.driver = Driver(
             self.raft,

@@ -14,7 +14,7 @@ Message = bytes | list[bytes]
 
 
 def whole(message: Message) -> bytes:
-    """For those who cannot do with pieces."""
+    """Join the pieces of a message."""
     return message if isinstance(message, bytes) else b"".join(message)
 
 
@@ -86,7 +86,7 @@ class Outbox:
             call.fail(error)
 
     def finish(self, call: int) -> None:
-        """End a stream with OK after what was sent."""
+        """End a stream with OK, after its queued messages."""
         self.failures.append((call, GRPC_OK, ""))
 
     def flush(self, transport: Answers) -> Sequence[int]:

@@ -77,7 +77,7 @@ class NodeConfig:
 
     @property
     def message_bytes_max(self) -> int:
-        """The longest gRPC message: a request with what belongs to it."""
+        """The longest gRPC message: the largest request plus overhead."""
         return self.request_bytes_max + 512 * KIB
 
     @property
@@ -160,7 +160,7 @@ class Log(Protocol):
         ...
 
     def retry(self, now_ns: int) -> None:
-        """Every tick: write again what the disk had no space for."""
+        """Repeat writes that failed for lack of space; called every tick."""
         ...
 
     def synced(self, token: int, error: OSError | None, took_ns: int) -> bool:
@@ -200,7 +200,7 @@ class Ports(Protocol):
     def dice(self) -> random.Random: ...
     @property
     def secrets(self) -> random.Random:
-        """Random numbers that nobody can predict (tokens)."""
+        """Unpredictable random numbers, for tokens."""
         ...
 
     def transition(self, level: str, message: str, **fields: object) -> None:
@@ -220,8 +220,7 @@ class Ports(Protocol):
         ...
 
     def leaderless(self) -> None:
-        """There has been no leader for several election timeouts: streams of clients that demand a
-        leader end."""
+        """End the streams that require a leader, after several election timeouts without one."""
         ...
 
     def bug(self, where: str, error: Exception) -> None:
@@ -245,5 +244,5 @@ class Ports(Protocol):
         ...
 
     def fatal(self, message: str, error: BaseException) -> None:
-        """The member cannot go on: stop the process, answer nobody."""
+        """Stop the process without answering any call."""
         ...

@@ -46,8 +46,8 @@ class NodeState:
         """Monotonic time at which this turn began."""
         self.stopping = False
         self.published = False
-        """The cluster has heard of this start, so what was committed before is applied: this member
-        knows the users and members as they are."""
+        """Whether this start is published. All earlier entries are applied then, so the users and
+        members are up to date."""
         self.log_full = False
         """The log's disk has no space left: writes are refused until it has."""
         self.backend_full = False
@@ -82,14 +82,14 @@ class NodeState:
 
     @property
     def backend_position(self) -> tuple[int, int]:
-        """Index and term of the last entry in the backend: ahead of what is applied while a restart
-        replays entries that the backend has already."""
+        """Index and term of the last entry in the backend; ahead of the applied index during a
+        replay."""
         if self.applied_index < self.consistent_index:
             return self.consistent_index, self.consistent_term
         return self.applied_index, self.applied_term
 
     def follow(self, soft: SoftState) -> None:
-        """Raft says who leads, and what this member is."""
+        """Record the leader and this member's role from Raft."""
         self.leader, self.role = soft.leader, soft.role
         self.is_leader = soft.role == Role.LEADER
 

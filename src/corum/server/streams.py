@@ -1,4 +1,4 @@
-"""Open streams of clients: the part that feeds each hears when its client is slow or gone."""
+"""Notifies the source of each open stream when its client is slow or gone."""
 
 from __future__ import annotations
 

@@ -47,7 +47,7 @@ class Timeouts:
         return not self._network.peers.active_since(leader)
 
     def tick(self, now_ns: int) -> None:
-        """End what is late; ask again for read indexes that did not come."""
+        """Time out late requests, and repeat unanswered read-index requests."""
         for waiter in self._proposals.overdue(now_ns):
             self._end(waiter)
         for _, call, _, _ in self._reads.overdue(now_ns):

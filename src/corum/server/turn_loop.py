@@ -78,7 +78,7 @@ class TurnLoop:
                 self.ticks.join(self.state.now_ns)
 
     def end(self) -> None:
-        """Everything that follows from what arrived since `begin`."""
+        """Process everything that arrived since `begin`."""
         now_ns = self.state.now_ns
         if now_ns >= self.ticks.next_ns:
             self.ticks.tick(now_ns)
@@ -102,7 +102,7 @@ class TurnLoop:
         proposals.held = self.commits.backlogged or self.timeouts.leader_is_lost
 
     def _answer(self, now_ns: int) -> None:
-        """Serve the reads that are due, do the upkeep, and hand over what was answered."""
+        """Serve the reads that are due, do the upkeep, and send the answers."""
         reads = self.reads.ready(self.state.applied_index)
         if reads:
             self.ranges.timed(self.auth.gate.serve, reads)

@@ -117,7 +117,7 @@ class V2:
             self.propose(request, None, nobody_waits)
 
     def told(self) -> list[Waiter]:
-        """Waiters that have something to hear."""
+        """Return the waiters that have new events."""
         return self.store.hub.take_told()
 
 
@@ -192,5 +192,5 @@ def request_of(message: Any) -> tuple[int, Request]:
 
 
 def _text(found: Any) -> str:
-    """Go members propose what is no UTF-8, too, and protobuf gives that as bytes."""
+    """Convert a field to text: protobuf returns bytes when a Go member sent invalid UTF-8."""
     return found if isinstance(found, str) else text_of(found)

@@ -63,7 +63,7 @@ class Guard:
         self._runs: dict[int, str] = {}
         """The version of members that must not be sent v2 requests; "" of those that may."""
         self._unknown: dict[int, int] = {}
-        """Since when (ns) others are on the list of whom nothing was heard."""
+        """Since when (ns) some members' versions have been unknown."""
         self._held: deque[tuple[Request, Any, Answer, int]] = deque()
         self._v2_at = 0  # index of the last entry with a v2 request
         self._looked_at = 0  # index of the last examined entry
@@ -115,7 +115,7 @@ class Guard:
         return True
 
     def tick(self, now_ns: int) -> None:
-        """Let go what waits, once it is known what will become of it."""
+        """Propose or refuse the held requests, once that can be decided."""
         if not self._held:
             return
         refusal, may_end = self._doubt()
@@ -183,7 +183,7 @@ def refused(why: str) -> errors.EtcdError:
 
 
 def numbers_of(version: str) -> tuple[int, int]:
-    """Major and minor of "3.6.1"; (0, 0) of what is no version."""
+    """Return major and minor of a version like "3.6.1", or (0, 0) if it is invalid."""
     parts = version[:99].split(".")
     if len(parts) < 2 or not (parts[0].isdecimal() and parts[1].isdecimal()):
         return 0, 0

@@ -13,7 +13,7 @@ from corum.v2store import Request, V2Error
 
 
 class V2Members:
-    """Writes what the log says of members, and reads what it said so far."""
+    """Mirrors the log's member changes in the v2 store, and reads them back."""
 
     def __init__(
         self, store: v2store.Store, members: Members, unix_time_ns: Callable[[], int]

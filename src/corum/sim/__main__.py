@@ -20,7 +20,7 @@ from corum.sim.simulation import Simulation
 
 STORY_LINES = 25
 Outcome = tuple[int, str, str, Counter[str]]
-"""(seed, hash of its trace, what went wrong, what it was about)."""
+"""(seed, hash of its trace, failure, coverage counts)."""
 
 
 def main() -> int:
@@ -75,7 +75,7 @@ def _outcomes(jobs: list[tuple[int, int, bool, int, bool]], processes: int) -> I
 
 
 def run(seed: int, members: int, steps: bool, story: int, plain: bool = False) -> Outcome:
-    """One seed; `plain`: without what only some seeds have."""
+    """Run one seed; `plain` turns the optional features off."""
     say = print if steps else None
     if members == 1:
         simulation: Simulation | ClusterSimulation = Simulation(seed, say=say)

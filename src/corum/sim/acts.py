@@ -91,7 +91,8 @@ class Acts(Generic[W]):
         return after
 
     def watchers_get_to(self, revision: int) -> None:
-        """Every watch hears of everything, or that there is nothing."""
+        """Wait until every watch has reached `revision`, by events or by a progress
+        notification."""
         streams = [self.workload.auditor, *self.workload.watchers]
         for stream in streams:
             spawn(self._hurry(stream, revision))
@@ -112,7 +113,7 @@ class Acts(Generic[W]):
         check_hashes(history, workload.operations)
 
     def _hurry(self, stream: WatchStream, revision: int) -> Process:
-        """Have a stream tell how far it is, so that silence can be told from loss."""
+        """Request progress on a stream, to distinguish silence from lost events."""
         stream.patience_ns = 0
         while True:
             stream.ask_progress(revision)

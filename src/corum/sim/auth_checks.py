@@ -20,12 +20,12 @@ from corum.sim.world import Violation
 from corum.values import NS_PER_MS
 
 CALM_NS: Final = 500 * NS_PER_MS
-"""All members have applied what was answered so long ago."""
+"""All members have applied a change this long after its answer."""
 DENIED: Final = errors.AUTH_PERMISSION_DENIED.text
 
 
 def check_auth(auth: AuthWorkload) -> None:
-    """Nothing was permitted after its end had been acknowledged. Raises Violation."""
+    """Check that no permission worked after its revocation was acknowledged. Raises Violation."""
     for user, attempt, token in auth.attempts:
         found_later = attempt.is_unknown and attempt.revision  # in the history
         if not (attempt.succeeded or found_later):
@@ -65,7 +65,7 @@ def _may_be_valid(facts: Facts, user: str, token: Operation, attempt: Operation,
 
 
 def probe(auth: AuthWorkload, client: Client) -> Generator[Later, Any, bool]:
-    """When nothing fails, users may do what their rights say, and nothing else; False: ask again.
+    """Check that users can do exactly what their rights allow; returns False to be retried.
 
     Raises Violation.
     """
@@ -109,7 +109,7 @@ Rights: TypeAlias = dict[str, list[tuple[bytes, bytes]]]
 
 
 def _rights_of(client: Client, user: str) -> Generator[Later, Any, Rights | None]:
-    """The ranges that a user may read and write, as root is told."""
+    """Ask as root for the ranges that a user may read and write."""
     found: Rights = {READ: [], WRITE: []}
     listed: Operation = yield client.ask("Auth/UserGet", rpc.AuthUserGetRequest(name=user))
     if listed.text == errors.USER_NOT_FOUND.text:

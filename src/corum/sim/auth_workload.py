@@ -45,7 +45,7 @@ ROOTS_META: Final = (*META[:5], Certificate(), *META[6:])
 
 
 class AuthWorkload:
-    """The warden, who changes rights, and the users, who try what they may do."""
+    """An admin that changes rights, and users that try them out."""
 
     def __init__(
         self, world: World, client: Callable[[str], Client], new_value: Callable[[], bytes]
@@ -53,7 +53,7 @@ class AuthWorkload:
         self.world = world
         self.facts = Facts()
         self.attempts: list[tuple[str, Operation, Operation | None]] = []
-        """(user, what they did, the Authenticate whose token they had)."""
+        """(user, operation, the Authenticate that gave the token)."""
         self.passwords: dict[str, list[str]] = {each: [] for each in USERS}
         self._tokens: dict[str, Operation] = {}
         """Each user's newest."""
@@ -106,7 +106,7 @@ class AuthWorkload:
         makes: Iterable[Fact] = (),
         ends: Iterable[Fact] = (),
     ) -> Process:
-        """Until there is an answer, or several times; with what becomes true and false by it."""
+        """Send a request with retries, and record the facts that it makes true and false."""
         makes, ends = list(makes), list(ends)
         for _ in range(TRIES):
             done: Operation = yield client.ask(name, request, PATIENCE_NS)
@@ -156,7 +156,7 @@ class AuthWorkload:
         return self.world.dice.choice([ALL, *[(key, "") for key in KEYS]])
 
     def _grant_right(self, client: Client, role: str = "") -> Process:
-        """It takes the place of another right to the same range."""
+        """Grant a right, replacing any other for the same range."""
         dice = self.world.dice
         role, (key, end) = role or dice.choice(ROLES), self._bounds()
         kind = dice.choice(tuple(KINDS))
@@ -209,7 +209,7 @@ class AuthWorkload:
         return [("tokens", user), *self.facts.known(("password", user))]
 
     def _delete_user(self, client: Client) -> Process:
-        """And comes back without roles."""
+        """Delete a user and create it again without roles."""
         user = self.world.dice.choice(USERS)
         ends = [*self._log_ins(user), *[("role", user, role) for role in ROLES]]
         request = rpc.AuthUserDeleteRequest(name=user)
@@ -218,7 +218,7 @@ class AuthWorkload:
         yield from self._grant_role(client, user)
 
     def _delete_role(self, client: Client) -> Process:
-        """And comes back without rights, and with nobody."""
+        """Delete a role and create it again without rights or users."""
         role = self.world.dice.choice(ROLES)
         ends = [*self.facts.known(("right", role)), *[("role", user, role) for user in USERS]]
         request = rpc.AuthRoleDeleteRequest(role=role)

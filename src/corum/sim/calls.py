@@ -143,7 +143,7 @@ class Network:
         return call
 
     def forward(self, call: Call, event: tuple[Any, ...]) -> None:
-        """To the member, behind what this call sent before."""
+        """Deliver an event to the member, after this call's earlier ones."""
         if call.number not in self._calls:
             return
         world, server = self._world, self._server
@@ -238,7 +238,7 @@ class Network:
         self._move(call)
 
     def server_died(self) -> None:
-        """The server has died: a part of what was on its way arrives, then every call ends."""
+        """Deliver some of the messages in flight, then end every call."""
         calls, self._calls = self._calls, {}
         for call in calls.values():
             survivors = self._world.between(0, len(call.pending))

@@ -59,7 +59,7 @@ class Attribution:
         )
 
     def _acknowledged(self) -> list[int]:
-        """For each revision the ticket at which somebody knew of it, or of a later one."""
+        """Return for each revision the ticket at which a client first saw it or a later one."""
         known = [FOREVER] * (self.history.revision + 2)
         for revision, (ticket, _) in self._auditor.seen.items():
             known[revision] = ticket
@@ -82,7 +82,7 @@ class Attribution:
         operation.revision = revision
 
     def _by_value(self, revision: int) -> bool:
-        """Values are unique: a revision with a put tells who wrote it."""
+        """Match revisions to their puts by value, which is unique."""
         events = self.history.revisions[revision]
         values = [event.value for event in events if event.value is not None]
         if not values:
@@ -128,7 +128,8 @@ class Attribution:
         return step.events == events
 
     def _match(self, revisions: list[int]) -> None:
-        """The rest: leases that ended, or requests nobody heard of again; each at most once."""
+        """Match the remaining revisions to expired leases or unanswered requests, each at most
+        once."""
         history = self.history
         candidates: dict[int, list[tuple[int, Operation | None]]] = {}
         for revision in revisions:
@@ -204,7 +205,7 @@ def _without_header(response: Any) -> Any:
 
 
 def expect_answer(operation: Operation, step: Step) -> None:
-    """The answer must be what the model says at this step."""
+    """Check the answer against the model at this step."""
     expected = step.run(operation.request)
     if operation.succeeded and _without_header(operation.response) != expected:
         raise Violation(
@@ -294,7 +295,7 @@ def _check_compactions(operations: Sequence[Operation]) -> None:
 
 
 def check_alarms(operations: Sequence[Operation], alarmed: Sequence[tuple[int, int]]) -> None:
-    """While there was an alarm nobody put or granted anything. Raises Violation."""
+    """Check that no put or grant succeeded during an alarm. Raises Violation."""
     for operation in operations:
         if not operation.succeeded or operation.name not in ("KV/Put", "Lease/LeaseGrant"):
             continue

@@ -42,7 +42,7 @@ def url_of(name: str) -> str:
 
 
 class Cluster:
-    """Every machine that ever was, and what holds between them."""
+    """All machines of a run, and the invariants between them."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class Cluster:
         pre_vote: bool = True,
         meta: tuple[Any, ...] = META,
     ) -> None:
-        """`meta`: what transports say of clients."""
+        """`meta`: the transport's description of the clients."""
         self.world = world
         self.meta = meta
         self.config = config
@@ -102,7 +102,7 @@ class Cluster:
         return f"m{self._named}"
 
     def join(self, name: str, cluster: int, listed: Sequence[Any], member: int) -> Machine:
-        """Start a machine that the cluster has been told of: `listed` are rpc.Member."""
+        """Start the machine of an added member; `listed` are rpc.Member."""
         members = tuple(
             Member(MemberId(one.ID), list(one.peerURLs), one.isLearner, one.name) for one in listed
         )
@@ -126,7 +126,7 @@ class Cluster:
 
     @property
     def up(self) -> list[Machine]:
-        """Those of them that run."""
+        """The running machines."""
         return [each for each in self.members if each.is_up]
 
     @property
@@ -147,7 +147,7 @@ class Cluster:
         return next(each for each in self.machines if each.name == name)
 
     def latest_unix_ns(self) -> int:
-        """The latest wall time that any member was ever told."""
+        """The latest wall time that any member has read."""
         return max(each.latest_unix_ns for each in self.machines)
 
     # ---- what must hold
@@ -193,7 +193,7 @@ class Balancer:
         return at
 
     def _moving_on(self, on_end: OnEnd) -> OnEnd:
-        """After a failure another machine is tried."""
+        """Switch to another machine after a failure."""
 
         def ended(code: int, text: str) -> None:
             if code:

@@ -35,7 +35,7 @@ from corum.values import NS_PER_MS, NS_PER_S
 ACT_NS: Final = 900 * NS_PER_S
 """Virtual time that an act may take."""
 CONVERGED_NS: Final = 60 * NS_PER_S
-"""After which all members must hold the same, when nothing fails."""
+"""Time without faults after which all members must hold the same state."""
 LATE_ANSWERS_NS: Final = 10 * NS_PER_S
 """Time for the writes that their clients sent without waiting."""
 FORWARDED_NS: Final = NS_PER_S
@@ -72,7 +72,7 @@ def random_conditions(world: World) -> Conditions:
 
 
 def random_faults(world: World) -> Faults:
-    """From none to a crash every few hundred effects of a member."""
+    """Choose fault rates, from none to a crash every few hundred effects of a member."""
     dice = world.dice
     return Faults(
         crash=dice.choice((0.0, 0.0, 0.0005, 0.002)),
@@ -98,7 +98,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         say: Callable[[str], None] | None = None,
         features: Features | None = None,
     ) -> None:
-        """`features`: instead of what the seed says."""
+        """`features` overrides the seed's choice."""
         self.world = World(seed, say)
         self.features = features or random_features(seed)
         dice = self.world.dice
@@ -260,7 +260,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         self.act(is_back, "the cluster does not come back to its version", CONVERGED_NS)
 
     def _probe_rights(self, client: Client) -> Generator[Later, Any, bool]:
-        """At the leader, as learners answer nobody."""
+        """Probe at the leader, since learners refuse the requests."""
         leader, auth = self.cluster.leader, self.workload.auth
         assert auth is not None, "without authentication"
         if leader is not None:
@@ -277,7 +277,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         self._until("nobody may write", self._writes)
 
     def _writes(self, client: Client) -> Generator[Later, Any, bool]:
-        """Another value each time: what is refused now may be carried out nevertheless."""
+        """Try a put, with a new value each time: a refused put may still be applied."""
         request = rpc.PutRequest(key=KEYS[0], value=self.workload.value())
         written: Operation = yield client.ask("KV/Put", request, self.patience_ns)
         return written.succeeded

@@ -1,4 +1,4 @@
-"""The clients of a cluster: those of one member, each at any member, and those who change it."""
+"""The clients of a cluster: the usual ones, spread over the members, and its administrators."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class ClusterWorkload(Workload):
         self.alarmed: list[tuple[int, int]] = []
         """Times (tickets) in which there was an alarm."""
         self._disarms_late = False
-        """An alarm may end at any time, as nobody knows what became of a request for that."""
+        """Whether an unanswered request may still end an alarm at any time."""
         self.auth: AuthWorkload | None = None
         if features.auth:
             self.auth = AuthWorkload(world, self.client, self.value)
@@ -86,7 +86,7 @@ class ClusterWorkload(Workload):
         return found
 
     def processes(self) -> list[Process]:
-        """Those of one member, and some more."""
+        """Return the processes of a single member's run, plus those for clusters."""
         found = super().processes()
         found.append(self._tenant(self.client("tenant2")))
         found.append(self._mover(self.client("mover")))
@@ -103,7 +103,7 @@ class ClusterWorkload(Workload):
         return found
 
     def busy(self) -> bool:
-        """Is anybody at work, of those who end by themselves?"""
+        """Whether any finite process is still running."""
         return any(each is not None and each.running for each in (self, self.v2, self.auth))
 
     def calm_down(self) -> None:
@@ -168,7 +168,7 @@ class ClusterWorkload(Workload):
             yield from self._promote(client)
 
     def _mover(self, client: Client) -> Process:
-        """Has the leader hand over to somebody."""
+        """Ask the leader to hand over."""
         self.running += 1
         for _ in range(self._moves):
             yield client.sleep(self.world.delay(NS_PER_S))
@@ -184,7 +184,7 @@ class ClusterWorkload(Workload):
         self.running -= 1
 
     def _guard(self, client: Client) -> Process:
-        """Users and roles come and go; nobody is asked for them."""
+        """Add and delete users and roles while authentication is off."""
         dice = self.world.dice
         for _ in range(self._guarded):
             yield client.sleep(self.world.delay(2 * self._think_ns))
@@ -234,8 +234,8 @@ class ClusterWorkload(Workload):
             yield from self.adopt(client)
 
     def adopt(self, client: Client) -> Generator[Later, Any, bool]:
-        """Start the machines of members that nobody has started: of additions without an answer.
-        Did the cluster say who its members are?"""
+        """Start the machines of members whose addition was not answered. Did the cluster say who
+        its members are?"""
         request = rpc.MemberListRequest(linearizable=True)
         listed: Operation = yield client.ask("Cluster/MemberList", request, 10 * NS_PER_S)
         is_current = listed.succeeded

@@ -1,4 +1,4 @@
-"""Counts of the faults that struck in a run and of what members had to do.
+"""Counts the faults of a run and the members' reactions.
 
 They show which faults the seeds do not exercise.
 """
@@ -45,18 +45,18 @@ MARKS: Final = (
     ("alarm raised", "alarms"),
     ("etcdserver: request timed out", "requests that time out"),
 )  # fmt: skip
-"""(part of a line, what it counts for)."""
+"""(part of a trace line, name of its counter)."""
 
 
 def counted(line: str, counts: Counter[str]) -> None:
-    """Add what a line of the story tells."""
+    """Count the events in one line of the trace."""
     for part, name in MARKS:
         if part in line:
             counts[name] += 1
 
 
 def summary(runs: Iterable[Counter[str]]) -> str:
-    """For each of them the share of runs that have it, and how often it comes in one on average."""
+    """Report for each counter the share of runs that have it, and its average per run."""
     every = list(runs)
     names = dict.fromkeys([name for _, name in MARKS] + [name for run in every for name in run])
     lines = [f"{'':34}{'runs':>6}{'each':>8}"]

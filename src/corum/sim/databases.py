@@ -26,7 +26,7 @@ class ImageDatabase(Database):
         self.page_bytes = self._meta.page_bytes
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing: there is no file."""
 
 
 class SimBackend(MemoryBackend):
@@ -46,7 +46,7 @@ class SimBackend(MemoryBackend):
 
 
 class Databases:
-    """`receptions.Keeper`, and what `member.received` does at install and at the start."""
+    """The simulated form of `daemon.received_databases`, and a `receptions.Keeper`."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -57,10 +57,10 @@ class Databases:
         return _File()
 
     def discard(self, file: object) -> None:
-        """It will not be whole."""
+        """Drop an incomplete database."""
 
     def keep(self, file: Any, index: int) -> int:
-        """It is whole."""
+        """Keep a complete database."""
         self._machine.effect("database: before it is kept")
         self._machine.disk.databases[index] = bytes(file)
         self._machine.effect("database: kept")
@@ -96,7 +96,7 @@ class Databases:
                 del kept[each]
 
     def take_over(self, backend: SimBackend, index: int, term: int) -> None:
-        """At the start: a crash came between a snapshot's record and its backend."""
+        """Install a snapshot's backend at the start, after a crash that followed its log record."""
         self._machine.effect("boot: before a database is taken over")
         backend.adopt(self._made(index, term))
         self._machine.effect("boot: a database was taken over")
@@ -106,6 +106,6 @@ class _File(bytearray):
     """Open for writing."""
 
     def write(self, *pieces: bytes) -> None:
-        """At its end."""
+        """Append the data."""
         for data in pieces:
             self += data

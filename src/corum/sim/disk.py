@@ -58,7 +58,7 @@ class Segment:
         self.sync()
 
     def cut_to(self, size: int) -> None:
-        """Forget what is behind `size`; synced."""
+        """Truncate to `size`, durably."""
         self.data = bytearray(self.image(size)[:size])
         self.dropped = [(start, min(end, size)) for start, end in self.dropped if start < size]
         self.sync()
@@ -127,7 +127,7 @@ class Disk:
             raise OSError(errno.ENOSPC, NO_SPACE)
 
     def segment(self, sequence: int) -> Segment:
-        """By its number, which also is its descriptor."""
+        """Return a segment by its number, which is also its descriptor."""
         return next(one for one in self.segments if one.name.sequence == sequence)
 
     def power_failure(self) -> None:

@@ -12,9 +12,9 @@ from typing import Final
 from corum.values import value
 
 QUOTAS: Final = (28, 30, 34)
-"""kiB; an empty backend has 20, what is left after all compactions 24 or 28."""
+"""Quotas in kiB; an empty backend has 20, and a fully compacted one 24 or 28."""
 QUOTA_WITH_AUTH_MIN: Final = 64
-"""Nothing is compacted that was not watched, and who watched may have lost the right to."""
+"""Compaction waits for the watchers, which may have lost their permission."""
 
 
 @value
@@ -29,11 +29,11 @@ class Features:
     """Quota of each member's backend; 0: unlimited."""
     downgrades: bool = False
     promotions: bool = False
-    """Somebody has learners promoted until it is done."""
+    """Whether a client retries the promotion of learners."""
 
     @property
     def crowded(self) -> bool:
-        """There are clients of other kinds, so fewer of the usual ones will do."""
+        """Whether there are special clients, so that the usual ones can do less."""
         return self.v2 or self.auth
 
 
@@ -41,7 +41,7 @@ PLAIN: Final = Features()
 
 
 def random_features(seed: int) -> Features:
-    """Those of a seed."""
+    """Choose the features of a seed."""
     dice = Random(f"features of {seed}")
     v2, auth = dice.random() < 0.3, dice.random() < 0.25
     quota_kib = dice.choice(QUOTAS) if dice.random() < 0.25 else 0

@@ -19,7 +19,7 @@ from corum.sim.world import Violation
 from corum.values import value
 
 NEVER: Final = 1 << 62
-"""The end of an operation whose outcome nobody knows."""
+"""The end time of an operation with an unknown outcome."""
 TRIES_MAX: Final = 200_000
 """Steps of a search; a history that needs more is left undecided."""
 
@@ -53,7 +53,7 @@ Effects: TypeAlias = "tuple[Effect, ...]"
 
 @value
 class OnKey:
-    """An operation as one key sees it: what it may have found and done, one of `ways`."""
+    """An operation's possible reads and writes of one key; one of `ways` happened."""
 
     invoked: int
     returned: int
@@ -194,7 +194,7 @@ def _ways(operation: Operation, key: bytes) -> list[Effects]:
 
 
 def _effects(request: Any, response: Any, key: bytes) -> Iterator[Effect]:
-    """The effects of one request: what it read and wrote. Without a `response`, what it may have
+    """Return the reads and writes of one request. Without a `response`, what it may have
     written."""
     if not _touches(request, key):
         return

@@ -33,7 +33,7 @@ class Machine(Protocol):
     """How long an fdatasync takes, typically."""
 
     def effect(self, name: str) -> None:
-        """Something outside is about to change, or just has; the machine may die here."""
+        """Mark a point around an external effect, at which the machine may crash."""
         ...
 
     def later(self, delay_ns: int, action: Callable[[], None]) -> None:
@@ -107,7 +107,7 @@ class SimWal(Wal):
             self._offset, self._crc = len(cut.header), cut.crc
 
     def release_to(self, index: int) -> None:
-        """Unlock what holds only older entries."""
+        """Release the segments that hold only older entries."""
         needed = 0
         for place, (segment, _) in enumerate(self._held):
             if segment.first_index <= index:
@@ -116,11 +116,11 @@ class SimWal(Wal):
         self._machine.disk.held_from = self._held[0][0].sequence
 
     def drop_unsynced(self, offset: int) -> None:
-        """After a failed sync."""
+        """Cut off the unsynced bytes after a failed sync."""
         self._machine.disk.segment(self._held[-1][1]).cut_to(offset)
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing: there is no file."""
 
 
 class SimCut(Cut):
@@ -227,7 +227,7 @@ class SimWriter:
             self._error = None
 
     def close(self) -> None:
-        """Nothing to join."""
+        """Do nothing: there is no thread."""
 
 
 # ---- booting, as `corum.wal` does it with files

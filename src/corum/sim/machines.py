@@ -100,7 +100,7 @@ class LateFront:
         self._machine.meet_front().request(*request)
 
     def chunk(self, call: int, data: bytes, /) -> bool:
-        """Nobody opens a websocket here."""
+        """The simulator has no websockets."""
         return False
 
     def writable(self, call: int, /) -> bool:
@@ -168,12 +168,12 @@ class Machine(SimMember):
         self.databases = Databases(self)
         self.is_removed = False
         self._has_left = False
-        """It was removed, and ended for that: nothing starts it again."""
+        """Whether the member stopped after its removal; it is not restarted."""
         self.wall_offset_ns = 0
         self.latest_unix_ns = 0
-        """The latest wall time that this machine ever told."""
+        """The latest wall time read on this machine."""
         self.away_until_ns = 0
-        """It does not boot before."""
+        """The earliest time of the next boot."""
         self._paused_until_ns = 0
         self._held: list[Callable[[], None]] = []
         """Work that is due while the process stands still."""
@@ -218,7 +218,7 @@ class Machine(SimMember):
         self.away_until_ns = self.world.now_ns + duration_ns
 
     def come_back(self) -> None:
-        """It is away no longer than from any crash."""
+        """End a long absence, leaving only the usual restart time."""
         self.away_until_ns, incarnation = 0, self.incarnation
         self.world.after(RESTART_NS, lambda: self._restart(incarnation))
 

@@ -36,9 +36,9 @@ from corum.wal import Wal
 NAME: Final = "sim"
 PEER_URL: Final = "http://sim:2380"
 WAKE_NS: Final = 20_000
-"""From an event's arrival to the turn that takes it, typically."""
+"""Typical delay between an event's arrival and its turn."""
 RESTART_NS: Final = 200 * NS_PER_MS
-"""From a crash to the next boot, typically."""
+"""Typical delay between a crash and the next boot."""
 PURGE_NS: Final = 1_000 * NS_PER_MS
 
 
@@ -51,7 +51,7 @@ class Faults:
     """How often things go wrong; probabilities."""
 
     crash: float = 0.0
-    """At each effect."""
+    """Probability of a crash at each effect."""
     power: float = 0.5
     """A crash is a power failure; otherwise only the process dies, the page cache stays."""
     sync_error: float = 0.0
@@ -112,13 +112,13 @@ class SimMember:
         """The entry applied at each index, over all restarts: it must never change."""
         self.consistent_index = 0
         self.failing_syncs = 0
-        """So many syncs report an error from now on; for directed scenarios."""
+        """The number of coming syncs that fail; for directed scenarios."""
         self._stall_ns = 0
 
     # ---- life
 
     def start(self) -> None:
-        """Boot from what the disk holds."""
+        """Boot from the disk."""
         assert not self.is_up, "started twice"
         self.incarnation += 1
         self.is_up = self.is_powered = True
@@ -203,7 +203,7 @@ class SimMember:
         return None
 
     def meet_peers(self) -> PeerEvents:
-        """There are no others."""
+        """A lone member has no peers."""
         raise Violation("a lone member hears from another")
 
     def _open_backend(self) -> MemoryBackend:
@@ -384,7 +384,7 @@ class SimMember:
 
     @property
     def snapshots(self) -> LogFiles:
-        """With the log."""
+        """The log also keeps the snapshots."""
         return self.log
 
     def save(self, snapshot: Any) -> None:
@@ -399,7 +399,7 @@ class SimMember:
         """Ready to serve."""
 
     def removed(self) -> None:
-        """Nobody removes members here."""
+        """A lone member is never removed."""
         raise Violation("removed")
 
     def bug(self, where: str, error: Exception) -> None:
@@ -411,14 +411,14 @@ class SimMember:
         return self.world.unix_ns
 
     def members_changed(self) -> None:
-        """There are no others."""
+        """A lone member has no peers."""
 
     def leaderless(self) -> None:
-        """There has been no leader for long."""
+        """End the streams that require a leader."""
         self.calls.no_leader()
 
     def send(self, messages: list[Message]) -> None:
-        """There are no others."""
+        """A lone member has no peers."""
         raise Violation(f"a lone member sends {messages}")
 
     def install(self, snapshot: Snapshot) -> None:

@@ -92,7 +92,7 @@ def _after(before: Kv | None, event: Event, revision: int) -> Kv | None:
 
 
 class Step:
-    """A request carried out on the state at `base`: what it answers, what it changes."""
+    """The answer and the changes of a request that runs on the state at `base`."""
 
     def __init__(self, history: History, base: int) -> None:
         self.history = history

@@ -100,7 +100,7 @@ class SimulatedEtcd:
         return [name for name in self.members if name != leader]
 
     def crash(self, *names: str, power: bool = True) -> None:
-        """Die at once (power: with what was not synced to disk) and come back."""
+        """Crash and restart; a power failure also loses unsynced data."""
         machines = self._named(names)
         for machine in machines:
             machine.crash(power=power)
@@ -114,7 +114,7 @@ class SimulatedEtcd:
             self._paused.discard(machine.name)
 
     def start(self, *names: str) -> None:
-        """Start what was killed."""
+        """Start the killed members."""
         for machine in self._named(names):
             machine.stay_away(0)
             if not machine.is_up:
@@ -136,7 +136,7 @@ class SimulatedEtcd:
             self._paused.discard(machine.name)
 
     def partition(self, *groups: Sequence[str]) -> None:
-        """Members of different groups hear nothing of each other; replaces what was cut.
+        """Block traffic between the groups, replacing earlier cuts.
 
         Unnamed members form one more group: `partition(["m1"])` cuts m1 off.
         """
@@ -151,7 +151,7 @@ class SimulatedEtcd:
         self.cluster.fabric.cut_links(apart)
 
     def cut(self, source: str, target: str) -> None:
-        """`target` hears nothing of `source` any more; the other direction stays as it is."""
+        """Block traffic from `source` to `target`, in that direction only."""
         self._named((source, target))
         self.cluster.fabric.cut_links([(source, target)])
 

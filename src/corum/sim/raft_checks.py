@@ -71,22 +71,22 @@ class Promises:
 
 
 class Invariants:
-    """One for a whole cluster; told by every member of what it does."""
+    """Checks Raft's invariants across a cluster; every member reports to it."""
 
     def __init__(self) -> None:
         self.leaders: dict[int, int] = {}
-        """Term -> who leads it."""
+        """The leader of each term."""
         self.entries: dict[tuple[int, int], tuple[int, EntryType, bytes]] = {}
         """(index, term) -> (term of the entry before, type, data)."""
         self.applied: dict[int, tuple[int, bytes]] = {}
         self.applied_max = 0
         self.states: dict[int, tuple[Any, ...]] = {}
-        """Applied index -> what a member held then, in short."""
+        """A summary of the state at each applied index."""
         self.v2: V2Record | None = None
         """Receives the events of the v2 stores, if v2 is checked."""
         self._written: dict[int, tuple[Node, dict[int, int]]] = {}
-        """Member -> its node since the last start, and index -> term of what that wrote last: one
-        write may hold entries that replace each other."""
+        """By member: its current node, and the term last written at each index, since one write may
+        hold entries that replace each other."""
         self._seen: dict[int, int] = {}
         """Member -> the applied index it was looked at last."""
 

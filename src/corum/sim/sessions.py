@@ -36,7 +36,7 @@ UNKNOWN: Final = frozenset(
 
 @dataclass(slots=True)
 class Operation:
-    """A call of a client: when it began and ended (tickets), what was asked and answered."""
+    """A client's call, with its request, its answer, and the tickets of its start and end."""
 
     client: str
     name: str  # KV/Put
@@ -57,12 +57,12 @@ class Operation:
 
     @property
     def succeeded(self) -> bool:
-        """It was answered, and the call has ended."""
+        """Whether the call has ended with an answer."""
         return self.response is not None and self.returned > 0
 
     @property
     def is_unknown(self) -> bool:
-        """Nobody can say whether it was carried out."""
+        """Whether it is unknown if the request was applied."""
         unheard = not self.returned or self.text in UNKNOWN or self.is_doubtful
         return unheard and not self.succeeded
 
@@ -98,7 +98,7 @@ class Client:
         self.token = ""
         """Shown with every call."""
         self.doubtful: frozenset[str] = frozenset()
-        """Refusals of what may have been carried out nevertheless."""
+        """Errors after which the request may still have been applied."""
 
     def sleep(self, duration_ns: int) -> Later:
         """Wait."""

@@ -37,7 +37,7 @@ def random_config(world: World) -> NodeConfig:
 
 
 def random_faults(world: World) -> Faults:
-    """From none to a crash every few effects."""
+    """Choose fault rates, from none to a crash every few effects."""
     dice = world.dice
     return Faults(
         crash=dice.choice((0.0, 0.001, 0.004, 0.02)),
@@ -60,7 +60,7 @@ class Simulation(Acts[Workload]):
         operations: int = 60,
         say: Callable[[str], None] | None = None,
     ) -> None:
-        """`faults`: instead of what the seed says."""
+        """`faults` overrides the seed's choice."""
         self.world = World(seed, say)
         dice = self.world.dice
         config, chosen = random_config(self.world), random_faults(self.world)
@@ -89,7 +89,7 @@ class Simulation(Acts[Workload]):
         self.verdict()
 
     def _fill_disk(self) -> Process:
-        """From time to time the disk is full for a while."""
+        """Fill the disk for a while, from time to time."""
         world, disk = self.world, self.member.disk
         while self._disk_fills:
             yield lambda resume: world.after(world.delay(300 * NS_PER_MS), lambda: resume(None))

@@ -98,7 +98,7 @@ class _Makers:
             raise Violation(f"v2 index {index} was seen before {maker}")
 
     def match_rest(self) -> None:
-        """Changes for which nobody was answered, and that no value names. Raises Violation."""
+        """Match the changes that neither an answer nor a value identifies. Raises Violation."""
         taken: dict[int, int] = {}
         for index in self.candidates:
             if not augment(index, self.candidates, taken, set()):
@@ -106,7 +106,7 @@ class _Makers:
 
 
 def _would(ask: V2Request, index: int, change: Change, tree: V2Tree) -> bool:
-    """Is this change what the request would have done?"""
+    """Whether the request would have made this change."""
     path = f"{ask.path}/{index:020d}" if ask.verb == "POST" else ask.path
     if (tree.decide(ask), path) != (change.action, change.path):
         return False
@@ -121,7 +121,7 @@ def _would(ask: V2Request, index: int, change: Change, tree: V2Tree) -> bool:
 
 
 def _check_told(maker: V2Operation, change: Change) -> None:
-    """Was the maker of a change told what it was?"""
+    """Check that the answer describes the change."""
     body = maker.body
     told = (body["action"], path_of(body["node"]), _told(body["node"]))
     before = _told(body["prevNode"]) if "prevNode" in body else None

@@ -1,5 +1,4 @@
-"""Clients of the v2 API: what they ask and are told, those who wait for one event after the other,
-and those who let events stream."""
+"""Clients of the v2 API: plain requests, long polls and event streams."""
 
 from __future__ import annotations
 
@@ -21,7 +20,7 @@ INDEX_CLEARED: Final = 401
 
 @dataclass(slots=True)
 class V2Operation:
-    """A request: when it began and ended (tickets), what was asked and answered."""
+    """A request, with its answer and the tickets of its start and end."""
 
     client: str
     request: V2Request
@@ -46,7 +45,7 @@ class V2Operation:
 
     @property
     def is_unknown(self) -> bool:
-        """Nobody can say whether it was carried out."""
+        """Whether it is unknown if the request was applied."""
         return not self.returned or self.text in UNKNOWN
 
     def __str__(self) -> str:
@@ -55,7 +54,7 @@ class V2Operation:
 
 
 def head_of(message: bytes) -> tuple[int, int, bytes]:
-    """(status, X-Etcd-Index, what stands behind the headers)."""
+    """Return (status, X-Etcd-Index, body)."""
     head, _, rest = message.partition(b"\r\n\r\n")
     status, *lines = head.decode().split("\r\n")
     headers = dict(line.split(": ", 1) for line in lines)
@@ -116,7 +115,7 @@ def send(
     on_message: Callable[[bytes], None],
     on_end: Callable[[int, str], None],
 ) -> Call:
-    """A request on its way: parameters in the body, or in the target of what has none."""
+    """Send a request, with its parameters in the body, or in the URL if it has no body."""
     form = request.form()
     target = f"{PREFIX}{request.key}"
     if request.verb in ("GET", "DELETE"):
@@ -136,7 +135,7 @@ class Heard:
     """Events of one request, or of one that goes on where another ended."""
 
     begin: int
-    """The first index that it was to hear of."""
+    """The first index that it should receive."""
     events: list[dict[str, Any]] = field(default_factory=list[dict[str, Any]])
     gaps: list[tuple[int, int]] = field(default_factory=list[tuple[int, int]])
     """[from, to) indexes that the history of a member did not have any more."""
@@ -144,7 +143,7 @@ class Heard:
 
     @property
     def next(self) -> int:
-        """The first index that was not heard of yet."""
+        """The first index that it has not received."""
         return int(self.events[-1]["node"]["modifiedIndex"]) + 1 if self.events else self.begin
 
 
@@ -156,7 +155,7 @@ class V2Watcher:
         self.request = V2Request("GET", key, wait=True, recursive=True)
         self.heard = [Heard(1)]
         self.next = 1
-        """The first index not heard of."""
+        """The first index that it has not received."""
 
     def run(self) -> Process:
         """The process; it never ends."""

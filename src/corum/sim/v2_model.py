@@ -1,4 +1,4 @@
-"""The second state machine: what the v2 stores of all members did, by index, and what follows.
+"""Records the changes of all members' v2 stores by index, and derives their state.
 
 `V2Record` hears of every change from every member and compares them: the same index must be the
 same change everywhere, after a restart from a `.snap` too. `V2Tree` is the key space that follows
@@ -56,7 +56,7 @@ def content_of(view: NodeView) -> Content:
 
 
 def change_of(event: Event) -> Change:
-    """An event without what each member sees by its own clock."""
+    """Return an event without the fields that depend on a member's clock."""
     before = None if event.prev_node is None else content_of(event.prev_node)
     return Change(event.action, event.node.key, content_of(event.node), before, event.refresh)
 
@@ -69,7 +69,7 @@ class V2Record:
         self._latest_unix_ns = latest_unix_ns
         self.changes: dict[int, Change] = {}
         self.seen: dict[int, tuple[int, int]] = {}
-        """Index -> (ticket, the latest wall time that any machine had told) when first seen."""
+        """By index: the ticket and the latest wall time of any machine when it was first seen."""
         self._known: dict[int, tuple[object, int]] = {}
         """Member -> its store, and the index up to which it was looked at."""
 

@@ -36,7 +36,7 @@ class V2Workload:
         self._network = network
         self._values = 0
         self._known: dict[str, tuple[str, int]] = {}
-        """Key -> the value and index that somebody was told last."""
+        """By key: the value and index that a client saw last."""
         self._think_ns = world.dice.choice((20, 80)) * NS_PER_MS
         self._impatience = world.dice.choice((0.0, 0.3))
         self.watchers = [V2Watcher(self.client(f"v2wait {key}"), key) for key in ("/", "/a", "/d")]
@@ -78,7 +78,7 @@ class V2Workload:
             self._known[node["key"]] = (node["value"], node["modifiedIndex"])
 
     def caught_up(self) -> bool:
-        """Do all who wait, and the streams that are open, know of everything?"""
+        """Whether all waiters and open streams have received every event."""
         streams = [(each, heard) for each in self.streams for heard in each.heard if not heard.over]
         return all(
             each.next > last_heard(self.record, each.request, heard)
@@ -167,7 +167,7 @@ class V2Workload:
                 return V2Request("DELETE", key, recursive=True)
 
     def get(self) -> V2Request:
-        """The newest, or what some member has."""
+        """Read with a quorum, or from any member."""
         dice = self.world.dice
         key = dice.choice((*PLAIN, *MORTAL, *FOLDERS, "/", "/"))
         return V2Request(
@@ -180,7 +180,7 @@ class V2Workload:
 
 
 def concerns(record: V2Record, request: V2Request, index: int) -> bool:
-    """Whether a request that waits must hear of this index."""
+    """Whether a waiting request must receive this index."""
     change = record.changes[index]
     if change.refresh:
         return False

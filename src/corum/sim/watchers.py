@@ -60,7 +60,7 @@ class Watch:
         self.next = revision + 1
 
     def progress(self, revision: int) -> None:
-        """Nothing up to `revision` is outstanding."""
+        """Record that all events up to `revision` have arrived."""
         if self.created:
             self.next = max(self.next, revision + 1)
 
@@ -111,7 +111,7 @@ class WatchStream:
         self._leave()
 
     def ask_progress(self, revision: int) -> None:
-        """Have the member say that all have heard of `revision`.
+        """Ask the member to confirm that all watches have reached `revision`.
 
         It says nothing while one waits for a later one, so those are canceled.
         """
@@ -187,11 +187,11 @@ class WatchStream:
             watch.progress(revision)
 
     def told(self, watch: Watch, events: Sequence[Any]) -> None:
-        """For those who want to hear of events at once."""
+        """A hook for subclasses that handle events as they arrive."""
 
 
 class Auditor(WatchStream):
-    """Watches everything from the beginning: what it was told is the history of the run."""
+    """Watches all keys from the first revision; its events are the history of the run."""
 
     def __init__(self, world: World, network: Calls) -> None:
         super().__init__(world, network, "auditor", [ALL], read_ns=50_000)

@@ -22,7 +22,7 @@ from corum.values import NS_PER_MS, NS_PER_S
 NETWORK_NS: Final = 150_000
 SLOW_NS: Final = 80 * NS_PER_MS
 CONNECT_NS: Final = 2 * NS_PER_S
-"""After so long a connection that nobody answers is given up."""
+"""Timeout of a connect."""
 HIGH_WATER_BYTES: Final = 64 * 1024
 LOW_WATER_BYTES: Final = 16 * 1024
 PIECE_BYTES: Final = 16 * 1024
@@ -55,7 +55,7 @@ class Host(Protocol):
 
 
 class End:
-    """One side of an exchange: a member, which must be alive to hear anything, and its call id."""
+    """One side of an exchange: a member, which receives only while alive, and its call id."""
 
     __slots__ = ("arrived_ns", "blocked", "call", "host", "incarnation", "open", "queued_bytes")
 
@@ -64,7 +64,7 @@ class End:
         self.call = call
         self.incarnation = host.incarnation
         self.open = True
-        """Does anybody listen to this call?"""
+        """Whether the call is still open."""
         self.arrived_ns = 0
         """When the last thing on its way to this side arrives."""
         self.queued_bytes = 0
@@ -96,11 +96,11 @@ class Fabric:
     def __init__(self, world: World) -> None:
         self.world = world
         self.hosts: dict[str, Host] = {}
-        """By peer URL."""
+        """Hosts by peer URL."""
         self.cut: set[Link] = set()
         """Blocked links. Sent data waits, since TCP would retransmit it."""
         self.exchanges: dict[int, Exchange] = {}
-        """By each of the two call ids."""
+        """Exchanges by each of their two call ids."""
         self._waiting: dict[tuple[str, str], deque[Callable[[], None]]] = {}
         self._calls = FIRST_CALL
         self.delay_ns = NETWORK_NS
@@ -108,7 +108,7 @@ class Fabric:
         """Links that take `SLOW_NS` for everything."""
 
     def call_id(self) -> int:
-        """A number nobody has."""
+        """Return an unused call id."""
         self._calls += 1
         return self._calls
 
@@ -173,7 +173,7 @@ class Fabric:
     # ---- what moves
 
     def move(self, exchange: Exchange, sender: End, to: End, event: tuple[Any, ...]) -> None:
-        """An event for the other side, behind what was sent before it."""
+        """Deliver an event to the other side, after the earlier ones."""
         world = self.world
         link = (sender.host.name, to.host.name)
         delay_ns = SLOW_NS if link in self.slow else self.delay_ns

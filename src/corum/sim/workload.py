@@ -34,7 +34,7 @@ class Workload:
         self.running: int = 0
         """Processes that are not finished."""
         self.users: int = 0
-        """Those of them that make random requests."""
+        """The clients that make random requests."""
         self.leases: list[int] = []
         self._operations_each = operations
         self._clients = clients
@@ -86,11 +86,11 @@ class Workload:
         self.users -= 1
 
     def is_over(self) -> bool:
-        """Should those who accompany the users end, too?"""
+        """Whether the background processes should end too."""
         return False
 
     def _volley(self, client: Client) -> None:
-        """Some requests at once, so that they share a log write; nobody waits for them here."""
+        """Send several requests without waiting, so that they share a log write."""
         for _ in range(self.world.between(2, 8)):
             name, request = self.world.dice.choice((self.put, self.delete, self.txn))()
             client.ask(name, request)(lambda _: None)
@@ -196,7 +196,7 @@ class Workload:
     # ---- requests
 
     def value(self) -> bytes:
-        """Not used before; now and then a long one."""
+        """Return a unique value, sometimes a long one."""
         self._values += 1
         return b"%d" % self._values + b"." * (400 if self.world.chance(0.05) else 0)
 

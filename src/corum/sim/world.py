@@ -24,7 +24,7 @@ STEPS_MAX: Final = 5_000_000
 
 
 class Violation(AssertionError):
-    """The member, or the world around it, did what must not happen."""
+    """A member or the simulator broke an invariant."""
 
 
 class World:
@@ -82,12 +82,12 @@ class World:
         self.run_until(lambda: False, duration_ns)
 
     def jump(self, duration_ns: int) -> None:
-        """Let time pass in which nothing happens: what is scheduled comes so much later."""
+        """Skip time, delaying all scheduled events by as much."""
         self.now_ns += duration_ns
         self._events = [(when + duration_ns, n, action) for when, n, action in self._events]
 
     def ticket(self) -> int:
-        """A number greater than all before: the order of what happens, exact where times tie."""
+        """Return an increasing number, which orders events even when their times are equal."""
         self._tickets += 1
         return self._tickets
 

@@ -52,7 +52,7 @@ class AuditFile:
             self._overflowed += 1
 
     def close(self) -> None:
-        """Write what waits, for a while."""
+        """Write the queued records, within a time limit."""
         with suppress(Full):
             self._queue.put(None, timeout=CLOSE_S)
             self._thread.join(CLOSE_S)

@@ -1,4 +1,4 @@
-"""The line about somebody whose TLS handshake failed, as etcd writes it."""
+"""Logs a failed TLS handshake in etcd's format."""
 
 from __future__ import annotations
 

@@ -147,12 +147,12 @@ class Logger:
             self._write("info", message, fields)
 
     def warn(self, message: str, /, **fields: object) -> None:
-        """Something is slow, refused or odd; we go on."""
+        """Log something slow, refused or unusual."""
         if _log.level <= 1:
             self._write("warn", message, fields)
 
     def error(self, message: str, /, **fields: object) -> None:
-        """Something failed. Nothing logs this in normal operation."""
+        """Log a failure. Nothing logs this in normal operation."""
         if _log.level <= 2:
             self._write("error", message, fields)
 

@@ -104,7 +104,7 @@ class Family(Generic[M]):
         return child
 
     def clear(self) -> None:
-        """Forget all children: for families of which one child says what holds now."""
+        """Remove all children; for families in which one child shows the current state."""
         self.children.clear()
 
     def samples(self, name: str) -> Iterable[str]:

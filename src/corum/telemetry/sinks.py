@@ -13,7 +13,7 @@ class Sink:
         raise NotImplementedError
 
     def close(self) -> None:
-        """Release what the sink holds."""
+        """Release the sink's resources."""
 
 
 class FileDescriptor(Sink):

@@ -32,7 +32,7 @@ def _loads_deep(text: str) -> Any:
     inside: _Container = top
     name = ""
     above: list[tuple[_Container, str]] = []
-    """Around what is inside, and how that is closed."""
+    """The enclosing containers, each with its closing character."""
     at = _blank(text, 0)
     while True:
         opening = text[at : at + 1]

@@ -68,7 +68,7 @@ class FullView(NodeView):
         return f"{{{(self._first_fields(prefix) + self._last_fields())[1:]}}}"
 
     def _first_fields(self, prefix: str) -> str:
-        """Those before `nodes`, each behind a comma."""
+        """Return the fields before `nodes`, each with a leading comma."""
         text = ""
         key = self.key.removeprefix(prefix)
         if key:

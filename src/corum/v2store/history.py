@@ -1,4 +1,4 @@
-"""The last 1,000 events, and those who wait for the next one (v2-store.md §7).
+"""The last 1,000 events, and the waiters for new ones (v2-store.md §7).
 
 A waiter that finds its event in the history has it at once. Other waiters get events as they
 happen, and hold up to 100 until the server takes them.
@@ -105,7 +105,7 @@ class Waiter:
         self.removed = False
 
     def take(self) -> list[Event]:
-        """The events told so far, oldest first."""
+        """Return the queued events, oldest first."""
         events, self.events = self.events, []
         return events
 
@@ -122,7 +122,7 @@ class WaiterHub:
 
     @property
     def paths(self) -> Collection[str]:
-        """Where somebody waits."""
+        """The paths that have waiters."""
         return self._waiters.keys()
 
     def take_told(self) -> list[Waiter]:
@@ -145,7 +145,7 @@ class WaiterHub:
         self.count += 1
 
     def remove(self, waiter: Waiter) -> None:
-        """Nobody wants its events any more (or it had too many). May be called twice."""
+        """Remove a waiter that has ended or overflowed. May be called twice."""
         at_key = self._waiters.get(waiter.key)
         if at_key is None or waiter not in at_key:
             return

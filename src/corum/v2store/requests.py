@@ -10,7 +10,8 @@ from corum.values import value
 
 @value
 class Request:
-    """etcdserverpb.Request without what only the HTTP side looks at. Paths are internal (/1/…)."""
+    """etcdserverpb.Request without the fields that only the HTTP layer uses. Paths are internal
+    (/1/…)."""
 
     method: str
     path: str = ""

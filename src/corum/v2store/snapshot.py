@@ -149,7 +149,7 @@ def _copies(root: Directory) -> tuple[dict[Directory, tuple[int, list[Node]]], i
 
 
 def _fields(node: Node, key: str, expire_ns: int) -> str:
-    """Its JSON up to what stands for its children."""
+    """Return a node's JSON up to its children."""
     return (
         f'{{"Path":{encode_basestring(key)},"CreatedIndex":{node.created_index}'
         f',"ModifiedIndex":{node.modified_index},"ExpireTime":"{format_time(expire_ns)}"'

@@ -55,5 +55,5 @@ class Stats:
         self.counts[_NAMES[action] + ("Success" if fine else "Fail")] += 1
 
     def to_json(self) -> str:
-        """In etcd's order."""
+        """Encode the counters in etcd's order."""
         return "{" + ",".join([f'"{name}":{count}' for name, count in self.counts.items()]) + "}"

@@ -1,4 +1,4 @@
-"""The v2 key space: one tree, one index, and what each operation does to them (v2-store.md §3).
+"""The v2 key space: one tree, one index, and the operations on them (v2-store.md §3).
 
 Replicated: every member applies the same operations in the same order. `expire_ns` of a request is
 absolute, so that nodes expire alike everywhere; `now_ns` only shows in the `ttl` of the answers.
@@ -58,7 +58,7 @@ class Store:
 
     @property
     def has_ttl_keys(self) -> bool:
-        """Something will expire: the leader proposes SYNC while this holds."""
+        """Whether any key has a TTL; the leader then proposes SYNC."""
         return len(self.tree.expiry) > 0
 
     # -- reading -------------------------------------------------------------------------------
@@ -139,7 +139,8 @@ class Store:
         expire_ns: int = 0,
         now_ns: int,
     ) -> Event:
-        """Refuses what exists (105). `unique`: a child named by the new index, in 20 digits."""
+        """Create a node; an existing one is error 105. `unique`: a child named by the new index, in
+        20 digits."""
         if unique:
             path = f"{path}/{self.index + 1:020d}"
         try:
@@ -320,7 +321,7 @@ class Store:
         return self._publish(event)
 
     def _waited_at(self, node: Node, key: str) -> Iterable[str]:
-        """Among the paths of a node and all below it, at least those at which somebody waits.
+        """Return paths of a node's subtree, including all that have waiters.
 
         As many steps as there are paths, or paths waited at, whichever is less: all paths of a
         deep tree are many times its size.

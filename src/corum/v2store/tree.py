@@ -35,7 +35,7 @@ def clean(path: str) -> str:
 
 
 def join(folder: str, name: str) -> str:
-    """The path of what a directory at `folder` holds under `name`."""
+    """Return the path of `name` in the directory `folder`."""
     return f"{folder}/{name}" if folder != "/" else f"/{name}"
 
 

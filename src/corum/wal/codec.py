@@ -1,4 +1,4 @@
-"""Protobuf of what the log holds, by hand: pure functions, no protobuf library.
+"""Encodes and decodes the log's records, without the protobuf library.
 
 Every entry passes here once, so the encoders are tuned; they write what etcd 3.5's do: proto2, with
 all scalar fields present even when zero, and `data` absent when empty. The decoders accept any

@@ -1,4 +1,4 @@
-"""The data directory of a member: what lies where, with which modes, locked by whom, purged when.
+"""A member's data directory: its layout, file modes, lock and purging.
 
 <data-dir>/member/wal/    segments of the log (or elsewhere: `--wal-dir`)
 <data-dir>/member/snap/   *.snap, *.snap.db, db.lmdb (ours), db (bbolt: of a Go etcd)
@@ -68,7 +68,7 @@ class DataDir:
             return False
 
     def create(self) -> None:
-        """Make what is missing down to `member/snap`, mode 0700; not the log, `Wal.create` does.
+        """Create the folders down to `member/snap` with mode 0700; `Wal.create` makes the log's.
 
         Directories that exist get the mode too. Raises OSError.
         """
@@ -99,7 +99,7 @@ class DataDir:
             self._lock_fd = None
 
     def purge(self, snapshots_max: int, wals_max: int) -> list[Path]:
-        """Remove the oldest files beyond these numbers, 0 = keep all; returns what is gone.
+        """Remove the oldest files beyond these numbers (0: keep all), and return their paths.
 
         Segments still locked (needed after the newest snapshot) stay. Call it every 30 s, in a
         worker. Raises OSError.

@@ -13,7 +13,7 @@ class WalError(Exception):
 
 
 class WalCorrupt(WalError):
-    """The record at byte `offset` of `path` is not what was written; all before it is intact.
+    """The record at byte `offset` of `path` is damaged; all earlier ones are intact.
 
     Starting from such a log could lose acknowledged writes, so it is refused.
     """

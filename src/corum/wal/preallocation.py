@@ -23,7 +23,7 @@ AHEAD_BYTES: Final = 8 * MIB
 """How far ahead of the log zeros are written."""
 
 SLICE_BYTES: Final = 256 * KIB
-"""Written and synced at a time: what a sync of the log may have to wait for."""
+"""Bytes written and synced at a time, which a sync of the log may have to wait for."""
 
 _ZEROS: Final = bytes(SLICE_BYTES)
 

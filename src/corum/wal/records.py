@@ -34,7 +34,7 @@ SNAPSHOT: Final = 5
 
 FRAME_ALIGN: Final = 8
 SECTOR_BYTES: Final = 512
-"""The disk writes this much at once or not at all: what a crash left unwritten is zero sectors."""
+"""The disk writes this much atomically, so a crash leaves whole sectors of zeros."""
 
 _U64: Final = Struct("<Q")
 _LENGTH_MASK: Final = (1 << 56) - 1

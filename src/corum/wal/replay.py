@@ -1,4 +1,4 @@
-"""Reading a log back: which segments there are, what they hold, and the repair of a torn tail."""
+"""Reads the log's segments, and repairs a torn tail."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def segment_names(directory: Path) -> list[SegmentName]:
 
 
 def segments_from(directory: Path, index: int) -> list[SegmentName]:
-    """The segments that hold what follows the snapshot at `index`."""
+    """Return the segments with the entries after the snapshot at `index`."""
     names = segment_names(directory)
     for at in range(len(names) - 1, -1, -1):
         if names[at].first_index <= index:
@@ -112,7 +112,7 @@ def replay(
 
 
 class _Reader:
-    """Collects what the records mean, one segment after the other."""
+    """Interprets the records, one segment after the other."""
 
     def __init__(self, start: WalSnapshot) -> None:
         self.start = start

@@ -1,4 +1,4 @@
-"""The files of the log: `Wal` frames what has to be written, cuts segments, and forgets old ones.
+"""The log's files: `Wal` frames writes, cuts segments, and releases old ones.
 
     wal = Wal.create(directory, metadata)             a new log, or
     wal = Wal.open(directory, start); wal.replay      one that exists
@@ -73,7 +73,7 @@ class Wal:
         crc: int,
         segment_bytes: int,
     ) -> None:
-        """For `create` and `open`."""
+        """Use `create` or `open` instead."""
         self.directory = directory
         self.metadata = metadata
         self.replay = None
@@ -284,7 +284,7 @@ class Wal:
 
     @property
     def housekeeping_due(self) -> bool:
-        """It is worth calling `housekeep` in a worker."""
+        """Whether a worker should call `housekeep`."""
         return self._ahead.due
 
     def housekeep(self) -> bool:
@@ -391,7 +391,7 @@ def write_all(fd: int, data: bytes) -> None:
 
 
 def _reopen_tail(fd: int, end: int, segment_bytes: int) -> None:
-    """Drop what a torn write may have left behind `end`, reserve the rest, stand at `end`."""
+    """Truncate a torn write at `end`, reserve the rest, and seek to `end`."""
     os.ftruncate(fd, end)
     if end < segment_bytes:
         reserve(fd, segment_bytes)

@@ -1,4 +1,4 @@
-"""`.snap` files: what the log's beginning is replaced by.
+"""`.snap` files, which replace the beginning of the log.
 
 A file holds snappb.snapshot: the CRC-32C of a raftpb.Snapshot and its bytes; the snapshot's data is
 the v2 store as JSON (the v3 state is in the backend). Names sort by age: term, then index, in hex.
@@ -62,8 +62,7 @@ class SnapshotFiles:
         directory: Path,
         observe: Callable[[int, int, int], None] = lambda encoding, syncing, whole: None,
     ) -> None:
-        """`observe` is told by `save` how long (ns) it took: to encode, to write and sync, in
-        all."""
+        """`save` gives `observe` three durations in ns: encoding, writing with sync, and total."""
         self.directory = directory
         self._observe = observe
 
@@ -125,7 +124,7 @@ class SnapshotFiles:
         return None
 
     def release_databases(self, index: int) -> list[Path]:
-        """Remove received backends older than `index`, which was applied; returns what is gone."""
+        """Remove received backends older than the applied `index`, and return their paths."""
         removed: list[Path] = []
         for name in sorted(os.listdir(self.directory)):
             match = _DATABASE.fullmatch(name)

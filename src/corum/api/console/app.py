@@ -1,4 +1,4 @@
-"""Files of the web console, as answers: types, ETag, gzip, and what keeps other pages out.
+"""Serves the web console's files, with content types, ETags, gzip and security headers.
 
 A file is read when it is first asked for and kept from then on; a member that nobody looks at
 reads none.
@@ -32,7 +32,8 @@ _POLICY: Final = (
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
     "require-trusted-types-for 'script'; trusted-types 'none'; connect-src 'self'"
 )
-"""Nothing from elsewhere, no text that becomes code, no frame around it. Members follow."""
+"""Forbids resources of other origins, evaluating text as code, and embedding in frames. Members
+follow."""
 _NAMED: Final = re.compile(r"https?://[A-Za-z0-9.-]+(:[0-9]+)?")
 _NUMBERED: Final = re.compile(r"(https?:)//\[[0-9A-Fa-f:.]+\](:[0-9]+)?")
 _GUARDS: Final[Headers] = (

@@ -64,7 +64,7 @@ class AuthService(Service):
         return handle
 
     def _by_caller(self, operation: int, kind: Any) -> Handler:
-        """A handler for whom apply decides: by what is asked about."""
+        """Return a handler whose permission check depends on the request and runs at apply."""
 
         def handle(call: int, message: bytes, meta: Meta) -> None:
             request = decoded(kind, message)

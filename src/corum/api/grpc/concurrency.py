@@ -303,7 +303,7 @@ class _Recipes(Service):
     def _enter(
         self, errand: Errand, name: bytes, lease: int, value: bytes
     ) -> Generator[Step, Any, tuple[bytes, int, Any]]:
-        """Be one of those who wait: (own key, its create revision, TxnResponse)."""
+        """Join the queue, and return (own key, its create revision, TxnResponse)."""
         key = folder_of(name) + b"%x" % lease
         request = rpc.TxnRequest(
             compare=[created_at(key, 0)], success=[_put(key, value, lease)], failure=[_get(key)]
@@ -360,7 +360,7 @@ class LockService(_Recipes):
 
 
 class Observer(Errand):
-    """One who hears what leaders say, for as long as the user behind it may read it."""
+    """Streams the leaders' values to a client for as long as its user may read them."""
 
     __slots__ = ("_folder", "_user")
 

@@ -79,7 +79,7 @@ class Calls:
             )
 
     def _weighed(self, handler: Callable[..., None]) -> Callable[..., None]:
-        """The handler, for long messages of somebody only: to decode them takes time."""
+        """Wrap the handler so that long messages are decoded only after authentication."""
 
         def handle(call: int, message: bytes, meta: Meta) -> None:
             if len(message) > LIGHT_BYTES:
@@ -121,7 +121,7 @@ class Calls:
         return named
 
     def _admitted(self, events: list[Event]) -> list[Event]:
-        """Without calls that a member without leader, or a learner, refuses."""
+        """Filter out the calls that a learner or a member without a leader refuses."""
         kept: list[Event] = []
         for event in events:
             if event[0] == _transport.UNARY:
@@ -144,7 +144,7 @@ class Calls:
         return None
 
     def no_leader(self) -> None:
-        """There has been none for long: streams of clients that demand one end (as in etcd)."""
+        """End the streams that require a leader, after a long time without one (as etcd does)."""
         for call, (method, meta) in list(self._open.items()):
             if meta[HAS_LEADER] == "true":
                 self._forget(call)

@@ -18,7 +18,7 @@ from corum.pb.methods import methods
 
 
 def answer(message: bytes) -> bytes:
-    """The response to one ServerReflectionRequest; raises EtcdError for what is none."""
+    """Answer one ServerReflectionRequest; raises EtcdError if it is invalid."""
     try:
         request = reflection.ServerReflectionRequest.FromString(message)
     except DecodeError as error:

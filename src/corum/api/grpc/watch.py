@@ -60,7 +60,7 @@ class WatchService(Service):
                 node.out.messages += node.watch.cancel(call, watch_id, _in_words(error))
 
     def half_closed(self, call: int) -> bool:
-        """The client sends no more; as in etcd, what it watches goes on (True: keep it open)."""
+        """Return True: as in etcd, watches go on after the client has closed its half."""
         return True
 
     def closed(self, call: int) -> None:

@@ -16,11 +16,11 @@ JSON_SHARE: Final = 4
 ITEMS_MAX: Final = 20_000
 TXN_ITEMS: Final = 8
 _SEPARATORS: Final = (b"{", b"[", b",")
-"""Before each value of an object or array there is one; keys and values as base64 have none."""
+"""One of these precedes each value of an object or array; base64 text contains none."""
 
 
 def check_json(body: bytes, message_bytes_max: int, ops_max: int) -> None:
-    """Raises what gRPC answers to a message that is too long, and TOO_MANY_OPS."""
+    """Raise gRPC's error for a message that is too long, or TOO_MANY_OPS."""
     size = len(body)
     if size <= LIGHT_BYTES:
         return

@@ -162,8 +162,8 @@ def decode(method: Method, body: bytes) -> bytes:
 
 
 def decode_stream(method: Method, body: bytes) -> tuple[list[bytes], errors.EtcdError | None]:
-    """The messages of a client-streaming body, JSON values one after the other, up to the first
-    that is none; and what is wrong with that one."""
+    """Decode the JSON values of a streaming body up to the first invalid one, and return its error
+    too."""
     found: list[bytes] = []
     try:
         found.extend(_messages(method, body))

@@ -169,7 +169,7 @@ def _fill(target: Any, found: Any) -> None:
 
 @cache
 def _fields(descriptor: Any) -> dict[str, _Field]:
-    """By camelCase name and, where no other field has it, by proto name."""
+    """Index the fields by camelCase name, and by proto name where that is unambiguous."""
     fields: dict[str, _Field] = {}
     for field in descriptor.fields:
         union = field.containing_oneof

@@ -101,7 +101,7 @@ def _peers(metrics: Metrics, node: Node) -> None:
 
 
 def refresh(metrics: Metrics, node: Node, calls: Calls, moved: Mapping[str, int]) -> None:
-    """Take over what the parts of the node count, just before the metrics are shown.
+    """Copy the node's counters into the metrics, just before they are shown.
 
     `moved`: the transport's statistics.
     """

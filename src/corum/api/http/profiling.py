@@ -1,4 +1,4 @@
-"""/debug/pprof/ with `--enable-pprof`: what can be seen of a running member from outside.
+"""Serves /debug/pprof/ with `--enable-pprof`: profiles of a running member.
 
 Go's profiles are those of its runtime; ours are Python's. The index names what there is.
 """

@@ -385,7 +385,7 @@ class Front:
             self.fail(converter, error.code, error.text)
 
     def _weigh(self, method: Method, meta: Meta, body: bytes) -> None:
-        """A long body is read for somebody only, and if there is not too much in it."""
+        """Check the caller and the number of operations before a long body is parsed."""
         node = self._node
         if method.path not in FREE:
             node.auth.gate.any_user(meta)
@@ -466,7 +466,7 @@ class Front:
 
 
 class _Probe:
-    """Stands where a read's call id stands, so that a read that fails is told to the probe."""
+    """Replaces the call id of a read, so that the probe learns of a failure."""
 
     __slots__ = ("then",)
 
@@ -474,12 +474,12 @@ class _Probe:
         self.then = then
 
     def fail(self, error: errors.EtcdError) -> None:
-        """It could not be served."""
+        """Report that the read failed."""
         self.then(error.text)
 
 
 class _Call:
-    """One gateway call: takes what its handler answers."""
+    """One gateway call, which receives its handler's answers."""
 
     __slots__ = ("_front", "call", "method", "started", "streaming")
 

@@ -41,7 +41,7 @@ def text_answer(status: int, text: str, *more: tuple[str, str]) -> Answer:
 
 
 def not_found() -> Answer:
-    """404 for a path that nobody serves."""
+    """Return 404 for an unknown path."""
     return text_answer(404, "404 page not found")
 
 
@@ -77,7 +77,7 @@ def path_of(target: str) -> str:
 
 
 def unescaped(path: str) -> str:
-    """Without its escapes, all of them whole; bytes that are no UTF-8 are replaced."""
+    """Decode the escapes, which must be complete; invalid UTF-8 is replaced."""
     return unquote(path, errors="replace") if "%" in path else path
 
 

@@ -169,7 +169,7 @@ def version(verb: str, emulated: Emulated, cluster: str | None, storage: str | N
 
 
 def metrics_page(metrics: Metrics, process: Callable[[], Iterable[str]]) -> Answer:
-    """/metrics; `process` is `process_metrics.lines` (or what stands in for it in a simulation)."""
+    """Render /metrics; `process` is `process_metrics.lines` or the simulator's replacement."""
     text = metrics.text() + "\n".join(process()) + "\n"
     return Answer(200, (("content-type", CONTENT_TYPE),), text.encode())
 

@@ -90,8 +90,8 @@ def accepted(headers: Mapping[str, str]) -> Headers:
 
 
 def authorization(headers: Mapping[str, str]) -> Mapping[str, str]:
-    """With the token that a browser, which cannot set other headers, sends as a subprotocol:
-    `Sec-WebSocket-Protocol: Bearer, <token>`."""
+    """Add the token from `Sec-WebSocket-Protocol: Bearer, <token>`, the only header that a browser
+    can set."""
     scheme, comma, token = _protocol(headers).partition(",")
     if scheme != "Bearer" or not comma:
         return headers

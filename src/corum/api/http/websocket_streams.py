@@ -129,7 +129,7 @@ class Sockets:
 
 
 class Socket:
-    """One call of a client; takes what its handler answers."""
+    """One call of a client, which receives its handler's answers."""
 
     __slots__ = (
         "_call", "_method", "_reader", "_sockets", "blocked", "counted_bytes", "is_over", "owed"

@@ -1,4 +1,4 @@
-"""Callers of the v2 API, and what they may do there: 401, or on with the request.
+"""Authenticates and authorizes callers of the v2 API.
 
 Two user stores count (docs/operating/security.md): the cluster's own users, as for v3, while v3
 authentication is on; and the users of the v2 API (v2-store §10) while theirs is on. A request may
@@ -75,13 +75,14 @@ class Access:
 
     @property
     def enabled(self) -> bool:
-        """Does anybody need credentials?"""
+        """Whether requests need credentials."""
         return self._node.auth.gate.enabled or self.rights.enabled
 
     def with_right(
         self, call: int, right: Right, headers: dict[str, str], peer: object, then: Then
     ) -> None:
-        """`then()` if the caller has the right or nobody needs it, else 401."""
+        """Call `then()` if the caller has the right or authentication is off; otherwise answer
+        401."""
 
         def known(caller: Caller) -> None:
             if self._has(caller, right):
@@ -184,7 +185,7 @@ class Access:
             then()
 
     def waiting(self, call: int) -> Waiting:
-        """To stand where the call stands in what is waited for; see `go_on`."""
+        """Return a stand-in for the call while it waits; see `go_on`."""
         self._open.add(call)
         return Waiting(self, call)
 
@@ -358,7 +359,7 @@ class Access:
 
 
 class Waiting:
-    """Stands where a call stands, should what it waits for not be decided."""
+    """Stands in for a waiting call, and answers it if the request fails."""
 
     __slots__ = ("_access", "_call")
 

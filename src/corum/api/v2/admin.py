@@ -277,7 +277,7 @@ class _Pending:
         """Answers come by the proposal itself."""
 
     def fail(self, code: int, text: str) -> None:
-        """It was not decided."""
+        """Answer that the proposal failed."""
         self._admin.timed_out(self._call)
 
     def send(self, message: bytes) -> bool:

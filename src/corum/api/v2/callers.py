@@ -19,11 +19,11 @@ class Caller:
     user: str = ""
     """A user of the cluster; "" for none."""
     is_root: bool = False
-    """That user has role root."""
+    """Whether the user has the role root."""
     v2_user: Document | None = None
     """A user of the v2 API."""
     is_wrong: bool = False
-    """There were credentials, and they are nobody's."""
+    """Whether credentials were given that match no user."""
 
     @property
     def is_v2_root(self) -> bool:
@@ -59,12 +59,12 @@ class Results:
 
 
 def hash_of(user: Document | None) -> bytes:
-    """The stored password of a user of the v2 API; b"" for nobody."""
+    """Return a v2 user's password hash, or b"" for an unknown user."""
     return str((user or {}).get("password", "")).encode()
 
 
 def basic(header: str) -> tuple[str, str]:
-    """User and password of an Authorization header; two empty texts for what is none."""
+    """Return user and password of an Authorization header; both are empty if it is invalid."""
     scheme, _, text = header.partition(" ")
     if scheme.lower() != "basic":
         return "", ""

@@ -147,7 +147,7 @@ def parse(verb: str, path: str, form: Form, now_ns: int) -> Wanted:
 
 
 def _flags(form: Form) -> frozenset[str]:
-    """Those that are set."""
+    """Return the flags that are set."""
     return frozenset(
         [name for name in _FLAG_ORDER if name in form and _as_bool(form[name], f'"{name}"')]
     )

@@ -217,15 +217,15 @@ class Keys:
         self.tell()
 
     def tell(self) -> None:
-        """Send what waiters have heard since the last time; once per turn."""
+        """Send the waiters their new events; called once per turn."""
         for waiter in self._node.v2.told():
             call = self._waiters.get(waiter)
             if call is not None:
                 self._drain(call, waiter)
 
     def _drain(self, call: int, waiter: Waiter) -> None:
-        """Send what it heard; a client that does not read keeps its events until they are too many,
-        then its answer ends, so that it knows that it missed some (etcd: buffer of 100)."""
+        """Send a waiter's events. If too many are unread, its answer ends, so that the client knows
+        of the gap (etcd buffers 100)."""
         if call not in self._blocked:
             for event in waiter.take():
                 if self._streams.http_send(call, self._line(event)):

@@ -267,7 +267,7 @@ class Security:
     def _change(
         self, call: int, changes: list[Put], done: Then, refusal: Refused | None = None
     ) -> None:
-        """Replicate changes, one after the other; `refusal` is what the store's own means."""
+        """Replicate the changes in order; `refusal` replaces the store's own error."""
         (request, may_exist), rest = changes[0], changes[1:]
 
         def answer(_: object, result: object) -> None:

@@ -65,7 +65,7 @@ class Agent:
         return heard
 
     def watch(self, resync_s: float | None = None) -> Ending:
-        """Everything, and then what has changed; with `resync_s` everything that often, too."""
+        """Render everything, then follow changes; `resync_s` is the interval of full renders."""
         schedule = Schedule(self._resources.values(), _now())
         resync_ns = int((resync_s or 0) * 1e9)
         next_ns = _now() + resync_ns
@@ -115,7 +115,7 @@ class Agent:
                 log.info("%s: again in %.1f s, or when its keys change", name, pause / 1e9)
 
     def _watch_from(self, revision: int, refused: Mapping[str, str]) -> None:
-        """Hear all that comes after what was just read: nothing in between is lost."""
+        """Watch from the revision that was just read, so that no change is missed."""
         self._watches += 1
         number = self._watching = self._watches
         self._unwatched = set(refused)

@@ -14,11 +14,11 @@ from corum.apps.confd.gotemplate import Template
 from corum.apps.confd.gotemplate.values import Map
 
 OUTPUT_MAX: Final = 10_000
-"""Bytes of what a failed command printed that are told."""
+"""Bytes of a failed command's output that are reported."""
 
 
 class CommandError(Exception):
-    """A command that failed; `str()` ends with what it printed."""
+    """A command failed; `str()` ends with its output."""
 
 
 def check_text(command: str, src: Path, dest: Path) -> str:
@@ -27,7 +27,7 @@ def check_text(command: str, src: Path, dest: Path) -> str:
 
 
 def reload_text(command: str, src: Path, dest: Path) -> str:
-    """In a reload_cmd `{{.src}}` and `{{.dest}}` are filled in, all else is the shell's."""
+    """Fill in `{{.src}}` and `{{.dest}}` of a reload_cmd, and leave the rest to the shell."""
     names = {"src": str(src), "dest": str(dest)}
     return re.sub(r"\{\{\s*\.(src|dest)\s*\}\}", lambda found: names[found[1]], command)
 

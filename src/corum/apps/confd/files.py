@@ -76,7 +76,7 @@ def differences(dest: Path, data: bytes, wanted: Attributes) -> Iterator[str]:
 
 
 def stale(resource: Resource, kept: Collection[Path]) -> list[Path]:
-    """With `prune`: files that `dest` could mean, for whatever name, and that are not `kept`."""
+    """Return the files to prune: those that match `dest` for any name and are not `kept`."""
     if not resource.prune:
         return []
     pattern = "".join(
@@ -146,7 +146,7 @@ def install(staged: Path, dest: Path, *, keep: bool) -> None:
 
 
 def _write_in_place(dest: Path, data: bytes, wanted: Attributes) -> None:
-    """Its attributes first: nobody else shall read a new secret meanwhile."""
+    """Write the file in place. Owner and mode are set first, to protect a new secret."""
     with dest.open("r+b") as file:
         _apply(file.fileno(), dest, wanted)
         file.truncate()

@@ -35,7 +35,7 @@ from corum.gotext import GoSyntaxError, parse_bool, parse_int
 from corum.gotext import quote as go_quote
 
 TEXT_MAX: Final = 64 << 20
-"""Bytes and numbers that one call may make: what counts comes from keys."""
+"""Limit on the bytes or numbers that one call produces, since counts may come from keys."""
 
 
 def _split(text: str, separator: str) -> Strings:
@@ -116,7 +116,7 @@ def _div(a: int, b: int) -> int:
 
 
 def _mod(a: int, b: int) -> int:
-    """With the sign of `a`, as Go."""
+    """Return the remainder with the sign of `a`, as Go does."""
     if not b:
         raise CallError("modulo by zero")
     return abs(a) % abs(b) * (-1 if a < 0 else 1)
@@ -200,7 +200,7 @@ def _json_text(value: Value, indent: int | None) -> str:
 
 
 def _plain(value: Value) -> object:
-    """For `json.dumps`; whole floats without a point, structs as objects."""
+    """Convert for `json.dumps`: whole floats become integers, and structs become objects."""
     if isinstance(value, Struct):
         return {name: _plain(getattr(value, name)) for name in value.FIELDS}
     if isinstance(value, Map):

@@ -30,7 +30,7 @@ class Behaviour:
 
 
 class Keeper:
-    """Keeps files as the keys say, and remembers who is still to be told of a change."""
+    """Keeps files up to date with the keys, and remembers pending reloads."""
 
     def __init__(self, renderer: Renderer, behaviour: Behaviour) -> None:
         self._renderer = renderer

@@ -36,7 +36,7 @@ class Keys:
         self._order = sorted(self._values, key=raw)
 
     def functions(self) -> dict[str, Callable[..., Value]]:
-        """By the names that templates use."""
+        """Return the functions by their names in templates."""
         methods = (self.exists, self.get, self.gets, self.getv, self.getvs, self.ls, self.lsdir)
         return {method.__name__: method for method in methods}
 
@@ -81,7 +81,7 @@ class Keys:
         return Strings(sorted(names, key=raw))
 
     def lsdir(self, path: str) -> Strings:
-        """Those of `ls` that have names below them."""
+        """Return the names of `ls` that have children."""
         above = _terms(path)
         names: set[str] = set()
         for key in self._order:

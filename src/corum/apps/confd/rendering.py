@@ -1,4 +1,4 @@
-"""From keys to texts: a resource's template, Go's or Jinja2's, applied to a snapshot."""
+"""Renders a resource's Go or Jinja2 template with a snapshot of the keys."""
 
 from __future__ import annotations
 
@@ -101,11 +101,11 @@ class Renderer:
             return text_of(data)
 
     def _load(self, name: str) -> tuple[str, str, None] | None:
-        """For Jinja2, which may include what is not there."""
+        """Load a template for Jinja2; an included file may be missing."""
         return (self._read(name), name, None) if (self._directory / name).exists() else None
 
     def _jinja(self, src: str, known: _Functions) -> Callable[[Value], str]:
-        """The same functions by the same names; `name` is what `.` is in Go's templates."""
+        """Render with Jinja2 and the same functions; `name` replaces the `.` of Go's templates."""
         try:
             import jinja2
 
@@ -145,7 +145,7 @@ def _jinja_place(src: str, error: Any) -> str:
 
 
 def _check_format(resource: Resource, dest: Path, data: bytes) -> None:
-    """With `output_format`: what cannot be read as such goes nowhere."""
+    """Refuse output that is not valid in the resource's `output_format`."""
     try:
         match resource.output_format:
             case "json":

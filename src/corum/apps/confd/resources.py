@@ -1,4 +1,4 @@
-"""Template resources: what a file in `conf.d` says, checked. Pure."""
+"""Reads and validates the template resources in `conf.d`. Pure."""
 
 from __future__ import annotations
 

@@ -56,7 +56,8 @@ class _Turn:
         return not (self.failures or resource.spacing_ns or resource.debounce_ns)
 
     def wake(self, now_ns: int) -> None:
-        """After a change: soon, or with `debounce` when the keys have rested for so long."""
+        """Schedule a render after a change: soon, or once the keys were unchanged for
+        `debounce`."""
         wanted = max(now_ns + GATHER_NS, self.last_ns + self.spacing_ns)
         if self.resource.debounce_ns:
             self.due_ns = max(now_ns + self.resource.debounce_ns, wanted)
@@ -106,12 +107,12 @@ class Schedule:
         return names
 
     def done(self, name: str, revision: int, now_ns: int) -> None:
-        """It was rendered with the keys of `revision`."""
+        """Record a successful render at `revision`."""
         turn = self._turns[name]
         turn.revision, turn.last_ns, turn.failures = revision, now_ns, 0
 
     def failed(self, name: str, revision: int, now_ns: int, dice: Random) -> int:
-        """It was tried with the keys of `revision`; how long until it is tried again unasked."""
+        """Record a failed render at `revision`, and return the time until the retry."""
         turn = self._turns[name]
         turn.revision, turn.last_ns = max(revision, turn.revision), now_ns
         turn.failures += 1

@@ -1,4 +1,4 @@
-"""Which etcd, which directory, what to do: flags, environment and `confd.toml` put together."""
+"""Combines flags, environment and `confd.toml` into confd's settings."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _ETCDCTL: Final = (
 
 
 class SettingsError(Exception):
-    """Settings that cannot be followed; `str()` says which and what to do."""
+    """The settings are invalid; `str()` names the setting and the remedy."""
 
 
 @dataclass(slots=True)
@@ -98,7 +98,7 @@ def settled(
 
 
 def _reach_as_etcdctl(settings: Settings, environment: Mapping[str, str]) -> None:
-    """Take ETCDCTL_* for what is not set, if they name members: never half of a connection."""
+    """Fill unset options from ETCDCTL_*, but only if those variables also name the endpoints."""
     found = {name: environment.get(f"ETCDCTL_{name}", "") for name in _ETCDCTL}
     if not found["ENDPOINTS"]:
         return

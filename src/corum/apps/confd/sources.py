@@ -30,16 +30,16 @@ if TYPE_CHECKING:
     from corum.v2 import Client as V2Client
 
 RANGES_MAX: Final = 100
-"""In one transaction; etcd takes 128 unless told otherwise."""
+"""Ranges in one transaction; etcd allows 128 by default."""
 WAIT_S: Final = 60.0
-"""For one change of the v2 API; then asked again."""
+"""Timeout of one long poll of the v2 API."""
 
 
 _NO_API: Final = "HTTP 404"
 
 
 class SourceError(Exception):
-    """etcd could not be read or watched now; `str()` says why and what would help."""
+    """etcd cannot be read or watched at the moment; `str()` gives the cause and a remedy."""
 
 
 class Refused(SourceError):
@@ -127,7 +127,7 @@ class V3Source:
 
 
 def _range(root: str) -> tuple[bytes, bytes]:
-    """From `root` up to all of `root/...`; in between there may be others, as `root-x`."""
+    """Return a range that covers `root` and `root/...`, and may include keys like `root-x`."""
     begin = root.encode("utf-8", "surrogateescape")
     return begin, begin.rstrip(b"/") + b"0"
 
@@ -157,7 +157,7 @@ class V2Source:
         return True
 
     def read(self, roots: Sequence[str]) -> Snapshot:
-        """Each root is read by itself; the oldest index counts, what came later is told again."""
+        """Read each root separately and keep the oldest index, so later changes arrive again."""
         values: dict[str, str] = {}
         indexes: list[int] = []
         for root in roots:

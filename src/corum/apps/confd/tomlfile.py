@@ -41,7 +41,7 @@ def as_kind(value: object, kind: type) -> object:
 
 
 def _complaint(text: str, problem: str) -> str:
-    """With the line first, and the name of a character that only looks right, as a curly quote."""
+    """Format the error with its line, and name look-alike characters such as a curly quote."""
     found = _PLACE.fullmatch(problem)
     if found is None:
         return problem

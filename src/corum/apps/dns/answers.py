@@ -1,4 +1,4 @@
-"""From a question to its answer, as CoreDNS's etcd plugin gives it. Pure.
+"""Answers a DNS question the way CoreDNS's etcd plugin does. Pure.
 
 A name has all services below its key, however deep. Data from outside the zones is not fetched
 here: `Answer.wanted` names it, and the same question with that in `elsewhere` gives the whole
@@ -132,7 +132,7 @@ class _Look:
         elsewhere: Mapping[Question, Sequence[Record] | None],
     ) -> None:
         self.has_failed = False
-        """Whether nobody could tell something that was wanted from outside."""
+        """Whether an upstream lookup failed."""
         self.wanted: list[Question] = []
         self.additional: list[Record] = []
         self._named: set[dns.name.Name] = set()
@@ -144,7 +144,8 @@ class _Look:
     # Which services a name has ---------------------------------------------------------------
 
     def exists(self, name: dns.name.Name) -> bool:
-        """Is there anything at or below a name, or what stands before its first wildcard?"""
+        """Whether a record exists at or below a name, or below the part before its first
+        wildcard."""
         path = path_of(name, self._book.root)
         return self._book.has(_before_wildcard(path)) or self._above_wildcard(name) is not None
 
@@ -268,7 +269,7 @@ class _Look:
         return records
 
     def name_servers(self, zone: dns.name.Name) -> list[Record]:
-        """Those below ns.dns.<zone>."""
+        """Return the records below ns.dns.<zone>."""
         return [
             Record(zone, self._book.ttl_s(service), Ns(IN, NS, self._target(service)))
             for service in grouped(self._found(dns.name.from_text("ns.dns", zone)))
@@ -303,7 +304,7 @@ def _moved(service: Service, labels: int, to: dns.name.Name) -> Service:
 
 
 def _once(records: Iterable[Record]) -> list[Record]:
-    """Without repetitions, whatever their TTLs."""
+    """Remove duplicates, ignoring their TTLs."""
     first: dict[tuple[dns.name.Name, Rdata], Record] = {}
     for record in records:
         first.setdefault((record.name, record.data), record)

@@ -1,4 +1,4 @@
-"""A key that is there as long as somebody holds it, whatever becomes of etcd meanwhile."""
+"""Keeps a key registered while its holder runs, also across outages of etcd."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from corum.apps.dns.answers import Answer
 
 UDP_BYTES: Final = 512
-"""Longest answer for who does not say how much it takes (RFC 1035 §4.2.1)."""
+"""Longest answer to a client that states no buffer size (RFC 1035 §4.2.1)."""
 EDNS_BYTES: Final = 1_232
 """Longest datagram sent and taken: it arrives unfragmented everywhere (DNS flag day 2020)."""
 TCP_BYTES: Final = 65_535
@@ -89,7 +89,7 @@ def question_of(query: Message) -> Question:
 
 
 def _bare(data: bytes, rcode: Rcode) -> bytes:
-    """An answer to what could not be read: nothing but a header."""
+    """Answer an unreadable query with a header alone."""
     number, flags = struct.unpack_from("!HH", data)
     return struct.pack("!6H", number, 0x8000 | flags & (_OPCODE | _RD) | rcode, 0, 0, 0, 0)
 
@@ -102,7 +102,7 @@ def failure(query: Message, rcode: Rcode = SERVFAIL) -> bytes:
 
 
 def reply(query: Message, answer: Answer, *, recursive: bool, tcp: bool, dice: Random) -> bytes:
-    """The answer on the wire, cut to what the client takes; alternatives in any order."""
+    """Encode the answer, truncated to the client's limit, with alternatives in random order."""
     message = dns.message.make_response(query, recursive, EDNS_BYTES)
     message.flags |= AA
     message.set_rcode(answer.rcode)

@@ -209,7 +209,7 @@ class Book:
         return {service.lease for service in self._services.values() if service.lease}
 
     def ttl_s(self, service: Service) -> int:
-        """How long an answer may be kept: the shorter one of what is said and the lease's TTL."""
+        """Return the TTL of an answer: the record's or the lease's, whichever is shorter."""
         if not service.lease:
             return service.ttl_s or TTL_S
         leased_s = max(self.lease_ttl_s.get(service.lease, 0), LEASE_TTL_MIN_S)

@@ -1,4 +1,4 @@
-"""From a query's bytes to its answer's: at once from what is known, or later with others' help.
+"""Answers encoded queries: at once from local data, or later from upstream servers.
 
 A repeated question gets the cached bytes of its answer, until a service changes.
 """
@@ -89,7 +89,7 @@ class Replies:
         return reply(query, found, recursive=bool(self._upstream), tcp=tcp, dice=self._dice)
 
     def _keep(self, gist: bytes, told: tuple[bytes, bytes], records: int) -> None:
-        """Before and after the question, which each client spells in its own way."""
+        """Cache the parts around the question, whose spelling differs between clients."""
         if len(self._kept) >= KEPT_MAX:
             self._kept.clear()
         if records > 1:
@@ -98,7 +98,7 @@ class Replies:
             self._kept[gist] = [told] * ORDERS
 
     async def later(self, data: bytes, *, tcp: bool) -> bytes:
-        """The answer to what `at_once` left open, with what other servers say."""
+        """Ask upstream servers for the answer that `at_once` could not give."""
         query = read_query(data)
         question = question_of(query)
         if zone_of(question.name, self._zones) is None:

@@ -27,13 +27,13 @@ RECEIVE_BYTES: Final = 1 << 20
 WAITING_MAX: Final = 1_000
 """Queries that wait for other servers; further ones fail at once."""
 CONNECTIONS_MAX: Final = 500
-"""By TCP; further ones are closed at once."""
+"""TCP connections; further ones are closed at once."""
 IDLE_S: Final = 10.0
-"""After which a silent connection is closed."""
+"""A silent connection is closed after this time."""
 
 
 class DnsServer:
-    """Listens, and sends what `replies` has to say."""
+    """Listens for queries and sends the answers of `replies`."""
 
     def __init__(self, replies: Replies, metrics: Registry) -> None:
         self._replies = replies

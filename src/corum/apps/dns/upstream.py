@@ -1,4 +1,4 @@
-"""Other name servers, asked for what is not in our zones."""
+"""Asks other name servers for names outside our zones."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from corum.apps.dns.answers import Question, Record
 
 TIMEOUT_S: Final = 2.0
-"""For each server, before the next one is asked."""
+"""Timeout of one server; then the next is asked."""
 NO_HELP: Final = (SERVFAIL, NOTIMP, REFUSED)
 """Answers that another server may have a better one for."""
 Address = tuple[str, int]
@@ -78,7 +78,7 @@ class Upstream:
 
 
 async def _by_udp(server: Address, query: bytes) -> bytes:
-    """From a port of its own each time, so that nobody else can guess an answer (RFC 5452)."""
+    """Ask from a new port each time, which makes answers hard to forge (RFC 5452)."""
     loop = asyncio.get_running_loop()
     family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as link:

@@ -270,7 +270,7 @@ def quota(cluster: Cluster) -> Iterator[Finding]:
 
 
 def history(cluster: Cluster) -> Iterator[Finding]:
-    """Old revisions that nobody compacts; all members hold the same, so one is enough."""
+    """Find history that is not compacted; one member is enough, as all hold the same."""
     for _, _, metrics in _measured(cluster):
         current = metrics.total("etcd_debugging_mvcc_current_revision")
         kept = current - metrics.total("etcd_debugging_mvcc_compact_revision")

@@ -1,4 +1,4 @@
-"""The metadata service as a whole: a port for machines, one for who manages what they see."""
+"""The metadata service: one port for machines, and one for managing the data."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
     from corum.client._async.client import AsyncClient
 
 GATHER_S: Final = 0.1
-"""Between the first change and the answer to who waited: what is written together is told so."""
+"""Delay between a change and the answers to waiters, so related writes arrive together."""
 _log = logs.get()
 
 
 @value
 class MetadataSettings:
-    """Addresses are "host:port"; `xff`: believe X-Forwarded-For about who asks."""
+    """Addresses are "host:port"; `xff`: identify clients by X-Forwarded-For."""
 
     listen: str
     manage: str = ""

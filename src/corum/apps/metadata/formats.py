@@ -70,7 +70,7 @@ def page(found: Any, request: Request, content_type: str) -> Reply:
 
 
 def done(request: Request, content_type: str) -> Reply:
-    """That something has been written."""
+    """Return the reply to a successful write."""
     found = "OK" if content_type == TEXT else {"type": "OK", "code": 200}
     return written(found, request, content_type)
 

@@ -22,14 +22,14 @@ otherwise."""
 
 
 class Management:
-    """Shows everything, and writes it: POST replaces what is at a path, PUT merges into it."""
+    """Reads and writes all metadata: POST replaces the value at a path, PUT merges into it."""
 
     def __init__(self, client: AsyncClient, state: State) -> None:
         self._state = state
         self._writer = Writer(client, state)
 
     async def answer(self, request: Request) -> Reply:
-        """Never raises for what the client or the cluster did."""
+        """Answer a request; errors of the client or the cluster become replies."""
         content_type = best_type(request.headers.get("accept", ""))
         version, what, *parts = [*parts_of(request.path), "", ""]
         parts = [part for part in parts if part]

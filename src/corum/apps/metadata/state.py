@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 OWN: Final = "/_metad/"
 """Below it are Metad's own keys; they are no data, whatever the prefix is."""
 WAKE_ALL: Final = 1_000
-"""Changes at once from which on nobody looks any more which ones they are."""
+"""With more changes than this at once, all waiters are woken."""
 _log = logs.get()
 
 

@@ -16,7 +16,7 @@ SELF: Final = "self"
 
 
 class World:
-    """The three trees of a group: data, which host is which part of it, and who may read what."""
+    """The three trees of a group: data, the mapping of hosts, and access rules."""
 
     def __init__(self) -> None:
         self.data = Node()
@@ -24,7 +24,7 @@ class World:
         self.rules: dict[str, list[PathRule]] = {}
 
     def _view(self, host: str) -> View | None:
-        """The data as a host sees it: by its rules, else only what it is mapped to."""
+        """Return the data that a host may see: by its rules, or else by its mapping."""
         if host in self.rules:
             rule = _rule_of(self.rules[host])
         else:
@@ -58,7 +58,7 @@ class World:
         return found
 
     def own(self, host: str, parts: Sequence[str]) -> Found | None:
-        """A host's own metadata, or what is at a path of it."""
+        """Return a host's own metadata, or the part at a path."""
         view, mapped = self._view(host), self.mapping.children.get(host)
         if view is None or mapped is None:
             return None

@@ -1,4 +1,4 @@
-"""Changes of the metadata, written to etcd as keys and waited for in what is known."""
+"""Writes metadata to etcd, and waits until the local copy shows the change."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 OPERATIONS_MAX: Final = 128
 """Operations in one transaction, which is etcd's limit. Readers see larger changes in pieces."""
 SEEN_S: Final = 2.0
-"""How long a writer waits until what it wrote is known here."""
+"""How long a writer waits for its change to reach the local copy."""
 
 
 class Writer:
@@ -34,7 +34,7 @@ class Writer:
         self._state = state
 
     async def put(self, what: str, parts: Sequence[str], told: Any, *, replace: bool) -> None:
-        """JSON at a path of the data or the mapping: into what is there, or instead of it."""
+        """Merge JSON into a path of the data or the mapping, or replace the value there."""
         path = "/".join([self._state.roots[what], *parts])
         values = {key.encode(): text for key, text in keys_of(told, path).items() if key}
         gone: list[bytes] = []

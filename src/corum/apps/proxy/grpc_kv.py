@@ -22,9 +22,9 @@ SERIALIZABLE: Final = b"\x38\x01"
 PLAIN: Final = ("/etcdserverpb.KV/Compact",)
 """Calls that concern no key."""
 GIVE_UP_NS: Final = 30 * NS_PER_S
-"""For writes without a deadline, while somebody does not let go of their keys."""
+"""Timeout of writes without a deadline whose keys another proxy owns."""
 STALE_ROUNDS: Final = 5
-"""So often every member may answer with an older revision, with `ordered`."""
+"""With `ordered`, each member may answer this often with an older revision."""
 NO_GREATER: Final = (
     "etcdclient: no cluster members have a revision higher than the previously received revision"
 )
@@ -85,7 +85,7 @@ class KeyValues:
         self._forward(call, method, message, meta, None)
 
     def _use(self) -> None:
-        """Somebody asks for what may be kept: from now on, writes are noticed."""
+        """Start tracking writes, at the first request that can be cached."""
         if not self._is_used:
             self._is_used = True
             self._unnoticed = self.parts.upstream.under_way()
@@ -93,7 +93,7 @@ class KeyValues:
     def _forward(
         self, call: int, method: int, message: bytes, meta: Any, question: Question | None
     ) -> None:
-        """To a member; its answer is looked at only if somebody wants to."""
+        """Forward a call to a member; the answer is decoded only if needed."""
         parts = self.parts
         looked_at = self._is_used or self._ordered or self.keeper is not None
         if looked_at or parts.namespace is not None:
@@ -121,7 +121,7 @@ class KeyValues:
         return not self._unnoticed
 
     def notice(self, passing: _Passing, revision: int) -> None:
-        """If it was a write, what is known of its keys is old. `revision` 0: it may have failed."""
+        """Invalidate the cached keys of a write. `revision` 0: it may have failed."""
         cache, message = self.cache, passing.message
         path = METHODS[passing.method][0]
         if not self._is_used or path == f"{_KV}Range":
@@ -193,7 +193,7 @@ class _Passing:
         parts.forward(self.call, self.method, message, self._meta, self.ended, self._path)
 
     def _try_again(self) -> None:
-        """Somebody else owned one of its keys a moment ago."""
+        """Retry a write that met a key owned by another proxy."""
         now_ns, deadline_ns = self._kv.parts.upstream.now_ns, self._meta[DEADLINE]
         if now_ns >= (deadline_ns or self._began_ns + GIVE_UP_NS):
             text = "context deadline exceeded"
@@ -228,7 +228,7 @@ class _Passing:
             self._kv.answered(self, revision, answer)
 
     def again(self) -> None:
-        """That member is behind what others have said: it was a read, so ask another one."""
+        """Repeat a read at another member, because this one answered with an older revision."""
         self._stale += 1
         parts = self._kv.parts
         if self._stale > STALE_ROUNDS * len(parts.upstream.endpoints):

@@ -102,7 +102,7 @@ class Renewals:
         return min((way.reopen_ns for way in self._ways.values() if way.reopen_ns), default=None)
 
     def tick(self) -> None:
-        """Go on with what was interrupted."""
+        """Reopen interrupted streams."""
         now_ns = self._parts.upstream.now_ns
         for way in self._ways.values():
             if way.reopen_ns and way.reopen_ns <= now_ns:
@@ -110,7 +110,7 @@ class Renewals:
 
 
 class Way:
-    """One stream to a member, and who waits for its answers."""
+    """One stream to a member, and the calls that wait for its answers."""
 
     __slots__ = (
         "_index", "_metadata", "_parts", "_renewals", "_silent_ns", "call", "reopen_ns", "waiting",
@@ -137,7 +137,7 @@ class Way:
             self.resume()
 
     def resume(self) -> None:
-        """Open the stream and send what is not answered yet."""
+        """Open the stream and resend the unanswered requests."""
         self.reopen_ns = 0
         if not self.waiting:
             return
@@ -147,7 +147,7 @@ class Way:
             self._parts.transport.stream_send(self.call, message)
 
     def close(self) -> None:
-        """Nobody uses it any more."""
+        """Close the unused stream."""
         if self.call:
             self._parts.streams.pop(self.call, None)
             self._parts.transport.cancel(self.call)

@@ -14,9 +14,9 @@ from corum.pb import rpc
 from corum.values import NS_PER_MS
 
 TTL_S: Final = 10
-"""So long writers wait for a proxy that died."""
+"""Writers wait this long for a proxy that died."""
 AGAIN_NS: Final = 10 * NS_PER_MS
-"""Between two attempts to write what somebody else owns."""
+"""Pause between two attempts to write a key that another proxy owns."""
 _WATCH: Final = "/etcdserverpb.Watch/Watch"
 _REVOKE: Final = "/etcdserverpb.Lease/LeaseRevoke"
 
@@ -50,7 +50,7 @@ class Keeper:
     def answered(
         self, plan: Plan, answer: bytes, revision: int, again: Callable[[], None]
     ) -> bytes | None:
-        """The client's answer; None: somebody else owns a key, `again` will be called."""
+        """Return the client's answer, or None if another proxy owns a key and `again` follows."""
         found, orders = self._leasing.answered(plan, answer, revision)
         self._send(orders)
         if found is None:
@@ -58,7 +58,7 @@ class Keeper:
         return found
 
     def failed(self, plan: Plan) -> None:
-        """The fate of what was sent is unknown."""
+        """Handle a request whose outcome is unknown."""
         self._leasing.failed(plan, self._parts.upstream.now_ns)
 
     def _send(self, orders: list[bytes]) -> None:
@@ -66,7 +66,7 @@ class Keeper:
             self._own(TXN, order)
 
     def _own(self, path: str, message: bytes) -> None:
-        """A call of ours, made until a member has answered: others wait for what it does."""
+        """Repeat one of the proxy's own calls until a member answers: others depend on it."""
 
         def ended(code: int, text: str, answer: bytes) -> None:
             if code in (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED):
@@ -84,7 +84,7 @@ class Keeper:
     # ---- the session
 
     def _begun(self, lease: int) -> None:
-        """Nothing is owned before we hear who wants it back."""
+        """Watch for revocations, which must begin before any key is owned."""
         self._lease = lease
         prefix = self._leasing.entries.prefix
         key, end = self._leasing.entries.interval(b"", b"\0")

@@ -66,7 +66,7 @@ class Parts:
         self.metrics.server.go_version.labels(go_version()).set(1)
         self.grpc = self.metrics.serve_grpc(METHODS)
         self.streams: dict[int, Stream] = {}
-        """By the call to the member."""
+        """Streams by their call to the member."""
         self.clients: dict[int, Ask] = {}
         """Unary calls under way, by the client's call."""
         self.open: dict[int, int] = {}

@@ -54,7 +54,7 @@ class ProxySettings:
     leasing_prefix: bytes
     ordered: bool
     sync_ns: int
-    """Between two questions who the members are; 0: never."""
+    """Interval between refreshes of the member list; 0: never."""
     send_max_bytes: int
     """Longest message to a member; 0: any."""
     profile: bool
@@ -85,7 +85,7 @@ class Passage:
             self._parts.transport.hold(self.call, True)
 
     def go_on(self) -> None:
-        """The client has taken what there was."""
+        """Resume, since the client has read its queue."""
         self._is_held = False
         self._parts.transport.hold(self.call, False)
 
@@ -377,7 +377,7 @@ class GrpcProxy:
             self._parts.say("info", "endpoints found", endpoints=found)
 
     def stop(self) -> None:
-        """From any thread."""
+        """Stop the proxy; safe from any thread."""
         self._is_stopped = True
         self._transport.post(None)
 

@@ -22,7 +22,7 @@ class Session:
     def __init__(
         self, parts: Parts, ttl_s: int, begun: Callable[[int], None], lost: Callable[[], None]
     ) -> None:
-        """`begun(lease)` and `lost()` are told by the loop."""
+        """The loop calls `begun(lease)` and `lost()`."""
         self._parts = parts
         self._ttl_s = ttl_s
         self._begun = begun
@@ -32,7 +32,7 @@ class Session:
         self._sent_ns = 0
         self._is_asked = False  # a renewal is not answered yet
         self.alive_until_ns = 0
-        """At least so long, by our clock: counted from when the last renewal was sent."""
+        """The lease lives at least until then, counted from when the last renewal was sent."""
         self.due_ns: int | None = 0
         """When `tick` has something to do; None: it waits for an answer."""
 

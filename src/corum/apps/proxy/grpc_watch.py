@@ -190,7 +190,7 @@ class Watches:
     # ---- once a turn
 
     def flush(self) -> None:
-        """Pass on what `Sharing` has decided."""
+        """Send the messages that `Sharing` has queued."""
         sharing = self._sharing
         while sharing.wanted or sharing.unwanted:
             wanted, sharing.wanted = sharing.wanted, []

@@ -61,7 +61,7 @@ class Leasing:
         self.lease = 0
         self.entries = Namespace(prefix)
         self._owned: dict[bytes, dict[Question, bytes]] = {}
-        """Keys of ours, and what is known of them."""
+        """The keys that this proxy owns, with their cached state."""
         self._shunned: dict[bytes, int] = {}  # not to be owned before
         self._all_shunned_ns = 0
         self._writing: Counter[bytes] = Counter()  # keys of writes under way
@@ -80,7 +80,8 @@ class Leasing:
     # ---- reads
 
     def known(self, question: Question) -> bytes | None:
-        """The answer, if nobody can have changed it. The session's lease must be alive."""
+        """Return the cached answer, if it cannot have changed. The session's lease must be
+        alive."""
         owned = self._owned.get(question.key)
         return None if owned is None else owned.get(question)
 
@@ -128,7 +129,7 @@ class Leasing:
     # ---- writes
 
     def plan_write(self, path: str, message: bytes) -> Plan:
-        """A write that fails while somebody else owns one of its keys."""
+        """Plan a write that fails while another proxy owns one of its keys."""
         kind, name = _WRITES[path]
         request = kind.FromString(message)
         operation = rpc.RequestOp(**{f"request_{name}": request})
@@ -203,7 +204,7 @@ class Leasing:
             self._since[key] = max(revision, self._since.get(key, 0))
 
     def failed(self, plan: Plan, now_ns: int) -> None:
-        """The write may be carried out yet: its keys are nobody's for a while."""
+        """Suspend caching of a failed write's keys: it may still be applied."""
         self._end(plan)
         for key in plan.written:
             self._forget(key, now_ns + AFTER_FAILURE_NS)
@@ -257,7 +258,7 @@ class Leasing:
     # ---- news of the entries
 
     def heard(self, events: Iterable[Any], now_ns: int) -> list[bytes]:
-        """Changes of entries: transactions that give back what others want."""
+        """Handle watch events, and return transactions that release keys wanted by others."""
         orders: list[bytes] = []
         for event in events:
             key = event.kv.key[len(self.entries.prefix) :]

@@ -31,7 +31,7 @@ class Namespace:
             f"{kv}DeleteRange": _changed(rpc.DeleteRangeRequest, self._ask),
             f"{kv}Txn": _changed(rpc.TxnRequest, self._txn),
         }
-        """By method: a client's message to etcd's."""
+        """Translators of clients' requests, by method."""
         self.answers: dict[str, Callable[[bytes], bytes]] = {
             f"{kv}Range": _changed(rpc.RangeResponse, self._ranged),
             f"{kv}RangeStream": _changed(rpc.RangeStreamResponse, self._streamed),
@@ -42,7 +42,7 @@ class Namespace:
                 rpc.LeaseTimeToLiveResponse, self._leased
             ),
         }
-        """By method: etcd's message to the client's."""
+        """Translators of etcd's answers, by method."""
 
     def interval(self, key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
         """etcd's key and range_end for those of a client."""
@@ -127,7 +127,7 @@ class Namespace:
 
 
 def _changed(message: type[Message], change: Callable[[Any], None]) -> Callable[[bytes], bytes]:
-    """`change` for encoded messages; raises DecodeError for what is none."""
+    """Apply `change` to encoded messages; invalid ones raise DecodeError."""
 
     def act(data: bytes) -> bytes:
         decoded = message.FromString(data)

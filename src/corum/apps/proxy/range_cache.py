@@ -42,7 +42,7 @@ def end_of(key: bytes, range_end: bytes) -> bytes | None:
 
 
 class RangeCache:
-    """At most `ENTRIES_MAX` answers, the least recently asked for leave first."""
+    """An LRU cache of at most `ENTRIES_MAX` answers."""
 
     def __init__(self) -> None:
         self.compacted = -1

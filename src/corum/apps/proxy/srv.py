@@ -22,7 +22,7 @@ Say = Callable[..., None]
 
 
 class NoRecords(Exception):
-    """The domain names no members; the text says what was asked and answered."""
+    """The domain names no members; the text lists the queries and their answers."""
 
 
 @value

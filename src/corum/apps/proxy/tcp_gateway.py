@@ -28,11 +28,11 @@ PIECE_BYTES: Final = 1 << 17
 DIAL_NS: Final = 5 * NS_PER_S
 """Then a member counts as unreachable."""
 LOOK_UP_NS: Final = 10 * NS_PER_S
-"""At least, between two look-ups of a member's name."""
+"""Shortest interval between two look-ups of a member's name."""
 TICK_NS: Final = NS_PER_S // 10
-"""Between two looks at what is late; also before we accept again after descriptors ran out."""
+"""Interval of timeout checks, and the pause in accepting after descriptors ran out."""
 ACCEPTS_MAX: Final = 64
-"""In one go; those who are served already want their turn."""
+"""Connections accepted at once, before existing ones are served again."""
 KEEPALIVE_S: Final = 15
 READ: Final = selectors.EVENT_READ
 WRITE: Final = selectors.EVENT_WRITE
@@ -61,7 +61,7 @@ class End:
         self.other: End | None = None  # until it is closed
 
     def ready(self, events: int) -> None:
-        """The selector's news; a closed end may hear what was seen together with its end."""
+        """Handle a selector event, which may arrive after this end was closed."""
         if events & WRITE and self._backlog and self.other is not None:
             self._write(self._backlog)
         if events & READ and self.other is not None:
@@ -95,7 +95,7 @@ class End:
             self._settle_both()
 
     def _settle_both(self) -> None:
-        """After either end changed: hang up what is over, and wait for what can be dealt with."""
+        """Close finished ends and update the selector, after either end changed."""
         other = self.other
         if other is None:
             return
@@ -173,7 +173,7 @@ class Dial:
             self._sock = None
 
     def ready(self, _: int) -> None:
-        """It worked, or it did not."""
+        """Handle the result of the connect."""
         assert self._sock is not None, "no attempt is under way"
         code = self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if code:
@@ -341,7 +341,7 @@ class TcpGateway:
         self._close()
 
     def stop(self) -> None:
-        """From any thread: hang up everywhere and end `run`."""
+        """Close all connections and end `run`; safe from any thread."""
         self._is_stopped = True
         self._button.send(b"\0")
 

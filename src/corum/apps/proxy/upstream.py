@@ -16,7 +16,7 @@ from corum.client.options import target
 from corum.values import NS_PER_MS, NS_PER_S
 
 GIVE_UP_NS: Final = 5 * NS_PER_S
-"""For calls without a deadline, while no member can be reached."""
+"""Timeout of calls without a deadline while no member is reachable."""
 DEADLINE_EXCEEDED: Final = 4
 _REPEATABLE: Final = frozenset(
     each.path
@@ -74,7 +74,7 @@ class Upstream:
         """`secure`: endpoints without a scheme are spoken to with TLS."""
         self.now_ns = 0
         self.asks: dict[int, Ask] = {}
-        """By the call that is under way."""
+        """Requests by their current call."""
         self._transport = transport
         self._settings = settings
         self._secure = secure
@@ -86,7 +86,7 @@ class Upstream:
         self.use(endpoints)
 
     def use(self, endpoints: Sequence[str]) -> None:
-        """From now on these members; raises ValueError for what is no address.
+        """Switch to these members; raises ValueError for an invalid address.
 
         Calls at the ones before go on until the members change again.
         """
@@ -152,7 +152,7 @@ class Upstream:
             self._gathered.append(ask)
 
     def flush(self) -> None:
-        """The end of a turn: what was asked leaves, in one hand-over for each member."""
+        """Send the requests of this turn, in one batch for each member."""
         while self._gathered:
             gathered, self._gathered = self._gathered, []
             index = gathered[0].index
@@ -179,7 +179,7 @@ class Upstream:
         return max(1, (ask.deadline_ns - self.now_ns) // NS_PER_MS)
 
     def give_up(self, ask: Ask) -> None:
-        """Nobody waits for it any more."""
+        """Cancel a request whose caller is gone."""
         if ask.call:
             self._transport.cancel(ask.call)
             self.asks.pop(ask.call, None)

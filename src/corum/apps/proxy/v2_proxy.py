@@ -1,4 +1,4 @@
-"""`--proxy on|readonly`: forwards what clients of the v2 API ask to a cluster it is no member of.
+"""`--proxy on|readonly`: forwards v2 requests to a cluster without joining it.
 
 Endpoints are the members' client URLs, asked of their peer URLs every `--proxy-refresh-interval`
 and kept in `<data-dir>/proxy/cluster`, so that a restart finds a cluster that has moved since. An
@@ -304,6 +304,6 @@ class ProxyRuntime:
                         handler(event)
 
     def stop(self) -> None:
-        """From any thread."""
+        """Stop the proxy; safe from any thread."""
         self._stop_wanted = True
         self._transport.post(None)

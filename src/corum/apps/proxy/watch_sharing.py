@@ -137,7 +137,7 @@ class Sharing:
         self.wanted: list[Line] = []
         """Lines to open at etcd."""
         self.unwanted: list[Line] = []
-        """Lines that nobody needs any more."""
+        """Lines that have no clients left."""
         self.progress_asked: list[Stream] = []
         """Clients that want to know the revision that all of their watchers have reached."""
         self.lines_total = 0  # open ones
@@ -156,7 +156,7 @@ class Sharing:
         self.streams[call] = Stream(call, token, needs_leader)
 
     def close(self, call: int) -> None:
-        """It is over, for whatever reason."""
+        """Forget a call that has ended."""
         stream = self.streams.pop(call, None)
         if stream is None:
             return
@@ -224,7 +224,7 @@ class Sharing:
             self._arrive(line)
 
     def refused(self, line: Line, response: Any, data: bytes) -> None:
-        """etcd does not let `line.token` watch (any more): ask as somebody else, if there is."""
+        """Retry with another client's token, if there is one, after etcd refused `line.token`."""
         head, body = parts(data)
         others = [each for each in line.watchers if each.stream.token != line.token]
         for watcher in others:
@@ -381,7 +381,7 @@ class Sharing:
                 line.level[watcher] = None
 
     def _ended(self, line: Line, head: bytes, body: bytes, compacted: int) -> None:
-        """etcd ended the watch: so end those who cannot go on elsewhere."""
+        """Handle a watch that etcd ended: end the clients that cannot move to another line."""
         if not line.level and not line.ahead:
             return  # nobody needs it any more, which etcd has just heard
         for watcher in line.watchers:
@@ -418,7 +418,8 @@ def options_of(wanted: Any) -> bytes:
 
 
 def parts(data: bytes) -> tuple[bytes, bytes]:
-    """A response's header field, and what follows the watch id. Fields stand in their order."""
+    """Split a response into its header field and the bytes after the watch id. Fields stand in
+    their order."""
     at = 0
     if data[:1] == b"\x0a":
         size, at = wire.read_varint(data, 1)

@@ -17,7 +17,7 @@ NO_ROOT_ROLE = "etcdserver: root user does not have root role"
 
 
 def enable(invocation: Invocation) -> None:
-    """Switch it on; a root user who lacks the role root is given it first."""
+    """Enable authentication; the user root first gets the role root if it is missing."""
     with Context(invocation) as context:
         _no_arguments(context, "enable")
         for _ in range(2):

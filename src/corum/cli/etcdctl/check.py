@@ -243,7 +243,7 @@ def _empty_prefix(context: Context) -> bytes:
 
 
 def _tidy(context: Context, prefix: bytes) -> None:
-    """Delete what was written; compact and defragment when asked to."""
+    """Delete the test keys; compact and defragment if requested."""
     request = rpc.DeleteRangeRequest(key=prefix, range_end=prefix_end(prefix))
     response = context.call(methods.DELETE_RANGE, request, timeout_s=DELETE_TIMEOUT_S)
     if context.values.boolean("auto-compact"):

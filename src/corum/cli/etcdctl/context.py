@@ -134,7 +134,7 @@ class Context:
         return ExitError(code, wrap.format(error.text if is_bare else error.go_text()))
 
     def tell_trouble(self) -> None:
-        """Say what keeps a command that waits from being served, once until it is served again."""
+        """Report why a waiting command is not served, once for each outage."""
         trouble = str(self.session.trouble)
         if trouble and not self._is_trouble_told:
             log("warn", "no member answers; trying again", error=trouble)

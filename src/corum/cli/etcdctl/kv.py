@@ -62,7 +62,7 @@ def put_request(
 
 
 def _value(arguments: Sequence[str], *, from_stdin: bool) -> bytes:
-    """The second argument, or all of stdin when there is none and somebody feeds it."""
+    """Return the second argument, or else all of a piped stdin."""
     if len(arguments) > 1:
         return to_bytes(arguments[1])
     if not from_stdin or _is_null_device():

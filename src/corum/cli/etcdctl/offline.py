@@ -20,7 +20,7 @@ def snapshot_status(form: str, path: str) -> int:
 
 
 def snapshot_restore(values: Values, path: str) -> int:
-    """With the flags that were given; etcdutl has the same defaults."""
+    """Restore with the given flags; etcdutl has the same defaults."""
     shown = dict(values.shown())
     given = [f"--{name}={shown[name]}" for name in RESTORE_FLAGS if name in values.changed]
     if "data-dir" not in values.changed:

@@ -154,7 +154,7 @@ def _operation(rest: str) -> tuple[bytes | None, str, bytes | None]:
 
 
 def _take_quoted(text: str) -> tuple[bytes | None, str]:
-    """The Go-quoted string at the beginning of `text`, and what follows it."""
+    """Split `text` into its leading Go-quoted string and the rest."""
     if not text.startswith('"'):
         return None, text
     end = 1

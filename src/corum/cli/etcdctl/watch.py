@@ -100,7 +100,7 @@ def _state(values: Values, key: bytes, end: bytes) -> WatchState:
 
 
 def _run(context: Context, state: WatchState, command: Sequence[str]) -> None:
-    """Print what the watch brings until the server ends it."""
+    """Print the watch's events until the server ends it."""
     with Watching(context.session, state) as watching:
         _follow(context, watching, command)
 

@@ -48,7 +48,7 @@ class Failure(Exception):
 
 
 def error(code: int, text: str) -> Failure:
-    """In the form of key commands: "Error:  <text>"."""
+    """Format an error as the key commands do: "Error: <text>"."""
     return Failure(code, f"Error:  {text}")
 
 
@@ -236,7 +236,7 @@ class Api:
         return HTTPSConnection(netloc, timeout=timeout_s, context=context)
 
     def _sync(self) -> None:
-        """Use all client URLs that the members publish; keep what was given if there are none."""
+        """Switch to the client URLs that the members publish, if there are any."""
         if self._debug:
             _say(f"start to sync cluster using endpoints({','.join(self.endpoints)})")
         try:
@@ -306,7 +306,7 @@ def _authorization(user: str) -> dict[str, str]:
 
 
 def _endpoints(values: Values) -> list[str]:
-    """From the flags, DNS, the environment, or the two old default ports."""
+    """Return the endpoints from the flags, DNS, the environment, or the two old default ports."""
     domain = values.string("discovery-srv") or os.environ.get("ETCDCTL_DISCOVERY_SRV", "")
     if domain:
         from corum.cli.command import ExitError

@@ -203,7 +203,7 @@ class Run:
 
 
 def run(words: Sequence[str]) -> int:
-    """Do what the command line asks for; the exit status."""
+    """Run the command line and return the exit status."""
     try:
         return _dispatch(list(words))
     except Failure as failure:

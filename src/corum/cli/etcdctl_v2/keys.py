@@ -24,7 +24,7 @@ def _key(run: Run) -> str:
 
 
 def _value(run: Run) -> str:
-    """The second argument, or all of a stdin that somebody feeds."""
+    """Return the second argument, or else all of a piped stdin."""
     if len(run.arguments) > 1:
         return run.arguments[1]
     data = b"" if sys.stdin.isatty() else sys.stdin.buffer.read()

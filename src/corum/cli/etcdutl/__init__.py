@@ -1,4 +1,4 @@
-"""etcdutl: what can be done with etcd's files while no member runs on them.
+"""etcdutl: commands that work on the files of a stopped member.
 
 Reading order: `commands` (the table of everything), `snapshot` (status, restore as commands),
 `restore` (what a restore does), `upkeep` (defrag, hashkv, version), `stopped` (what a directory

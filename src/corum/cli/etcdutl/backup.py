@@ -234,5 +234,5 @@ def _json(body: object) -> bytes:
 
 
 def _chance() -> int:
-    """An id that nobody has: 63 bits of chance, not 0."""
+    """Return a random, non-zero id of 63 bits."""
     return int.from_bytes(os.urandom(8)) >> 1 | 1

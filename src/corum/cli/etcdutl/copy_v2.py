@@ -89,7 +89,7 @@ def _into_lmdb(data: DataDir, copy: Copy) -> Done:
 
 
 def _into_bbolt(data: DataDir, copy: Copy) -> Done:
-    """By way of a backend of ours beside it, then put in place of the old file."""
+    """Write through a temporary backend, then replace the old file."""
     with tempfile.TemporaryDirectory(prefix="db.tmp", dir=data.snap) as folder:
         backend = LmdbBackend(Path(folder) / "db.lmdb")
         try:

@@ -111,8 +111,8 @@ def _snapshot_at(log: Log, index: int, rows: Rows, *, with_v2: bool) -> Snapshot
 
 
 class Told:
-    """A v2 store that hears, entry by entry, what it has heard in the member: so that indexes,
-    which v2 clients keep, stay what they were."""
+    """A v2 store that replays the member's entries, so the indexes that v2 clients hold stay
+    valid."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -138,9 +138,8 @@ class Told:
             self._put(_VERSION, request.cluster_version_set.ver)
 
     def agree(self, rows: Rows) -> None:
-        """At the end the backend decides who is a member: changes that were refused are in the log,
-        too, and without a log nothing was heard. Values that are already set are not written
-        again."""
+        """Correct the member list from the backend: the log may be missing or hold refused changes.
+        Values that are already set are not written again."""
         members = [Member.from_json(row) for row in rows.get(schema.MEMBERS, {}).values()]
         wanted = dict(_raft_attributes(member) for member in members)
         wanted |= dict(_attributes(m.id, m.name, m.client_urls) for m in members if m.started)

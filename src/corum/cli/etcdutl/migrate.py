@@ -40,7 +40,7 @@ WITH_FIELD: Final = (3, 6)
 
 
 class Refused(Exception):
-    """There is no way from here to there; the text is etcd's."""
+    """The migration is not possible; the text is etcd's."""
 
 
 def run(invocation: Invocation) -> int:

@@ -1,5 +1,4 @@
-"""How etcdutl prints: simple, json, fields, table; how it words what the system or a data directory
-refuses; and the flags that its commands share."""
+"""etcdutl's output formats, its messages for file errors, and its shared flags."""
 
 from __future__ import annotations
 

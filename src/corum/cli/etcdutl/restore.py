@@ -105,7 +105,7 @@ class Restore:
             raise Refused(f'wal-dir "{data.wal}" exists')
 
     def _check_snapshot(self) -> None:
-        """Compare the trailer with the SHA-256 of what is before it."""
+        """Compare the trailer with the SHA-256 of the preceding bytes."""
         size = self.snapshot.stat().st_size if self.snapshot.exists() else 0
         with self.snapshot.open("rb") as file:
             if not self.check_hash:

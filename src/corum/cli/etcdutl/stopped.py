@@ -27,7 +27,7 @@ from corum.wal.replay import replay, segments_from
 
 @value
 class Log:
-    """The newest snapshot and what the log says behind it."""
+    """The newest snapshot and the entries after it."""
 
     snapshot: Snapshot | None
     replay: Replay

@@ -1,4 +1,4 @@
-"""Authentication: users, roles and what they may do."""
+"""Authentication: users, roles and their permissions."""
 
 from __future__ import annotations
 

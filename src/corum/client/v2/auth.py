@@ -21,7 +21,7 @@ READ, WRITE = "R", "W"
 
 
 class Auth:
-    """Whether the cluster asks who somebody is."""
+    """The switch for the cluster's authentication."""
 
     def __init__(self, client: Client) -> None:
         self.client = client
@@ -67,7 +67,7 @@ class EtcdUser:
         self.password = None
 
     def write(self) -> None:
-        """Create the user, or change roles and (if one is set) password to what they are here."""
+        """Create the user, or update its roles and, if set, its password."""
         path = _path("users", self.name)
         document: dict[str, Any] = {"user": self.name}
         if self.password is not None:
@@ -114,7 +114,7 @@ class EtcdRole:
         self.acls = _acls(_ask(self.client, "GET", _path("roles", self.name)))
 
     def write(self) -> None:
-        """Create the role, or change its permissions to what they are here."""
+        """Create the role, or update its permissions."""
         path = _path("roles", self.name)
         document: dict[str, Any] = {"role": self.name}
         wanted = {(key, kind) for key, kinds in self.acls.items() for kind in _permission(kinds)}

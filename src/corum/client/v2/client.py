@@ -129,7 +129,7 @@ class Client:
         waitIndex: int | None = None,
         timeout: float | None = DEFAULT,
     ) -> EtcdResult:
-        """A key, or a directory with what it holds (`recursive`: everything below).
+        """Read a key, or a directory with its children (`recursive`: all descendants).
 
         quorum: agreed upon, not this member's own view. wait: return the next change instead, or
         the first one from `waitIndex` on. timeout: seconds; 0 or None waits for ever.
@@ -197,7 +197,7 @@ class Client:
         return self.write(obj.key, value, ttl=obj.ttl, dir=obj.dir, prevExist=True, prevIndex=index)
 
     def refresh(self, key: str, ttl: int) -> EtcdResult:
-        """Let a key live for `ttl` seconds more, without waking who waits for its changes."""
+        """Let a key live for `ttl` more seconds without notifying its watchers."""
         return self.write(key, None, ttl=ttl, prevExist=True, refresh=True)
 
     def delete(
@@ -222,7 +222,7 @@ class Client:
     def pop(
         self, key: str, recursive: bool | None = None, dir: bool | None = None
     ) -> EtcdResult | None:
-        """Delete, and give what was there."""
+        """Delete a key and return its previous value."""
         return self.delete(key, recursive, dir).prev_node
 
     def __contains__(self, key: str) -> bool:
@@ -430,7 +430,7 @@ class Client:
             self._current = address
 
     def _learn_machines(self) -> None:
-        """More addresses from the cluster itself; if nobody answers, the ones given must do."""
+        """Ask the cluster for more addresses; keep the given ones if it does not answer."""
         try:
             machines = self.machines
         except EtcdException:

@@ -18,7 +18,7 @@ class EtcdValueError(EtcdException, ValueError):
 
 
 class EtcdCompareFailed(EtcdValueError):
-    """prevValue or prevIndex is not what the key has."""
+    """The key does not match prevValue or prevIndex."""
 
 
 class EtcdDirNotEmpty(EtcdValueError):
@@ -26,11 +26,11 @@ class EtcdDirNotEmpty(EtcdValueError):
 
 
 class EtcdKeyError(EtcdException):
-    """Something about the key."""
+    """Base class of errors about a key."""
 
 
 class EtcdKeyNotFound(EtcdKeyError):
-    """There is no such key."""
+    """The key does not exist."""
 
 
 class EtcdNotFile(EtcdKeyError):
@@ -79,7 +79,7 @@ class EtcdConnectionFailed(EtcdException):
 
 
 class EtcdWatchTimedOut(EtcdConnectionFailed):
-    """Nothing happened in time."""
+    """No event arrived before the timeout."""
 
 
 class EtcdClusterIdChanged(EtcdException):

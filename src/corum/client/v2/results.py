@@ -41,7 +41,7 @@ class EtcdResult:
         self._prev_node = EtcdResult(None, prevNode) if prevNode else None
 
     def parse_headers(self, status: int, headers: Mapping[str, str]) -> None:
-        """Take in what the answer says beside its body; `headers` have lower-case names."""
+        """Read the answer's headers, whose names must be in lower case."""
         self.etcd_index = int(headers.get(ETCD_INDEX, 0))
         self.raft_index = int(headers.get(RAFT_INDEX, 0))
         self.newKey = status == 201

@@ -1,4 +1,4 @@
-"""Barriers: wait until somebody opens, or until enough have come."""
+"""Barriers: wait until a release, or until enough participants have arrived."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class AsyncBarrier:
             raise AlreadyThere("the barrier is held already")
 
     async def release(self) -> None:
-        """Open it; all who wait go on."""
+        """Open the barrier, which releases all waiters."""
         await self.client.delete(self._key)
 
     async def wait(self, timeout_s: float | None = None) -> None:
@@ -101,7 +101,7 @@ class AsyncDoubleBarrier:
             raise
 
     async def leave(self, timeout_s: float | None = None) -> None:
-        """Wait until all who are there have called it. Raises NotHeld, TimeoutError.
+        """Wait until all participants have called `leave`. Raises NotHeld, TimeoutError.
 
         After a TimeoutError it can be called again.
         """
@@ -143,7 +143,7 @@ class AsyncDoubleBarrier:
                 return found.kvs[0].create_revision
 
     async def _present(self, until: int) -> tuple[KeyValue, ...]:
-        """Those who had entered by a revision and not left, in the order of arrival."""
+        """Return the participants at a revision, in the order of arrival."""
         found = await self.session.client.range(
             self._waiters + b"/",
             prefix=True,

@@ -1,4 +1,4 @@
-"""Standing in line below a prefix: what locks, semaphores and elections have in common.
+"""A queue of keys below a prefix, the basis of locks, semaphores and elections.
 
 Each contender puts a key of its session below a prefix. The store's revisions order the keys:
 a smaller create revision is nearer to the front. A waiter watches the keys that are older than its
@@ -34,7 +34,7 @@ class Place:
     revision: int
 
     def condition(self) -> Condition:
-        """For a transaction: the place is still ours."""
+        """A transaction condition that holds while we have this place."""
         return create_revision(self.key) == self.revision
 
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @value
 class Sighting:
-    """Somebody of the group has come, gone, or says something else (`info`) about himself."""
+    """A participant has joined the group, left it, or changed its `info`."""
 
     name: str
     what: Literal["joined", "left", "changed"]
@@ -69,7 +69,7 @@ class AsyncMonitor:
         await self._mirror.aclose()
 
     def alive(self) -> dict[str, bytes]:
-        """Names and what they say of themselves."""
+        """Return the participants' names with their info."""
         return {self._name(key): kv.value for key, kv in self._mirror.snapshot().items()}
 
     def missing(self, expected: Collection[str]) -> set[str]:

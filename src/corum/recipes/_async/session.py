@@ -33,7 +33,7 @@ SWEEP_WAIT_S = 0.5
 
 
 class AsyncSession:
-    """A lease and what hangs on it. Use it as a context manager, or `open` and `aclose` it.
+    """A lease and the keys attached to it. Use it as a context manager, or `open` and `aclose` it.
 
     Guarantees: as long as `lost` is false the lease was alive when it was last renewed, and it is
     alive for what is left of its TTL by this machine's clock (it counts from when the renewal was
@@ -129,7 +129,7 @@ class AsyncSession:
         return self._lease
 
     async def _over(self) -> None:
-        """The end, however it came: wake who waits."""
+        """Mark the session as ended and wake its waiters."""
         with self._guard:
             self._ended = True
             watches = list(self._watches)
@@ -205,7 +205,7 @@ class AsyncSession:
                 del self._numbers[prefix]
 
     async def _sweep(self) -> None:
-        """Delete what could not be deleted when it should have been."""
+        """Retry deletions that failed earlier."""
         while not self.lost:
             with self._guard:
                 leftover = self._leftovers[-1] if self._leftovers else None
@@ -226,7 +226,7 @@ class AsyncSession:
 
 
 async def steadily(work: Callable[[], Awaitable[T]]) -> T:
-    """`work`, again when a member could not serve it; only for what may happen twice."""
+    """Run `work`, retrying while no member can serve it; it must be idempotent."""
     for _ in range(REPEAT_TIMES_MAX):
         try:
             return await work()

@@ -1,4 +1,4 @@
-"""Notify and wait: tell all who are interested that something has happened."""
+"""Signals: notify all waiting clients of an event."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Notice:
 
 
 class AsyncSignal:
-    """One key whose changes are the notices; all who wait get each of them.
+    """A key whose changes are notifications; every waiter gets each of them.
 
     Guarantees: `wait(after)` gives the first notice after a revision, also if it came before the
     call; so a waiter that passes on the revision of its last notice sees all of them, in order,

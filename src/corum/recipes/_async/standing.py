@@ -1,4 +1,4 @@
-"""Held through lost sessions: what hangs on a session is taken again on a new one."""
+"""Recipes that survive a lost session by acquiring their keys again on a new one."""
 
 from __future__ import annotations
 

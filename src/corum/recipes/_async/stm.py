@@ -64,7 +64,7 @@ async def atomically(
 
 
 class AsyncTransaction:
-    """The keys as one attempt sees them: its own writes, else what was read first."""
+    """The keys as one attempt sees them: its own writes, or else the value that it first read."""
 
     def __init__(self, client: AsyncClient, isolation: Isolation) -> None:
         self._client = client

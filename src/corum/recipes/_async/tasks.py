@@ -78,7 +78,7 @@ class AsyncTasks:
         await self.client.delete(self._done + task_id.encode())
 
     async def take(self, session: AsyncSession, timeout_s: float | None = None) -> AsyncTask:
-        """The oldest task that nobody works at, waiting for one. Raises TimeoutError.
+        """Claim the oldest unclaimed task, waiting until there is one. Raises TimeoutError.
 
         Use it as a context manager: left without `finish`, it is given back.
         """
@@ -96,7 +96,7 @@ class AsyncTasks:
                         break
 
     def _may_free(self, event: Event) -> bool:
-        """Whether there may be a task for who waits: a new one, or a claim has ended."""
+        """Whether a task may have become available: it is new, or its claim has ended."""
         return event.key.startswith(self._claims if event.deleted else self._todo)
 
     async def size(self) -> tuple[int, int]:
@@ -106,7 +106,7 @@ class AsyncTasks:
         return todo.count, claimed.count
 
     async def _try_take(self, session: AsyncSession) -> tuple[AsyncTask | None, int]:
-        """A claimed task, or None and a revision: what can be claimed came after it."""
+        """Return a claimed task, or None and the revision to watch from."""
         while True:
             claims = await self.client.range(self._claims, prefix=True, keys_only=True)
             revision = claims.header.revision
@@ -151,7 +151,7 @@ class AsyncTask:
         return self._claimed
 
     def condition(self) -> Condition:
-        """For transactions: still ours."""
+        """A transaction condition that holds while we have the claim."""
         return create_revision(self._claim) == self._claimed
 
     async def __aenter__(self) -> AsyncTask:
@@ -161,7 +161,7 @@ class AsyncTask:
         await self.give_back()
 
     async def finish(self, result: Bytes = b"") -> None:
-        """The result, told to who waits for it. Raises NotHeld when another one has the task."""
+        """Finish the task and deliver its result. Raises NotHeld when another one has the task."""
         client = self.session.client
         change = [delete(self._todo), delete(self._claim), put(self._done, result)]
         if not self._claimed or not await client.txn([self.condition()], change):

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class Election:
-    """One leader among those who campaign for a name; when it goes, the longest waiting follows.
+    """Elects one leader among the candidates for a name; the longest waiting one succeeds it.
 
     Guarantees: of all whose session lives at most one leads. `condition()` in a transaction makes
     what a leader writes to etcd impossible after its time; `campaign` gives a fencing token for
@@ -73,7 +73,8 @@ class Election:
         return self._place is not None and not self.session.lost
 
     def condition(self) -> Condition:
-        """For transactions: still the leader. Raises NotHeld when never elected."""
+        """A transaction condition that holds while this candidate leads. Raises NotHeld when never
+        elected."""
         return self._elected().condition()
 
     def leader(self) -> KeyValue | None:
@@ -92,7 +93,7 @@ class Election:
 
 
 class Observer:
-    """Tells who leads, without taking part in the election.
+    """Follows the leader without taking part in the election.
 
     Guarantees: the reported leader led when the cluster was asked. It may have lost the leadership
     since.
@@ -182,7 +183,7 @@ class Leaders:
             watch.close()
 
     def _look(self) -> None:
-        """See who leads and watch that key; watch all keys when nobody does."""
+        """Find the leader and watch its key; without a leader, watch all keys."""
         found = self._client.range(
             self._prefix, prefix=True, limit=1, order="ascend", sort_by="create"
         )

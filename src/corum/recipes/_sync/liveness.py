@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @value
 class Sighting:
-    """Somebody of the group has come, gone, or says something else (`info`) about himself."""
+    """A participant has joined the group, left it, or changed its `info`."""
 
     name: str
     what: Literal["joined", "left", "changed"]
@@ -70,7 +70,7 @@ class Monitor:
         self._mirror.close()
 
     def alive(self) -> dict[str, bytes]:
-        """Names and what they say of themselves."""
+        """Return the participants' names with their info."""
         return {self._name(key): kv.value for key, kv in self._mirror.snapshot().items()}
 
     def missing(self, expected: Collection[str]) -> set[str]:

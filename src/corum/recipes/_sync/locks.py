@@ -77,7 +77,8 @@ class Lock:
         return bool(self._places) and not self.session.lost
 
     def condition(self, token: int | None = None) -> Condition:
-        """For transactions: the lock is still held (token as of `release`). Raises NotHeld."""
+        """A transaction condition that holds while the lock is held (see `release` for the token).
+        Raises NotHeld."""
         with self._guard:
             place = self._places.get(self._latest() if token is None else token)
         if place is None:
@@ -138,7 +139,8 @@ class Semaphore(Lock):
 
 
 class ReadWriteLock:
-    """Many readers or one writer; a waiting writer keeps later readers out, so nobody starves.
+    """Admits many readers or one writer; a waiting writer blocks later readers, so it cannot
+    starve.
 
     Guarantees: while a writer holds and its session lives nobody else does, while a reader does no
     writer. The limits of `Mutex` apply here too.

@@ -86,7 +86,7 @@ class Mirror:
 
     @property
     def _state(self) -> RangeState:
-        """For readers. Raises RecipeError when nothing follows the range here."""
+        """Return the state for reading. Raises RecipeError when nothing follows the range here."""
         if self._life != self.client.session.life:
             name = shown(self.prefix)
             if self._life is None:
@@ -170,7 +170,7 @@ class Mirror:
             self._bell.ring()
 
     def _follow_on(self) -> None:
-        """Apply what the watch tells until it ends."""
+        """Apply the watch's events until it ends."""
         watch = self.client.watch(self.prefix, prefix=True, revision=self._ranges.revision + 1)
         with self._guard:
             self._watch = watch

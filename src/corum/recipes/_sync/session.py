@@ -34,7 +34,7 @@ SWEEP_WAIT_S = 0.5
 
 
 class Session:
-    """A lease and what hangs on it. Use it as a context manager, or `open` and `close` it.
+    """A lease and the keys attached to it. Use it as a context manager, or `open` and `close` it.
 
     Guarantees: as long as `lost` is false the lease was alive when it was last renewed, and it is
     alive for what is left of its TTL by this machine's clock (it counts from when the renewal was
@@ -130,7 +130,7 @@ class Session:
         return self._lease
 
     def _over(self) -> None:
-        """The end, however it came: wake who waits."""
+        """Mark the session as ended and wake its waiters."""
         with self._guard:
             self._ended = True
             watches = list(self._watches)
@@ -206,7 +206,7 @@ class Session:
                 del self._numbers[prefix]
 
     def _sweep(self) -> None:
-        """Delete what could not be deleted when it should have been."""
+        """Retry deletions that failed earlier."""
         while not self.lost:
             with self._guard:
                 leftover = self._leftovers[-1] if self._leftovers else None
@@ -227,7 +227,7 @@ class Session:
 
 
 def steadily(work: Callable[[], T]) -> T:
-    """`work`, again when a member could not serve it; only for what may happen twice."""
+    """Run `work`, retrying while no member can serve it; it must be idempotent."""
     for _ in range(REPEAT_TIMES_MAX):
         try:
             return work()

@@ -65,7 +65,7 @@ def atomically(
 
 
 class Transaction:
-    """The keys as one attempt sees them: its own writes, else what was read first."""
+    """The keys as one attempt sees them: its own writes, or else the value that it first read."""
 
     def __init__(self, client: Client, isolation: Isolation) -> None:
         self._client = client

@@ -77,7 +77,7 @@ class Tasks:
         self.client.delete(self._done + task_id.encode())
 
     def take(self, session: Session, timeout_s: float | None = None) -> Task:
-        """The oldest task that nobody works at, waiting for one. Raises TimeoutError.
+        """Claim the oldest unclaimed task, waiting until there is one. Raises TimeoutError.
 
         Use it as a context manager: left without `finish`, it is given back.
         """
@@ -95,7 +95,7 @@ class Tasks:
                         break
 
     def _may_free(self, event: Event) -> bool:
-        """Whether there may be a task for who waits: a new one, or a claim has ended."""
+        """Whether a task may have become available: it is new, or its claim has ended."""
         return event.key.startswith(self._claims if event.deleted else self._todo)
 
     def size(self) -> tuple[int, int]:
@@ -105,7 +105,7 @@ class Tasks:
         return todo.count, claimed.count
 
     def _try_take(self, session: Session) -> tuple[Task | None, int]:
-        """A claimed task, or None and a revision: what can be claimed came after it."""
+        """Return a claimed task, or None and the revision to watch from."""
         while True:
             claims = self.client.range(self._claims, prefix=True, keys_only=True)
             revision = claims.header.revision
@@ -150,7 +150,7 @@ class Task:
         return self._claimed
 
     def condition(self) -> Condition:
-        """For transactions: still ours."""
+        """A transaction condition that holds while we have the claim."""
         return create_revision(self._claim) == self._claimed
 
     def __enter__(self) -> Task:
@@ -160,7 +160,7 @@ class Task:
         self.give_back()
 
     def finish(self, result: Bytes = b"") -> None:
-        """The result, told to who waits for it. Raises NotHeld when another one has the task."""
+        """Finish the task and deliver its result. Raises NotHeld when another one has the task."""
         client = self.session.client
         change = [delete(self._todo), delete(self._claim), put(self._done, result)]
         if not self._claimed or not client.txn([self.condition()], change):

@@ -52,7 +52,7 @@ class ClusterInfo:
         }
 
     def told_by_v2(self, path: str, text: str, *, repeats: bool) -> None:
-        """A v2 request of etcd up to 3.5 that says what our own requests say (peer-wire §6).
+        """Apply the v2 form in which etcd up to 3.5 sends these requests (peer-wire §6).
 
         `repeats`: the backend has it already.
         """
@@ -109,7 +109,7 @@ class ClusterInfo:
 
 
 def _attributes_in(request: Any) -> tuple[str, list[str]]:
-    """Name and client URLs of a member, as Go's JSON has them: without what is not UTF-8."""
+    """Return a member's name and client URLs, without invalid UTF-8, as Go's JSON does."""
     attributes = request.member_attributes
     urls = [without_surrogates(url) for url in attributes.client_urls]
     return without_surrogates(attributes.name), urls

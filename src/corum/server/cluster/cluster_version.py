@@ -54,7 +54,7 @@ class Versions:
         self._next_ns = 0
 
     def tick(self, now_ns: int) -> None:
-        """Propose what the list does not say yet; again every 2 s until it does."""
+        """Propose missing updates of the member list, every 2 s until they are applied."""
         if not self.due(now_ns):
             return
         if not self._state.published:

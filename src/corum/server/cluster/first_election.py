@@ -9,8 +9,8 @@ from corum.server.state import NodeState
 
 
 class FirstElection:
-    """Once two others are reachable (as etcd; or the only one), a leader would have been heard of:
-    there is no reason to wait for one."""
+    """Shortens the first election timeout once two other members (or the only one) are reachable,
+    as etcd does: a leader would have made contact by then."""
 
     def __init__(
         self,

@@ -16,9 +16,9 @@ from corum.values import NS_PER_S
 
 TOO_LONG: Final = "etcdserver: request timed out, leader transfer took too long"
 UNHEARD_NS: Final = 60 * NS_PER_S
-"""A leader that was removed stays so long for others to hear of it. If only two members were left,
-the other one needs its vote until then. The limit keeps it from waiting for a member that never
-answers."""
+"""A removed leader stays this long, so that the others learn of its removal. If only two members
+were left, the other one needs its vote until then. The limit keeps it from waiting for a member
+that never answers."""
 
 Done = Callable[[BaseException | None], None]
 
@@ -41,12 +41,12 @@ class Handover:
         self._network = network
         self._deadline_ns = 0
         self._waiting: list[tuple[int, Done]] = []
-        """(who is to lead, who wants to know)."""
+        """(target member, callback) of each pending handover."""
         self._unheard_until_ns = 0
 
     def start(self, target: int, done: Done) -> None:
-        """Hand over to `target`; `done` when it leads, or with an error when another one does or
-        nobody soon. A newer wish replaces an older one."""
+        """Hand over to `target`; `done` gets an error if another member wins or time runs out. A
+        newer wish replaces an older one."""
         if target == self._state.leader:
             done(None)
             return
@@ -62,7 +62,7 @@ class Handover:
             self.start(successor, _nobody_waits)
 
     def leader_changed(self) -> None:
-        """Somebody leads, or nobody."""
+        """Handle a new leader, or the loss of one."""
         leader = self._state.leader
         if self._waiting and leader not in (0, self._members.local):
             self._finish(leader)
@@ -106,4 +106,4 @@ class Handover:
 
 
 def _nobody_waits(error: BaseException | None) -> None:
-    """It goes on as before if the handover failed."""
+    """Ignore the result: after a failed handover the member goes on as before."""

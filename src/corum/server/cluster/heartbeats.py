@@ -16,8 +16,7 @@ class World(Protocol):
 
 
 class Heartbeats:
-    """Members that have applied the write earlier, or wait for an election, hear that their leader
-    is there."""
+    """Sends heartbeats during a long write, so that the followers do not start an election."""
 
     def __init__(self, state: NodeState, raft: RawNode, world: World, interval_ns: int) -> None:
         self._state = state

@@ -76,7 +76,7 @@ class LeaderQueries:
         self._send(question)
 
     def tick(self, now_ns: int) -> None:
-        """Ask again what was not answered."""
+        """Repeat the unanswered queries."""
         if self._again:
             again, self._again = self._again, []
             for question in again:

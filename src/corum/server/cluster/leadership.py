@@ -1,4 +1,4 @@
-"""Changes of the leader, and the parts of a node that must hear of them."""
+"""Notifies the parts of a node when the leader changes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class FollowsLeader(Protocol):
 
 
 class World(Protocol):
-    """The process, as far as it hears of leaders."""
+    """The process, as far as changes of the leader concern it."""
 
     def transition(self, level: str, message: str, **fields: object) -> None: ...
     def unix_time_ns(self) -> int: ...
@@ -43,7 +43,7 @@ class Leadership:
         followers: Sequence[FollowsLeader],
         world: World,
     ) -> None:
-        """`followers` are told in this order."""
+        """`followers` are notified in this order."""
         self._state = state
         self._raft = raft
         self._headers = headers
@@ -56,7 +56,7 @@ class Leadership:
         """When the present leader became known; when this member started."""
 
     def changed(self, soft: SoftState) -> None:
-        """There is another leader, or none, or this member has another role."""
+        """Handle a change of the leader or of this member's role."""
         state = self._state
         if soft.leader and soft.leader != state.leader:
             self.changes_total += 1

@@ -24,7 +24,7 @@ class Appends:
         self._recent: deque[tuple[int, int, int]] = deque(maxlen=RECENT_MAX)
 
     def count(self, now_ns: int, messages: int, size_bytes: int) -> None:
-        """A batch of them; on a stream `size_bytes` is what it took there."""
+        """Count a batch; `size_bytes` is its size on a stream."""
         self.total += messages
         self._recent.append((now_ns, messages, size_bytes))
 
@@ -181,7 +181,7 @@ class Network(Protocol):
 
 
 class NoPeers:
-    """There is nobody else."""
+    """The `Peering` of a cluster with one member."""
 
     def __init__(self) -> None:
         self.appends_sent = self.appends_received = Appends()
@@ -198,21 +198,16 @@ class NoPeers:
         *,
         verb: str = "POST",
     ) -> None:
-        """Nobody answers."""
         done(0, b"")
 
     def active_since(self, member: int) -> int:
-        """Nobody is there."""
         return 0
 
     def versions_of_others(self) -> list[str] | None:
-        """There are none."""
         return []
 
     def runs_corum_only(self) -> bool:
-        """There are no others."""
         return True
 
     def statistics(self) -> dict[int, LinkStatistics]:
-        """There are none."""
         return {}

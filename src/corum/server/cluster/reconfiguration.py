@@ -105,7 +105,7 @@ class Reconfiguration:
     # ---- what may be proposed (etcd: `--strict-reconfig-check`)
 
     def check_add(self, member: Member) -> None:
-        """Raises what forbids proposing to add `member` now."""
+        """Raise an error if adding `member` may not be proposed now."""
         members = self._members
         members.check_add(member)
         if not self.strict:
@@ -118,7 +118,7 @@ class Reconfiguration:
             raise errors.UNHEALTHY()
 
     def check_remove(self, member: int) -> None:
-        """Raises what forbids proposing to remove `member` now.
+        """Raise an error if removing `member` may not be proposed now.
 
         One that cannot be reached may go: the quorum does without it already.
         """
@@ -260,16 +260,15 @@ class Reconfiguration:
         self._backend.put(schema.META, schema.CONF_STATE, conf_state)
 
     def _check_replayed(self, change: object) -> None:
-        """After a restart the backend's list is ahead of the log that is being replayed, and would
-        refuse what was accepted: Raft would count members that were removed. The v2 store is where
-        the log is (etcd does the same).
-        """
+        """Validate a replayed change. The backend's list is ahead of the log then, and would refuse
+        accepted changes, so Raft would count removed members. The v2 store is where the log is
+        (etcd does the same)."""
         then = self._v2_members.members_then()
         if then.by_id:  # a snapshot without a v2 store has no member list
             self._check(then, change)
 
     def _check(self, members: Members, change: Any) -> None:
-        """Raises what forbids it (etcd: `ValidateConfigurationChange`)."""
+        """Raise an error for an invalid change (etcd: `ValidateConfigurationChange`)."""
         kind = change.type
         if kind == raftpb.ConfChangeRemoveNode:
             members.get(change.node_id)

@@ -21,7 +21,7 @@ class LongCall(Protocol):
         ...
 
     def leaderless(self) -> None:
-        """There has been no leader for long."""
+        """Handle a long time without a leader."""
         ...
 
     def blocked(self) -> None:
@@ -29,7 +29,7 @@ class LongCall(Protocol):
         ...
 
     def writable(self) -> None:
-        """It does again."""
+        """Its client has caught up."""
         ...
 
 
@@ -54,19 +54,19 @@ class Listeners:
         self._keys: dict[bytes, list[Ear]] = {}
         self._folders: dict[bytes, list[Ear]] = {}
         self.waiting = False
-        """Somebody listens: changes have to be told."""
+        """Whether there is any listener."""
 
     def listen(
         self, key: bytes, after: int, heard: Callable[[Change], None], *, whole: bool = True
     ) -> Ear:
-        """Have the next change told: of a key, or (`whole` False) of anything in a folder."""
+        """Listen for the next change of a key, or of any key in a folder if `whole` is False."""
         ear = Ear(key, after, heard, whole=whole)
         (self._keys if whole else self._folders).setdefault(key, []).append(ear)
         self.waiting = True
         return ear
 
     def drop(self, ear: Ear) -> None:
-        """It need not hear any more."""
+        """Remove a listener."""
         ears = self._keys if ear.whole else self._folders
         found = ears[ear.key]
         found.remove(ear)

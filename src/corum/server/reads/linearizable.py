@@ -52,7 +52,7 @@ class Reads:
         self.add(lambda *_: then(), _Confirmation(failed), None)
 
     def begin_round(self, now_ns: int) -> bytes | None:
-        """The context to ask Raft about for what was gathered; None when nothing was."""
+        """Return the read-index context for the queued reads, or None if there are none."""
         if not self._gathered:
             return None
         self._round = (self._round + 1) & 0xFFFFFFFFFFFFFFFF

@@ -36,7 +36,7 @@ class World(Protocol):
 
 
 class Ranges:
-    """`serve`, `stream` and `read_txn` are what a confirmed read runs."""
+    """Answers confirmed reads, through `serve`, `stream` and `read_txn`."""
 
     def __init__(
         self,
@@ -73,14 +73,14 @@ class Ranges:
             self._measured((self._clock() - start_ns) // count, count)
 
     def _measured(self, took_ns: int, times: int) -> None:
-        """So many ranges took so long each."""
+        """Record `times` ranges that took `took_ns` each."""
         self._durations.observe_ns(took_ns, times)
         self._requests.observe_ns(took_ns, times)
 
     def _work(
         self, call: int, run: Callable[[], Any], send: ForCall, finish: Callable[[], object]
     ) -> None:
-        """Have a worker `run` what serves a big one; then `send` its result, and `finish`."""
+        """Let a worker `run` a large read, then `send` its result and call `finish`."""
         self._in_workers += 1
         self._jobs_out += 1
         start_ns = self._clock()

@@ -78,7 +78,7 @@ class ByRevision:
         return target
 
     def paused(self) -> None:
-        """Nothing is remembered that could become stale."""
+        """Do nothing: no state can become stale."""
         self._next_ns = None
 
 

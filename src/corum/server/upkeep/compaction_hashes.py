@@ -1,5 +1,5 @@
-"""Hashes of the key space as of each compaction: all members can compare these exactly, even while
-keys are written, and for as long as nobody has compacted ten times more."""
+"""Hashes of the key space at the last ten compactions, which members can compare even during
+writes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class CompactionHashes:
         return iter(self._kept)
 
     def take(self, revision: int) -> None:
-        """A compaction is about to be applied: have a worker hash what is still there."""
+        """Let a worker hash the keys, just before a compaction is applied."""
         try:
             job = self._store.hash_compaction(revision)
         except errors.EtcdError:

@@ -1,4 +1,4 @@
-"""Compactions of this member: when one begins by itself, its slices, and who waits for its end."""
+"""Starts automatic compactions, runs their slices, and answers the callers that wait for them."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Compactions:
         self._pause_ns = config.compaction_pause_ns
         self._operations_max = config.batch_operations_max
         self._waiting: list[tuple[int, Callable[[], None]]] = []
-        """(revision, who is told when what was superseded by it is gone from the disk)."""
+        """(revision, receiver of the answer once the superseded rows are off the disk)."""
         self.next_ns = 0
         """When the next slice is due, if there is a compaction."""
         self._seen: Compaction | None = None

@@ -13,7 +13,7 @@ from corum.server.writes.backend_commits import Commits
 
 
 class World(Protocol):
-    """Where the log is, and who is told."""
+    """The write-ahead log, and the operator's log."""
 
     @property
     def log(self) -> Log: ...
@@ -34,7 +34,7 @@ class DiskSpace:
         self._world = world
 
     def tick(self, now_ns: int) -> None:
-        """Have the log write again what did not fit."""
+        """Let the log retry the writes that did not fit."""
         self._world.log.retry(now_ns)
 
     def look(self, commits: Commits) -> None:

@@ -32,7 +32,7 @@ class Upkeep:
     out: Outbox
 
     def step(self, now_ns: int) -> None:
-        """Do what is due."""
+        """Run the parts that are due."""
         reads = self.store.reads
         if reads.unfinished is not None:
             reads.unfinished.step()

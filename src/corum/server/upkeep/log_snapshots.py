@@ -20,7 +20,7 @@ from corum.server.writes.backend_commits import Commits
 from corum.values import MIB, NS_PER_S
 
 RETRY_NS: Final = NS_PER_S
-"""After a snapshot that could not be saved; the log only grows meanwhile."""
+"""Pause after a snapshot could not be saved; the log grows in the meantime."""
 
 
 ENTRY_PAYS_BYTES: Final = 500
@@ -153,7 +153,7 @@ class Snapshotting:
             self._world.transition("info", "compacted Raft logs", **fields)
 
     def _keep_from(self, index: int) -> int:
-        """The last entry that nobody needs; `index` is the snapshot's."""
+        """Return the last entry that can be dropped; `index` is the snapshot's."""
         light = self._storage.first_within(CATCH_UP_BYTES_MAX, index) - 1
         followed = [
             progress.match

@@ -99,7 +99,7 @@ def check_views(backend: Backend) -> None:
 
 
 class Hashing:
-    """Hashes of what this member holds, made by workers; `done(hash or exception)`."""
+    """Hashes this member's data in workers, then calls `done(hash or exception)`."""
 
     def __init__(
         self,
@@ -164,7 +164,7 @@ class Downloads:
         clock_ns: Callable[[], int],
         durations: Histogram,
     ) -> None:
-        """`version`: the storage version that clients are told; "" for none."""
+        """`version`: the storage version reported to clients, or ""."""
         self._backend = backend
         self._version = version
         self._out = out

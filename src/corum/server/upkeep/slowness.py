@@ -13,7 +13,7 @@ from corum.values import NS_PER_MS, NS_PER_S
 JUMP_NS: Final = NS_PER_S
 """Between two looks at the wall clock; slewing (NTP) moves it by less."""
 LEADERLESS_ELECTIONS: Final = 3
-"""Election timeouts without a leader after which clients that demand one are told."""
+"""Election timeouts without a leader after which streams that require one end."""
 
 
 class World(Protocol):
@@ -44,14 +44,14 @@ class Slowness:
         self._patience_ns = LEADERLESS_ELECTIONS * election_ns
         self._world = world
         self._leaderless_at_ns = 0
-        """When there will have been no leader for long; 0 while there is one, or it is told."""
+        """When to report the missing leader; 0 if there is one or it was reported."""
         self._wall_offset_ns = 0
         """Wall clock minus ours, when last looked at."""
         self.late_heartbeats_total = 0
         self.slow_applies_total = 0
 
     def leader_changed(self, before: int, after: int, now_ns: int) -> None:
-        """From one leader (0: none) to another."""
+        """Handle a change of the leader (0: none)."""
         if after:
             self._leaderless_at_ns = 0
         elif before:
@@ -85,7 +85,7 @@ class Slowness:
         )
 
     def applied(self, entries: int, took_ns: int, waited_ns: int) -> None:
-        """So many entries were applied; the first one's client has waited (0: it is elsewhere)."""
+        """Record an applied batch, and how long its first client waited (0: at another member)."""
         if took_ns > self._apply_ns:
             self.slow_applies_total += 1
             fields = {"took": _ms(took_ns), "expected-duration": _ms(self._apply_ns)}

@@ -39,7 +39,7 @@ class SnapshotStream:
         jobs: Jobs,
         finished: Callable[[int], None],
     ) -> None:
-        """`open_image` runs in a worker: the image, and what frees what it reads from."""
+        """`open_image` runs in a worker, and returns the image and a function that frees it."""
         self.call = call
         self._open = open_image
         self._version = version

@@ -1,4 +1,4 @@
-"""Quota and alarms: when the store is full, and what the cluster says about it (rpc §4, §8).
+"""The quota, and the alarms that the cluster raises when a store is full (rpc §4, §8).
 
 Two checks, as in etcd: the contacted member refuses before it proposes and has the alarm raised;
 a write that slipped through is applied on every member alike, and its answer becomes the error.
@@ -29,7 +29,7 @@ CORRUPT: Final = 2
 
 
 def plan_cost(plan: Plan) -> int:
-    """etcd's estimate of what a transaction needs: the larger of its branches; 0 without puts."""
+    """Return etcd's estimate of a transaction's bytes: its larger branch, or 0 without puts."""
     return max(_branch_cost(plan.success), _branch_cost(plan.failure))
 
 
@@ -81,7 +81,7 @@ class Alarms:
         """Either of the two: no put, no grant."""
 
     def restore(self, alarms: Iterable[tuple[int, int]]) -> None:
-        """Take over what the backend holds: (member, alarm)."""
+        """Load the (member, alarm) pairs from the backend."""
         self._active = set(alarms)
         self._refresh()
 
@@ -138,7 +138,8 @@ class Space:
         return self._backend.size - self.reusable_bytes
 
     def admit(self, cost_bytes: int) -> None:
-        """Before a proposal that grows the store; raises NO_SPACE and has the alarm raised."""
+        """Check the quota before a proposal; if it is exceeded, request the alarm and raise
+        NO_SPACE."""
         if self.exceeded(cost_bytes):
             self._raise_alarm()
             raise errors.NO_SPACE()

@@ -46,7 +46,7 @@ from corum.telemetry.prometheus import Histogram
 from corum.values import NS_PER_MS, LeaseId, value
 
 MANY_MESSAGES: Final = 200
-"""Fewer watchers than that are told at once, always."""
+"""Notifications with fewer messages are not followed by a pause."""
 READER_NS: Final = 10_000
 """Time that a watching client needs for one message (measured with Go's client on a busy
 machine)."""
@@ -119,11 +119,11 @@ class Applier:
         self.listeners = Listeners()
         self._watched = False
         self._changes: list[Change] = []
-        """Applied, not told to watchers yet."""
+        """Applied changes that watchers have not received yet."""
         self._heard = 0
-        """So many of them were told to the listeners."""
+        """The number of them that the listeners have received."""
         self.tell_at_ns = 0
-        """When the watchers may be told again."""
+        """The earliest time of the next notification."""
         self.granted_total = 0
         self.revoked_total = 0
 
@@ -244,7 +244,7 @@ class Applier:
     def listen(
         self, key: bytes, after: int, heard: Callable[[Change], None], *, whole: bool = True
     ) -> Ear:
-        """See `Listeners.listen`; changes of the batch under way are told, too."""
+        """Like `Listeners.listen`, including the changes of the current batch."""
         self._watched = True
         return self.listeners.listen(key, after, heard, whole=whole)
 
@@ -261,12 +261,12 @@ class Applier:
 
     @property
     def has_untold(self) -> bool:
-        """Watchers have to be told of something, at `tell_at_ns`."""
+        """Whether changes wait for the notification at `tell_at_ns`."""
         return bool(self._changes)
 
     @property
     def watchers_due(self) -> bool:
-        """Watchers have to be told of something now."""
+        """Whether watchers must be notified now."""
         return bool(self._changes) and self._clock.now_ns >= self.tell_at_ns
 
     def tell_watchers(self) -> None:

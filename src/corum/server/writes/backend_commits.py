@@ -19,12 +19,11 @@ BACKLOG_BATCHES: Final = 4
 """Batches that may gather while one is written."""
 RETRY_NS: Final = NS_PER_S
 IDLE_NS: Final = NS_PER_S
-"""After so long without writes the index rows that were left pending are committed, too, so that
-reads need not look through them."""
+"""Idle time after which pending index rows are committed, which makes reads faster."""
 
 
 class Commits:
-    """The schedule; `applied` is told by the driver, everything else happens in `tick`."""
+    """Schedules the backend's commits."""
 
     def __init__(
         self,
@@ -80,7 +79,7 @@ class Commits:
         )
 
     def run(self, index: int, term: int, now_ns: int) -> None:
-        """Seal what is pending as of `index` and have it written."""
+        """Seal the pending writes at `index`, and let a worker write them."""
         self._next_ns = now_ns + self._interval_ns
         if self._stuck is not None:
             self._write(self._stuck, self._stuck_waiting, now_ns)

@@ -19,7 +19,7 @@ from corum.server.writes import operations as op
 from corum.server.writes.plain_put import plain_put
 
 NO_REQUEST: Final = frozenset((op.OLD_ID, op.HEADER))
-"""Fields of an InternalRaftRequest that say who asks."""
+"""Fields of an InternalRaftRequest that identify the caller."""
 
 
 class UnknownRequest(ValueError):

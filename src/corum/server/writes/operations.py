@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 OLD_ID: Final = 1
-"""Not an operation: the id of a request without header."""
+"""The id field of a request without a header; it is no operation."""
 V2_REQUEST: Final = 2
 RANGE: Final = 3
 PUT: Final = 4

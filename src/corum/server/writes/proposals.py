@@ -1,4 +1,4 @@
-"""Proposals: what waits for the log, under which id, and until when.
+"""Queues proposals for the log, and tracks their ids and deadlines.
 
 A request becomes an entry by splicing: the client's own bytes are wrapped as one field of
 `InternalRaftRequest`, followed by the header with the request id (peer-wire §6). The decoded
@@ -40,7 +40,7 @@ Answer: TypeAlias = Callable[[Any, Any], None]
 
 
 class Waiter:
-    """A proposal of this member, and who waits for it to be applied.
+    """A proposal of this member, and the caller that waits for it.
 
     It travels as `Entry.request` beside the entry. A class with slots takes 0.1 µs more to make
     than a tuple, and less to read.
@@ -78,7 +78,7 @@ class Forwarded:
 
 
 class Proposals:
-    """Admission, ids and the table of who waits."""
+    """The queue of proposals and the table of their waiters."""
 
     def __init__(
         self,
@@ -88,7 +88,7 @@ class Proposals:
         timeout_ns: int,
         signature: Callable[[], bytes] = bytes,
     ) -> None:
-        """`signature()`: what the header of this member's own proposals says about the user."""
+        """`signature()` returns the user's part of the header for this member's own proposals."""
         self._clock = clock
         self.ids = ids
         self.request_bytes_max = request_bytes_max
@@ -109,7 +109,8 @@ class Proposals:
         self.refused_total = 0
         """Messages with such that Raft did not take."""
         self.for_leader: list[Entry] = []
-        """Part of `queued`: what only a leader may propose; dropped when another member leads."""
+        """The entries of `queued` that only a leader may propose; dropped when another member
+        leads."""
         self._frames = {op: tag(op, BYTES) for op in range(1, 16)}
 
     def add(
@@ -150,8 +151,8 @@ class Proposals:
         self.add(op, message, request, None, answer or nobody_waits, self._signature())
 
     def add_as_leader(self, op: int, message: bytes, request: Any) -> None:
-        """Queue what only a leader may say; it is dropped, not forwarded, when another one leads.
-        Raises as `add`."""
+        """Queue a request that is dropped, not forwarded, if another member leads. Raises as
+        `add`."""
         self.add_own(op, message, request)
         self.for_leader.append(self.queued[-1])
 
@@ -175,7 +176,7 @@ class Proposals:
         request: Any,
         answer: Answer | None,
     ) -> Waiter:
-        """Note who waits for a request; raises TOO_MANY_REQUESTS."""
+        """Register the waiter of a request; raises TOO_MANY_REQUESTS."""
         if len(self.waiting) >= PENDING_MAX:
             raise errors.TOO_MANY_REQUESTS()
         deadline_ns = self._clock.now_ns + self.timeout_ns
@@ -230,7 +231,7 @@ class Proposals:
         self.refused_total += len(due)
 
     def check_leader(self, leads: bool) -> None:
-        """Before a batch is proposed: give up what is `for_leader` when this member is none."""
+        """Drop the `for_leader` entries unless this member leads; called before each batch."""
         if not leads:
             for entry in self.for_leader:
                 self.waiting.pop(self._waiter_of(entry), None)
@@ -267,7 +268,7 @@ class Proposals:
         return raftpb.ConfChange.FromString(entry.data).id
 
     def drop_all(self) -> list[Waiter]:
-        """Everybody who waits, for a member that stops."""
+        """Remove and return all waiters, when the member stops."""
         everybody = list(self.waiting.values())
         self.waiting.clear()
         self.queued.clear()

@@ -30,7 +30,7 @@ POSITION_PATH: Final = "/corum/applied"
 
 
 class AlreadyApplied(ValueError):
-    """A member has applied the entry that this one is told to skip."""
+    """Another member has applied the entry that this one should skip."""
 
     def __init__(self, name: str, who: str) -> None:
         super().__init__(

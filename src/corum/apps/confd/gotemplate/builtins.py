@@ -105,7 +105,7 @@ def _slice(item: Value, *indexes: Value) -> Value:
 
 
 def _basic(value: Value) -> type | None:
-    """The kind of what can be ordered or is a bool; None for all else."""
+    """Return the kind of an ordered or boolean value, or None."""
     return next((kind for kind in (bool, int, float, str) if isinstance(value, kind)), None)
 
 

@@ -308,7 +308,7 @@ class _Run:
         dot: Value,
         final: Value | _Missing,
     ) -> Value:
-        """Check what is given against the function's types, as Go does, and call it."""
+        """Check the arguments against the function's types, as Go does, and call it."""
         given = len(args) + (final is not _MISSING)
         if problem := function.wrong_count(name, given, len(args)):
             raise self._fail(node.args[0] if isinstance(node, Command) else node, problem)

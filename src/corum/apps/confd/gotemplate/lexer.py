@@ -1,4 +1,4 @@
-"""From a template's text to its tokens: texts, and the words between `{{` and `}}`.
+"""Splits a template into tokens: plain text, and the words between `{{` and `}}`.
 
 Trim markers and comments are dealt with here; the parser never sees them.
 """

@@ -9,7 +9,7 @@ from typing import TypeAlias
 
 @dataclass(slots=True)
 class Literal:
-    """A string, a number or a boolean as written; `value` is what it is where any type fits."""
+    """A string, number or boolean as written; `value` is used where no type is demanded."""
 
     pos: int
     text: str
@@ -84,7 +84,7 @@ class Chain:
 
 @dataclass(slots=True)
 class Command:
-    """A function, field or value, with what is given to it."""
+    """A function, field or value, with its arguments."""
 
     pos: int
     args: list[Expression]

@@ -1,4 +1,4 @@
-"""From tokens to trees: one for the template itself, one for each `define` and `block` in it."""
+"""Parses tokens into trees: one for the template, and one for each `define` and `block`."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def parse(name: str, text: str, functions: Container[str]) -> Trees:
 
 
 class _Parser:
-    """Recursive descent; each method takes the tokens of what it is named after."""
+    """A recursive descent parser; each method parses the construct that it is named after."""
 
     def __init__(self, name: str, text: str, functions: Container[str]) -> None:
         self._name = name

@@ -112,7 +112,7 @@ def type_name(value: Value) -> str:
 
 
 def is_true(value: Value) -> bool:
-    """Whether `if` takes its branch: everything but a type's zero and what is empty."""
+    """Whether `if` takes its branch: zero values and empty collections are false."""
     return value is not None and (isinstance(value, Struct) or callable(value) or bool(value))
 
 
