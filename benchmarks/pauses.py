@@ -3,8 +3,9 @@
     python benchmarks/pauses.py                    Go etcd and corum, one member and three
     python benchmarks/pauses.py --keys 200000      a smaller store
     python benchmarks/pauses.py --programs corum --members 1
+    python benchmarks/pauses.py --in-memory --programs corum     without the disk's delays
 
-A run without options writes its table into docs/operating/large-stores.md.
+The first and the last form write their tables into docs/operating/large-stores.md.
 """
 
 import argparse
@@ -15,6 +16,7 @@ import time
 from collections.abc import Callable, Iterator
 from itertools import islice
 from multiprocessing.connection import Connection
+from pathlib import Path
 
 import clusters
 import corum
@@ -25,6 +27,7 @@ from loads import NEWEST, OURS, Scene
 from run import machine, programs
 from support.servers import Program
 
+MEMORY = Path("/dev/shm")
 PAUSE_MAX_MS = 100
 TXN_PUTS = 100
 PAGE_KEYS = 500
@@ -144,10 +147,10 @@ def beside_puts(endpoint: str, act: Act) -> tuple[float, float]:
     return child.recv(), took_s
 
 
-def measure(program: Program, members: int, keys: int) -> Pauses:
+def measure(program: Program, members: int, keys: int, folder: Path) -> Pauses:
     """Run all requests on a fresh cluster. Both clients talk to the leader."""
     found: Pauses = {}
-    with clusters.fresh(program, Scene("pauses", (), FLAGS, members=members), FOLDER) as cluster:
+    with clusters.fresh(program, Scene("pauses", (), FLAGS, members=members), folder) as cluster:
         endpoint = cluster.members[cluster.leader()].endpoint
         with corum.Client(endpoint) as client:
             for name, act in acts(client, keys):
@@ -176,15 +179,19 @@ def main() -> None:
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--programs", default=f"{OURS},{NEWEST}")
     parser.add_argument("--members", type=int, nargs="+", default=[1, 3])
+    parser.add_argument("--in-memory", action="store_true", help=f"keep the data in {MEMORY}")
     options = parser.parse_args()
+    folder = MEMORY / f"corum-pauses-{os.getpid()}" if options.in_memory else FOLDER
     columns: dict[str, Pauses] = {}
     for members in options.members:
         for program in programs(options.programs.split(",")):
             name = OURS if program.name == OURS else f"etcd {program.version()}"
             title = f"{name}, {members} member{'s' * (members > 1)}"
-            columns[title] = measure(program, members, options.keys)
+            columns[title] = measure(program, members, options.keys, folder)
     if len(sys.argv) == 1:
         sections.write(PAGE, "pauses", table(columns))
+    elif sys.argv[1:] == ["--in-memory", "--programs", OURS]:
+        sections.write(PAGE, "pauses-in-memory", table(columns))
 
 
 if __name__ == "__main__":
