@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final, NewType, TypeVar, dataclass_transform
+from typing import Any, Final, NewType, TypeAlias, TypeVar, dataclass_transform
 
 T = TypeVar("T")
 
@@ -19,6 +19,11 @@ ClusterId = NewType("ClusterId", int)
 LeaseId = NewType("LeaseId", int)
 Term = NewType("Term", int)
 Index = NewType("Index", int)
+
+TransportEvent: TypeAlias = tuple[Any, ...]
+"""A tuple whose first item decides the types of the others; `_transport.pyi` lists them."""
+JsonObject: TypeAlias = dict[str, Any]
+"""A decoded JSON object; its reader checks the values that it uses."""
 
 KIB: Final = 1024
 MIB: Final = 1024 * KIB

@@ -122,7 +122,7 @@ def test_what_the_disk_had_no_room_for_is_written_once_there_is(tmp_path: Path, 
     assert log.synced(1, None, 0)
     assert log.full is None
     with pytest.MonkeyPatch.context() as full:
-        full.setattr(segments, "reserve", no_room(code))
+        full.setattr(segments, "reserve", no_space(code))
         jobs.run()  # the cut
     assert log.full is not None
     assert log.write(2, HardState(1, 1, 1), [entry(2)], True)
@@ -136,7 +136,7 @@ def test_what_the_disk_had_no_room_for_is_written_once_there_is(tmp_path: Path, 
     assert [one.index for one in found.entries] == [1, 2]
 
 
-def no_room(code: int) -> Callable[..., None]:
+def no_space(code: int) -> Callable[..., None]:
     def fail(*args: object) -> None:
         raise OSError(code, "why")
 

@@ -71,7 +71,7 @@ UNSURE: Final = (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)
 DONE, REFUSED, UNKNOWN = "done", "refused", "unknown"
 V2_READS: Final = ("GET", "HEAD", "OPTIONS")
 
-Handler = Callable[[int, bytes, Any], None]
+Handler = Callable[[int, bytes, Meta], None]
 
 
 class Asked:
@@ -203,7 +203,7 @@ class Audit:
     def _tell(self, asked: Asked, result: str, reply: Message = b"") -> None:
         peer = asked.meta[PEER]
         method = asked.method
-        record: dict[str, Any] = {
+        record: dict[str, object] = {
             "time": datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
             "user": asked.user or self._user(asked.meta),
             "address": address_of(peer),
@@ -241,7 +241,7 @@ class Audit:
         return None
 
 
-def changes_of(request: Any, response: Any) -> Iterator[dict[str, Any]]:
+def changes_of(request: Any, response: Any) -> Iterator[dict[str, object]]:
     """Keys that a transaction wrote; without a response, all that it may write."""
     if response is None:
         taken = [*request.success, *request.failure]
@@ -258,9 +258,9 @@ def changes_of(request: Any, response: Any) -> Iterator[dict[str, Any]]:
             yield from changes_of(operation.request_txn, inner)
 
 
-def fields_of(message: Any) -> dict[str, Any]:
+def fields_of(message: Any) -> dict[str, object]:
     """The fields of a request that the audit log shows: no values and no secrets."""
-    found: dict[str, Any] = {}
+    found: dict[str, object] = {}
     for field, content in message.ListFields():
         if isinstance(content, str | bytes):
             if field.name in TEXTS:

@@ -4,12 +4,16 @@ other members, workers, the log."""
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from corum import _transport
-from corum.api.grpc.dispatch import Calls, Event, Handler
+from corum.api.grpc.dispatch import Calls, Handler
 from corum.server.node import Node
 from corum.telemetry import handshakes
+from corum.values import TransportEvent
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
 
 PEER_KINDS: Final = (
     *(_transport.HTTP_OPEN, _transport.HTTP_CHUNK, _transport.HTTP_END),
@@ -21,7 +25,7 @@ PEER_KINDS: Final = (
 class PeerEvents(Protocol):
     """Takes events of the peer port, and of our requests to other members (`corum.peer`)."""
 
-    def event(self, event: Event, /) -> None: ...
+    def event(self, event: TransportEvent, /) -> None: ...
     def closed(self, call: int, /) -> bool: ...
     def writable(self, call: int, /) -> bool: ...
 
@@ -55,7 +59,7 @@ class HttpPort(Protocol):
         target: str,
         headers: Sequence[tuple[str, str]],
         body: bytes,
-        peer: object,
+        peer: Peer,
         /,
     ) -> None: ...
 
@@ -94,58 +98,58 @@ class Router:
             self._kinds[kind] = self._for_peers
         self._kinds[_transport.HTTP_CHUNK] = self._chunk
 
-    def dispatch(self, events: list[Event]) -> None:
+    def dispatch(self, events: list[TransportEvent]) -> None:
         """Give every event to its handler, in order."""
         self._calls.dispatch(events, self._kinds)
 
-    def _stream_open(self, event: Event) -> None:
+    def _stream_open(self, event: TransportEvent) -> None:
         _, call, method, meta = event
         self._calls.open_stream(call, method, meta)
 
-    def _stream_message(self, event: Event) -> None:
+    def _stream_message(self, event: TransportEvent) -> None:
         self._calls.stream_message(event[1], event[2])
 
-    def _stream_end(self, event: Event) -> None:
+    def _stream_end(self, event: TransportEvent) -> None:
         self._calls.end_stream(event[1])
 
-    def _cancelled(self, event: Event) -> None:
+    def _cancelled(self, event: TransportEvent) -> None:
         call, peers = event[1], self._port.peer_events
         if peers is None or not peers.closed(call):
             self._calls.hang_up(call)
             self._http.closed(call)
 
-    def _writable(self, event: Event) -> None:
+    def _writable(self, event: TransportEvent) -> None:
         call, peers = event[1], self._port.peer_events
         if peers is not None and peers.writable(call):
             return
         if not self._http.writable(call):
             self._node.streams.writable(call)
 
-    def _http_request(self, event: Event) -> None:
+    def _http_request(self, event: TransportEvent) -> None:
         if event[2] in self._port.peer_listeners:
             self._for_peers(event)
         else:
             self._http.request(*event[1:])
 
-    def _chunk(self, event: Event) -> None:
+    def _chunk(self, event: TransportEvent) -> None:
         if not self._http.chunk(event[1], event[2]):
             self._for_peers(event)
 
-    def _for_peers(self, event: Event) -> None:
+    def _for_peers(self, event: TransportEvent) -> None:
         (self._port.peer_events or self._port.meet_peers()).event(event)
 
-    def _posted(self, event: Event) -> None:
+    def _posted(self, event: TransportEvent) -> None:
         done, result = event[1]
         done(result)
 
-    def _handshake_failed(self, event: Event) -> None:
+    def _handshake_failed(self, event: TransportEvent) -> None:
         port = "peer" if event[1] in self._port.peer_listeners else "client"
         handshakes.tell(self._node.ports.transition, port, event)
 
-    def _synced(self, event: Event) -> None:
+    def _synced(self, event: TransportEvent) -> None:
         _, token, error, took_ns = event
         self._node.driver.synced(token, error, took_ns)
 
 
-def _ignored(event: Event) -> None:
+def _ignored(event: TransportEvent) -> None:
     """The daemon looks at the number of open calls itself while it drains the transport."""

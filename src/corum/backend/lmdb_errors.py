@@ -15,15 +15,15 @@ from corum.values import MIB
 if TYPE_CHECKING:
     from lmdb import Environment
 
-_NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+_NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _PROBE_BYTES: Final = MIB
 
 
 def as_error(error: lmdb.Error, path: Path, size: int = 0) -> BackendError:
     """The backend's word for it. `size`: bytes that were to be written."""
     words = str(error).removeprefix(f"{path}: ")
-    no_room = any(os.strerror(reason) in words for reason in _NO_ROOM)
-    if no_room or isinstance(error, lmdb.MapFullError | lmdb.DiskError):
+    no_space = any(os.strerror(reason) in words for reason in _NO_SPACE)
+    if no_space or isinstance(error, lmdb.MapFullError | lmdb.DiskError):
         return BackendFull(f"{path}: {words}")
     if size and os.strerror(errno.EIO) in words and not _can_grow(path, size):
         return BackendFull(f"{path}: {os.strerror(errno.ENOSPC)}")
@@ -56,5 +56,5 @@ def _can_grow(path: Path, size: int) -> bool:
             finally:
                 file.truncate(end)
     except OSError as error:
-        return error.errno not in _NO_ROOM
+        return error.errno not in _NO_SPACE
     return size <= 0

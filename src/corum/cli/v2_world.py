@@ -21,6 +21,7 @@ from corum.addresses import parse, split
 from corum.cli.connection import client_arguments, cluster_options
 
 if TYPE_CHECKING:
+    from corum.client._sync.client import Client
     from corum.client.options import Tls
 
 REGISTRY: Final = "/v2/keys/_etcd/registry"
@@ -112,7 +113,7 @@ def _copy(
     return copied, len(granted), kept
 
 
-def _existing(client: Any, keys: list[bytes]) -> set[bytes]:
+def _existing(client: Client, keys: list[bytes]) -> set[bytes]:
     """The keys that already exist. They need no lease."""
     from corum.client.requests import get
 

@@ -18,12 +18,13 @@ import time
 import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from corum.cluster.network import Network
 from corum.cluster.owners import can_tell
 from corum.cluster.process import ClusterError, Json, LocalMember, free_listener, own_etcd, port_of
 from corum.cluster.warden import Warden
+from corum.values import JsonObject
 
 READY_TIMEOUT_S: Final = 60.0
 LEADER_TIMEOUT_S: Final = 30.0
@@ -344,7 +345,7 @@ class LocalCluster:
     def remove(self, name: str) -> None:
         """Ask the cluster to let a member go, and end its process; its folder stays."""
         (member,) = self._named((name,))
-        listed: list[dict[str, Any]] = self._ask("cluster/member/list", {})["members"]
+        listed: list[JsonObject] = self._ask("cluster/member/list", {})["members"]
         found = [one["ID"] for one in listed if member.peer_url in one.get("peerURLs", ())]
         if not found:
             raise ClusterError(f"the cluster has no member {name}")

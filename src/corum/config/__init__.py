@@ -21,7 +21,7 @@ from corum.gotext import quote
 
 __all__ = ["FLAGS", "Config", "ConfigError", "HelpWanted", "VersionWanted", "of", "parse"]
 
-Note = tuple[str, str, dict[str, Any]]
+Note = tuple[str, str, Mapping[str, object]]
 
 _PREFIX: Final = "ETCD_"
 _FOREIGN: Final = frozenset(("ETCD_UNSUPPORTED_ARCH", "ETCD_VERSION"))

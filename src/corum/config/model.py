@@ -277,7 +277,7 @@ class Config:
     config_file: str = ""
     given: frozenset[str] = frozenset()
     """Names of the flags that command line, environment or file set."""
-    notes: tuple[tuple[str, str, dict[str, Any]], ...] = ()
+    notes: tuple[tuple[str, str, Mapping[str, object]], ...] = ()
     """(level, message, fields) of lines to log as soon as logging is set up."""
     # fmt: on
 

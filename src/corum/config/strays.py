@@ -17,7 +17,7 @@ from corum.config.yamlfile import MAPS, ONLY_IN_MAPS, FileSettings
 if TYPE_CHECKING:
     from corum.config.goyaml import Entry
 
-Note = tuple[str, str, dict[str, Any]]
+Note = tuple[str, str, Mapping[str, object]]
 
 LIKENESS: Final = 0.6
 """How much an unknown key must resemble a known one to be named as its likely meaning (`difflib`'s

@@ -189,7 +189,7 @@ class LogFiles:
             self._write_failed(token, write, error)
             return False
         self._observe(took_ns, write)
-        self._has_room()
+        self._has_space()
         recorded = self._recording.pop(token, None)
         if recorded is not None:
             self.wal.release_to(recorded[0])
@@ -201,7 +201,7 @@ class LogFiles:
         self._failed[token] = write
         error.filename = str(self.wal.path)
         if error.errno in NO_ROOM and not isinstance(error, SyncFailed):
-            self._out_of_room(str(error))
+            self._out_of_space(str(error))
         else:
             self._stop("failed to write the log", error)
 
@@ -223,7 +223,7 @@ class LogFiles:
             fields = {"took": f"{took_ns / NS_PER_MS:g}ms", "expected-duration": "1s"}
             self._say("warn", "slow fdatasync", **fields)
 
-    def _out_of_room(self, error: str) -> None:
+    def _out_of_space(self, error: str) -> None:
         self._full = self._full or error
 
     def retry(self, now_ns: int) -> None:
@@ -240,7 +240,7 @@ class LogFiles:
         for token, write in again.items():
             self._submit(token, write)
 
-    def _has_room(self) -> None:
+    def _has_space(self) -> None:
         """Resume the work that waited for free space, after a successful write."""
         if self._full and not self._failed:
             self._full = None
@@ -264,7 +264,7 @@ class LogFiles:
             self._synced_bytes = self.wal.offset
         if isinstance(result, OSError) and result.errno in NO_ROOM and not cut.failed_sync:
             self._stuck_cut = cut
-            self._out_of_room(str(result))
+            self._out_of_space(str(result))
             return
         if isinstance(result, BaseException):
             self._stop("failed to cut the log", result)
@@ -272,7 +272,7 @@ class LogFiles:
         self.wal.finish_cut(cut)
         self._synced_bytes = self.wal.offset
         self._cutting = False
-        self._has_room()
+        self._has_space()
         self._housekeep()
 
     def _housekeep(self) -> None:

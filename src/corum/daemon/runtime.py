@@ -18,7 +18,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from corum import _transport, versions
 from corum.api.grpc.dispatch import Calls
@@ -101,7 +101,7 @@ class Runtime:
         self.metrics = Metrics()
         self.peers: Peering = NoPeers()
         self._peers: Peers | None = None
-        self._received: Any = None
+        self._received: Received | None = None
         self._others: tuple[Member, ...] = ()
         self._leaving = False
         self._ready = ready
@@ -256,7 +256,7 @@ class Runtime:
         if data is None:
             assert first is not None
             self.backend: Backend = MemoryBackend()
-            self.log: Any = MemoryLog()
+            self.log: LogFiles | MemoryLog = MemoryLog()
             return boot.in_memory(first)
         data.create()
         data.lock()
@@ -320,7 +320,7 @@ class Runtime:
     # ---- ports of the node
 
     @property
-    def snapshots(self) -> Any:
+    def snapshots(self) -> LogFiles | MemoryLog:
         """Where the node keeps snapshots: with the log."""
         return self.log
 
@@ -433,7 +433,7 @@ class Runtime:
         """A received backend takes the place of the one in use."""
         assert self._received is not None
         self._received.install(self.backend, snapshot)
-        self.jobs.start(lambda: self._received.release(snapshot.index), _nothing)
+        self.jobs.start(partial(self._received.release, snapshot.index), _nothing)
 
     def fatal(self, message: str, error: BaseException) -> None:
         """Stop without answering: writes that are not on disk must not be acknowledged."""

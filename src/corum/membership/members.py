@@ -10,14 +10,14 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from corum import errors
 from corum.backend import Backend, schema
 from corum.pb.wire import without_surrogates
-from corum.values import ClusterId, MemberId
+from corum.values import ClusterId, JsonObject, MemberId
 
 MEMBERS_BUCKET: Final = schema.MEMBERS
 REMOVED_BUCKET: Final = schema.MEMBERS_REMOVED
@@ -55,7 +55,7 @@ class Member:
 
     def to_json(self, *, promote: bool | None = None) -> bytes:
         """Go's JSON of a member, the form of the backend and of a change's context."""
-        out: dict[str, Any] = {"id": self.id, "peerURLs": self.peer_urls}
+        out: JsonObject = {"id": self.id, "peerURLs": self.peer_urls}
         if self.is_learner:
             out["isLearner"] = True
         if self.name:
@@ -73,7 +73,7 @@ class Member:
         Raises ValueError when it describes none.
         """
         try:
-            raw: dict[str, Any] = json.loads(data)
+            raw: JsonObject = json.loads(data)
             return cls(
                 MemberId(int(raw.get("id", member))),
                 _texts(raw.get("peerURLs")),
@@ -115,7 +115,7 @@ class Members:
         self.downgrade_target: str | None = None
         self.learners_max = 1
 
-    def __iter__(self) -> Any:
+    def __iter__(self) -> Iterator[Member]:
         return iter(sorted(self.by_id.values(), key=lambda m: m.id))
 
     def __len__(self) -> int:

@@ -328,7 +328,7 @@ class WatchHub:
             if long.revision <= self.revision:
                 self._begin_long(long.revision, out)
                 return out
-            changes = []
+            changes = ()
         high = changes[-1][0] if changes else self.revision
         assert high >= first.next, f"changes since {first.next} end at {high}"
         if high > self.revision:  # the store is ahead of `notify`, which will bring the rest

@@ -18,7 +18,7 @@ from corum.values import LeaseId
 from corum.versions import CORUM_VERSION
 
 if TYPE_CHECKING:
-    from corum.peer.peers import Peers
+    from corum.peer.port import Port
     from corum.server.node import Node
 
 JSON: Final = "application/json"
@@ -35,7 +35,7 @@ QUESTION_MAX: Final = 1_024
 class Endpoints:
     """Answers every request of the peer port that is not under /raft."""
 
-    def __init__(self, node: Node, peers: Peers) -> None:
+    def __init__(self, node: Node, peers: Port) -> None:
         self._node = node
         self._peers = peers
 
@@ -211,7 +211,7 @@ class Endpoints:
 class _Failed:
     """Stands where a read's call id stands: the read failed."""
 
-    def __init__(self, peers: Peers, call: int) -> None:
+    def __init__(self, peers: Port, call: int) -> None:
         self._peers = peers
         self._call = call
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum.peer.codec import AppWriter, MessageWriter, encode
 from corum.peer.rules import Headers, Identity
@@ -46,11 +46,11 @@ class Call(Protocol):
 class Hub(Protocol):
     """All members together, as one of them needs it."""
 
-    wire: Any
+    wire: Wire
     identity: Identity
     patience: Patience
     now_ns: int
-    calls: dict[int, Any]
+    calls: dict[int, Call]
     appends_sent: Appends
     appends_received: Appends
 

@@ -8,7 +8,7 @@ answered before the log names it.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from mypy_extensions import mypyc_attr
 
@@ -17,18 +17,19 @@ from corum.mvcc.index import LAYOUT
 from corum.peer import rules
 from corum.peer.codec import CodecError, decode
 from corum.peer.endpoints import Endpoints
-from corum.peer.links import NOWHERE, TICK_NS, Channel, Peer
+from corum.peer.links import NOWHERE, TICK_NS, Call, Channel, Peer
 from corum.peer.prober import Prober
-from corum.peer.receptions import RECEIVING, Incoming
+from corum.peer.receptions import RECEIVING, Incoming, Keeper
 from corum.peer.rules import Headers, Identity
 from corum.peer.snapshots import Outgoing
-from corum.peer.stream import APP, MESSAGE, OutStream, Patience
+from corum.peer.stream import APP, MESSAGE, OutStream, Patience, Wire
 from corum.peer.succession import Succession
 from corum.peer.version_poll import VersionPoll
 from corum.peer.vetting import LookUp, Vetting
 from corum.raft import Message, MessageType
 from corum.server.cluster.peering import Appends, LinkStatistics
 from corum.server.node import Node
+from corum.values import TransportEvent
 
 STREAMS: Final = "/raft/stream/"
 REMOTES_MAX: Final = 64
@@ -51,11 +52,11 @@ class Peers:
     def __init__(
         self,
         node: Node,
-        wire: Any,
+        wire: Wire,
         world: World,
-        channels: Callable[[str], Any],
+        channels: Callable[[str], Channel],
         advertised: Sequence[str],
-        database: Any,
+        database: Keeper | None,
         look_up: LookUp | None = None,
     ) -> None:
         """`channels(url)` connects; `advertised`: our peer URLs until the log names them;
@@ -73,7 +74,7 @@ class Peers:
         )
         self.patience = Patience(node.config.peer_read_ns, node.config.peer_write_ns)
         self.now_ns = node.state.now_ns
-        self.calls: dict[int, Any] = {}
+        self.calls: dict[int, Call] = {}
         self._peers: dict[int, Peer] = {}
         self._remotes: dict[int, Peer] = {}
         self._out: dict[int, tuple[Peer, OutStream]] = {}
@@ -90,7 +91,7 @@ class Peers:
             node.state, node.raft, members, world.transition, node.config.tick_ns
         )
         self._prober = Prober(self)
-        self._kinds: dict[int, Callable[[tuple[Any, ...]], None]] = {
+        self._kinds: dict[int, Callable[[TransportEvent], None]] = {
             _transport.HTTP: self.http,
             _transport.HTTP_OPEN: self.incoming.open,
             _transport.HTTP_CHUNK: self.incoming.chunk,
@@ -310,28 +311,28 @@ class Peers:
 
     # ---- events of the transport
 
-    def event(self, event: tuple[Any, ...]) -> None:
+    def event(self, event: TransportEvent) -> None:
         """Any event of the peer port or of a request of ours."""
         self.now_ns = self.node.state.now_ns
         if self._vetting is None or self._vetting.admits(event):
             self._kinds[event[0]](event)
 
-    def _deal_with(self, event: tuple[Any, ...]) -> None:
+    def _deal_with(self, event: TransportEvent) -> None:
         self._kinds[event[0]](event)
 
-    def head(self, event: tuple[Any, ...]) -> None:
+    def head(self, event: TransportEvent) -> None:
         """RESPONSE_HEAD of a request of ours."""
         call = self.calls.get(event[1])
         if call is not None:
             call.head(event[2], event[3], self.node.state.now_ns)
 
-    def chunk(self, event: tuple[Any, ...]) -> None:
+    def chunk(self, event: TransportEvent) -> None:
         """RESPONSE_CHUNK of a request of ours."""
         call = self.calls.get(event[1])
         if call is not None:
             call.chunk(event[2], self.now_ns)
 
-    def end(self, event: tuple[Any, ...]) -> None:
+    def end(self, event: TransportEvent) -> None:
         """RESPONSE_END of a request of ours."""
         call = self.calls.pop(event[1], None)
         if call is not None:
@@ -357,7 +358,7 @@ class Peers:
             return True
         return self.outgoing.writable(call)
 
-    def http(self, event: tuple[Any, ...]) -> None:
+    def http(self, event: TransportEvent) -> None:
         """A whole request on a peer listener."""
         _, call, _, verb, target, headers, body, _ = event
         path = target.partition("?")[0]
@@ -429,7 +430,7 @@ class Peers:
         label = address if known else "others"
         self.unreadable[label] = self.unreadable.get(label, 0) + 1
 
-    def _raft(self, event: tuple[Any, ...], headers: dict[str, str]) -> None:
+    def _raft(self, event: TransportEvent, headers: dict[str, str]) -> None:
         """Receive one message that was posted without a stream."""
         _, call, _, verb, _, _, body, _ = event
         refusal = self.identity.refusal(headers)

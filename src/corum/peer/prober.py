@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from corum.values import NS_PER_MS, NS_PER_S
 
 if TYPE_CHECKING:
-    from corum.peer.peers import Peers
+    from corum.peer.port import Port
 
 PROBE_NS: Final = 4 * NS_PER_S
 TIMEOUT_MS: Final = 4_000
@@ -51,7 +51,7 @@ class Health:
 class Prober:
     """Probes every other member."""
 
-    def __init__(self, peers: Peers) -> None:
+    def __init__(self, peers: Port) -> None:
         self._peers = peers
         self._health: dict[int, Health] = {}
 

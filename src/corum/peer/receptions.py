@@ -14,10 +14,10 @@ from corum.peer.codec import U64, CodecError, decode
 from corum.peer.rules import address_of, member_id
 from corum.raft import Message, MessageType, RaftError
 from corum.server.cluster.peering import SnapshotTimes
-from corum.values import NS_PER_S
+from corum.values import NS_PER_S, TransportEvent
 
 if TYPE_CHECKING:
-    from corum.peer.peers import Peers
+    from corum.peer.port import Port
 
 ENVELOPE_MAX: Final = 512 * 1024 * 1024
 RECEIVING: Final = "/raft/receiving"
@@ -57,13 +57,13 @@ class Keeper(Protocol):
 class Incoming:
     """Snapshots from others."""
 
-    def __init__(self, peers: Peers, keeper: Keeper | None) -> None:
+    def __init__(self, peers: Port, keeper: Keeper | None) -> None:
         self._peers = peers
         self._keeper = keeper
         self._receptions: dict[int, Reception] = {}
         self._ticked_ns = peers.now_ns
 
-    def open(self, event: tuple[Any, ...]) -> None:
+    def open(self, event: TransportEvent) -> None:
         """HTTP_OPEN of a POST /raft/snapshot."""
         _, call, _, verb, _, headers, _ = event
         found = dict(headers)
@@ -99,13 +99,13 @@ class Incoming:
     def _over(self, call: int) -> None:
         self._receptions.pop(call, None)
 
-    def chunk(self, event: tuple[Any, ...]) -> None:
+    def chunk(self, event: TransportEvent) -> None:
         """HTTP_CHUNK."""
         found = self._receptions.get(event[1])
         if found is not None:
             found.chunk(event[2])
 
-    def end(self, event: tuple[Any, ...]) -> None:
+    def end(self, event: TransportEvent) -> None:
         """HTTP_END."""
         found = self._receptions.get(event[1])
         if found is not None:
@@ -125,7 +125,7 @@ class Reception:
 
     def __init__(
         self,
-        peers: Peers,
+        peers: Port,
         keeper: Keeper,
         call: int,
         sender: int,
@@ -185,10 +185,10 @@ class Reception:
             self._waiting.append(data)
             self._ahead += len(data)
             self._owed += len(data)
-            self._give_room()
+            self._open_window()
         self._write()
 
-    def _give_room(self) -> None:
+    def _open_window(self) -> None:
         if self._owed and self._ahead <= AHEAD_BYTES:
             self._peers.wire.consume(self._call, self._owed)
             self._owed = 0
@@ -287,7 +287,7 @@ class Reception:
             self._refuse(500, f"failed to save KV snapshot ({result})")
         elif not whole:
             self._ahead -= size
-            self._give_room()
+            self._open_window()
             self._write()
         else:
             self._file = None

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
-from corum.values import value
+from corum.values import TransportEvent, value
 from corum.versions import CORUM_VERSION
 
 MIN_VERSION: Final = "3.0.0"
@@ -86,7 +86,7 @@ def member_id(text: str) -> int:
         return 0
 
 
-def address_of(event: tuple[Any, ...]) -> str:
+def address_of(event: TransportEvent) -> str:
     """Return the sender's address of an HTTP or HTTP_OPEN event, or "" if unknown."""
     peer = event[-1]
     return peer.address if peer is not None else ""

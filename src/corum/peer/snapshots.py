@@ -19,12 +19,13 @@ from corum.peer.receptions import RECEIVING
 from corum.peer.rules import Headers
 from corum.raft import Message, Snapshot
 from corum.server.cluster.reconfiguration import conf_state_json
+from corum.v2store.snapshot import Captured
 from corum.values import NS_PER_S
 
 if TYPE_CHECKING:
     from corum.backend.lmdb_backend import CommittedFile, LmdbView
     from corum.peer.links import Peer
-    from corum.peer.peers import Peers
+    from corum.peer.port import Port
 
 PIECE_BYTES: Final = 1 << 20
 STALLED_NS: Final = 20 * NS_PER_S
@@ -44,7 +45,7 @@ SENT_MAX: Final = 16
 class Outgoing:
     """Snapshots to others."""
 
-    def __init__(self, peers: Peers) -> None:
+    def __init__(self, peers: Port) -> None:
         self._peers = peers
         self._transfers: dict[int, Transfer] = {}
 
@@ -115,10 +116,10 @@ class Transfer:
 
     def __init__(
         self,
-        peers: Peers,
+        peers: Port,
         peer: Peer,
         message: Message,
-        v2: Any,
+        v2: Captured,
         view: View,
         ended: Callable[[Transfer, bool, str], None],
     ) -> None:

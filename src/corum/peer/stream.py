@@ -37,8 +37,21 @@ PATIENCE: Final = Patience()
 
 
 class Wire(Protocol):
-    """The part of the transport that streams need."""
+    """The part of the transport that the peer port needs."""
 
+    def http_reply(
+        self, call: int, status: int, headers: Sequence[tuple[str, str]], body: bytes, /
+    ) -> None: ...
+    def http_start(
+        self,
+        call: int,
+        status: int,
+        headers: Sequence[tuple[str, str]],
+        /,
+        *,
+        is_direct: bool = False,
+    ) -> None: ...
+    def http_abort(self, call: int, /) -> None: ...
     def http_send(self, call: int, chunk: bytes, /) -> bool: ...
     def http_finish(self, call: int, /) -> None: ...
     def consume(self, call: int, data_bytes: int, /) -> None: ...
@@ -82,9 +95,9 @@ class OutStream:
         if self.call is None:
             return False
         if self._blocked_ns:
-            room = QUEUE_MAX - len(self._waiting)
-            self._waiting.extend(messages[:room])
-            return len(messages) <= room
+            free = QUEUE_MAX - len(self._waiting)
+            self._waiting.extend(messages[:free])
+            return len(messages) <= free
         self._write(self._writer.encode(messages), now_ns)
         return True
 

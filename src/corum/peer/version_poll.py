@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from corum.values import NS_PER_MS, NS_PER_S
 
 if TYPE_CHECKING:
-    from corum.peer.peers import Peers
+    from corum.peer.port import Port
 
 ASK_NS: Final = 4 * NS_PER_S
 RETRY_NS: Final = NS_PER_S // 2
@@ -22,7 +22,7 @@ TIMEOUT_MS: Final = 2_000
 class VersionPoll:
     """Asks `GET /version` of every member; only a leader remembers the versions."""
 
-    def __init__(self, peers: Peers) -> None:
+    def __init__(self, peers: Port) -> None:
         self._peers = peers
         self._known: dict[int, str] = {}
         self._ask_ns: dict[int, int] = {}

@@ -10,22 +10,25 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from ipaddress import IPv6Address, ip_address
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from corum import _transport
-from corum.values import NS_PER_S
+from corum.values import NS_PER_S, TransportEvent
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
+    from corum.peer.port import Port
 
 HELD_MAX: Final = 64
 """Events that wait for names; further requests are refused."""
 KNOWN_MAX: Final = 256
 FITS_NS: Final = 60 * NS_PER_S
-"""How long a successful look-up is cached,"""
+"""How long a successful look-up is cached."""
 UNFIT_NS: Final = 5 * NS_PER_S
-"""and so long if they did not fit."""
+"""How long a failed one is cached."""
 SAY_NS: Final = 60 * NS_PER_S
 """A refused address is worth a line this often."""
 
-Event = tuple[Any, ...]
 Origin = tuple[str, tuple[str, ...]]
 """(address, host names of the certificate)"""
 LookUp = Callable[[str, Sequence[str], Callable[[str], None]], None]
@@ -36,7 +39,11 @@ class Vetting:
     """See the module's docstring. Owned by the loop."""
 
     def __init__(
-        self, go_on: Callable[[Event], None], hub: Any, look_up: LookUp, say: Callable[..., None]
+        self,
+        go_on: Callable[[TransportEvent], None],
+        hub: Port,
+        look_up: LookUp,
+        say: Callable[..., None],
     ) -> None:
         """`go_on(event)` with those that had to wait; `hub` replies, and knows the time (`Peers`);
         `say(level, message, fields)` is the member's log."""
@@ -46,12 +53,12 @@ class Vetting:
         self._say = say
         self._known: dict[Origin, tuple[str, int]] = {}
         """(why not, until when)"""
-        self._held: dict[Origin, list[Event]] = {}
+        self._held: dict[Origin, list[TransportEvent]] = {}
         self._calls: dict[int, Origin] = {}
         """Calls whose beginning is held."""
         self._said: dict[str, int] = {}
 
-    def admits(self, event: Event) -> bool:
+    def admits(self, event: TransportEvent) -> bool:
         """May it be dealt with now? If not, that is done here, at once or later."""
         kind = event[0]
         if kind in (_transport.HTTP_CHUNK, _transport.HTTP_END):
@@ -74,7 +81,7 @@ class Vetting:
         if origin is not None:
             self._held[origin] = [each for each in self._held[origin] if each[1] != call]
 
-    def _verdict(self, peer: Any) -> str | None:
+    def _verdict(self, peer: Peer) -> str | None:
         """Why the connection does not fit its certificate, "" if it does, None: not known yet."""
         host = host_of(peer.address)
         found = by_address(host, peer.ip_addresses, peer.dns_names)
@@ -83,7 +90,7 @@ class Vetting:
         why, until_ns = self._known.get((host, tuple(peer.dns_names)), ("", 0))
         return why if self._hub.now_ns < until_ns else None
 
-    def _hold(self, event: Event) -> None:
+    def _hold(self, event: TransportEvent) -> None:
         peer = event[-1]
         origin = host_of(peer.address), tuple(peer.dns_names)
         if sum(map(len, self._held.values())) >= HELD_MAX:
@@ -108,7 +115,7 @@ class Vetting:
             elif event[0] in (_transport.HTTP, _transport.HTTP_OPEN):
                 self._refuse(event, why)
 
-    def _refuse(self, event: Event, why: str) -> None:
+    def _refuse(self, event: TransportEvent, why: str) -> None:
         self._hub.reply(event[1], 403, why + "\n")
         peer, now_ns = event[-1], self._hub.now_ns
         host = host_of(peer.address)

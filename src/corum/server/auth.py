@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import sha256
 from random import Random
-from typing import Any, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from corum import errors
 from corum.auth import (
@@ -43,6 +43,9 @@ from corum.server.state import NodeState
 from corum.server.writes import operations as op
 from corum.server.writes.proposals import Proposals
 from corum.values import NS_PER_S
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
 
 EARLY_MAX: Final = 10_000
 STRANGE_MAX: Final = 1_000
@@ -154,7 +157,7 @@ class Auth:
     def _choose_gate(self) -> None:
         self.gate = self._closed if self.store.enabled else self._open
 
-    def _operations(self) -> dict[int, Callable[[Any], Any]]:
+    def _operations(self) -> dict[int, Callable[[Any], object]]:
         """Applies each committed request about users, roles and tokens."""
         changes: dict[int, Callable[[Any], bytes]] = {
             op.AUTH_ENABLE: self._enable,
@@ -212,7 +215,7 @@ class Auth:
             raise errors.INVALID_AUTH_TOKEN()
         return who
 
-    def _certified(self, peer: Any) -> Identity:
+    def _certified(self, peer: Peer | None) -> Identity:
         if not self._config.client_cert_auth or peer is None:
             return NOBODY
         name = peer.common_name
@@ -359,7 +362,7 @@ class Auth:
             return error
         return None
 
-    def _applied(self, change: Callable[[Any], bytes]) -> Callable[[Any], Any]:
+    def _applied(self, change: Callable[[Any], bytes]) -> Callable[[Any], object]:
         """`change` as an operation of the applier: response bytes, or the error."""
         header = self._header
 

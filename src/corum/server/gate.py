@@ -86,7 +86,7 @@ class Gate:
         self,
         store: AuthStore,
         lessor: Lessor,
-        who: Callable[[Any], Identity],
+        who: Callable[[Meta], Identity],
         refuse: Callable[[Any, errors.EtcdError], None],
     ) -> None:
         """`who(meta)` identifies the caller; `refuse(call, error)` ends a forbidden read."""

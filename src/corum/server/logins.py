@@ -11,12 +11,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heappop, heappush
-from typing import Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from corum import errors
 from corum.server.ports import Jobs, Say
 from corum.server.state import Clock
 from corum.values import NS_PER_MS, NS_PER_S, value
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
 
 WORKERS: Final = 2
 CHECKS_MAX: Final = 256
@@ -51,7 +54,7 @@ class Logins:
         self._clock = clock
         self._jobs = jobs
         self._tell = say
-        self._queue: list[tuple[int, int, int, Callable[[], Any], Visitor, Done]] = []
+        self._queue: list[tuple[int, int, int, Callable[[], object], Visitor, Done]] = []
         """(jobs of this visitor before it, of this address, number, ...)."""
         self._number = 0
         self._running = 0
@@ -59,12 +62,12 @@ class Logins:
         """Jobs and late answers, of visitors and (without a user) of addresses."""
         self._failures: dict[Visitor, tuple[int, int]] = {}
         """(how many, when the last one was), likewise."""
-        self._late: list[tuple[int, int, Visitor, Done, Any]] = []
+        self._late: list[tuple[int, int, Visitor, Done, object]] = []
         self._lines_since_ns = 0
         self._lines = self._unsaid = 0
         self.failed_total = 0
 
-    def start(self, who: Visitor, run: Callable[[], Any], done: Done) -> None:
+    def start(self, who: Visitor, run: Callable[[], object], done: Done) -> None:
         """`done(run())`; an empty result is a wrong password. Raises TOO_MANY_REQUESTS."""
         everybody = Visitor("", who.address)
         mine, all_here = self._open.get(who, 0), self._open.get(everybody, 0)
@@ -159,6 +162,6 @@ class Logins:
 ANYBODY: Final = Visitor("", "*")
 
 
-def address_of(peer: Any) -> str:
+def address_of(peer: Peer | None) -> str:
     """Return the IP address of a connection's other end, or "" if unknown."""
     return "" if peer is None else peer.address.rpartition(":")[0].strip("[]")

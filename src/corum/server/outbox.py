@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, TypeAlias, cast
+from typing import Protocol, TypeAlias, cast
 
 from corum import errors
 
@@ -38,7 +38,7 @@ class Converter(Protocol):
 class Caller(Protocol):
     """Code of this process that waits for an answer, in place of a client's call."""
 
-    def fail(self, error: errors.EtcdError) -> None:
+    def fail(self, error: errors.EtcdError, /) -> None:
         """The request was refused, or its time is up."""
         ...
 
@@ -62,7 +62,7 @@ class Outbox:
         self.watcher: Callable[[Outbox], None] | None = None
         """Looks at all answers before they leave (the audit log)."""
 
-    def answer(self, call: int, result: Any) -> None:
+    def answer(self, call: int, result: object) -> None:
         """The result of a proposal: response bytes (or pieces), or the error."""
         if type(result) is bytes:
             self.replies.append((call, result))
@@ -71,7 +71,7 @@ class Outbox:
         else:
             self.error(call, result)
 
-    def error(self, call: int, error: BaseException) -> None:
+    def error(self, call: int, error: object) -> None:
         """End a call with an error. Errors other than EtcdError get the code Unknown."""
         if isinstance(error, errors.EtcdError):
             self.failures.append((call, error.code, error.text))

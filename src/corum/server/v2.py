@@ -17,7 +17,7 @@ from corum.pb.varints import varint
 from corum.pb.wire import bytes_field, text_of
 from corum.raft import Entry, EntryType, MemoryStorage
 from corum.server.cluster.cluster_info import ClusterInfo
-from corum.server.outbox import Outbox
+from corum.server.outbox import Call, Outbox
 from corum.server.state import NodeState
 from corum.server.v2_guard import Guard, World
 from corum.server.writes.operations import V2_REQUEST
@@ -64,7 +64,7 @@ class V2:
 
     # ---- through the log
 
-    def propose(self, request: Request, call: Any, answer: Answer) -> None:
+    def propose(self, request: Request, call: Call, answer: Answer) -> None:
         """Replicate a request; `answer(call, Event | V2Error)`.
 
         --max-request-bytes is for v3 only, as in etcd. The caller has limited the size
@@ -73,7 +73,7 @@ class V2:
         if self.guard.open or not self.guard.keeps(request, call, answer):
             self.queue(request, call, answer)
 
-    def queue(self, request: Request, call: Any, answer: Answer) -> None:
+    def queue(self, request: Request, call: Call, answer: Answer) -> None:
         """Propose a request that every member can apply."""
         proposals = self._proposals
         request_id, header = proposals.ids.next()

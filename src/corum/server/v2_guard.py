@@ -17,7 +17,7 @@ from typing import Any, Final, Protocol
 from corum import errors
 from corum.membership.members import Members
 from corum.raft import EntryType, MemoryStorage
-from corum.server.outbox import Outbox
+from corum.server.outbox import Call, Outbox
 from corum.server.state import NodeState
 from corum.server.writes.proposals import Answer
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, Request, Store
@@ -104,7 +104,7 @@ class Guard:
 
     # ---- requests in doubt
 
-    def keeps(self, request: Request, call: Any, answer: Answer) -> bool:
+    def keeps(self, request: Request, call: Call, answer: Answer) -> bool:
         """Whether a request waits here now; raises EtcdError when it is refused."""
         refusal, may_end = self._doubt()
         if refusal is None:

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from typing import Any
 
 from corum import v2store
 from corum.membership.members import Member, Members
 from corum.v2store import Request, V2Error
+from corum.values import JsonObject
 
 
 class V2Members:
@@ -24,7 +24,7 @@ class V2Members:
 
     def member_added(self, member: Member) -> None:
         """A member's peer URLs, where v2 clients of old look for them."""
-        body: dict[str, Any] = {"peerURLs": member.peer_urls}
+        body: JsonObject = {"peerURLs": member.peer_urls}
         if member.is_learner:
             body["isLearner"] = True
         path = f"{v2store.MEMBERS_PREFIX}/{member.id:x}/raftAttributes"
@@ -70,7 +70,7 @@ class V2Members:
         request = Request("PUT", v2store.CLUSTER_PREFIX + "/version", version)
         v2store.apply(self._store, request, self._unix_time_ns())
 
-    def _set(self, path: str, body: dict[str, Any], *, exists: bool | None = None) -> None:
+    def _set(self, path: str, body: JsonObject, *, exists: bool | None = None) -> None:
         """`exists` as in etcd: it shows in the statistics, which are saved and compared."""
         text = json.dumps(body, separators=(",", ":"))
         request = Request("PUT", path, text, prev_exist=exists)

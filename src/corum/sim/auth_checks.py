@@ -6,7 +6,6 @@ members are compared at each step and at the end.
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from typing import Any, Final, TypeAlias
 
 from corum import errors
@@ -15,7 +14,7 @@ from corum.sim.auth_model import KEYS, OFF, READ, WRITE, Facts
 from corum.sim.auth_workload import KINDS, USERS, AuthWorkload
 from corum.sim.checkers import FOREVER
 from corum.sim.model import within
-from corum.sim.sessions import Client, Later, Operation
+from corum.sim.sessions import Client, Operation, Steps
 from corum.sim.world import Violation
 from corum.values import NS_PER_MS
 
@@ -64,7 +63,7 @@ def _may_be_valid(facts: Facts, user: str, token: Operation, attempt: Operation,
     )
 
 
-def probe(auth: AuthWorkload, client: Client) -> Generator[Later, Any, bool]:
+def probe(auth: AuthWorkload, client: Client) -> Steps[bool]:
     """Check that users can do exactly what their rights allow; returns False to be retried.
 
     Raises Violation.
@@ -90,7 +89,7 @@ def probe(auth: AuthWorkload, client: Client) -> Generator[Later, Any, bool]:
 
 def _try(
     auth: AuthWorkload, client: Client, user: str, kind: str, key: bytes, token: Operation
-) -> Generator[Later, Any, Operation]:
+) -> Steps[Operation]:
     """Try to read or write a key. When there is no free space for a write, the operator makes some,
     perhaps on one member only. Each try writes another value, because a refused write may be
     carried out nevertheless."""
@@ -108,7 +107,7 @@ def _try(
 Rights: TypeAlias = dict[str, list[tuple[bytes, bytes]]]
 
 
-def _rights_of(client: Client, user: str) -> Generator[Later, Any, Rights | None]:
+def _rights_of(client: Client, user: str) -> Steps[Rights | None]:
     """Ask as root for the ranges that a user may read and write."""
     found: Rights = {READ: [], WRITE: []}
     listed: Operation = yield client.ask("Auth/UserGet", rpc.AuthUserGetRequest(name=user))

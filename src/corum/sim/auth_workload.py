@@ -6,14 +6,14 @@ for them but that a change of rights may refuse what was asked under the rights 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from corum import errors
 from corum.pb import authpb, rpc
 from corum.sim.auth_model import ALL, KEYS, OFF, READ, WRITE, Fact, Facts
 from corum.sim.calls import META
-from corum.sim.sessions import Client, Later, Operation, Process, spawn
+from corum.sim.sessions import Client, Operation, Process, Steps, spawn
 from corum.sim.world import World
 from corum.values import NS_PER_MS, NS_PER_S, value
 
@@ -247,7 +247,7 @@ class AuthWorkload:
 
     def attempt(
         self, client: Client, user: str, name: str, request: Any, token: Operation
-    ) -> Generator[Later, Any, Operation]:
+    ) -> Steps[Operation]:
         """A call with a token; it will be judged."""
         client.token = token.response.token
         wait = client.ask(name, request, PATIENCE_NS)
@@ -256,9 +256,7 @@ class AuthWorkload:
         self.attempts.append((user, done, token))
         return done
 
-    def log_in(
-        self, client: Client, user: str, secret: str = ""
-    ) -> Generator[Later, Any, Operation | None]:
+    def log_in(self, client: Client, user: str, secret: str = "") -> Steps[Operation | None]:
         """The Authenticate, if it succeeds."""
         known = self.passwords[user]
         if not known:

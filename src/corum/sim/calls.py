@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum import _transport, errors
-from corum.server.callers import PEER
+from corum.server.callers import PEER, Meta
 from corum.server.outbox import Message, whole
 from corum.sim.world import World
+from corum.values import TransportEvent
 
 NETWORK_NS: Final = 150_000
 HIGH_WATER_BYTES: Final = 2_048
@@ -22,7 +23,7 @@ REFUSED: Final = "sim: connection refused"
 """The request never left the client."""
 BROKEN: Final = "sim: connection broken"
 """The request may have been carried out."""
-META: Final[tuple[Any, ...]] = (None, None, None, None, 1, None, None)
+META: Final[Meta] = (None, None, None, None, 1, None, None)
 CLIENTS: Final = 0
 """The listener that clients' HTTP requests come to."""
 FORM: Final = (("content-type", "application/x-www-form-urlencoded"),)
@@ -38,7 +39,7 @@ class Server(Protocol):
     def is_up(self) -> bool: ...
     @property
     def incarnation(self) -> int: ...
-    def deliver(self, event: tuple[Any, ...]) -> None:
+    def deliver(self, event: TransportEvent) -> None:
         """Into the inbox of the loop."""
         ...
 
@@ -142,7 +143,7 @@ class Network:
             self._move(call)
         return call
 
-    def forward(self, call: Call, event: tuple[Any, ...]) -> None:
+    def forward(self, call: Call, event: TransportEvent) -> None:
         """Deliver an event to the member, after this call's earlier ones."""
         if call.number not in self._calls:
             return

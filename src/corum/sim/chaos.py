@@ -256,5 +256,5 @@ class Chaos:
         self.world.trace(f"{machine.name}: disk full")
         machine.disk.fill(log=self.world.chance(0.2))
         yield self._sleep(500 * NS_PER_MS)
-        self.world.trace(f"{machine.name}: disk has room")
+        self.world.trace(f"{machine.name}: disk has space")
         machine.disk.free()

@@ -9,6 +9,7 @@ from typing import Any, Final
 from corum.daemon import boot
 from corum.membership.bootstrap import FirstList
 from corum.membership.members import Member
+from corum.server.callers import Meta
 from corum.server.ports import NodeConfig
 from corum.sim.calls import META, NETWORK_NS, Call, OnEnd, OnMessage
 from corum.sim.machines import Machine
@@ -54,7 +55,7 @@ class Cluster:
         faults: Faults = NO_FAULTS,
         conditions: Conditions = CALM,
         pre_vote: bool = True,
-        meta: tuple[Any, ...] = META,
+        meta: Meta = META,
     ) -> None:
         """`meta`: the transport's description of the clients."""
         self.world = world

@@ -3,9 +3,9 @@ must finish. Then the checks run."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from corum import v2store
 from corum.auth.passwords import COST_MIN
@@ -24,7 +24,7 @@ from corum.sim.features import Features, random_features
 from corum.sim.linearizability import check_linearizable
 from corum.sim.machines import Machine
 from corum.sim.member import Faults
-from corum.sim.sessions import Client, Later, Operation, Process, spawn
+from corum.sim.sessions import Client, Operation, Process, Steps, spawn
 from corum.sim.simulation import random_config
 from corum.sim.v2_checks import check_v2, check_waits
 from corum.sim.v2_workload import V2Workload
@@ -234,7 +234,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         if self.workload.auth is not None:
             check_auth(self.workload.auth)
 
-    def _until(self, complaint: str, ask: Callable[[Client], Generator[Later, Any, bool]]) -> None:
+    def _until(self, complaint: str, ask: Callable[[Client], Steps[bool]]) -> None:
         """Repeat the request until the condition holds."""
         done: list[bool] = []
 
@@ -259,7 +259,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
 
         self.act(is_back, "the cluster does not come back to its version", CONVERGED_NS)
 
-    def _probe_rights(self, client: Client) -> Generator[Later, Any, bool]:
+    def _probe_rights(self, client: Client) -> Steps[bool]:
         """Probe at the leader, since learners refuse the requests."""
         leader, auth = self.cluster.leader, self.workload.auth
         assert auth is not None, "without authentication"
@@ -276,7 +276,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         )
         self._until("nobody may write", self._writes)
 
-    def _writes(self, client: Client) -> Generator[Later, Any, bool]:
+    def _writes(self, client: Client) -> Steps[bool]:
         """Try a put, with a new value each time: a refused put may still be applied."""
         request = rpc.PutRequest(key=KEYS[0], value=self.workload.value())
         written: Operation = yield client.ask("KV/Put", request, self.patience_ns)

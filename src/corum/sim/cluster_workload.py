@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from typing import Any, Final
 
 from corum import errors
@@ -13,7 +12,7 @@ from corum.sim.chaos import Chaos
 from corum.sim.cluster import Balancer, Cluster, url_of
 from corum.sim.features import PLAIN, Features
 from corum.sim.machines import Machine
-from corum.sim.sessions import Client, Later, Operation, Process
+from corum.sim.sessions import Client, Operation, Process, Steps
 from corum.sim.v2_model import V2Record
 from corum.sim.v2_workload import V2Workload
 from corum.sim.workload import Workload
@@ -123,7 +122,7 @@ class ClusterWorkload(Workload):
             listed = yield client.ask("Maintenance/Alarm", rpc.AlarmRequest(), NS_PER_S)
             alarms = listed.response.alarms if listed.succeeded else ()
             if alarms and self.features.quota_bytes:
-                yield from self._make_room(client)
+                yield from self._free_space(client)
             if alarms and not self._disarms_late:
                 self.alarmed.append((listed.returned, self.world.ticket()))
             for alarm in alarms:
@@ -135,7 +134,7 @@ class ClusterWorkload(Workload):
                 done = yield client.ask("Maintenance/Alarm", disarm, NS_PER_S)
                 self._disarms_late = self._disarms_late or done.is_unknown
 
-    def _make_room(self, client: Client) -> Process:
+    def _free_space(self, client: Client) -> Process:
         """Free space on all members: compact the history, then defragment."""
         request = rpc.CompactionRequest(revision=self.auditor.history.revision, physical=True)
         yield client.ask("KV/Compact", request, 3 * NS_PER_S)
@@ -143,7 +142,7 @@ class ClusterWorkload(Workload):
             yield client.sleep(20 * NS_PER_MS)
             here = Client(self.world, machine.network, "operator", self.operations)
             yield here.ask("Maintenance/Defragment", rpc.DefragmentRequest(), 3 * NS_PER_S)
-        self.world.counts["rooms made"] += 1
+        self.world.counts["space freed"] += 1
 
     def _reverter(self, client: Client) -> Process:
         """Begins a downgrade, and thinks better of it."""
@@ -155,7 +154,7 @@ class ClusterWorkload(Workload):
             yield client.sleep(self.world.delay(NS_PER_S))
             yield from self.revert(client)
 
-    def revert(self, client: Client) -> Generator[Later, Any, bool]:
+    def revert(self, client: Client) -> Steps[bool]:
         """End a downgrade. Is there none any more?"""
         end = rpc.DowngradeRequest(action=rpc.DowngradeRequest.CANCEL)
         ended: Operation = yield client.ask("Maintenance/Downgrade", end, 10 * NS_PER_S)
@@ -233,7 +232,7 @@ class ClusterWorkload(Workload):
         elif added.is_unknown:
             yield from self.adopt(client)
 
-    def adopt(self, client: Client) -> Generator[Later, Any, bool]:
+    def adopt(self, client: Client) -> Steps[bool]:
         """Start the machines of members whose addition was not answered. Did the cluster say who
         its members are?"""
         request = rpc.MemberListRequest(linearizable=True)

@@ -53,7 +53,7 @@ class Databases:
 
     def create(self) -> bytearray:
         """A temporary file."""
-        self._machine.disk.check_room()
+        self._machine.disk.check_space()
         return _File()
 
     def discard(self, file: object) -> None:

@@ -121,7 +121,7 @@ class Disk:
         self.is_full = self.log_is_full = False
         self.backend.error = None
 
-    def check_room(self) -> None:
+    def check_space(self) -> None:
         """Raises OSError when there is none."""
         if self.is_full:
             raise OSError(errno.ENOSPC, NO_SPACE)
@@ -139,7 +139,7 @@ class Disk:
 
     def save(self, snapshot: Snapshot) -> None:
         """Worker thread: the file appears whole. Raises OSError."""
-        self.check_room()
+        self.check_space()
         self.snapshots[snapshot.term, snapshot.index] = encode_file(snapshot)
 
     def newest(self, known: list[WalSnapshot]) -> Snapshot | None:

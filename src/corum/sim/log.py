@@ -15,6 +15,7 @@ from corum.membership.bootstrap import FirstList
 from corum.raft.messages import HardState, Snapshot
 from corum.sim.disk import DIRECTORY, NO_SPACE, Disk, Segment
 from corum.sim.world import World
+from corum.values import TransportEvent
 from corum.wal import records
 from corum.wal.codec import WalSnapshot, encode_wal_snapshot
 from corum.wal.errors import WalCorrupt, WalTorn
@@ -40,7 +41,7 @@ class Machine(Protocol):
         """`action`, unless the machine has died meanwhile."""
         ...
 
-    def deliver(self, event: tuple[Any, ...]) -> None:
+    def deliver(self, event: TransportEvent) -> None:
         """Into the inbox of the loop."""
         ...
 
@@ -138,7 +139,7 @@ class SimCut(Cut):
         """Worker: the old segment ends, the new one appears."""
         disk, effect = self._machine.disk, self._machine.effect
         try:
-            disk.check_room()
+            disk.check_space()
         except OSError as error:
             return error
         effect("cut: new segment prepared")

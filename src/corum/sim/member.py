@@ -30,7 +30,7 @@ from corum.sim.disk import SYNC_ERRORS, Disk
 from corum.sim.jobs import SimJobs
 from corum.sim.world import Violation, World
 from corum.telemetry.metrics import Metrics
-from corum.values import NS_PER_MS, value
+from corum.values import NS_PER_MS, TransportEvent, value
 from corum.wal import Wal
 
 NAME: Final = "sim"
@@ -128,7 +128,7 @@ class SimMember:
         except Crash:
             self._die()
             return
-        except BackendFull as error:  # the process ends, and is started again until there is room
+        except BackendFull as error:  # the process ends, and is started again until there is space
             self.world.trace(f"cannot start: {error}")
             self.crash(power=False)
             return
@@ -153,7 +153,7 @@ class SimMember:
         self.metrics = Metrics()
         self.peers: Peering = NoPeers()
         self.jobs = SimJobs(self)
-        self._inbox: list[tuple[Any, ...]] = []
+        self._inbox: list[TransportEvent] = []
         self._turn_at_ns: int | None = None
         self._turn_number = 0
         self._failure: BaseException | None = None
@@ -287,7 +287,7 @@ class SimMember:
 
     # ---- the loop
 
-    def deliver(self, event: tuple[Any, ...]) -> None:
+    def deliver(self, event: TransportEvent) -> None:
         """Into the inbox."""
         self._inbox.append(event)
         self._wake(self.world.delay(self.wake_ns))
@@ -387,7 +387,7 @@ class SimMember:
         """The log also keeps the snapshots."""
         return self.log
 
-    def save(self, snapshot: Any) -> None:
+    def save(self, snapshot: Snapshot) -> None:
         """`.snap` files of the log."""
         self.disk.save(snapshot)
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, TypeAlias, TypeVar
 
 from corum import errors
 from corum.api.grpc.methods import METHODS
@@ -16,7 +16,10 @@ from corum.sim.calls import BROKEN, REFUSED, Calls
 from corum.sim.world import World
 
 Later = Callable[[Callable[[Any], None]], None]
-Process = Generator[Later, Any, None]
+T = TypeVar("T")
+Steps: TypeAlias = Generator[Later, Any, T]
+"""Simulated code that waits by yielding, and returns a `T`."""
+Process = Steps[None]
 
 INDEX: Final = {path: number for number, (path, _) in enumerate(METHODS)}
 _RESPONSES: Final = {path: method.response_class for path, method in methods().items()}

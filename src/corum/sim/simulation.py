@@ -98,7 +98,7 @@ class Simulation(Acts[Workload]):
             world.trace("disk full")
             disk.fill(log=world.chance(0.2))
             yield lambda resume: world.after(world.delay(300 * NS_PER_MS), lambda: resume(None))
-            world.trace("disk has room")
+            world.trace("disk has space")
             disk.free()
 
     def _heal(self) -> None:

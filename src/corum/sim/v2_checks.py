@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Final
 
 from corum.sim.checkers import augment
 from corum.sim.v2_clients import Heard, V2Operation, V2Stream, V2Watcher
@@ -17,6 +17,7 @@ from corum.sim.v2_model import ROOT, Change, Content, V2Record, V2Request, V2Tre
 from corum.sim.v2_workload import concerns
 from corum.sim.world import Violation
 from corum.v2store.gojson import parse_time
+from corum.values import JsonObject
 
 TIMED: Final = "expire"
 
@@ -130,12 +131,12 @@ def _check_told(maker: V2Operation, change: Change) -> None:
         raise Violation(f"v2: {change}: told otherwise: {maker}")
 
 
-def path_of(node: dict[str, Any]) -> str:
+def path_of(node: JsonObject) -> str:
     """The path in the store's own form."""
     return ROOT + node.get("key", "")
 
 
-def _told(node: dict[str, Any]) -> Content:
+def _told(node: JsonObject) -> Content:
     is_dir = bool(node.get("dir"))
     return Content(
         None if is_dir else node.get("value"),
@@ -168,13 +169,13 @@ def _check_answer(operation: V2Operation, tree: V2Tree) -> None:
         _check_sorted(operation, operation.body["node"])
 
 
-def _check_sorted(operation: V2Operation, node: dict[str, Any]) -> None:
+def _check_sorted(operation: V2Operation, node: JsonObject) -> None:
     keys = [each["key"] for each in node.get("nodes", ())]
     if keys != sorted(keys):
         raise Violation(f"v2: not sorted: {operation}")
 
 
-def _all_nodes(node: dict[str, Any]) -> Iterable[tuple[str, Content]]:
+def _all_nodes(node: JsonObject) -> Iterable[tuple[str, Content]]:
     yield path_of(node), _told(node)
     for child in node.get("nodes", ()):
         yield from _all_nodes(child)

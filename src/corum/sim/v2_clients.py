@@ -11,7 +11,7 @@ from corum.sim.calls import Call, Calls
 from corum.sim.sessions import GAVE_UP, UNKNOWN, Later, Process
 from corum.sim.v2_model import V2Request
 from corum.sim.world import World
-from corum.values import NS_PER_MS
+from corum.values import NS_PER_MS, JsonObject
 
 PREFIX: Final = "/v2/keys"
 RAFT_INTERNAL: Final = 300
@@ -29,7 +29,7 @@ class V2Operation:
     status: int = 0
     index: int = 0
     """X-Etcd-Index."""
-    body: dict[str, Any] = field(default_factory=dict[str, Any])
+    body: JsonObject = field(default_factory=JsonObject)
     text: str = ""
     """Why there is no answer."""
 
@@ -136,7 +136,7 @@ class Heard:
 
     begin: int
     """The first index that it should receive."""
-    events: list[dict[str, Any]] = field(default_factory=list[dict[str, Any]])
+    events: list[JsonObject] = field(default_factory=list[JsonObject])
     gaps: list[tuple[int, int]] = field(default_factory=list[tuple[int, int]])
     """[from, to) indexes that the history of a member did not have any more."""
     over: bool = False

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum import _transport, errors
 from corum.peer.succession import NOBODY_LISTENS
 from corum.sim.world import World
-from corum.values import NS_PER_MS, NS_PER_S
+from corum.values import NS_PER_MS, NS_PER_S, TransportEvent
 
 NETWORK_NS: Final = 150_000
 SLOW_NS: Final = 80 * NS_PER_MS
@@ -49,7 +49,7 @@ class Host(Protocol):
     def is_powered(self) -> bool: ...
     @property
     def incarnation(self) -> int: ...
-    def deliver(self, event: tuple[Any, ...]) -> None:
+    def deliver(self, event: TransportEvent) -> None:
         """Into the inbox of the loop."""
         ...
 
@@ -158,7 +158,7 @@ class Fabric:
         self.exchanges.pop(exchange.client.call, None)
         self.exchanges.pop(exchange.server.call, None)
 
-    def _tell(self, end: End, event: tuple[Any, ...]) -> None:
+    def _tell(self, end: End, event: TransportEvent) -> None:
         """The machine's own kernel says it: no link is in the way."""
         if not end.open:
             return
@@ -166,13 +166,13 @@ class Fabric:
         self.world.after(self.world.delay(self.delay_ns), lambda: self._deliver(end, event))
 
     @staticmethod
-    def _deliver(end: End, event: tuple[Any, ...]) -> None:
+    def _deliver(end: End, event: TransportEvent) -> None:
         if end.alive:
             end.host.deliver(event)
 
     # ---- what moves
 
-    def move(self, exchange: Exchange, sender: End, to: End, event: tuple[Any, ...]) -> None:
+    def move(self, exchange: Exchange, sender: End, to: End, event: TransportEvent) -> None:
         """Deliver an event to the other side, after the earlier ones."""
         world = self.world
         link = (sender.host.name, to.host.name)

@@ -12,7 +12,7 @@ import threading
 import time
 from contextlib import suppress
 from queue import Empty, Full, Queue
-from typing import Any, Final
+from typing import Final
 
 QUEUE_MAX: Final = 20_000
 GATHER_S: Final = 0.05
@@ -22,7 +22,7 @@ CLOSE_S: Final = 5.0
 FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
 MODE: Final = 0o600
 
-Record = dict[str, Any]
+Record = dict[str, object]
 
 
 class AuditFile:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+
+from corum.values import TransportEvent
 
 
-def tell(say: Callable[..., None], port: str, event: tuple[Any, ...]) -> None:
+def tell(say: Callable[..., None], port: str, event: TransportEvent) -> None:
     """Log a `HANDSHAKE_FAILED` event; `port` is "client" or "peer".
 
     The transport tells of so many at once, and of a few each second from then on.

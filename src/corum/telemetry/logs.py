@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from json.encoder import encode_basestring
 from math import isfinite
 from typing import Any, Final, cast
@@ -111,7 +111,7 @@ class Record:
         self,
         level: str,
         message: str,
-        fields: dict[str, Any],
+        fields: Mapping[str, object],
         *,
         caller: str,
         logger: str = "",
@@ -133,7 +133,7 @@ class Logger:
 
     __slots__ = ("_bound", "name")
 
-    def __init__(self, name: str = "", bound: dict[str, Any] | None = None) -> None:
+    def __init__(self, name: str = "", bound: dict[str, object] | None = None) -> None:
         self.name = name
         self._bound = bound or {}
 
@@ -160,7 +160,7 @@ class Logger:
         """The last line before the process ends; ending it is the caller's."""
         self._write("fatal", message, fields)
 
-    def log(self, level: str, message: str, fields: dict[str, Any]) -> None:
+    def log(self, level: str, message: str, fields: Mapping[str, object]) -> None:
         """A record whose level and fields are data."""
         if LEVELS[level] >= _log.level:
             self._write(level, message, fields)
@@ -172,7 +172,7 @@ class Logger:
         stack = "".join(traceback.format_exception(error)).rstrip()
         self._write("error", message, {"error": repr(error), **fields, "stacktrace": stack})
 
-    def _write(self, level: str, message: str, fields: dict[str, Any]) -> None:
+    def _write(self, level: str, message: str, fields: Mapping[str, object]) -> None:
         frame = sys._getframe(2)  # pyright: ignore[reportPrivateUsage] # the caller of info(), ...
         code = frame.f_code
         folder, _, name = code.co_filename.rpartition("/")

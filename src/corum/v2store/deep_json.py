@@ -9,9 +9,11 @@ import json
 import re
 from typing import Any, Final, TypeAlias
 
+from corum.values import JsonObject
+
 _BLANK: Final = re.compile(r"[ \t\n\r]*")
 _scalar: Final = json.JSONDecoder().raw_decode
-_Container: TypeAlias = dict[str, Any] | list[Any]
+_Container: TypeAlias = JsonObject | list[Any]
 _CLOSING: Final = {"{": "}", "[": "]"}
 
 

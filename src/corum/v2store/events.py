@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from json.encoder import encode_basestring
-from typing import Any, Final
+from typing import Final
 
 from corum.v2store.gojson import escape_rest, format_time, parse_time
+from corum.values import JsonObject
 
 GET: Final = "get"
 CREATE: Final = "create"
@@ -153,7 +154,7 @@ class Event:
         return text[:-1] + ',"refresh":true}' if self.refresh else text
 
 
-def load_event(data: dict[str, Any]) -> Event:
+def load_event(data: JsonObject) -> Event:
     """The inverse of `to_saved_json`. Raises KeyError, TypeError, ValueError on other things."""
     node = _load_view(data["node"])
     event = Event(data["action"], node, node.modified_index)
@@ -163,7 +164,7 @@ def load_event(data: dict[str, Any]) -> Event:
     return event
 
 
-def _load_view(data: dict[str, Any]) -> NodeView:
+def _load_view(data: JsonObject) -> NodeView:
     top: list[NodeView] = []
     todo = [(data, top)]
     while todo:

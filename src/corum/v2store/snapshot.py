@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from json.encoder import encode_basestring
-from typing import Any, Final
+from typing import Final
 
 from corum.v2store import deep_json
 from corum.v2store.events import Event, load_event
@@ -25,6 +25,7 @@ from corum.v2store.tree import (
     bytes_of_name,
     join,
 )
+from corum.values import JsonObject
 
 CURRENT_VERSION: Final = 2
 PIECE_CHARACTERS: Final = 64 * 1024
@@ -161,7 +162,7 @@ def _event_text(event: Event | None) -> str:
     return "null" if event is None else event.to_saved_json()
 
 
-def _load_tree(saved: dict[str, Any]) -> Tree:
+def _load_tree(saved: JsonObject) -> Tree:
     tree = Tree(())
     todo = [(tree.root, saved)]
     while todo:
@@ -180,7 +181,7 @@ def _load_tree(saved: dict[str, Any]) -> Tree:
     return tree
 
 
-def _load_file(saved: dict[str, Any], parent: Directory, tree: Tree) -> File:
+def _load_file(saved: JsonObject, parent: Directory, tree: Tree) -> File:
     expire_ns = parse_time(saved["ExpireTime"])
     file = File(saved["Path"], saved["CreatedIndex"], parent, saved["Value"], expire_ns)
     file.modified_index = saved["ModifiedIndex"]
@@ -189,7 +190,7 @@ def _load_file(saved: dict[str, Any], parent: Directory, tree: Tree) -> File:
     return file
 
 
-def _load_history(saved: dict[str, Any]) -> EventHistory:
+def _load_history(saved: JsonObject) -> EventHistory:
     queue = saved["Queue"]
     history = EventHistory(queue["Capacity"])
     history.events = [None if each is None else load_event(each) for each in queue["Events"]]

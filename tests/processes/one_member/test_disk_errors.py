@@ -63,7 +63,7 @@ class Case:
     call: str
     files: Files
     io_error: str
-    no_room: str
+    no_space: str
 
 
 def refused(step: str, call: str, name: str) -> Case:
@@ -243,7 +243,7 @@ def test_a_running_member_loses_nothing_when_a_call_fails(
             assert server.stop() == 143
     server.start()
     writes.check()
-    assert found in (case.io_error if error == IO_ERROR else case.no_room).split(" or ")
+    assert found in (case.io_error if error == IO_ERROR else case.no_space).split(" or ")
 
 
 @pytest.mark.parametrize(("group", "case", "error"), cases("The first start", "A later start"))
@@ -294,11 +294,11 @@ def test_the_docs_list_every_call() -> None:
     rows: dict[tuple[str, str, str], list[str]] = {}
     for group, listed in GROUPS.items():
         for case in listed:
-            steps = rows.setdefault((group, case.io_error, case.no_room), [])
+            steps = rows.setdefault((group, case.io_error, case.no_space), [])
             steps.append(f"{case.step} (`{case.call}`)")
     expected = [
-        f"| {group} | {', '.join(steps)} | {io_error} | {no_room} |"
-        for (group, io_error, no_room), steps in rows.items()
+        f"| {group} | {', '.join(steps)} | {io_error} | {no_space} |"
+        for (group, io_error, no_space), steps in rows.items()
     ]
     lines = TABLE.read_text().splitlines()
     start = lines.index("|---|---|---|---|") + 1

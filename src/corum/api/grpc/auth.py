@@ -16,7 +16,7 @@ from corum.server.callers import PEER, Meta
 from corum.server.logins import address_of
 from corum.server.writes import operations as op
 
-Handler = Callable[[int, bytes, Any], None]
+Handler = Callable[[int, bytes, Meta], None]
 
 
 class AuthService(Service):

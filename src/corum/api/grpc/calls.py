@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 from google.protobuf.message import DecodeError
+from mypy_extensions import mypyc_attr
 
 from corum import errors
 from corum.server.callers import Meta
@@ -15,12 +16,14 @@ M = TypeVar("M")
 OnMessage = Callable[[int, bytes, Meta], None]
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class Service:
     """A gRPC service: `PATH` + method name -> handler."""
 
-    PATH = ""
+    PATH: ClassVar[str] = ""
 
     def __init__(self, node: Node) -> None:
+        self.path = self.PATH
         self.node = node
 
     def unary(self) -> dict[str, OnMessage]:

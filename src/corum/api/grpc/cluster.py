@@ -131,7 +131,7 @@ class ClusterService(Service):
         self.node.out.replies.append((call, message))
 
 
-def _as_message(member: Member) -> Any:
+def _as_message(member: Member) -> rpc.Member:
     return rpc.Member(
         ID=member.id,
         name=member.name,

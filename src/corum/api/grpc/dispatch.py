@@ -22,13 +22,12 @@ from corum.server.auth import EarlyToken
 from corum.server.callers import CLIENT_VERSION, HAS_LEADER, Meta
 from corum.server.node import Node
 from corum.telemetry.metrics import Metrics
+from corum.values import TransportEvent
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit
 
-Event = tuple[Any, ...]
-"""See `_transport.pyi`."""
-Handler = Callable[[Event], None]
+Handler = Callable[[TransportEvent], None]
 
 VERSION: Final = re.compile(r"[0-9]{1,4}(\.[0-9]{1,4}){1,2}")
 VERSIONS_MAX: Final = 50
@@ -66,11 +65,11 @@ class Calls:
 
     def _register(self, service: Service) -> None:
         for name, handler in service.unary().items():
-            path = service.PATH + name
+            path = service.path + name
             taken = handler if path in CHEAP else self._weighed(handler)
             self._unary[self.index[path]] = self.audit.noting(path, taken) if self.audit else taken
         for name, handlers in service.streams().items():
-            path, (opened, message, end) = service.PATH + name, handlers
+            path, (opened, message, end) = service.path + name, handlers
             if self.audit:
                 message = self.audit.noting(path, message)
             self._streams[self.index[path]] = (
@@ -88,7 +87,7 @@ class Calls:
 
         return handle
 
-    def dispatch(self, events: list[Event], others: Mapping[int, Handler]) -> None:
+    def dispatch(self, events: list[TransportEvent], others: Mapping[int, Handler]) -> None:
         """Take unary calls, and give every other event to the handler of its kind, in order."""
         if not self.node.state.leader or self.node.members.is_learner:
             events = self._admitted(events)
@@ -120,9 +119,9 @@ class Calls:
         self.versions[named] = 0
         return named
 
-    def _admitted(self, events: list[Event]) -> list[Event]:
+    def _admitted(self, events: list[TransportEvent]) -> list[TransportEvent]:
         """Filter out the calls that a learner or a member without a leader refuses."""
-        kept: list[Event] = []
+        kept: list[TransportEvent] = []
         for event in events:
             if event[0] == _transport.UNARY:
                 _, call, method, message, meta = event

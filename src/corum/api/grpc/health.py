@@ -50,7 +50,7 @@ class ReflectionService(Service):
 
     def __init__(self, node: Node, version: str) -> None:
         super().__init__(node)
-        self.PATH = f"/grpc.reflection.{version}.ServerReflection/"
+        self.path = f"/grpc.reflection.{version}.ServerReflection/"
 
     def streams(self) -> dict[str, Any]:
         """(open, message, end) by method name."""

@@ -4,7 +4,7 @@ store."""
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from corum import errors
 from corum.api.grpc.bounds import LIGHT_BYTES, check_operations
@@ -39,7 +39,7 @@ TWO_BYTES: Final = 0x4000
 class KvService(Service):
     """Range, RangeStream, Put, DeleteRange, Txn, Compact."""
 
-    PATH = "/etcdserverpb.KV/"
+    PATH: ClassVar[str] = "/etcdserverpb.KV/"
 
     def unary(self) -> dict[str, OnMessage]:
         """Handlers by method name."""

@@ -5,7 +5,7 @@ A renewal is answered by the primary alone; on any other member it is forwarded 
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.pb import rpc
@@ -22,7 +22,7 @@ INLINE_LEASES_MAX: Final = 1_000
 class LeaseService(Service):
     """LeaseGrant, LeaseRevoke, LeaseKeepAlive, LeaseTimeToLive, LeaseLeases."""
 
-    PATH = "/etcdserverpb.Lease/"
+    PATH: ClassVar[str] = "/etcdserverpb.Lease/"
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)

@@ -10,7 +10,7 @@ import platform
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, replace
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
 from corum import errors
@@ -52,6 +52,9 @@ from corum.telemetry import process_metrics
 from corum.telemetry.metrics import Metrics
 from corum.values import KIB, value
 from corum.versions import Emulated
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
 
 Headers = Sequence[tuple[str, str]]
 
@@ -137,7 +140,7 @@ class Front:
         target: str,
         headers: Headers,
         body: bytes,
-        peer: Any,
+        peer: Peer,
     ) -> None:
         """One request on the client port (or one of its metrics-only listeners).
 
@@ -161,7 +164,7 @@ class Front:
         return not self._rules.metrics and _is_figures(path)
 
     def _route(
-        self, call: int, verb: str, target: str, headers: Headers, body: bytes, peer: Any
+        self, call: int, verb: str, target: str, headers: Headers, body: bytes, peer: Peer
     ) -> None:
         path, _, query = target.partition("?")
         if not path.startswith("/"):
@@ -204,7 +207,7 @@ class Front:
         query: str,
         headers: Headers,
         body: bytes,
-        peer: Any,
+        peer: Peer,
     ) -> None:
         method = verb if verb in V2_VERBS else "other"
         self._metrics.v2.http_received_total.labels(method).add()
@@ -216,7 +219,13 @@ class Front:
             self._v2_beside_keys(call, verb, path, dict(headers), body, peer)
 
     def _v2_beside_keys(
-        self, call: int, verb: str, path: str, headers: dict[str, str], body: bytes, peer: Any
+        self,
+        call: int,
+        verb: str,
+        path: str,
+        headers: dict[str, str],
+        body: bytes,
+        peer: Peer,
     ) -> None:
         if len(body) > V2_DOCUMENT_MAX:
             self.answer(call, text_answer(413, "Request Entity Too Large"))
@@ -226,7 +235,13 @@ class Front:
             self._v2_cluster(call, verb, path, headers, body, peer)
 
     def _v2_cluster(
-        self, call: int, verb: str, path: str, headers: dict[str, str], body: bytes, peer: Any
+        self,
+        call: int,
+        verb: str,
+        path: str,
+        headers: dict[str, str],
+        body: bytes,
+        peer: Peer,
     ) -> None:
         changes = path.startswith(MEMBERS) and verb not in ("GET", "HEAD")
         right = Right.MEMBERS if changes else Right.LOOK
@@ -311,7 +326,13 @@ class Front:
     # ---- the gateway
 
     def _gateway(
-        self, call: int, verb: str, path: str, headers: dict[str, str], body: bytes, peer: Any
+        self,
+        call: int,
+        verb: str,
+        path: str,
+        headers: dict[str, str],
+        body: bytes,
+        peer: Peer,
     ) -> None:
         method = gateway.find(path)
         asks_for_socket = method is not None and method.kind == "bidi" and is_upgrade(headers)

@@ -8,11 +8,14 @@ docs/operating/security.md has the rules.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from corum import browsers
 from corum.api.http.rules import Answer, host_refusal, hostname, text_answer
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
 
 ALL: Final = "*"
 Headers = Sequence[tuple[str, str]]
@@ -38,7 +41,7 @@ class Visitors:
         self._harmless: Headers | None = None
         """Headers of a program; requests of one connection share them."""
 
-    def refusal(self, headers: Headers, peer: Any) -> Answer | None:
+    def refusal(self, headers: Headers, peer: Peer) -> Answer | None:
         """Why a request is not served; None if it is."""
         if headers is self._harmless:
             return None
@@ -53,7 +56,7 @@ class Visitors:
             self._harmless = headers
         return None
 
-    def _browser(self, headers: dict[str, str], peer: Any) -> Answer | None:
+    def _browser(self, headers: dict[str, str], peer: Peer) -> Answer | None:
         allowed = self._cors or self._own_urls()
         host = headers.get("host", "")
         if not (self._any_host or self._hosts or peer.tls) and self._is_strange(hostname(host)):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Any, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 from urllib.parse import unquote
 
 from corum import errors
@@ -24,6 +24,9 @@ from corum.server.node import Node
 from corum.server.v2 import RIGHTS
 from corum.v2store import NodeView, V2Error
 from corum.v2store import errors as v2_errors
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
 
 BASIC: Final = "basic"
 
@@ -79,7 +82,7 @@ class Access:
         return self._node.auth.gate.enabled or self.rights.enabled
 
     def with_right(
-        self, call: int, right: Right, headers: dict[str, str], peer: object, then: Then
+        self, call: int, right: Right, headers: dict[str, str], peer: Peer | None, then: Then
     ) -> None:
         """Call `then()` if the caller has the right or authentication is off; otherwise answer
         401."""
@@ -115,7 +118,7 @@ class Access:
         path: str,
         recursive: bool,
         headers: dict[str, str],
-        peer: object,
+        peer: Peer | None,
         then: Then,
     ) -> None:
         """`then()` if the caller may read or write (by `verb`) the key, else 401 with code 110."""
@@ -133,7 +136,7 @@ class Access:
         else:
             then()
 
-    def with_user(self, call: int, headers: dict[str, str], peer: object, then: Then) -> None:
+    def with_user(self, call: int, headers: dict[str, str], peer: Peer | None, then: Then) -> None:
         """`then()` for any user, else 401 with code 110; only while v3 authentication is on."""
 
         def known(caller: Caller) -> None:
@@ -195,7 +198,9 @@ class Access:
 
     # ---- who calls
 
-    def _identify(self, call: int, headers: dict[str, str], peer: object, known: Known) -> None:
+    def _identify(
+        self, call: int, headers: dict[str, str], peer: Peer | None, known: Known
+    ) -> None:
         """`known(caller)`, perhaps later: by password, token or certificate."""
         header = headers.get("authorization", "")
         guarded = self._node.auth.gate.enabled
@@ -206,13 +211,13 @@ class Access:
         else:
             known(Caller(v2_user=self._certified(peer)))
 
-    def _certified(self, peer: Any) -> Document | None:
+    def _certified(self, peer: Peer | None) -> Document | None:
         """The v2 user that a client certificate names."""
         name = peer.common_name if self._node.config.client_cert_auth and peer else None
         users = self.rights.users if self.rights.enabled else {}
         return rights.with_root_role(users[name]) if name in users else None
 
-    def _by_token(self, call: int, token: str, peer: object, known: Known) -> None:
+    def _by_token(self, call: int, token: str, peer: Peer | None, known: Known) -> None:
         """Identify the caller as in v3: by token, or by certificate if there is none."""
 
         def again() -> None:
@@ -234,7 +239,9 @@ class Access:
             v2_user = None if token else self._certified(peer)
             known(Caller(user, auth.store.is_root(user), v2_user))
 
-    def _by_password(self, call: int, name: str, password: str, peer: object, known: Known) -> None:
+    def _by_password(
+        self, call: int, name: str, password: str, peer: Peer | None, known: Known
+    ) -> None:
         """The password may be that of a user of the cluster, of the v2 API, or of both."""
         store = self._node.auth.store
         users = self.rights.users if self.rights.enabled else {}
@@ -277,7 +284,7 @@ class Access:
         self.work(call, who, CheckPasswords(password, hashes).run, checked)
 
     def work(
-        self, call: int, who: Visitor, job: Callable[[], Any], then: Callable[[Any], None]
+        self, call: int, who: Visitor, job: Callable[[], object], then: Callable[[Any], None]
     ) -> None:
         """`then(result)` of a job about a password, by a worker."""
 

@@ -16,7 +16,7 @@ from corum.raft import Role
 from corum.server.cluster.peering import Appends
 from corum.server.node import Node
 from corum.v2store.gojson import format_time
-from corum.values import NS_PER_S, MemberId
+from corum.values import NS_PER_S, JsonObject, MemberId
 
 MEMBERS: Final = "/v2/members"
 STATISTICS: Final = ("/v2/stats/self", "/v2/stats/store", "/v2/stats/leader")
@@ -229,7 +229,7 @@ class Admin:
             call, 200, _dumps({"leader": f"{node.members.local:x}", "followers": followers})
         )
 
-    def _self(self) -> dict[str, Any]:
+    def _self(self) -> JsonObject:
         node = self._node
         now_ns = node.ports.unix_time_ns()
         return {
@@ -289,7 +289,7 @@ def _hexadecimal(item: tuple[int, Any]) -> str:
     return f"{item[0]:x}"
 
 
-def _as_json(member: Member) -> dict[str, Any]:
+def _as_json(member: Member) -> JsonObject:
     return {
         "id": f"{member.id:x}",
         "name": member.name,

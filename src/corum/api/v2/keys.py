@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from corum import errors as grpc_errors
 from corum.api.grpc.bounds import LIGHT_BYTES
@@ -13,6 +13,9 @@ from corum.api.v2.access import Access
 from corum.server.node import Node
 from corum.v2store import KEYS_PREFIX, Event, V2Error, Waiter, errors
 from corum.v2store.store import COMPONENTS_MAX
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
 
 VERBS: Final = ("HEAD", "GET", "PUT", "POST", "DELETE")
 READS: Final = ("GET", "HEAD")
@@ -63,7 +66,7 @@ class Keys:
         query: str,
         headers: Sequence[tuple[str, str]],
         body: bytes,
-        peer: object,
+        peer: Peer | None,
     ) -> None:
         """One request; `path` still has its escapes. A long body is read for somebody only."""
         if verb not in VERBS:
@@ -86,7 +89,7 @@ class Keys:
         query: str,
         headers: Sequence[tuple[str, str]],
         body: bytes,
-        peer: object,
+        peer: Peer | None,
     ) -> None:
         try:
             kind = "" if verb in READS else dict(headers).get("content-type", "")
@@ -110,7 +113,7 @@ class Keys:
         verb: str,
         path: str,
         headers: Sequence[tuple[str, str]],
-        peer: object,
+        peer: Peer | None,
         wanted: forms.Wanted,
     ) -> None:
         """Carry a request out if its caller may do it."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Callable
-from typing import Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from urllib.parse import unquote
 
 from corum import errors
@@ -23,6 +23,9 @@ from corum.server.node import Node
 from corum.server.v2 import RIGHTS
 from corum.v2store import Event, Request, V2Error
 from corum.v2store import errors as v2_errors
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
 
 PREFIX: Final = "/v2/auth"
 _VERBS: Final = ("GET", "PUT", "DELETE")
@@ -46,7 +49,7 @@ class Security:
         path: str,
         headers: dict[str, str],
         body: bytes,
-        peer: object,
+        peer: Peer | None,
     ) -> None:
         """One request below `/v2/auth`."""
         parts = posixpath.normpath(unquote(path)).removeprefix(PREFIX).split("/")[1:]

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from corum import textfiles
 from corum.apps.metadata.tree import DEPTH_MAX, FORBIDDEN, READ
+from corum.values import JsonObject
 
 UNSAID: Final = -1
 """The third mode of a rule, which Metad takes, too: it says nothing."""
@@ -87,10 +88,10 @@ def check_mapping(told: Any, parts: list[str]) -> None:
         raise BadRequest("mapping's value should be path .")
 
 
-def _object(told: Any) -> dict[str, Any]:
+def _object(told: Any) -> JsonObject:
     if not isinstance(told, dict):
         raise BadRequest("mapping data should be json object.")
-    return cast("dict[str, Any]", told)
+    return cast("JsonObject", told)
 
 
 def rules_of(told: Any) -> list[PathRule]:

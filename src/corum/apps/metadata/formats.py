@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corum.apps.http_server import JSON, Reply
 from corum.apps.metadata.tree import flat
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from corum.apps.http_server import Request
@@ -81,5 +82,5 @@ def failed(request: Request, content_type: str, status: int, text: str) -> Reply
     return written(found, request, content_type, status)
 
 
-def _error(status: int, text: str) -> dict[str, Any]:
+def _error(status: int, text: str) -> JsonObject:
     return {"type": "ERROR", "code": status, "message": text}

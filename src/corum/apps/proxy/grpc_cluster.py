@@ -15,6 +15,7 @@ from corum.apps.proxy.grpc_parts import Parts
 from corum.apps.proxy.grpc_session import ASK_NS, Session
 from corum.mvcc.watch_ranges import prefix_end
 from corum.pb import rpc
+from corum.server.callers import Meta
 
 LIST: Final = "/etcdserverpb.Cluster/MemberList"
 _PUT: Final = "/etcdserverpb.KV/Put"
@@ -35,7 +36,7 @@ class Neighbours:
 
     # ---- the list
 
-    def list(self, call: int, method: int, message: bytes, meta: Any) -> None:
+    def list(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         """MemberList."""
         if not self._address:
             self._parts.forward(call, method, message, meta, None)

@@ -15,6 +15,7 @@ from corum.apps.proxy.leasing import Plan
 from corum.apps.proxy.range_cache import Question, RangeCache, end_of
 from corum.apps.proxy.upstream import Ask
 from corum.pb import rpc
+from corum.server.callers import Meta
 from corum.values import NS_PER_S
 
 SERIALIZABLE: Final = b"\x38\x01"
@@ -57,7 +58,7 @@ class KeyValues:
         self._hits, self._misses = gauges.cache_hits_total, gauges.cache_misses_total
         gauges.cache_keys_total.source = lambda: len(self.cache)
 
-    def _range(self, call: int, method: int, message: bytes, meta: Any) -> None:
+    def _range(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         question = None
         may_keep = not self._ordered and (self._is_used or SERIALIZABLE in message)
         if self.keeper is not None or may_keep:
@@ -81,7 +82,7 @@ class KeyValues:
                 self._misses.add()
         self._forward(call, method, message, meta, question)
 
-    def _write(self, call: int, method: int, message: bytes, meta: Any) -> None:
+    def _write(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         self._forward(call, method, message, meta, None)
 
     def _use(self) -> None:
@@ -91,7 +92,7 @@ class KeyValues:
             self._unnoticed = self.parts.upstream.under_way()
 
     def _forward(
-        self, call: int, method: int, message: bytes, meta: Any, question: Question | None
+        self, call: int, method: int, message: bytes, meta: Meta, question: Question | None
     ) -> None:
         """Forward a call to a member; the answer is decoded only if needed."""
         parts = self.parts
@@ -165,7 +166,7 @@ class _Passing:
         call: int,
         method: int,
         message: bytes,
-        meta: Any,
+        meta: Meta,
         question: Question | None,
     ) -> None:
         self._kv = kv

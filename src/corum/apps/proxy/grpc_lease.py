@@ -8,11 +8,12 @@ does no harm. An error that is not the connection's belongs to the first in line
 from __future__ import annotations
 
 from collections import Counter, deque
-from typing import Any, Final
+from typing import Final
 
 from corum import errors
 from corum.apps.proxy.grpc_parts import Metadata, Parts, needs_leader, token_of
 from corum.client.retry import never_sent
+from corum.server.callers import Meta
 from corum.values import NS_PER_MS, NS_PER_S
 
 PATH: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
@@ -41,7 +42,7 @@ class Renewals:
         self._ending: set[int] = set()
         self._ways: dict[WayKey, Way] = {}
 
-    def open(self, call: int, meta: Any) -> None:
+    def open(self, call: int, meta: Meta) -> None:
         """A client's stream began."""
         key = (token_of(meta), needs_leader(meta))
         if key not in self._ways:

@@ -12,6 +12,7 @@ from corum.api.grpc.methods import METHODS
 from corum.apps.proxy.namespace import Namespace
 from corum.apps.proxy.upstream import Ask, Ended, Metadata, Upstream
 from corum.pb.methods import methods
+from corum.server.callers import Meta
 from corum.server.outbox import Outbox
 from corum.telemetry.metrics import Metrics
 from corum.versions import DEFAULT, EMULATED, go_version
@@ -26,12 +27,12 @@ METADATA_MAX: Final = 10_000
 Say = Callable[..., None]
 
 
-def token_of(meta: tuple[Any, ...]) -> str | None:
+def token_of(meta: Meta) -> str | None:
     """The token of a client's call."""
     return meta[_TOKEN] or meta[_AUTHORIZATION]
 
 
-def needs_leader(meta: tuple[Any, ...]) -> bool:
+def needs_leader(meta: Meta) -> bool:
     """Is the call to end when its member has no leader?"""
     return meta[_HAS_LEADER] == "true"
 
@@ -71,9 +72,9 @@ class Parts:
         """Unary calls under way, by the client's call."""
         self.open: dict[int, int] = {}
         """Clients' bidirectional streams: their methods."""
-        self._metadata: dict[tuple[Any, ...], Metadata] = {}
+        self._metadata: dict[Meta, Metadata] = {}
 
-    def metadata(self, meta: tuple[Any, ...]) -> Metadata:
+    def metadata(self, meta: Meta) -> Metadata:
         """The headers of the client's call, in the form for a member."""
         known = meta[: len(METADATA_KEYS)]
         found = self._metadata.get(known)
@@ -89,7 +90,7 @@ class Parts:
         call: int,
         method: int,
         message: bytes,
-        meta: tuple[Any, ...],
+        meta: Meta,
         ended: Ended | None,
         path: str = "",
     ) -> None:

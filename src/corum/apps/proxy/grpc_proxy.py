@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from traceback import format_exception
-from typing import Any, Final
+from typing import Final
 
 from corum import _transport, errors
 from corum.api.grpc.methods import METHODS
@@ -30,14 +30,15 @@ from corum.apps.proxy.grpc_watch import Watches
 from corum.apps.proxy.namespace import Namespace
 from corum.apps.proxy.upstream import Upstream
 from corum.client.retry import never_sent
+from corum.server.callers import Meta
 from corum.telemetry import handshakes
-from corum.values import NS_PER_MS, value
+from corum.values import NS_PER_MS, TransportEvent, value
 
 EVENTS_MAX: Final = 4_096
 IDLE_MS: Final = 1_000
 AUTH: Final = "/etcdserverpb.Auth/"
 AUTHENTICATE: Final = f"{AUTH}Authenticate"
-Handler = Callable[[int, int, bytes, Any], None]
+Handler = Callable[[int, int, bytes, Meta], None]
 
 
 @value
@@ -122,7 +123,7 @@ class GrpcProxy:
         self._handlers: list[Handler] = [
             special.get(path) or self._handler_of(path, kind) for path, kind in METHODS
         ]
-        self._kinds: dict[int, Callable[[tuple[Any, ...]], None]] = {
+        self._kinds: dict[int, Callable[[TransportEvent], None]] = {
             _transport.RESPONSE_MESSAGE: self._heard,
             _transport.RESPONSE_END: self._ended,
             _transport.STREAM_OPEN: self._stream_open,
@@ -150,16 +151,16 @@ class GrpcProxy:
 
     # ---- unary calls, and streams of servers
 
-    def _pass(self, call: int, method: int, message: bytes, meta: Any) -> None:
+    def _pass(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         self._parts.forward(call, method, message, meta, None)
 
-    def _pass_auth(self, call: int, method: int, message: bytes, meta: Any) -> None:
+    def _pass_auth(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         """Pass on a call of the Auth service. It can change who may read cached answers, so the
         cache is cleared."""
         self._kv.cache.clear()
         self._pass(call, method, message, meta)
 
-    def _pass_stripped(self, call: int, method: int, message: bytes, meta: Any) -> None:
+    def _pass_stripped(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         """Only the answer names keys."""
         parts = self._parts
         assert parts.namespace is not None, "nothing to strip"
@@ -173,7 +174,7 @@ class GrpcProxy:
 
         parts.forward(call, method, message, meta, ended)
 
-    def _pass_stream(self, call: int, method: int, message: bytes, meta: Any) -> None:
+    def _pass_stream(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         parts, path = self._parts, METHODS[method][0]
         if parts.namespace is not None and path in parts.namespace.requests:
             message = parts.namespace.requests[path](message)
@@ -206,12 +207,12 @@ class GrpcProxy:
                     self._parts.refuse(ask.client, ask.method, errors.INTERNAL, text)
                 raise
 
-    def _heard(self, event: tuple[Any, ...]) -> None:
+    def _heard(self, event: TransportEvent) -> None:
         stream = self._parts.streams.get(event[1])
         if stream is not None:
             stream.heard(event[2])
 
-    def _ended(self, event: tuple[Any, ...]) -> None:
+    def _ended(self, event: TransportEvent) -> None:
         _, call, code, text, _ = event
         upstream = self._parts.upstream
         ask = upstream.asks.pop(call, None)
@@ -233,7 +234,7 @@ class GrpcProxy:
 
     # ---- clients
 
-    def _unary(self, event: tuple[Any, ...]) -> None:
+    def _unary(self, event: TransportEvent) -> None:
         _, call, method, message, meta = event
         self._parts.grpc.started[method] += 1
         if self._settings.logs_calls:
@@ -248,7 +249,7 @@ class GrpcProxy:
         except errors.EtcdError as error:
             self._parts.refuse(call, method, error.code, error.text)
 
-    def _stream_open(self, event: tuple[Any, ...]) -> None:
+    def _stream_open(self, event: TransportEvent) -> None:
         _, call, method, meta = event
         self._parts.grpc.started[method] += 1
         if method == self._watch:
@@ -261,7 +262,7 @@ class GrpcProxy:
             return
         self._parts.open[call] = method
 
-    def _stream_message(self, event: tuple[Any, ...]) -> None:
+    def _stream_message(self, event: TransportEvent) -> None:
         _, call, message = event
         method = self._parts.open.get(call)
         if method is None:
@@ -274,7 +275,7 @@ class GrpcProxy:
             self._close(call)
             self._parts.refuse(call, method, error.code, error.text)
 
-    def _stream_end(self, event: tuple[Any, ...]) -> None:
+    def _stream_end(self, event: TransportEvent) -> None:
         """A client that sends no more goes on watching, as in etcd."""
         if self._parts.open.get(event[1]) == self._keep_alive:
             self._renewals.half_closed(event[1])
@@ -284,7 +285,7 @@ class GrpcProxy:
         if method is not None:
             (self._watches if method == self._watch else self._renewals).close(call)
 
-    def _cancelled(self, event: tuple[Any, ...]) -> None:
+    def _cancelled(self, event: TransportEvent) -> None:
         call = event[1]
         ask = self._parts.clients.pop(call, None)
         passage = self._passages.pop(call, None)
@@ -297,7 +298,7 @@ class GrpcProxy:
         else:
             self._close(call)
 
-    def _writable(self, event: tuple[Any, ...]) -> None:
+    def _writable(self, event: TransportEvent) -> None:
         passage = self._passages.get(event[1])
         if passage is not None:
             passage.go_on()
@@ -332,7 +333,7 @@ class GrpcProxy:
             for call in parts.out.flush(self._transport):
                 self._watches.blocked(call)
 
-    def _bug(self, event: tuple[Any, ...], error: Exception) -> None:
+    def _bug(self, event: TransportEvent, error: Exception) -> None:
         text = f"{type(error).__name__}: {error}"
         if event[0] == _transport.UNARY:
             self._parts.refuse(event[1], event[2], errors.INTERNAL, text)

@@ -19,6 +19,7 @@ from corum.apps.proxy.watch_sharing import QUEUE_MAX, Line, Request, Sharing, pa
 from corum.apps.proxy.watch_sharing import Stream as Client
 from corum.client.retry import may_need_token
 from corum.pb import rpc
+from corum.server.callers import Meta
 from corum.values import NS_PER_MS, NS_PER_S
 
 PATH: Final = "/etcdserverpb.Watch/Watch"
@@ -74,7 +75,7 @@ class Watches:
         self._sharing = Sharing()
         self._feeds: dict[FeedKey, Feed] = {}
         self._reopen: dict[Feed, int] = {}  # when
-        self._meta: dict[int, Any] = {}  # of clients' calls
+        self._meta: dict[int, Meta] = {}  # of clients' calls
         gauges = parts.metrics.grpc_proxy
         sharing = self._sharing
         gauges.watchers_coalescing_total.source = lambda: (
@@ -84,7 +85,7 @@ class Watches:
 
     # ---- clients
 
-    def open(self, call: int, meta: Any) -> None:
+    def open(self, call: int, meta: Meta) -> None:
         """A client's stream began."""
         self._meta[call] = meta
         self._sharing.open(call, token_of(meta), needs_leader=needs_leader(meta))

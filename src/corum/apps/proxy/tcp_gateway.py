@@ -68,16 +68,16 @@ class End:
             self._read(self.other)
 
     def _read(self, other: End) -> None:
-        room = self._gateway.room
+        buffer = self._gateway.buffer
         try:
-            size = self._sock.recv_into(room)
+            size = self._sock.recv_into(buffer)
         except (BlockingIOError, InterruptedError):
             return
         except OSError:
             self.close()
             return
         if size:
-            other._write(room[:size])
+            other._write(buffer[:size])
         else:
             self._is_finished = True
             self._settle_both()
@@ -212,7 +212,7 @@ class TcpGateway:
         self._is_stopped = False
         self.ends: set[End] = set()
         """Ends of open connections, two for each."""
-        self.room = memoryview(bytearray(PIECE_BYTES))
+        self.buffer = memoryview(bytearray(PIECE_BYTES))
         """The buffer that all ends read into. Its content is written on before the next read."""
         listener.setblocking(False)
 

@@ -22,7 +22,7 @@ from corum.api.http.visitors import Visitors
 from corum.config import Config
 from corum.config.urls import parse_cluster
 from corum.telemetry import handshakes, process_metrics
-from corum.values import NS_PER_MS
+from corum.values import NS_PER_MS, TransportEvent
 
 EVENTS_MAX: Final = 1_024
 ASK_MS: Final = 2_000
@@ -153,7 +153,7 @@ class ProxyRuntime:
 
     # ---- requests
 
-    def _request(self, event: tuple[Any, ...]) -> None:
+    def _request(self, event: TransportEvent) -> None:
         _, call, _, verb, target, headers, body, peer = event
         refused = self._visitors.refusal(headers, peer)
         if refused is not None:
@@ -217,7 +217,7 @@ class ProxyRuntime:
         self._requests[call] = request
         self._by_client[request.call] = call
 
-    def _head(self, event: tuple[Any, ...]) -> None:
+    def _head(self, event: TransportEvent) -> None:
         request = self._requests.get(event[1])
         if request is not None:
             request.started = True
@@ -228,7 +228,7 @@ class ProxyRuntime:
             ]
             self._transport.http_start(request.call, event[2], headers)
 
-    def _chunk(self, event: tuple[Any, ...]) -> None:
+    def _chunk(self, event: TransportEvent) -> None:
         _, call, data = event
         asked = self._asking.get(call)
         request = self._requests.get(call)
@@ -241,7 +241,7 @@ class ProxyRuntime:
                 return
         self._transport.consume(call, len(data))
 
-    def _writable(self, event: tuple[Any, ...]) -> None:
+    def _writable(self, event: TransportEvent) -> None:
         """The client reads again: so may the member write."""
         call = self._by_client.get(event[1])
         request = self._requests.get(call) if call is not None else None
@@ -250,7 +250,7 @@ class ProxyRuntime:
             owed, request.owed = request.owed, 0
             self._transport.consume(call, owed)
 
-    def _end(self, event: tuple[Any, ...]) -> None:
+    def _end(self, event: TransportEvent) -> None:
         _, call, code, *_ = event
         asked = self._asking.pop(call, None)
         if asked is not None:
@@ -272,7 +272,7 @@ class ProxyRuntime:
             self._say("warn", "marked endpoint unavailable", endpoint=failed)
             self._forward(request)
 
-    def _gone(self, event: tuple[Any, ...]) -> None:
+    def _gone(self, event: TransportEvent) -> None:
         """The client does not wait any longer."""
         call = self._by_client.pop(event[1], None)
         if call is not None:

@@ -158,7 +158,7 @@ KEYS = (
     _command(
         "compaction", "[options] <revision>", "forgets what was before a revision",
         "kv:compaction",
-        boolean("physical", "wait until the room is free on disk"),
+        boolean("physical", "wait until the space is free on disk"),
     ),
     Command(
         "watch", "prints changes as they happen", run=f"{HERE}.watch:watch",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from corum.cli.command import EXIT_BAD_FEATURE, EXIT_ERROR, ExitError, bad_arguments
@@ -10,6 +10,7 @@ from corum.cli.etcdctl.context import Context, member_id
 from corum.cli.etcdctl.printers import go_json, message_object
 from corum.client import methods
 from corum.pb import rpc
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -73,7 +74,7 @@ def _member_fields(out: Printer, member: rpc.Member) -> None:
     out.line("")
 
 
-def _hexadecimal(response: rpc.MemberListResponse) -> dict[str, Any]:
+def _hexadecimal(response: rpc.MemberListResponse) -> JsonObject:
     """The JSON form with ids as hexadecimal text."""
     whole = message_object(response)
     for holder, names in [(whole["header"], ("cluster_id", "member_id"))] + [

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from corum.cli.command import EXIT_BAD_FEATURE, ExitError
 from corum.cli.etcdctl.commands import FORMATS
 from corum.gotext import quote
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -149,8 +150,8 @@ def message_json(message: Message | None) -> str:
     return go_json({} if message is None else message_object(message))
 
 
-def message_object(message: Any) -> dict[str, Any]:
-    out: dict[str, Any] = {}
+def message_object(message: Any) -> JsonObject:
+    out: JsonObject = {}
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
         if field.containing_oneof is not None:
@@ -188,6 +189,6 @@ def go_json(value: object) -> str:
     return text.replace("\u2028", "\\u2028").replace("\u2029", "\\u2029")
 
 
-def flat_header(message: Any) -> dict[str, Any]:
+def flat_header(message: Any) -> JsonObject:
     """The header's fields, for answers that Go prints without the level "header"."""
     return message_object(message.header)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode, urlsplit
 
 from corum.addresses import BadAddress, parse, split
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -55,7 +56,7 @@ def error(code: int, text: str) -> Failure:
 class ApiError(Exception):
     """An answer that is a refusal: `status` and the JSON body."""
 
-    def __init__(self, status: int, body: dict[str, Any]) -> None:
+    def __init__(self, status: int, body: JsonObject) -> None:
         super().__init__(str(body))
         self.status = status
         self.body = body
@@ -83,7 +84,7 @@ class Answer:
         self.headers = headers
         self.data = data
 
-    def json(self) -> dict[str, Any]:
+    def json(self) -> JsonObject:
         """The body; every answer of the v2 API is an object."""
         body: Any = json.loads(self.data)
         return body if isinstance(body, dict) else {}  # pyright: ignore[reportUnknownVariableType]
@@ -275,7 +276,7 @@ def _answer(response: HTTPResponse) -> Answer:
     return Answer(response.status, dict(response.getheaders()), response.read())
 
 
-def _refusal(answer: Answer) -> dict[str, Any]:
+def _refusal(answer: Answer) -> JsonObject:
     try:
         return answer.json()
     except ValueError:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from corum.cli.etcdctl_v2.api import EXIT_MISSING_ARGUMENT, EXIT_SERVER, Answer, ApiError, error
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -131,7 +132,7 @@ def get(run: Run) -> int:
     key = _key(run)
     query = _read_query(run, recursive=False)
     answer = asked(lambda: run.api.get(keys_path(key), query))
-    node: dict[str, Any] = answer.json()["node"]
+    node: JsonObject = answer.json()["node"]
     if node.get("dir"):
         sys.stderr.write(f"{node.get('key', '')}: is a directory\n")
         return 1
@@ -154,14 +155,14 @@ def ls(run: Run) -> None:
     if run.output != "simple":
         show(run, answer)
         return
-    node: dict[str, Any] = answer.json()["node"]
+    node: JsonObject = answer.json()["node"]
     if not node.get("dir"):
         print(node["key"])
     _list_below(node, slashes=run.values.boolean("p"))
 
 
-def _list_below(node: dict[str, Any], *, slashes: bool) -> None:
-    children: list[dict[str, Any]] = node.get("nodes") or []
+def _list_below(node: JsonObject, *, slashes: bool) -> None:
+    children: list[JsonObject] = node.get("nodes") or []
     for child in children:
         print(child["key"] + ("/" if slashes and child.get("dir") else ""))
         _list_below(child, slashes=slashes)
@@ -174,13 +175,13 @@ def show(run: Run, answer: Answer) -> None:
     show_event(run.output, answer.json(), answer.index)
 
 
-def show_event(output: str, body: dict[str, Any], index: int) -> None:
+def show_event(output: str, body: JsonObject, index: int) -> None:
     """One answer or event in an output format."""
     if output not in OUTPUTS:
         sys.stderr.write(f"Unsupported output format: {output}\n")
         return
-    node: dict[str, Any] = body["node"]
-    previous: dict[str, Any] | None = body.get("prevNode")
+    node: JsonObject = body["node"]
+    previous: JsonObject | None = body.get("prevNode")
     if output == "json":
         whole = {"action": body["action"], "node": _node(node)}
         print(_go_json({**whole, "prevNode": _node(previous) if previous else None}))
@@ -203,12 +204,12 @@ def show_event(output: str, body: dict[str, Any], index: int) -> None:
         print(node.get("value", ""))
 
 
-def _node(node: dict[str, Any]) -> dict[str, Any]:
+def _node(node: JsonObject) -> JsonObject:
     """A node in the order and with the fields of Go's client."""
-    out: dict[str, Any] = {"key": node.get("key", "")}
+    out: JsonObject = {"key": node.get("key", "")}
     if node.get("dir"):
         out["dir"] = True
-    children: list[dict[str, Any]] | None = node.get("nodes")
+    children: list[JsonObject] | None = node.get("nodes")
     out["value"] = node.get("value", "")
     out["nodes"] = [_node(child) for child in children] if children is not None else None
     out["createdIndex"] = node.get("createdIndex", 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from time import sleep
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from corum.cli.etcdctl_v2.api import (
     EXIT_BAD_ARGUMENTS,
@@ -17,6 +17,7 @@ from corum.cli.etcdctl_v2.api import (
     Unavailable,
     error,
 )
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from corum.cli.etcdctl_v2.commands import Run
@@ -30,7 +31,7 @@ def _complain(text: str) -> Failure:
     return Failure(EXIT_BAD_ARGUMENTS, text)
 
 
-def _members(run: Run, *, about: str = "") -> list[dict[str, Any]]:
+def _members(run: Run, *, about: str = "") -> list[JsonObject]:
     return _asked(run, "GET", "/v2/members", about=about).json().get("members") or []
 
 
@@ -44,7 +45,7 @@ def _asked(run: Run, verb: str, path: str, document: object = None, *, about: st
         raise _complain(f"{about}{problem}") from None
 
 
-def _urls(member: dict[str, Any], field: str) -> list[str]:
+def _urls(member: JsonObject, field: str) -> list[str]:
     return member.get(field) or []
 
 
@@ -131,7 +132,7 @@ def _unlisted(failure: Failure) -> int:
     return EXIT_SERVER
 
 
-def _check(run: Run, members: list[dict[str, Any]]) -> int:
+def _check(run: Run, members: list[JsonObject]) -> int:
     healthy = sum(_member_is_healthy(run, member) for member in members)
     if healthy == len(members):
         print("cluster is healthy")
@@ -143,7 +144,7 @@ def _check(run: Run, members: list[dict[str, Any]]) -> int:
     return EXIT_UNHEALTHY
 
 
-def _member_is_healthy(run: Run, member: dict[str, Any]) -> bool:
+def _member_is_healthy(run: Run, member: JsonObject) -> bool:
     identity, urls = member["id"], _urls(member, "clientURLs")
     if not urls:
         print(f"member {identity} is unreachable: no available published client urls")

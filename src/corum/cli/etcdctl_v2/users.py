@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from corum.cli.etcdctl_v2.api import EXIT_BAD_ARGUMENTS, Answer, ApiError, Failure, Unavailable
 from corum.cli.secret import secret
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from corum.cli.etcdctl_v2.commands import Run
@@ -121,7 +122,7 @@ def _exists(run: Run, role: str) -> bool:
     return True
 
 
-def _permissions(read: list[str], write: list[str]) -> dict[str, Any]:
+def _permissions(read: list[str], write: list[str]) -> JsonObject:
     return {"kv": {"read": read, "write": write}}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from corum.cli.etcdctl_v2.api import (
     EXIT_MISSING_ARGUMENT,
@@ -16,6 +16,7 @@ from corum.cli.etcdctl_v2.api import (
     error,
 )
 from corum.cli.etcdctl_v2.keys import keys_path, show_event
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -64,7 +65,7 @@ def exec_watch(run: Run) -> None:
             sys.stderr.write(f"{problem}\n")
 
 
-def _events(run: Run, key: str, *, recursive: bool) -> Iterator[tuple[dict[str, Any], int]]:
+def _events(run: Run, key: str, *, recursive: bool) -> Iterator[tuple[JsonObject, int]]:
     """(event, X-Etcd-Index) without end, from --after-index on."""
     after = run.values.integer("after-index")
     query = {"wait": "true", "recursive": "true" if recursive else "false"}

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from corum.client.v2.errors import EtcdException, EtcdKeyNotFound
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -69,7 +70,7 @@ class EtcdUser:
     def write(self) -> None:
         """Create the user, or update its roles and, if set, its password."""
         path = _path("users", self.name)
-        document: dict[str, Any] = {"user": self.name}
+        document: JsonObject = {"user": self.name}
         if self.password is not None:
             document["password"] = self.password
         try:
@@ -116,7 +117,7 @@ class EtcdRole:
     def write(self) -> None:
         """Create the role, or update its permissions."""
         path = _path("roles", self.name)
-        document: dict[str, Any] = {"role": self.name}
+        document: JsonObject = {"role": self.name}
         wanted = {(key, kind) for key, kinds in self.acls.items() for kind in _permission(kinds)}
         try:
             found = _acls(_ask(self.client, "GET", path))
@@ -139,7 +140,7 @@ class EtcdRole:
             self.acls.pop(path, None)
 
 
-def _ask(client: Client, verb: str, path: str, document: Any = None) -> dict[str, Any]:
+def _ask(client: Client, verb: str, path: str, document: Any = None) -> JsonObject:
     """The answer's JSON, {} for none."""
     answer = client.api_execute_json(f"{client.version_prefix}/auth/{path}", verb, document)
     return json.loads(answer.body) if answer.body.strip() else {}
@@ -156,7 +157,7 @@ def _names(items: Iterable[Any] | None, field: str) -> list[str]:
     return [item[field] if isinstance(item, dict) else item for item in items or ()]
 
 
-def _changes(grant: Any, revoke: Any) -> dict[str, Any]:
+def _changes(grant: Any, revoke: Any) -> JsonObject:
     return {verb: what for verb, what in (("grant", grant), ("revoke", revoke)) if what}
 
 
@@ -167,15 +168,15 @@ def _permission(text: str) -> set[str]:
     return kinds
 
 
-def _acls(role: dict[str, Any]) -> dict[str, str]:
+def _acls(role: JsonObject) -> dict[str, str]:
     """Permissions by path, as the server gives them."""
-    permissions: dict[str, Any] = role.get("permissions") or {}
-    kv: dict[str, Any] = permissions.get("kv") or {}
+    permissions: JsonObject = role.get("permissions") or {}
+    kv: JsonObject = permissions.get("kv") or {}
     read, write = set(kv.get("read") or ()), set(kv.get("write") or ())
     return {path: READ * (path in read) + WRITE * (path in write) for path in sorted(read | write)}
 
 
-def _as_json(permissions: set[tuple[str, str]]) -> dict[str, Any]:
+def _as_json(permissions: set[tuple[str, str]]) -> JsonObject:
     kinds = (("read", READ), ("write", WRITE))
     return {
         "kv": {name: sorted(path for path, k in permissions if k == kind) for name, kind in kinds}

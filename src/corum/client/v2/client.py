@@ -22,6 +22,7 @@ from corum.client.v2.errors import (
     from_answer,
 )
 from corum.client.v2.results import EtcdResult
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -269,12 +270,12 @@ class Client:
         return [url.strip() for url in answer.body.decode().split(",") if url.strip()]
 
     @property
-    def members(self) -> dict[str, dict[str, Any]]:
+    def members(self) -> dict[str, JsonObject]:
         """Members by id: {"id", "name", "peerURLs", "clientURLs"}."""
         found = self._json(f"{self.version_prefix}/members")
         return {member["id"]: member for member in found.get("members") or ()}
 
-    def add_member(self, *peer_urls: str) -> dict[str, Any]:
+    def add_member(self, *peer_urls: str) -> JsonObject:
         """Announce a member that will be found at these URLs; as in `members`, without a name."""
         path = f"{self.version_prefix}/members"
         return _decoded(self.api_execute_json(path, "POST", {"peerURLs": peer_urls}))
@@ -291,22 +292,22 @@ class Client:
         )
 
     @property
-    def leader(self) -> dict[str, Any]:
+    def leader(self) -> JsonObject:
         """The member that leads, as in `members`."""
         return self._json(f"{self.version_prefix}/members/leader")
 
     @property
-    def stats(self) -> dict[str, Any]:
+    def stats(self) -> JsonObject:
         """Statistics of the member."""
         return self._json(f"{self.version_prefix}/stats/self")
 
     @property
-    def leader_stats(self) -> dict[str, Any]:
+    def leader_stats(self) -> JsonObject:
         """The leader's statistics of its followers."""
         return self._json(f"{self.version_prefix}/stats/leader")
 
     @property
-    def store_stats(self) -> dict[str, Any]:
+    def store_stats(self) -> JsonObject:
         """How many operations of which kind there were."""
         return self._json(f"{self.version_prefix}/stats/store")
 
@@ -342,7 +343,7 @@ class Client:
         result.parse_headers(answer.status, answer.headers)
         return result
 
-    def _json(self, path: str) -> dict[str, Any]:
+    def _json(self, path: str) -> JsonObject:
         return _decoded(self._call("GET", path, {}, self.read_timeout))
 
     def _timeout(self, timeout: float | None) -> float | None:
@@ -464,14 +465,14 @@ def _refusal(answer: Answer) -> EtcdException:
     return EtcdException(f"HTTP {answer.status}: {text}", payload)
 
 
-def _decoded(answer: Answer) -> dict[str, Any]:
+def _decoded(answer: Answer) -> JsonObject:
     try:
         found: object = json.loads(answer.body)
     except ValueError:
         found = None
     if not isinstance(found, dict):
         raise EtcdException(f"not an answer of etcd: {answer.body[:100]!r}")
-    return cast("dict[str, Any]", found)
+    return cast("JsonObject", found)
 
 
 def _word(value: Param) -> str | bytes:

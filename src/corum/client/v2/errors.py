@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
+
+from corum.values import JsonObject
 
 
 class EtcdException(Exception):
     """A call that did not succeed. `payload` is etcd's own answer, as far as there was one."""
 
-    def __init__(self, message: str = "", payload: dict[str, Any] | None = None) -> None:
+    def __init__(self, message: str = "", payload: JsonObject | None = None) -> None:
         super().__init__(message)
-        self.payload: dict[str, Any] = payload or {}
+        self.payload: JsonObject = payload or {}
 
 
 class EtcdValueError(EtcdException, ValueError):
@@ -71,7 +73,7 @@ class EtcdConnectionFailed(EtcdException):
     def __init__(
         self,
         message: str = "",
-        payload: dict[str, Any] | None = None,
+        payload: JsonObject | None = None,
         cause: Exception | None = None,
     ) -> None:
         super().__init__(message, payload)
@@ -107,7 +109,7 @@ _BY_CODE: Final[dict[int, type[EtcdException]]] = {
 }
 
 
-def from_answer(payload: dict[str, Any]) -> EtcdException:
+def from_answer(payload: JsonObject) -> EtcdException:
     """The exception for etcd's {"errorCode": .., "message": .., "cause": .., "index": ..}."""
     kind = _BY_CODE.get(int(payload.get("errorCode", 0)), EtcdException)
     message, cause = payload.get("message", "unknown error"), payload.get("cause", "")

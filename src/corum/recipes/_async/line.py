@@ -135,7 +135,7 @@ class AsyncLine:
                 if self._limit == 1:
                     await self._wait_deleted(older[0].key, revision, deadline)
                 else:
-                    await self._wait_room({kv.key for kv in older}, revision, deadline)
+                    await self._wait_for_place({kv.key for kv in older}, revision, deadline)
             except Compacted:
                 pass  # history is gone; look again
 
@@ -145,7 +145,7 @@ class AsyncLine:
         async with aclosing(watch):
             await self._session.events_of(watch, deadline)
 
-    async def _wait_room(self, older: set[bytes], revision: int, deadline: Deadline) -> None:
+    async def _wait_for_place(self, older: set[bytes], revision: int, deadline: Deadline) -> None:
         """Any of them may go, so all are watched. Events update the count without a new read."""
         watch = await self._session.watch(
             self._ahead, prefix=True, revision=revision + 1, puts=False

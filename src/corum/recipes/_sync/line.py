@@ -136,7 +136,7 @@ class Line:
                 if self._limit == 1:
                     self._wait_deleted(older[0].key, revision, deadline)
                 else:
-                    self._wait_room({kv.key for kv in older}, revision, deadline)
+                    self._wait_for_place({kv.key for kv in older}, revision, deadline)
             except Compacted:
                 pass  # history is gone; look again
 
@@ -146,7 +146,7 @@ class Line:
         with closing(watch):
             self._session.events_of(watch, deadline)
 
-    def _wait_room(self, older: set[bytes], revision: int, deadline: Deadline) -> None:
+    def _wait_for_place(self, older: set[bytes], revision: int, deadline: Deadline) -> None:
         """Any of them may go, so all are watched. Events update the count without a new read."""
         watch = self._session.watch(self._ahead, prefix=True, revision=revision + 1, puts=False)
         with closing(watch):

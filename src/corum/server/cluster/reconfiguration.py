@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from corum import errors
 from corum.backend import schema
@@ -25,6 +25,7 @@ from corum.raft import (
 from corum.server.cluster.handover import Handover
 from corum.server.cluster.leader_queries import LeaderQueries
 from corum.server.cluster.peering import Peering
+from corum.server.outbox import Call
 from corum.server.reads.linearizable import Reads
 from corum.server.state import NodeState
 from corum.server.v2_members import V2Members
@@ -80,7 +81,7 @@ class Reconfiguration:
         """Reason -> how often; those that this member was asked for."""
 
     def propose(
-        self, kind: int, member: int, context: bytes, call: Any, answer: Answer | None
+        self, kind: int, member: int, context: bytes, call: Call, answer: Answer | None
     ) -> None:
         """Have the cluster change; `answer(call, None or error)` once it is applied here."""
         request_id, _ = self._proposals.ids.next()
@@ -242,7 +243,7 @@ class Reconfiguration:
             self._handover.removed()
             self._world.removed()
 
-    def _mirror(self, change: Any) -> None:
+    def _mirror(self, change: raftpb.ConfChange) -> None:
         """The v2 store knows the members too; it replays the whole log, the backend does not."""
         mirror = self._v2_members
         if change.type == raftpb.ConfChangeRemoveNode:
@@ -259,7 +260,7 @@ class Reconfiguration:
         conf_state = conf_state_json(self._state.conf_state)
         self._backend.put(schema.META, schema.CONF_STATE, conf_state)
 
-    def _check_replayed(self, change: object) -> None:
+    def _check_replayed(self, change: raftpb.ConfChange) -> None:
         """Validate a replayed change. The backend's list is ahead of the log then, and would refuse
         accepted changes, so Raft would count removed members. The v2 store is where the log is
         (etcd does the same)."""
@@ -267,7 +268,7 @@ class Reconfiguration:
         if then.by_id:  # a snapshot without a v2 store has no member list
             self._check(then, change)
 
-    def _check(self, members: Members, change: Any) -> None:
+    def _check(self, members: Members, change: raftpb.ConfChange) -> None:
         """Raise an error for an invalid change (etcd: `ValidateConfigurationChange`)."""
         kind = change.type
         if kind == raftpb.ConfChangeRemoveNode:
@@ -279,7 +280,7 @@ class Reconfiguration:
         else:
             members.check_add(_added(change))
 
-    def _change(self, change: Any) -> Writes:
+    def _change(self, change: raftpb.ConfChange) -> Writes:
         """Make a checked change."""
         members = self._members
         kind = change.type
@@ -304,7 +305,7 @@ def _removes(entry: Entry, member: int) -> bool:
     return change.type == ConfChangeType.REMOVE_NODE and change.node_id == member
 
 
-def _added(change: Any) -> Member:
+def _added(change: raftpb.ConfChange) -> Member:
     """The member that a change adds."""
     member = Member.from_json(change.context)
     member.is_learner = change.type == raftpb.ConfChangeAddLearnerNode
@@ -313,7 +314,7 @@ def _added(change: Any) -> Member:
 
 def conf_state_json(state: ConfState) -> bytes:
     """The form of bucket meta's `confState`."""
-    raw: dict[str, Any] = {"voters": list(state.voters)}
+    raw: dict[str, object] = {"voters": list(state.voters)}
     for name in ("learners", "voters_outgoing", "learners_next"):
         ids = getattr(state, name)
         if ids:

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 
 from corum import errors
 from corum.server.callers import Meta
+from corum.server.outbox import Call
 from corum.values import NS_PER_MS
 
 WAITING_MAX: Final = 200_000
@@ -39,7 +40,7 @@ class Reads:
         self.failed_total = 0
         self.slow_total = 0
 
-    def add(self, serve: Callable[..., None], call: Any, request: Any, meta: Meta = ()) -> None:
+    def add(self, serve: Callable[..., None], call: Call, request: Any, meta: Meta = ()) -> None:
         """A read of this batch; raises TOO_MANY_REQUESTS."""
         if self._count >= WAITING_MAX:
             raise errors.TOO_MANY_REQUESTS()
@@ -111,7 +112,10 @@ class Reads:
 class _Confirmation:
     """Takes the place of a client's call; see `outbox.Caller`."""
 
-    __slots__ = ("fail",)
+    __slots__ = ("_fail",)
 
     def __init__(self, fail: Callable[[BaseException], None]) -> None:
-        self.fail = fail
+        self._fail = fail
+
+    def fail(self, error: BaseException) -> None:
+        self._fail(error)

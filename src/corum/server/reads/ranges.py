@@ -78,7 +78,7 @@ class Ranges:
         self._requests.observe_ns(took_ns, times)
 
     def _work(
-        self, call: int, run: Callable[[], Any], send: ForCall, finish: Callable[[], object]
+        self, call: int, run: Callable[[], object], send: ForCall, finish: Callable[[], object]
     ) -> None:
         """Let a worker `run` a large read, then `send` its result and call `finish`."""
         self._in_workers += 1

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from corum.pb import rpc
+from corum.server.outbox import Call
 from corum.server.upkeep.space import NOSPACE, Alarms
 from corum.server.writes import operations as op
 from corum.server.writes.proposals import Answer, Proposals
@@ -30,7 +29,7 @@ class AlarmRequests:
             self.raise_alarm(NOSPACE, self._local, self._no_space_decided)
             self._no_space_proposed = True
 
-    def _no_space_decided(self, call: Any, result: object) -> None:
+    def _no_space_decided(self, call: Call, result: object) -> None:
         """Applied, or lost: it is proposed again when space is short the next time."""
         self._no_space_proposed = False
 
@@ -44,7 +43,7 @@ class AlarmRequests:
         self._proposals.add_own(op.ALARM, request.SerializeToString(), request, self._end_decided)
         self._end_proposed = True
 
-    def _end_decided(self, call: Any, result: object) -> None:
+    def _end_decided(self, call: Call, result: object) -> None:
         """Applied, or lost: it is proposed again while the alarm is on."""
         self._end_proposed = False
 

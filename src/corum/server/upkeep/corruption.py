@@ -14,7 +14,7 @@ The comparisons are pure functions; `Corruption` asks, waits and raises.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, cast
 
 from corum import errors
@@ -43,7 +43,7 @@ class PeerHash:
     found: HashKv
 
 
-Line = tuple[str, str, dict[str, Any]]
+Line = tuple[str, str, Mapping[str, object]]
 """(level, message, fields) for the member's log."""
 
 

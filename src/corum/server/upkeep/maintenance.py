@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from corum import errors
-from corum.backend.backend import Backend, DefragmentJob
+from corum.backend.backend import Backend, DefragmentJob, View
 from corum.backend.bbolt import Image, image_of
 from corum.mvcc.store import Store
 from corum.server.outbox import Outbox
@@ -133,7 +133,7 @@ class Hashing:
 
     def _start(
         self,
-        run: Callable[[], Any],
+        run: Callable[[], object],
         done: Callable[[Any], None],
         durations: Histogram,
     ) -> None:
@@ -193,7 +193,7 @@ class Downloads:
         self._streams[call] = stream
         stream.start()
 
-    def _finished(self, call: int, view: Any, began_ns: int) -> None:
+    def _finished(self, call: int, view: View, began_ns: int) -> None:
         self._streams.pop(call, None)
         self._durations.observe_ns(self._clock_ns() - began_ns)
         view.close()

@@ -150,15 +150,15 @@ class Space:
         return quota - self.used_bytes - 1 if quota > 0 else 1 << 62
 
     def guarded(
-        self, operations: dict[int, Callable[[Any], Any]]
-    ) -> dict[int, Callable[[Any], Any]]:
+        self, operations: dict[int, Callable[[Any], object]]
+    ) -> dict[int, Callable[[Any], object]]:
         """The same operations for a store that is nearly full.
 
         An entry that was admitted below the quota but no longer fits is carried out, as on every
         other member, but answered with NO_SPACE, and the alarm is raised (as in etcd).
         """
 
-        def guard(operation: int) -> Callable[[Any], Any]:
+        def guard(operation: int) -> Callable[[Any], object]:
             carry_out = operations[operation]
 
             def guarded(request: Any) -> Any:

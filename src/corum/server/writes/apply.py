@@ -52,7 +52,7 @@ READER_NS: Final = 10_000
 machine)."""
 TELL_PAUSE_MAX_NS: Final = 20 * NS_PER_MS
 
-Result = Any
+Result = object
 """Response bytes, an EtcdError, or a `Deferred`."""
 
 

@@ -28,7 +28,7 @@ class CommittedEntries:
     """Applies entries."""
 
     state: NodeState
-    operations: dict[int, Callable[[Any], Any]]
+    operations: dict[int, Callable[[Any], object]]
     """Applies a request of each operation: the result is response bytes or an error."""
     applier: Applier
     reconfiguration: Reconfiguration

@@ -19,6 +19,7 @@ from corum.pb import raftpb
 from corum.pb.varints import varint
 from corum.pb.wire import BYTES, tag
 from corum.raft import Entry, EntryType, Message
+from corum.server.outbox import Call
 from corum.server.state import Clock
 from corum.server.writes.request_ids import ID_AT, RequestIds
 from corum.values import MIB, NS_PER_S
@@ -118,7 +119,7 @@ class Proposals:
         op: int,
         message: bytes,
         request: Any,
-        call: Any,
+        call: Call,
         answer: Answer | None = None,
         prefix: bytes = b"",
     ) -> int:
@@ -161,7 +162,7 @@ class Proposals:
         entry: Entry,
         request_id: int,
         request: Any,
-        call: Any,
+        call: Call,
         answer: Answer | None,
     ) -> None:
         """Queue an entry that is no InternalRaftRequest (configuration changes)."""
@@ -171,7 +172,7 @@ class Proposals:
     def wait(
         self,
         request_id: int,
-        call: Any,
+        call: Call,
         op: int,
         request: Any,
         answer: Answer | None,
@@ -280,7 +281,7 @@ def timeout_ns(election_ms: int) -> int:
     return 5 * NS_PER_S + 2 * election_ms * 1_000_000
 
 
-def nobody_waits(call: Any, result: object) -> None:
+def nobody_waits(call: Call, result: object) -> None:
     """The answer to a proposal of this member's own."""
 
 

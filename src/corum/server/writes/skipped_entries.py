@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 from zlib import crc32
 
 from corum.backend import schema
@@ -45,7 +45,7 @@ def name_of(entry: Entry) -> str:
     return f"{entry.index}-{crc32(entry.data):08x}"
 
 
-def failure_fields(entry: Entry, error: Exception) -> dict[str, Any]:
+def failure_fields(entry: Entry, error: Exception) -> dict[str, object]:
     """Fields of the log line for an `entry` whose application raised `error`."""
     kind, remedy = "member change", RESTORE
     if isinstance(error, UnknownRequest):
@@ -82,7 +82,7 @@ class SkippedEntries:
         """Names that the flag gives, and that this member has not come to yet."""
         return sorted(self._names.difference(self.recorded))
 
-    def position(self, applied_index: int) -> dict[str, Any]:
+    def position(self, applied_index: int) -> dict[str, object]:
         """The answer at POSITION_PATH."""
         return {"applied": applied_index, "skipped": self.recorded}
 
