@@ -1,4 +1,4 @@
-//! Open calls: ids, who owns them, and how many outbound bytes each has under way.
+//! Open calls: ids, their connections, and how many outbound bytes each has under way.
 //!
 //! A server call's id is `generation << 32 | slot`; the runtime thread allocates slots. A client
 //! call's id has bit 62 set and comes from a counter, since Python needs it at once.
@@ -154,7 +154,7 @@ pub struct Calls<Owner> {
     client_timers: std::collections::BTreeMap<u64, Vec<u64>>,
 }
 
-/// Deadlines are looked at this often: late by at most so much.
+/// Interval of deadline checks, and so their greatest delay.
 pub const TICK_MS: u64 = 10;
 /// A far deadline is looked at in between, so that reused slots never pile up timer entries.
 const TIMER_SPAN_MS: u64 = 30_000;

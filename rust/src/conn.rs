@@ -158,7 +158,8 @@ enum Phase {
     Open,
     /// Nothing more is read, but queued output is still sent.
     Closing,
-    /// All is sent and our half is shut: read and forget, lest a reset destroys what we sent.
+    /// All is sent and our half is shut. Input is discarded, since a reset could destroy our
+    /// output.
     Lingering {
         until: Instant,
     },

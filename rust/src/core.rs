@@ -431,7 +431,7 @@ impl Core {
         self.ticker.notify_one();
     }
 
-    /// End connections that nobody uses, the longest silent first: somebody waits for a place.
+    /// Close idle connections, the longest silent first, to admit a waiting one.
     pub fn evict_idle(self: &Rc<Self>) {
         let now = Instant::now();
         let due = |conn: &Rc<dyn Connection>| Some((conn.spared_until()?, Rc::clone(conn)));

@@ -1,4 +1,4 @@
-//! The inbox: what happened, on its way from Rust threads to the owner of `Transport.poll`.
+//! The inbox: events on their way from Rust threads to the owner of `Transport.poll`.
 //!
 //! The runtime thread gathers a `Batch` (one arena for small payloads) and hands it over whole.
 //! Only `into_python` touches Python, on the owner's thread, with the GIL.

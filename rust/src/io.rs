@@ -88,7 +88,7 @@ impl Pending {
 const TLS_RECORDS: RangeInclusive<u8> = 20..=23;
 
 pub enum Fill {
-    /// So many plain bytes are in the scratch buffer (0: TLS made progress without any).
+    /// The number of plain bytes in the scratch buffer (0: TLS made progress without any).
     Data(usize),
     End,
 }
@@ -131,20 +131,20 @@ impl Io {
         self.output.len() - self.output_start + self.cipher.len()
     }
 
-    /// The socket for somebody else to write to, and what should go out first; None: not now.
+    /// Lend the socket to another thread, with the bytes that must go first; None if it is busy.
     /// Only with the output as it is may it be lent: empty, or `small` and not begun.
     pub fn lend(&self, small: bool) -> Option<(Arc<Socket>, Vec<u8>)> {
         let ready = self.output.is_empty() || small && self.output_start == 0;
         (ready && self.tls.is_none()).then(|| (Arc::clone(&self.socket), self.output.clone()))
     }
 
-    /// A handle for somebody else to write to while there is no output here; None: not now.
+    /// Lend a handle to another thread while there is no output here; None if it is busy.
     pub fn duplicate(&self) -> Option<std::net::TcpStream> {
         let is_idle = self.unsent() == 0 && self.tls.is_none();
         if is_idle { self.socket.duplicate() } else { None }
     }
 
-    /// The output was written by somebody else, with more behind it, except for `rest`.
+    /// Another thread has written the output and its own bytes, except for `rest`.
     pub fn replace_output(&mut self, rest: Vec<u8>) {
         self.output.clear();
         self.output.extend_from_slice(&rest);

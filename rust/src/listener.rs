@@ -31,7 +31,7 @@ enum Bound {
 
 const BACKLOG: i32 = 4096;
 const KEEPALIVE: Duration = Duration::from_secs(30);
-/// Between two looks for idle connections while somebody waits.
+/// Interval of the search for idle connections while a new one waits.
 const EVICTION: Duration = Duration::from_secs(1);
 const OUT_OF_DESCRIPTORS: Duration = Duration::from_millis(50);
 
@@ -230,7 +230,7 @@ async fn accept(
 
 /// Waits until there is a place for the accepted connection. Others wait in the system's backlog.
 /// Connections that nobody uses give theirs up.
-/// Only who has one waits: a listener that nobody comes to keeps no place from the others.
+/// A listener waits for a place only with a connection in hand, so an idle listener holds none.
 async fn place(core: &Rc<Core>, places: &Arc<Semaphore>) -> Option<Place> {
     if let Ok(place) = Arc::clone(places).try_acquire_owned() {
         return Some(place);

@@ -70,7 +70,7 @@ pub enum Command {
     Cancel {
         call: u64,
     },
-    /// Somebody went on sending to a call that had `queued_max` bytes waiting already.
+    /// Python went on sending to a call that had `queued_max` bytes waiting already.
     Overfull {
         call: u64,
     },

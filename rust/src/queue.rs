@@ -1,11 +1,11 @@
 //! Bytes that wait for a window: small ones gathered in buffers, large ones left where they are.
 //!
-//! A hole keeps the place of bytes that somebody else is still making; nothing behind it leaves.
+//! A hole keeps the place of bytes that another thread is still making; nothing behind it leaves.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-/// Bytes of somebody else's, kept until they are sent.
+/// Borrowed bytes, kept until they are sent.
 pub type Piece = Box<dyn AsRef<[u8]> + Send>;
 
 /// Small pushes share buffers of about this size, which are freed as they are sent.

@@ -109,12 +109,12 @@ struct Request {
     bytes: usize,
 }
 
-/// A call is repeated so often, one time each `PAUSE`.
+/// Limit on the repetitions of a call, which are `PAUSE` apart.
 const REFUSALS_MAX: u32 = 100;
 /// A stream that has sent more than this before it is refused is not repeated.
 const REPEATED_BYTES_MAX: usize = 64 << 10;
-/// Calls that wait for a free stream wait so much longer when the server refuses some, or when
-/// others are given up: then these are probably given up next.
+/// Extra wait for a free stream after calls were refused or cancelled: more cancellations usually
+/// follow.
 const PAUSE: Duration = Duration::from_millis(10);
 
 struct Stream {
@@ -433,7 +433,7 @@ impl RpcClient {
         }
     }
 
-    /// End a call from here: the caller is told, the server that it was cancelled.
+    /// End a call on this side: the caller gets the status, and the server a cancellation.
     fn cut(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64, (code, text): (u32, &str)) -> Next {
         if let Some(stream) = self.h2.reset(id, h2::code::CANCEL, ctx.out) {
             let outcome = Err((code, text.to_owned(), Headers::new()));

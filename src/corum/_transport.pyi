@@ -171,14 +171,15 @@ class Settings:
         connections_max: connections of all `limited` listeners together that are served; a further
             client waits until one ends, in the system's backlog but for one per listener (0: as
             many as there are descriptors for).
-        inbox_events_max, inbox_bytes_max: while so much waits for `poll`, sockets are not read.
+        inbox_events_max, inbox_bytes_max: while this much waits for `poll`, sockets are not read.
         partial_bytes_max: bytes of unfinished messages and bodies in all connections together; a
             client that sends beyond it gets RESOURCE_EXHAUSTED or 413.
         high_water_bytes, low_water_bytes: outbound bytes of one call, see `send`. While a
             bidirectional call is over the high mark, at most the client's window (1 MiB) is read
             from it.
-        queued_max_bytes: a call that has so much waiting when more is sent is ended: `CANCELLED` (or
-            `RESPONSE_END`) with code 8, the other side sees RESOURCE_EXHAUSTED or a broken answer.
+        queued_max_bytes: a call that has this much waiting when more is sent is ended: `CANCELLED`
+            (or `RESPONSE_END`) with code 8, the other side sees RESOURCE_EXHAUSTED or a broken
+            answer.
         keepalive_min_time_ms: clients that ping more often are sent away with GOAWAY
             ENHANCE_YOUR_CALM "too_many_pings" (0: any rate is fine).
         keepalive_permit_without_stream: tolerate such pings while no call is open.
@@ -385,7 +386,8 @@ class Transport:
         """Send stream messages, in order; returns the calls that are now over `high_water_bytes`.
 
         They are sent nevertheless; the sender stops until their `WRITABLE`, so that a slow reader
-        costs one high-water mark (who does not stop: `queued_max_bytes`). The same bytes object for neighbouring calls is handed over once.
+        costs one high-water mark (a sender that goes on meets `queued_max_bytes`). The same bytes
+        object for neighbouring calls is handed over once.
         """
 
     def http_reply(

@@ -113,7 +113,7 @@ impl<T, F> Connection<T, F> {
         stream.send_window.min(self.send_window).clamp(0, FRAME_BYTES_MAX as i64) as usize
     }
 
-    /// A whole answer with `size` bytes of DATA was written by somebody else.
+    /// A whole answer with `size` bytes of DATA was written by another thread.
     pub fn answered(&mut self, id: u32, size: usize) {
         self.has_answered = true;
         self.send_window -= size as i64;

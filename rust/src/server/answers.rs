@@ -90,8 +90,8 @@ impl Server {
         }
     }
 
-    /// The frames around the answer to a unary call, for somebody else to write: what comes before
-    /// it (appended), what comes after, and how much DATA may be between. None: not this answer.
+    /// Prepare the frames around a unary answer that another thread writes: append the leading
+    /// ones, and return the trailing ones with the DATA limit. None: not this answer.
     pub(super) fn prepare_answer(
         &self,
         id: u32,

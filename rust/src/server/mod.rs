@@ -90,8 +90,7 @@ const IDLE_PING_TIME: Duration = Duration::from_secs(7200);
 
 /// Calls that a client may give up before they are answered, beside those that were open at once
 /// when it began: these were work, too, and it ends all of them when a deadline passes. More than
-/// that is somebody who has work made for nothing (CVE-2023-44487), where no limit of open calls
-/// helps.
+/// that is a rapid-reset attack (CVE-2023-44487), which a limit on open calls does not stop.
 const RESETS_MAX: usize = 1000;
 /// One of them is forgotten each time this has passed.
 const RESET_FORGOTTEN: Duration = Duration::from_millis(10);
@@ -409,7 +408,7 @@ impl Server {
         }
     }
 
-    /// We end a call on our own: Python hears CANCELLED if it knows of it.
+    /// End a call on this side; Python gets CANCELLED if it knows the call.
     fn give_up(&mut self, core: &Core, id: u32) {
         let Some(stream) = self.h2.streams.get_mut(&id) else { return };
         let call = std::mem::take(&mut stream.app.call);

@@ -171,7 +171,8 @@ impl<'a> Certificate<'a> {
                     self.purposes.push(expect(&mut list, OID)?);
                 }
             }
-            // Where to find revocation lists, and policies: they bind nobody who asks for none.
+            // Locations of revocation lists, and policies: they restrict nothing unless a policy is
+            // required.
             31 | 32 | 33 | 54 => {}
             36 => self.asks_for_policies = true,
             _ => return Some(false),

@@ -138,7 +138,7 @@ impl Check<'_> {
         self.is_usable(parent, chain.len() - 1)
     }
 
-    /// Is it valid now, with so many authorities between it and the leaf?
+    /// Whether it is valid now, with this many authorities between it and the leaf.
     fn is_usable(&self, certificate: &Certificate<'_>, between: usize) -> Result<(), Refusal> {
         if certificate.is_beyond_us {
             return Err(Refusal::CriticalExtension);

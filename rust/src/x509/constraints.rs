@@ -1,4 +1,4 @@
-//! Name constraints (RFC 5280 §4.2.1.10): what an authority's certificates below it may be for.
+//! Name constraints (RFC 5280 §4.2.1.10): the names that an authority may certify.
 
 use std::net::IpAddr;
 

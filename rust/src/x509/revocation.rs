@@ -9,8 +9,8 @@ const TIMES: std::ops::RangeInclusive<u8> = super::der::UTC_TIME..=super::der::G
 
 /// Add the serial numbers of a list to `revoked`. None: this is no revocation list.
 ///
-/// Like etcd this asks neither who signed the list nor whether it is over. Lists without extensions
-/// are what `openssl ca -gencrl` makes when it is told nothing else.
+/// Like etcd, this checks neither the list's signature nor its expiry. `openssl ca -gencrl` makes
+/// lists without extensions by default.
 pub fn read(der: &[u8], revoked: &mut HashSet<Vec<u8>>) -> Option<()> {
     let mut all = der;
     let mut outer = expect(&mut all, SEQUENCE)?;

@@ -1,8 +1,8 @@
 """The audit log: records each change and each refusal, with the user and the address.
 
 A call is noted when its handler gets it, and told when its answer is in the outbox. Keys and names
-are told, values and passwords never. Bounds: `OPEN_MAX` calls, `CHANGES_MAX` keys of a transaction,
-`TEXT_MAX` characters of a key.
+are logged; values and passwords never are. Bounds: `OPEN_MAX` calls, `CHANGES_MAX` keys of a
+transaction, `TEXT_MAX` characters of a key.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """HTTP for services on an event loop: the transport's requests, each answered by a task.
 
 A request may wait as long as it likes; when its client leaves, the task is cancelled.
-Browsers are refused when they ask for a page of another origin, or by a name that somebody else may
+Browsers are refused when they ask for a page of another origin, or by a name that an outsider may
 have pointed here (docs/operating/security.md).
 """
 

@@ -2,7 +2,7 @@
 
 etcd answers it by the shape of the red-black tree that it keeps a user's grants in: the search for
 a grant that holds the key turns away at a grant that lies between end and key. Members must agree
-on what a committed transaction may do, so this is the same tree, made when somebody asks.
+on what a committed transaction may do, so this is the same tree, built on demand.
 """
 
 from __future__ import annotations

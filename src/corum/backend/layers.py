@@ -22,7 +22,7 @@ _Slice = tuple[Data, list[bytes], int, int]
 
 _MISSING: Final = b"\0missing"  # compared by identity; no value is this object
 _KEY_OF: Final = itemgetter(0)
-# up to so many new keys, single insertions are faster than sorting the whole list
+# up to this many new keys, single insertions are faster than sorting the whole list
 _INSORT_MAX: Final = 64
 SCAN_BYTES: Final = 1 << 20
 _CHUNK: Final = 1_000  # rows merged at a time when the caller sets no limit

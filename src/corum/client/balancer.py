@@ -1,8 +1,8 @@
-"""Which endpoint the next call goes to. Pure: it is told the time and what happened.
+"""Which endpoint the next call goes to. Pure: the caller passes in the time and the results.
 
 A client stays with one endpoint as long as it answers, in the order the caller gave; an endpoint
-that failed rests for a growing while and is then tried again. When all rest, the one whose rest
-ends first is next, and the caller is told how long to wait. One that is retired rests for ever.
+that failed rests for a growing while and is then tried again. When all rest, it returns the one
+whose rest ends first, and the time to wait. One that is retired rests for ever.
 """
 
 from __future__ import annotations

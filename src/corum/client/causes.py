@@ -1,7 +1,7 @@
 """Why members cannot be reached, in words, and whether waiting can help. Pure.
 
-In: what the transport says of a connection ("connection error: desc = ..."). Out: "connection
-refused", which passes when the member starts, or "no such host", which does not.
+In: the transport's error text ("connection error: desc = ..."). Out: "connection refused", which
+passes when the member starts, or "no such host", which does not.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""When leases are to be renewed, and when they are lost. Pure; it is told the time.
+"""When leases are to be renewed, and when they are lost. Pure: the caller passes in the time.
 
 A lease is renewed when a third of its TTL has passed. It counts as lost when its TTL has passed
-since the last renewal was *sent*: the server may have let it go by then, whatever we heard.
+since the last renewal was *sent*: the server may have expired it by then.
 """
 
 from __future__ import annotations

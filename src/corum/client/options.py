@@ -49,8 +49,8 @@ class Options:
     are no addresses.
 
     timeout_s: how long a call may take in all, with every retry; None: for ever.
-    keepalive_s: ping a connection that has been silent for so long, but not more often than each
-        10 s, and give it up when there is no answer within `keepalive_timeout_s`; 0: never.
+    keepalive_s: ping a connection that has been silent this long, but not more often than each 10
+        s, and give it up when there is no answer within `keepalive_timeout_s`; 0: never.
     prefer_leader: of several endpoints use the leader's; asked for at the start, after failures,
         and with the first call after ten seconds, in case it has moved.
     """

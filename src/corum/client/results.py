@@ -1,8 +1,8 @@
 """Results of calls: plain values with etcd's names. Pure.
 
-Keys and values are bytes, as etcd stores them; `text` decodes for those who store text. Each
-`KeyValue` and `Event` is decoded by the extension into plain tuples, without protobuf's objects in
-between, and made a named tuple when somebody looks: 0.3 µs a key in all.
+Keys and values are bytes, as etcd stores them; `text` decodes the value. Each `KeyValue` and
+`Event` is decoded by the extension into plain tuples, without protobuf's objects in between, and
+made a named tuple on access: 0.3 µs a key in all.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Decides what to do after a call failed. Pure. The rules are those of Go's clientv3 (errors §1).
 
 A call that changes nothing is repeated elsewhere when the member is unavailable. Any other call is
-repeated only when it certainly never left this machine; if its fate is unknown the caller is told.
+repeated only when it certainly never left this machine; an unknown outcome is reported to the
+caller.
 A refused token is renewed once, and the call sent again: it was refused, so nothing happened.
 """
 

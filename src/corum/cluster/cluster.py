@@ -62,7 +62,7 @@ class LocalCluster:
         flags, member_flags: further flags of etcd, for all members or by name.
         client_ports, peer_ports: in the order of the members; else free ones.
         relayed: False lets members talk directly; then nothing can be cut.
-        log: hears `(member's name, line)` of everything that they write.
+        log: called with `(member's name, line)` for each line of their output.
         """
         names = [f"m{n + 1}" for n in range(members)] if isinstance(members, int) else list(members)
         if not names or len(set(names)) < len(names):
@@ -226,7 +226,7 @@ class LocalCluster:
                 raise ClusterError(f"no member {name}. Members: {', '.join(self.members)}")
         return [self.members[name] for name in names or self.members]
 
-    # ---- who is there
+    # ---- state of the members
 
     @property
     def endpoints(self) -> list[str]:
@@ -267,7 +267,7 @@ class LocalCluster:
         leader = self.leader()
         return [name for name in self.members if name != leader]
 
-    # ---- who may hear whom
+    # ---- partitions
 
     @property
     def links_cut(self) -> frozenset[tuple[str, str]]:
@@ -312,7 +312,7 @@ class LocalCluster:
             )
         return self._network
 
-    # ---- who belongs to it
+    # ---- membership
 
     def add(
         self,

@@ -1,7 +1,7 @@
 """The same commands from another terminal: a unix socket in the cluster's directory.
 
 A request is one line, a JSON list of words; the answer one line, `[is it done?, text]`.
-Only who may write in the directory may connect.
+Connecting needs write access to the directory.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
 """The wires between the members of a local cluster, and scissors for them.
 
 Every member advertises the address of a *relay* of this process, which passes TCP on to where the
-member really listens. All members must be told the same address of one of them, so a relay cannot
-know by its port who calls; it asks the kernel whose socket the other end is (`owners`). This works
-for any etcd, with TLS too, and without root.
+member really listens. All members use the same address for a peer, so a relay's port does not
+identify the caller; it asks the kernel for the owner of the other socket (`owners`). This works for
+any etcd, with TLS too, and without root.
 
-A direction that is cut loses nothing and delivers nothing, as TCP over a dead wire: bytes and the
-news that somebody hung up wait in the sender's buffers, dials stay unanswered, and after healing
-all goes on unless the two gave up meanwhile.
+A direction that is cut loses nothing and delivers nothing, as TCP over a dead wire: bytes and
+hang-ups wait in the sender's buffers, dials stay unanswered, and after healing all goes on unless
+the two gave up meanwhile.
 """
 
 from __future__ import annotations
@@ -118,8 +118,8 @@ class Network:
     # ---- for connections, on the thread
 
     def is_cut(self, source: str, target: str) -> bool:
-        """Whether traffic from `source` to `target` is blocked. Who is no member is always
-        heard."""
+        """Whether traffic from `source` to `target` is blocked. Connections of other processes are
+        never cut."""
         return (source, target) in self._cut
 
     def joined(self, half: _Half) -> bool:

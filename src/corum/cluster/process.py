@@ -76,7 +76,7 @@ class LocalMember:
     ) -> None:
         """`peer_port` is where the others reach it, `listen_port` where it listens itself.
 
-        `begun` hears the process id of every start.
+        `begun` gets the process id of every start.
         """
         self.name = name
         self.folder = folder

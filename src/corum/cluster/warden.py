@@ -1,7 +1,7 @@
 """A process that ends the members when the one that started them has gone, however it ended.
 
-It reads their process ids from a pipe whose other end only the cluster's own process holds. The end
-of the pipe says that this process is no more, be it by SIGKILL; then what it was told of is killed.
+It reads their process ids from a pipe whose other end only the cluster's own process holds. The
+pipe closes when this process ends, even by SIGKILL; the warden then kills the registered processes.
 """
 
 from __future__ import annotations

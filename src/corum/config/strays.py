@@ -1,8 +1,8 @@
 """Settings that would have no effect: named in a warning, or a reason not to start.
 
-A misspelt key in the configuration file costs a default. A lost security setting lets people in
-who should stay out, and nobody sees it; so the start ends with a sentence that says where the
-setting belongs, unless it is switched off or in force anyway.
+A misspelt key in the configuration file costs a default. A lost security setting silently opens the
+member to strangers; so the start ends with a sentence that says where the setting belongs, unless
+it is switched off or in force anyway.
 """
 
 from __future__ import annotations

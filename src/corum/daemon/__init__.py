@@ -1,5 +1,5 @@
 """A member in a process: threads, sockets and files around a `server.Node`.
 
-`runtime` owns the loop thread and the transport; `daemon` is the process around it (signals,
-service manager, exit codes); `embed` starts one inside somebody else's program.
+`runtime` owns the loop thread and the transport; `process` adds signals, the service manager and
+exit codes; `embed` starts a member inside another program.
 """

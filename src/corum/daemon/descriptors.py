@@ -2,7 +2,7 @@
 
 Every connection takes one, and so do log segments, snapshots and connections to other members:
 without any left, a member could not write its log on. So clients get all but `RESERVED`, as in
-etcd, and who comes then waits until another one leaves.
+etcd, and a further client waits until another one leaves.
 """
 
 from __future__ import annotations

@@ -115,8 +115,8 @@ class Received:
     def take_over_etcd(self, say: Say) -> None:
         """Import Go etcd's database at the start, if it is newer than ours.
 
-        Its file stays, under a name that Go etcd does not open: what is older than the log must not
-        be taken for the present. Raises DataDirLocked while a Go etcd uses it.
+        Its file stays, under a name that Go etcd does not open: it would take the outdated data for
+        current. Raises DataDirLocked while a Go etcd uses it.
         """
         if not self._etcd.exists():
             return

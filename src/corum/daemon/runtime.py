@@ -67,7 +67,7 @@ SWITCH_S: Final = 0.001
 """The loop waits this long for a busy worker whenever it has released the GIL, which it does
 many times for one put. Python's default is 5 ms."""
 REMOVED_NS: Final = 1_000 * NS_PER_MS
-"""A member that was removed stays so long, to tell others and to answer."""
+"""A removed member stays this long, to inform the others and to answer its clients."""
 PURGE_NS: Final = 30_000 * NS_PER_MS
 
 REMOVED: Final = "the member has been permanently removed from the cluster"
@@ -88,7 +88,7 @@ class Runtime:
         embedded: bool = False,
     ) -> None:
         """`ready()` is called once, when the member has published itself and serves clients.
-        `embedded`: the process is somebody else's, so its garbage collector is left alone.
+        `embedded`: another program owns the process, so the interpreter's settings are left alone.
 
         Opens everything and listens; raises BootstrapError, WalError, BackendError, OSError."""
         self.settings = settings

@@ -3,10 +3,9 @@
 An answer with a limit carries the number of all keys in its range, and clients that page through a
 prefix, or count it, ask again and again. So the key space is cut into segments of about 128 index
 rows with the number of live keys in each: a count is a sum over segments, and a walk over the parts
-of the two at its ends. Nothing is counted before somebody asks: at first the whole key space is one
-segment, and a segment is cut when a count that ends in it would walk too far. Writes keep the
-numbers up to date. Memory is about 100 bytes a segment, and there are no more segments than rows
-would fill (`_SPARE`).
+of the two at its ends. Counting is lazy: at first the whole key space is one segment, and a segment
+is cut when a count that ends in it would walk too far. Writes keep the numbers up to date. Memory
+is about 100 bytes a segment, and there are no more segments than rows would fill (`_SPARE`).
 
 Owned by the loop. A worker that counts is lent a copy, and what it has cut is kept (`take_back`).
 """
@@ -74,7 +73,7 @@ class KeyCounts:
     ) -> int:
         """Live keys in [start, end); the whole index has `live` and `dead` ones.
 
-        With `budget`, raises Uncounted rather than walk over more than about so many rows.
+        With `budget`, raises Uncounted rather than walk over more than about that many rows.
         """
         if end is not None and end <= start:
             return 0

@@ -1,10 +1,10 @@
 """A put behind compares: the short way of the transaction that locks, counters and caches live on.
 
-`If(version/create/mod/value/lease ...) Then(put) [Else(put)]`, puts without options: what `txn` and
-`Write` would do in a dozen steps is done here in two. `guarded_put` recognizes such a request on
-the member that got it and takes it apart; whatever it does not know goes the long way, and so does
-everything on other members, which decode the entry. Both ways must come to the same state and
-answer (held together by `tests/mvcc/test_guarded.py`).
+`If(version/create/mod/value/lease ...) Then(put) [Else(put)]`, puts without options: this takes two
+steps, where `txn` and `Write` take a dozen. `guarded_put` recognizes such a request on the member
+that got it and takes it apart; whatever it does not know goes the long way, and so does everything
+on other members, which decode the entry. Both ways must come to the same state and answer (held
+together by `tests/mvcc/test_guarded.py`).
 """
 
 from __future__ import annotations

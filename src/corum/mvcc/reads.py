@@ -212,7 +212,7 @@ class ReadView:
     ) -> RangeResult:
         """KeyValues of `key`, or of [key, end), as `options` say.
 
-        With `budget`, raises OverBudget rather than look at more than about so many keys.
+        With `budget`, raises OverBudget rather than look at more than about that many keys.
         """
         self.settle(key, end)
         current = self.revision

@@ -466,7 +466,7 @@ def apply_txn(
 def read(reads: ReadView, plan: Plan, budget: int = 0) -> TxnResult:
     """A transaction that `is_read_only`; raises what `check_apply` raises.
 
-    With `budget`, raises OverBudget rather than look at more than about so many keys.
+    With `budget`, raises OverBudget rather than look at more than about that many keys.
     """
     path = choose(reads, plan, budget)
     check_apply(reads, plan, path, lambda lease: False)

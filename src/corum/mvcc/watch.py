@@ -11,11 +11,11 @@ with an id of its own. A watcher is in exactly one state:
                                      ├──(a long revision is read in parts)──▶ GATHERING, and back
                                      └──(its revision was compacted)──▶ LOST
 
-A watcher that lost its history is told so and hears nothing more, but keeps its id until the client
-cancels it (clients do), and its stream gets no progress until then: so does etcd.
-Synced watchers hear from `notify`. All others remember the next revision they need and read it from
-the store in slices. Nothing is queued per watcher: a slow stream costs no memory here, its
-watchers fall back and read again. This module sends nothing and keeps no clock; every answer is
+A watcher that lost its history gets that error and no more events, but keeps its id until the
+client cancels it (clients do), and its stream gets no progress until then: so does etcd.
+Synced watchers get their events from `notify`. All others remember the next revision they need and
+read it from the store in slices. Nothing is queued per watcher: a slow stream costs no memory here,
+its watchers fall back and read again. This module sends nothing and keeps no clock; every answer is
 returned as `(stream, encoded WatchResponse)`, to be sent in order.
 """
 

@@ -1,4 +1,4 @@
-"""WatchResponse bytes by hand: an event is encoded once and shared by all who receive it.
+"""WatchResponse bytes by hand: an event is encoded once and shared by all its receivers.
 
     WatchResponse = header (1) · watch_id (2) · created (3) · canceled (4) · compact_revision (5)
                     · cancel_reason (6) · fragment (7) · events (11)
@@ -98,7 +98,7 @@ class EventBatch:
     ) -> None:
         """`previous(key, revision)`: the stored KeyValue as of that revision.
 
-        `fragment_bytes`: longest response for those who asked for fragments.
+        `fragment_bytes`: longest response for watchers that asked for fragments.
         """
         self.head = head
         self._changes = changes

@@ -257,8 +257,8 @@ class Write:
             self._store.between()
 
     def _bury(self, keys: list[bytes], olds: list[bytes]) -> None:
-        """Put tombstones on keys that are alive in these records. Written for long lists: column by
-        column, what is the same for all is made once, each bucket is told once."""
+        """Put tombstones on keys that are alive in these records. It works column by column for
+        speed: shared parts are made once, and each bucket is updated once."""
         main, buckets = self._main, self._buckets
         stones = stored_tombstones(main, self._sub, len(keys))
         self._sub += len(keys)

@@ -220,7 +220,7 @@ class _Gathered:
         return whole
 
     def keep(self, rest: bytes, missing: int) -> None:
-        """The beginning of a frame that lacks at least so many bytes."""
+        """The beginning of a frame that lacks at least this many bytes."""
         if rest:
             self._parts.append(rest)
             self._missing = missing

@@ -1,8 +1,8 @@
 """Routes messages to and from all other members (http §6).
 
-The list follows the member list as it is applied. Somebody whom we do not know yet but who dials us
-(a new member that has our address from its flags) is remembered as a *remote*, so that it can be
-answered before the log names it.
+The list follows the member list as it is applied. An unknown member that dials us (a new member
+that has our address from its flags) is remembered as a *remote*, so that it can be answered before
+the log names it.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ class Peers:
         self._vetting = None if look_up is None else Vetting(self._deal_with, self, look_up, say)
         self.sync()
 
-    # ---- who there is
+    # ---- members
 
     @property
     def peer_urls(self) -> Sequence[str]:

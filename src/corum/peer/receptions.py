@@ -1,7 +1,7 @@
 """Another member's state on its way to this one (peer-wire §3); `snapshots` is the way out.
 
 The database is written as it comes, and made into a backend beside the running one, at the same
-time if it is one of ours; only then Raft hears of the snapshot, so that installing it is a change
+time if it is one of ours; only then does Raft get the snapshot, so that installing it is a change
 of files and no more.
 """
 
@@ -28,9 +28,9 @@ AHEAD_BYTES: Final = 2 << 20
 RECEIVED_MAX: Final = 2
 """Snapshots on their way in."""
 IDLE_NS: Final = 60 * NS_PER_S
-"""A transfer without data for so long is given up, because a sender that lost power does not close
-its connection. etcd waits 5 s on its peer port; twelve times that tolerates a sender with a slow
-disk or a paused one, and blocks one of two places meanwhile."""
+"""A transfer without data for this long is given up, because a sender that lost power does not
+close its connection. etcd waits 5 s on its peer port; twelve times that tolerates a sender with a
+slow disk or a paused one, and blocks one of two places meanwhile."""
 STEP_MAX_NS: Final = NS_PER_S
 """No turn of the loop counts for more: while it stood still nothing could come, either."""
 

@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 
 PIECE_BYTES: Final = 1 << 20
 STALLED_NS: Final = 20 * NS_PER_S
-"""When a transfer does not move for so long, and a link between the two has changed meanwhile, the
-member is asked whether it is still at it: a machine that lost power does not close its connections.
+"""When a transfer stalls this long and a link to the member has changed, the member is asked
+whether it is still receiving: a machine that lost power does not close its connections.
 """
 ASK_MS: Final = 5_000
 FEED_NS: Final = 2 * NS_PER_S

@@ -1,8 +1,8 @@
 """The two long-lived streams of a pair: one end writes frames into an answer, the other reads them.
 
-To hear from a member we open a request to it and read the endless answer; it does the same with us
-(peer-wire §1). Bounds: `QUEUE_MAX` messages wait for a stream whose reader does not keep up, what
-is more is dropped and Raft is told.
+To receive from a member we open a request to it and read the endless answer; it does the same with
+us (peer-wire §1). Bounds: `QUEUE_MAX` messages wait for a stream whose reader does not keep up,
+further ones are dropped and reported to Raft.
 """
 
 from __future__ import annotations

@@ -327,9 +327,9 @@ def _release_postponed_reads(raft: Raft) -> None:
 def _confirm_read(raft: Raft, msg: Message) -> None:
     """Answer when a quorum has confirmed us since the read came; a follower that asks, has.
 
-    When it asked it took us for its leader, so its term was not above ours: the votes for a later
-    leader, who might have committed more, were not its own before. That is all that the answer to
-    a heartbeat would say. With three voters it is a quorum, and no heartbeat is needed.
+    The follower took us for its leader when it asked, so it had not voted for a later leader that
+    might have committed more. That is all that the answer to a heartbeat would say. With three
+    voters it is a quorum, and no heartbeat is needed.
     """
     index = raft.log.committed
     conf = raft.configuration

@@ -164,7 +164,7 @@ class RawNode:
     def step(self, msg: Message) -> None:
         """Take a message from a peer, or an answer of a storage thread.
 
-        The driver vouches for `sender`: what comes over the network never has a thread's id.
+        The driver vouches for `sender`: a message from the network never has a thread's id.
 
         Raises RaftError when it is refused: StepLocalMessage and StepPeerNotFound (count them),
         ProposalDropped for a forwarded proposal (its sender will time out), MessageInvalid.
@@ -254,7 +254,8 @@ class RawNode:
         self.raft.step(Message(MessageType.UNREACHABLE, sender=member))
 
     def report_snapshot(self, member: int, ok: bool) -> None:
-        """A snapshot's transfer to `member` ended. Must be told, or it gets no more entries."""
+        """A snapshot's transfer to `member` ended. Without this report the follower gets no more
+        entries."""
         self.raft.step(Message(MessageType.SNAP_STATUS, sender=member, reject=not ok))
 
     def bootstrap(self, peers: Sequence[tuple[int, bytes]]) -> None:

@@ -263,8 +263,8 @@ class Raft:
     def _follow_higher_term(self, msg: Message) -> bool:
         """Enter the term of `msg`, unless it is only asking. False: do nothing with it.
 
-        A vote is not given while the leader's lease lasts (diss. §4.2.3), so that somebody who
-        was cut off cannot depose a healthy leader, unless the leader itself sent the candidate.
+        A vote is not given while the leader's lease lasts (diss. §4.2.3), so that a member that was
+        cut off cannot depose a healthy leader, unless the leader itself sent the candidate.
         """
         if msg.type in (MessageType.VOTE, MessageType.PRE_VOTE):
             leased = (

@@ -49,7 +49,7 @@ class PendingReads:
         return True
 
     def acknowledge(self, member: int, context: bytes) -> dict[int, bool]:
-        """`member` answered a heartbeat with `context`. Returns who has so far."""
+        """`member` answered a heartbeat with `context`. Returns the confirmations so far."""
         read = self._reads.get(context)
         if read is None:
             return {}

@@ -14,7 +14,7 @@ class Unstable:
     """Entries from index `offset` on; those before `offset_in_progress` are being written.
 
     Invariants: `entries[i].index == offset + i`; a `snapshot` ends just before `offset`. Storage
-    may hold other entries at these indexes (an earlier write): what is here is newer.
+    may hold other entries at these indexes (an earlier write): these are newer.
     """
 
     __slots__ = ("entries", "offset", "offset_in_progress", "snapshot", "snapshot_in_progress")

@@ -1,9 +1,9 @@
 """Permission checks of the API, before anything is proposed or read (rpc §9).
 
 Each check raises if the caller lacks the right, and returns the bytes that the request's header
-carries about the user (empty while authentication is off): what is replicated is asked about again
-at apply, from the entry's own bytes, so that every member decides alike. Linearizable reads are
-asked about when they are served, by the rights as they are then.
+carries about the user (empty while authentication is off). Replicated requests are checked again at
+apply, from the entry's own bytes, so that every member decides alike. Linearizable reads are asked
+about when they are served, by the rights as they are then.
 
 The node holds one of the two gates; turning authentication on or off swaps them.
 """
@@ -251,7 +251,7 @@ class Gate:
         self._owners.clear()
 
     def _may_empty_lease(self, who: Identity, lease: LeaseId) -> None:
-        """Require write access to the lease's keys, or ownership if it has none. etcd lets anybody
+        """Require write access to the lease's keys, or ownership if it has none. etcd lets any user
         end it, before the owner can attach a key."""
         if lease in self._lessor and not self._lessor.keys(lease) and not self._is_admin(who):
             raise errors.AUTH_PERMISSION_DENIED()

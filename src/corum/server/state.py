@@ -16,8 +16,8 @@ class Clock(Protocol):
 
 
 class NodeState:
-    """Read by every part of a node. The turn loop writes `now_ns`, `Leadership` who leads,
-    `CommittedEntries` what is applied, `DiskSpace` what is full."""
+    """Read by every part of a node. The turn loop writes `now_ns`, `Leadership` the leader,
+    `CommittedEntries` the applied index, and `DiskSpace` the flags for a full disk."""
 
     __slots__ = (
         "_raft",

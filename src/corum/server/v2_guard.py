@@ -2,8 +2,9 @@
 there.
 
 `corum.peer` reports the versions of the other members, from the headers of their streams and from
-`/version`. A member that was not heard of since this start might be such an etcd, too. Just after
-the start, or after it came on the list, requests wait until it is known; later they are refused.
+`/version`. A member that has not been in contact since this start might be such an etcd, too. Just
+after the start, or after it came on the list, requests wait until it is known; later they are
+refused.
 Two kinds are harmless: members that survived a v2 request since they published their address, and
 members that never started while the log holds v2 requests, because they would stop at those.
 """

@@ -1,7 +1,7 @@
 """Authentication on and off, rights that change, and users that work under them with tokens.
 
-Everybody else (`workload`, `cluster_workload`) shows a certificate of root's, so nothing changes
-for them but that a change of rights may refuse what was asked under the rights of before.
+All other clients (`workload`, `cluster_workload`) use root's certificate; they only notice that a
+change of rights may refuse a request in flight.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ class Conditions:
     wake_ns: int = WAKE_NS
     restart_ns: int = RESTART_NS
     skew: float = 0.0
-    """Clocks run up to so much faster or slower than time; a fraction."""
+    """The fraction by which clocks may run fast or slow."""
 
 
 CALM: Final = Conditions()
@@ -118,7 +118,7 @@ class Cluster:
         for machine in self.machines:
             machine.start()
 
-    # ---- who there is
+    # ---- machines
 
     @property
     def members(self) -> list[Machine]:

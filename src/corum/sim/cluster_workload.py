@@ -233,8 +233,8 @@ class ClusterWorkload(Workload):
             yield from self.adopt(client)
 
     def adopt(self, client: Client) -> Steps[bool]:
-        """Start the machines of members whose addition was not answered. Did the cluster say who
-        its members are?"""
+        """Start the machines of members whose addition was not answered. Returns whether the
+        cluster listed its members."""
         request = rpc.MemberListRequest(linearizable=True)
         listed: Operation = yield client.ask("Cluster/MemberList", request, 10 * NS_PER_S)
         is_current = listed.succeeded

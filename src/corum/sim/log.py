@@ -46,7 +46,7 @@ class Machine(Protocol):
         ...
 
     def stall(self, duration_ns: int) -> None:
-        """The loop itself is busy for so long."""
+        """Block the loop for this long."""
         ...
 
     def sync_fails(self) -> int:

@@ -32,7 +32,7 @@ from corum.versions import DEFAULT, EMULATED
 from corum.wal import Wal
 
 REMOVED_NS: Final = NS_PER_S
-"""A member that was removed stays so long."""
+"""A removed member stays this long."""
 LATE_NS: Final = 100 * NS_PER_MS
 """How late a message is that others overtake, typically."""
 NEVER_TWICE: Final = (MessageType.PROP,)

@@ -57,7 +57,7 @@ _INDEX = {path: number for number, (path, _) in enumerate(METHODS)}
 class SimulatedEtcd:
     """Members in a world of their own; the calls are those of `corum.Client`, without timeouts.
 
-    Each call goes to the leader, and waits for one that a majority hears. Methods that act on
+    Each call goes to the leader, and waits for one that reaches a majority. Methods that act on
     members are named as in `corum.LocalCluster`. Without a member's name they act on all.
     """
 
@@ -77,7 +77,7 @@ class SimulatedEtcd:
         return self.world.now_ns / NS_PER_S
 
     def advance(self, seconds: float) -> None:
-        """Let so much time pass. Everybody sleeps through all but the last seconds of it."""
+        """Let time pass. All members sleep through all but the last seconds of it."""
         duration_ns = int(seconds * NS_PER_S)
         if duration_ns > self._awake_ns:
             self.world.jump(duration_ns - self._awake_ns)

@@ -110,7 +110,7 @@ class Client:
     def ask(self, name: str, request: Any, patience_ns: int = 0) -> Later:
         """Call `name` (KV/Put); the process goes on with its Operation.
 
-        With `patience_ns` the client gives up after so long, and will never know.
+        With `patience_ns` the client gives up after that time, without learning the outcome.
         """
         world, path = self.world, f"/etcdserverpb.{name}"
         operation = Operation(self.name, name, request, world.ticket(), world.now_ns)

@@ -1,6 +1,6 @@
 """Records the changes of all members' v2 stores by index, and derives their state.
 
-`V2Record` hears of every change from every member and compares them: the same index must be the
+`V2Record` receives every change from every member and compares them: the same index must be the
 same change everywhere, after a restart from a `.snap` too. `V2Tree` is the key space that follows
 from these changes, written anew from etcd's documentation of its v2 API.
 """

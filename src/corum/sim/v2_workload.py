@@ -117,7 +117,7 @@ class V2Workload:
         return V2Request("PUT", key, self._text(), self._ttl(key), prev_exist=True)
 
     def renew(self) -> V2Request:
-        """Set a new TTL without a new value. Waiting clients do not hear of it."""
+        """Set a new TTL without a new value. Waiting clients are not notified."""
         key = self.world.dice.choice(MORTAL)
         ttl = str(self.world.between(1, 4))
         return V2Request("PUT", key, ttl=ttl, prev_exist=True, refresh=True)

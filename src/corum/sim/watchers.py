@@ -85,7 +85,7 @@ class WatchStream:
         read_ns: int,
         patience_ns: int = 0,
     ) -> None:
-        """`patience_ns`: leave the call after about so long and come back; 0: never."""
+        """`patience_ns`: leave the call after about this long and come back; 0: never."""
         self.world = world
         self.network = network
         self.name = name

@@ -134,7 +134,7 @@ class Fabric:
                 self.break_exchange(exchange)
 
     def died(self, host: Host, *, silent: bool) -> None:
-        """A process is gone. `silent`: the machine too, so nobody is told."""
+        """A process is gone. `silent`: the machine too, so no connection is closed."""
         for exchange in self._all():
             if host not in (exchange.client.host, exchange.server.host):
                 continue

@@ -78,7 +78,7 @@ class World:
         return True
 
     def run_for(self, duration_ns: int) -> None:
-        """Let so much time pass."""
+        """Let time pass."""
         self.run_until(lambda: False, duration_ns)
 
     def jump(self, duration_ns: int) -> None:
@@ -99,7 +99,7 @@ class World:
     # ---- chance
 
     def chance(self, probability: float) -> bool:
-        """True in so many of all cases."""
+        """Return True with this probability."""
         return probability > 0 and self.dice.random() < probability
 
     def between(self, low: int, high: int) -> int:

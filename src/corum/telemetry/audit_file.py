@@ -16,7 +16,7 @@ from typing import Final
 
 QUEUE_MAX: Final = 20_000
 GATHER_S: Final = 0.05
-"""Lines of so long a time are written together: a thread that wakes for each costs the loop."""
+"""Lines of this interval are written together: waking a thread for each would slow the loop."""
 CLOSE_S: Final = 5.0
 """How long a member that stops waits for its last lines."""
 FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC

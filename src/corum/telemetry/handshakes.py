@@ -10,7 +10,7 @@ from corum.values import TransportEvent
 def tell(say: Callable[..., None], port: str, event: TransportEvent) -> None:
     """Log a `HANDSHAKE_FAILED` event; `port` is "client" or "peer".
 
-    The transport tells of so many at once, and of a few each second from then on.
+    The transport reports a limited burst of failures, and then a few each second.
     """
     _, _, peer, reason, untold = event
     fields = {"remote-addr": peer.address, "server-name": peer.server_name or "", "error": reason}

@@ -29,7 +29,7 @@ from corum.values import JsonObject
 
 CURRENT_VERSION: Final = 2
 PIECE_CHARACTERS: Final = 64 * 1024
-"""About so much of the JSON is a string at a time."""
+"""The JSON is built in strings of about this size."""
 
 
 class Captured:
@@ -113,7 +113,7 @@ def capture(store: Store) -> Captured:
 def recover(store: Store, data: bytes) -> None:
     """Replace everything in `store`. Raises ValueError when `data` is not such a snapshot.
 
-    All waiters are removed: what happened in between is unknown, their clients start over.
+    All waiters are removed: the events in between are unknown, so their clients start over.
     """
     try:
         saved = deep_json.loads(data)

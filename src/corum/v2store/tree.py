@@ -47,7 +47,7 @@ def ttl_s(expire_ns: int, now_ns: int) -> int:
 class File(NodeView):
     """A value at a path. `expire_ns` 0 means permanent.
 
-    A file never changes: another one takes its place. So who has seen it may keep it.
+    A file never changes: another one takes its place. So readers may keep it.
     """
 
     __slots__ = ("children", "name", "parent")
@@ -164,7 +164,7 @@ class Tree:
     def find(self, path: str, index: int) -> Node:
         """The node at a clean path. Raises 100 (first missing part), 104 (a file on the way).
 
-        `index`: what the error reports as the store's index.
+        `index`: the store's index, for the error.
         """
         node: Node = self.root
         names = iter(path.split("/"))

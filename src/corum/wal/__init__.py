@@ -1,6 +1,6 @@
 """The durable log: etcd's WAL and `.snap` files, byte for byte.
 
-In: hard states, entries and snapshots of Raft. Out: bytes that somebody else writes (the
+In: hard states, entries and snapshots of Raft. Out: bytes that are written elsewhere (the
 transport's log thread, or the caller), so that group commit runs off the loop; and, after a
 restart, the log. Invariants: nothing is written behind a gap; synced records are found again, or
 the start is refused.

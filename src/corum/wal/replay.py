@@ -89,7 +89,7 @@ def replay(
 ) -> Replay:
     """Read and check `segments`. Raises WalTorn, WalCorrupt, SnapshotNotFound.
 
-    `forgive_torn`: what is before a torn last write, for those who will not append to the log.
+    `forgive_torn`: ignore a torn last write; only for callers that will not append.
     """
     reader = _Reader(start)
     crc, end = 0, 0

@@ -15,7 +15,7 @@ from corum.pb.wire import BYTES, FIXED32, FIXED64, VARINT, read_varint
 LIGHT_BYTES: Final = 4_096
 """Shorter messages are cheap, whatever is in them."""
 NESTED_SHARE: Final = 16
-"""A transaction with all that is nested in it has at most so many times --max-txn-ops operations
+"""A transaction with all that is nested in it has at most this many times --max-txn-ops operations
 (etcd bounds each list by itself)."""
 DEPTH_MAX: Final = 128
 """Levels of nested transactions; etcd's default --max-txn-ops allows no more."""

@@ -7,7 +7,7 @@ reads older keys from this member's applied state. That state contains the waite
 therefore all older ones.
 
 A recipe is a generator that yields the steps it waits for; `Errand` walks it. When the client goes
-away, the recipe is told so at its next step and cleans up. All refusals are Unknown, as etcd's.
+away, the recipe is notified at its next step and cleans up. All refusals are Unknown, as etcd's.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Refuses foreign origins and host names on the client port, before a request is handled.
 
 Programs are treated as by etcd. A browser is refused when it asks for a page of another origin
-(`--cors`), or by a name that somebody else may have pointed at this member (`--host-whitelist`).
+(`--cors`), or by a name that an outsider may have pointed at this member (`--host-whitelist`).
 docs/operating/security.md has the rules.
 """
 

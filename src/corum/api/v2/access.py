@@ -196,7 +196,7 @@ class Access:
         """A client went away."""
         self._open.discard(call)
 
-    # ---- who calls
+    # ---- authentication
 
     def _identify(
         self, call: int, headers: dict[str, str], peer: Peer | None, known: Known

@@ -68,7 +68,8 @@ class Keys:
         body: bytes,
         peer: Peer | None,
     ) -> None:
-        """One request; `path` still has its escapes. A long body is read for somebody only."""
+        """One request; `path` still has its escapes. A long body is parsed only after
+        authentication."""
         if verb not in VERBS:
             self._front.answer(call, wrong_verb(*VERBS))
         elif len(body) > LIGHT_BYTES and self._node.auth.gate.enabled:

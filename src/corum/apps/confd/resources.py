@@ -31,10 +31,11 @@ class ResourceError(Exception):
 class Resource:
     """One `[template]`: which keys go through which template into which file.
 
-    keys: absolute, with the prefix. prefix: what templates do not see of them. mode, uid, gid: None
-    leaves what the file has. each: a directory of keys; one file for each name in it, which is the
-    template's dot, also in `dest`. prune: files of that pattern without a name are deleted.
-    spacing_ns: at least so long between two renderings. debounce_ns: keys must rest before one.
+    keys: absolute, with the prefix. prefix: the part of the keys that is hidden from templates.
+    mode, uid, gid: None leaves what the file has. each: a directory of keys; one file for each name
+    in it, which is the template's dot, also in `dest`. prune: files of that pattern without a name
+    are deleted.
+    spacing_ns: the shortest time between two renderings. debounce_ns: keys must rest before one.
     """
 
     name: str

@@ -44,7 +44,7 @@ class Holder:
         self._complaint = ""
 
     def hold(self, pause: Callable[[float], bool], held: Callable[[], None]) -> None:
-        """Until `pause`, which waits for so many seconds, is true. `held` is told the first time.
+        """Runs until `pause(seconds)` returns True. `held` is called after the first registration.
 
         Raises ClientError for what no waiting heals, as long as the key was never written.
         """

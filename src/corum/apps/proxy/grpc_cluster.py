@@ -1,7 +1,7 @@
 """MemberList as the gRPC proxy answers it: proxies instead of members.
 
 Proxies that share a `--resolver-prefix` register below it, each with a lease that it renews, and
-clients that ask one for members hear of all. The keys are those of Go's `naming/endpoints`.
+clients that ask one for members get all of them. The keys are those of Go's `naming/endpoints`.
 """
 
 from __future__ import annotations

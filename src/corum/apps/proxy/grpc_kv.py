@@ -1,6 +1,6 @@
 """The KV service of the gRPC proxy: answers to serializable ranges are kept, all else passes.
 
-Until somebody asks for a serializable range nothing is kept and no message is looked into.
+Nothing is cached or decoded until the first serializable range.
 """
 
 from __future__ import annotations

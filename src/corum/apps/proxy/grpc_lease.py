@@ -21,7 +21,7 @@ WAITING_MAX: Final = 100_000
 """Renewals on one stream that a member has not answered."""
 REOPEN_NS: Final = 100 * NS_PER_MS
 GIVE_UP_NS: Final = 5 * NS_PER_S
-"""No member has answered for so long: clients shall look elsewhere."""
+"""After this long without an answer from any member, clients are sent elsewhere."""
 _BROKEN: Final = ("error reading from server", "transport is closing", "the connection is draining")
 
 

@@ -28,7 +28,7 @@ ANSWERS_MAX: Final = 8  # of one key: whole, without value, only counted, ...
 ANSWER_BYTES_MAX: Final = 128 << 10
 AFTER_REVOKE_NS: Final = 2 * NS_PER_S  # as etcd: the other one may have more to write
 AFTER_FAILURE_NS: Final = 10 * NS_PER_S
-"""A write whose fate is unknown may be carried out so much later."""
+"""A write with an unknown outcome may still be applied this much later."""
 REVOKE: Final = b"REVOKE"
 RANGE: Final = "/etcdserverpb.KV/Range"
 TXN: Final = "/etcdserverpb.KV/Txn"

@@ -14,7 +14,7 @@ from random import Random
 from typing import Final
 
 SMALL_CHANCE: Final = 100
-"""One connection in so many goes to members without weight while others have one."""
+"""One connection in this many goes to members without weight while others have one."""
 
 
 class Target:

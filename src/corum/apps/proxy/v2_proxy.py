@@ -94,7 +94,7 @@ class ProxyRuntime:
         self.failure: BaseException | None = None
         listen(self._transport)
 
-    # ---- who there is
+    # ---- members
 
     def _load(self) -> list[str]:
         try:

@@ -87,7 +87,7 @@ class Writers:
     def run(self, allowed: Callable[[float], int], end_s: float, total: int) -> float:
         """Put until `end_s` seconds or `total` puts; seconds it took.
 
-        allowed: how many puts may have been begun after so many seconds.
+        allowed: gives the number of puts that may have begun after a time in seconds.
         """
         begin = monotonic()
         asyncio.run(self._run(allowed, begin, end_s, total))

@@ -1,6 +1,6 @@
 """The table of all commands of etcdctl, with their flags and the functions behind them.
 
-Only data: what a command does is imported when it is run.
+Only data: a command's code is imported when it runs.
 """
 
 from __future__ import annotations

@@ -160,8 +160,8 @@ class Api:
     ) -> Answer:
         """The answer of the first endpoint that gives one. Raises ApiError, Unavailable.
 
-        form: body of key writes; document: JSON body; wait: a long poll, without time limits;
-        once: what may have arrived is not sent again, as its answer would mean something else.
+        form: body of key writes; document: JSON body; wait: a long poll, without time limits; once:
+        a request that may have arrived is not sent again, as its answer would mean something else.
         """
         target = quote(path, safe="/:@!$&'()*+,;=~") + (
             f"?{urlencode(sorted(query.items()))}" if query else ""

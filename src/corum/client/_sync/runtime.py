@@ -311,7 +311,7 @@ class Stream:
         return message
 
     def cancel(self) -> None:
-        """Give the call up; nothing more arrives, who waits gets RpcError 1."""
+        """Cancel the call; waiting callers get RpcError 1."""
         self._network.forget(self._call)
         self._transport.cancel(self._call)
         self.ended(RpcError(1, "canceled"))

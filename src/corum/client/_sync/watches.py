@@ -2,8 +2,8 @@
 """All watches of a session on one stream of its cluster.
 
 The server numbers watches in the order in which they are asked for, so an answer "created" belongs
-to the oldest request without one. When the stream breaks, each watch is told so and joins the next
-stream itself, from the revision that it has not seen; nobody is needed to keep idle watches alive.
+to the oldest request without one. When the stream breaks, each watch is notified and joins the next
+stream itself, at its first missing revision. Idle watches need no background task.
 """
 
 from __future__ import annotations

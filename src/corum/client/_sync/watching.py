@@ -33,8 +33,8 @@ KEPT_BYTES_MAX = 64 * 1024 * 1024  # not read yet, of one watch
 class Watching:
     """An iterator of watch responses. `close` ends it, from any thread in the synchronous form.
 
-    Yields responses with events, and such without events where only progress is told. Raises
-    Compacted, WatchCanceled, or what the server refused the stream with.
+    Yields responses with events, and progress notifications without any. Raises Compacted,
+    WatchCanceled, or what the server refused the stream with.
     """
 
     def __init__(self, session: Session, state: WatchState) -> None:

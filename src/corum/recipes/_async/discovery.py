@@ -69,8 +69,8 @@ class AsyncRegistration:
 class AsyncServices:
     """The instances of a service, current without asking. Use it as a context manager.
 
-    Guarantees: what `pick` gives was registered in the newest state that this process knows; it is
-    behind the cluster by a message, and a dead instance stays for up to its session's TTL. So a
+    Guarantees: the result of `pick` was registered in the newest state that this process knows; it
+    is behind the cluster by a message, and a dead instance stays for up to its session's TTL. So a
     request can fail: `avoid` the instance then and pick another one.
     """
 

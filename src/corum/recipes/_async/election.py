@@ -60,7 +60,7 @@ class AsyncElection:
             raise NotHeld("not the leader any more")
 
     async def resign(self) -> None:
-        """Let another one lead. Nothing happens to who does not lead."""
+        """Let another one lead. It has no effect on a candidate that does not lead."""
         with self._guard:
             place, self._place = self._place, None
         if place is not None:

@@ -126,7 +126,7 @@ class AsyncMirror:
         """The first true thing that `look` finds in a state. Raises TimeoutError.
 
         `look` is called for the present state and after changes; it must be quick and not wait.
-        `what` it looks for is told by the error.
+        The error names `what`.
         """
         deadline = Deadline(timeout_s, f"{what} of {shown(self.prefix)}")
         while True:

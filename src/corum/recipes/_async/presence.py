@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 class AsyncPresence:
     """One key under a session's lease. Use it as a context manager, or `announce` and `withdraw`.
 
-    Guarantees: when the session ends the key goes, unless somebody else has taken it over: of two
-    who announce the same key the later one has it, so a restarted process need not wait until its
-    predecessor has expired; and the predecessor's `withdraw` does not touch it.
+    Guarantees: when the session ends the key goes, unless another process has taken it over. The
+    later of two announcements wins, so a restarted process need not wait until its predecessor has
+    expired; and the predecessor's `withdraw` does not touch it.
     """
 
     def __init__(self, session: AsyncSession, key: Bytes, content: Bytes = b"") -> None:

@@ -29,7 +29,7 @@ class AsyncSignal:
     Guarantees: `wait(after)` gives the first notice after a revision, also if it came before the
     call; so a waiter that passes on the revision of its last notice sees all of them, in order,
     over restarts of its own and broken connections. When it was away so long that notices have
-    been compacted away, Compacted is raised. Nobody knows who has heard a notice.
+    been compacted away, Compacted is raised. The sender does not learn which waiters got a notice.
     """
 
     def __init__(self, client: AsyncClient, name: Bytes) -> None:

@@ -30,9 +30,9 @@ async def atomically(
 ) -> T:
     """Run `work` until an attempt is committed, and return that attempt's result.
 
-    Guarantees: what `work` wrote happens in one revision, and only if others have not done
-    meanwhile what `isolation` forbids; else `work` is run again. Nothing blocks: of transactions
-    in conflict one always gets through. An exception in `work` ends it without writing anything.
+    Guarantees: the writes of `work` happen in one revision, and only if no concurrent change
+    violates `isolation`; otherwise `work` runs again. Nothing blocks: of transactions in conflict
+    one always gets through. An exception in `work` ends it without writing anything.
     Does not guarantee fairness; and when the answer to the commit is lost (Unavailable,
     DeadlineExceeded) it is not known whether it took place, so it is not repeated.
 

@@ -60,7 +60,7 @@ class Barrier:
 class DoubleBarrier:
     """`count` participants begin together and end together.
 
-    Guarantees: `enter` returns when `count` have entered, `leave` when all who are still alive have
+    Guarantees: `enter` returns when `count` have entered, `leave` when all live participants have
     called it. A participant that dies does not hold the others up for longer than its session's
     TTL. A participant that dies before all have entered must be replaced, or the others keep
     waiting.

@@ -126,7 +126,7 @@ class PriorityQueue(_Takable):
     Guarantees: an item is given to one consumer, at most once, and outlives its producer. An item
     is lost if its consumer dies after taking it.
     Keys are `<name>/<priority, 5 digits>/<number, 16 digits>`; the numbers are given under a key
-    `__<name>/<priority>` that stays, so that they do not begin anew while somebody is putting.
+    `__<name>/<priority>` that stays, so that they do not restart during a put.
     """
 
     def put(self, item: Bytes, priority: int = 0) -> int:

@@ -24,7 +24,7 @@ def me() -> int:
 
 
 class Bell:
-    """Wakes everybody who waits for something to have changed.
+    """Wakes all threads that wait for a change.
 
     Read `rings` before looking at the thing and give it to `wait`: no ring between is missed.
     """

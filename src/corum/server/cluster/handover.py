@@ -68,8 +68,8 @@ class Handover:
             self._finish(leader)
 
     def removed(self) -> None:
-        """This member's removal was applied. A follower was told of it by a leader, who knows; a
-        leader may be the only one who knows."""
+        """This member's removal was applied. A follower learned it from a leader, but a leader may
+        be the only member that knows."""
         if self._state.is_leader and self._members.voters:
             self._unheard_until_ns = self._state.now_ns + UNHEARD_NS
 

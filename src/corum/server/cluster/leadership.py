@@ -71,8 +71,8 @@ class Leadership:
     def look(self) -> None:
         """Space on the disk has run out, or there is some again.
 
-        A member of several that keeps silent for want of space has no leader and is none, and its
-        clients are told so. Afterwards Raft's own view applies again.
+        A member that is silent for lack of space reports to its clients that there is no leader.
+        Afterwards Raft's own view applies again.
         """
         state = self._state
         silent = state.log_full or state.backend_full

@@ -95,7 +95,7 @@ class Reconfiguration:
 
     def heard_of(self, entries: Sequence[Entry]) -> None:
         """These wait to be proposed. A leader that is to be removed hands over first, as once it is
-        removed it hears of no successor (diss. §4.2.2): what others still send it would be lost.
+        removed it learns of no successor (diss. §4.2.2): messages sent to it would be lost.
         """
         changes = [entry for entry in entries if entry.type]
         if not changes or not self._state.is_leader:

@@ -1,11 +1,10 @@
 """A leader's snapshot takes the place of everything this member holds (peer-wire §3).
 
-By the time Raft hears of it, the database that came with it has been made into a backend beside the
-one in use. Commits pause while Raft decides; if it wants the snapshot, the `.snap` file and the
-log's record come first. When both are durable, and not before (or the backend would be ahead of the
-log after a crash), the backends change places, and every part of the node starts over from the new
-one. After a crash in between, the next start finds the received database and finishes the
-installation.
+By the time Raft gets it, the database that came with it has been made into a backend beside the one
+in use. Commits pause while Raft decides; if it wants the snapshot, the `.snap` file and the log's
+record come first. When both are durable, and not before (or the backend would be ahead of the log
+after a crash), the backends change places, and every part of the node starts over from the new one.
+After a crash in between, the next start finds the received database and finishes the installation.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Waiting for keys to change, for the server's locks and elections.
 
-Changes are reported in order, at the end of each applied batch. Nothing is queued: a listener hears
+Changes are reported in order, at the end of each applied batch. Nothing is queued: a listener gets
 one change, and can listen again from within its callback.
 """
 

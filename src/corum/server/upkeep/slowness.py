@@ -70,7 +70,7 @@ class Slowness:
             self._world.leaderless()
 
     def heartbeat(self, late_ns: int) -> None:
-        """A leader's heartbeat left so long after its time; one interval is granted."""
+        """Record how late a leader's heartbeat was; one interval is tolerated."""
         if late_ns <= self._tick_ns:
             return
         self.late_heartbeats_total += 1

@@ -273,8 +273,8 @@ class Applier:
         """One round for all changes: it costs little more than one for the first of them.
 
         After a round of many messages there is a pause of about the time that their readers need:
-        what changes meanwhile comes in one message each, or they would never keep up. Call this
-        before adding or removing a watcher.
+        each then gets the changes of the pause in one message, or they would never keep up. Call
+        this before adding or removing a watcher.
         """
         if self._changes:
             changes, self._changes, self._heard = self._changes, [], 0

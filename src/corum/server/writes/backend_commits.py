@@ -57,7 +57,8 @@ class Commits:
 
     @property
     def backlogged(self) -> bool:
-        """Is so much pending beside the batch that is being written that proposals should wait?"""
+        """Whether proposals should wait, because too many writes are pending behind the running
+        commit."""
         pending_max = BACKLOG_BATCHES * self._operations_max
         is_held = self.in_flight or self._backend.unfinished is not None
         return is_held and self._backend.pending_operations > pending_max
