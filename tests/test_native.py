@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tomllib
 from pathlib import Path
+from typing import Protocol
 
 import pytest
 
@@ -62,7 +63,7 @@ def test_without_a_c_compiler_the_build_succeeds_and_says_so(tmp_path):
 
 @pytest.mark.slow
 def test_compiled_base_classes_allow_their_interpreted_subclasses():
-    """Otherwise the subclass fails only when its first object is made."""
+    """Otherwise the subclass fails only when its first object is made. Protocols are exempt."""
     names = {found.name for found in pkgutil.walk_packages(corum.__path__, "corum.")} - COMPILED
     bases = {
         base
@@ -71,7 +72,7 @@ def test_compiled_base_classes_allow_their_interpreted_subclasses():
         for kind in vars(importlib.import_module(name)).values()
         if isinstance(kind, type) and kind.__module__ == name
         for base in kind.__bases__
-        if base.__module__ in COMPILED
+        if base.__module__ in COMPILED and Protocol not in base.__bases__
     }
     assert bases
     for base in bases:

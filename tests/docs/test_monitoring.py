@@ -16,7 +16,7 @@ import yaml
 from corum import Client
 from corum.errors import NO_SPACE
 from support.clusters import Cluster
-from support.waiting import until
+from support.waiting import fill_quota, until
 
 FOLDER = Path(__file__).resolve().parents[2] / "docs" / "operating" / "monitoring"
 NAME = re.compile(r"\b(?:etcd|corum|grpc_server|process)_\w+")
@@ -68,7 +68,7 @@ def test_every_metric_that_is_asked_for_is_there(
         member.wait_ready(timeout_s=60)
     first = members[0]
     with Client(first.endpoint) as client, pytest.raises(NO_SPACE):
-        fill(client)
+        fill_quota(client)
     wanted = {name for expression in expressions() for name in NAME.findall(expression)}
     assert len(wanted) > 20
 
@@ -77,9 +77,3 @@ def test_every_metric_that_is_asked_for_is_there(
         return wanted - set(re.findall(r"^(\w+)[ {]", text, re.M))
 
     until(lambda: not missing(), lambda: f"no samples of {missing()}")
-
-
-def fill(client: Client) -> None:
-    """Write more than the quota allows."""
-    for number in range(100):
-        client.put(f"k{number}", b"x" * 50_000)

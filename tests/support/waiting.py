@@ -46,6 +46,11 @@ def keys(client: corum.Client, name: str) -> list[bytes]:
     return [kv.key for kv in found]
 
 
+def fill_quota(client: corum.Client) -> None:
+    """Write until the member refuses. It notices its size only at a commit, every 100 ms."""
+    until(lambda: client.put("filler", bytes(50_000)) is None, "the quota is never reached")
+
+
 def run(work: Coroutine[Any, Any, Any]) -> None:
     """A test of the asynchronous half."""
     asyncio.run(asyncio.wait_for(work, WAIT_S))

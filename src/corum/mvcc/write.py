@@ -299,7 +299,9 @@ def put_alone(
     main = reads.revision + 1
     stored = stored_key(main, 0)
     short = len(key) <= schema.KEY_SIZE_MAX
-    old = known[key] if key in known else reads.record(key) if short else None
+    if reads.unfinished is not None:
+        reads.settle(key, b"")
+    old = known[key] if key in known else buckets.current.get(key) if short else None
     # a long key, or a deleted one, needs the general path
     if not short or (old is not None and old[DEAD]):
         write = Write(store, listed=True)

@@ -13,6 +13,7 @@ from corum.client.errors import ClientError
 from support import servers
 from support.certificates import Authority
 from support.clusters import Cluster
+from support.waiting import fill_quota
 
 pytestmark = [pytest.mark.process]
 
@@ -23,12 +24,6 @@ def look(endpoints: str, *words: str) -> tuple[int, dict[str, dict[str, Any]]]:
     result = CliRunner().invoke(doctor, words, env={"ETCDCTL_USER": ""})
     found = json.loads(result.output)["findings"]
     return result.exit_code, {one["topic"]: one for one in found}
-
-
-def fill(client: Client) -> None:
-    """Write more than the quota allows."""
-    for number in range(100):
-        client.put(f"k{number}", b"x" * 50_000)
 
 
 @pytest.mark.compat
@@ -59,7 +54,7 @@ def test_a_full_database_is_found(
     program = request.getfixturevalue(kind)
     with servers.running(program, tmp_path, f"--quota-backend-bytes={1 << 20}") as server:
         with Client(server.endpoint) as client, pytest.raises(ClientError, match="space exceeded"):
-            fill(client)
+            fill_quota(client)
         status, found = look(server.endpoint)
     assert status == 4
     assert "NOSPACE" in found["alarm"]["fact"]

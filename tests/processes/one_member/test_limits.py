@@ -11,6 +11,7 @@ from support import servers
 from support.build import compare, delete, get, put, txn, watch
 from support.pair import masked
 from support.rpc import Client, Refused
+from support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -74,11 +75,12 @@ def fill_up(program: servers.Program, folder: Path) -> list[Any]:
         servers.running(program, folder, f"--quota-backend-bytes={quota}") as server,
         Client(server.endpoint) as client,
     ):
-        for _ in range(100):
+        for _ in range(1_000):
             answer = client.call("KV/Put", put("big", b"x" * 1_000_000))
             if isinstance(answer, Refused):
                 told.append(answer)
                 break
+        until(lambda: alarms(client))
         told.append(client.call("KV/Put", put("small", "1")))
         told.append([alarm.alarm for alarm in alarms(client)])
         told.append(server.http("GET", "/health")[0])
