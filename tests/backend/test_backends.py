@@ -428,7 +428,9 @@ def test_a_worker_frees_the_file_that_was_defragmented(tmp_path: Path) -> None:
         backend.defragmented(job)
         assert S_IMODE(path.stat().st_mode) == mode
         assert old.st_ino in open_files()
+        assert f"{path} (deleted)" in Path("/proc/self/maps").read_text()
         job.free()
+        assert f"{path} (deleted)" not in Path("/proc/self/maps").read_text()
         assert old.st_ino not in open_files()
     backend.close()
 

@@ -195,9 +195,10 @@ class _DefragmentJob:
     def free(self) -> None:
         if self._old is not None:
             if self.is_old_unused:
-                self._env.close()
                 with suppress(OSError):  # closing frees the rest
                     paced_files.free(self._old)
+                # Last, because unmapping all pages at once stops the other threads.
+                self._env.close()
             os.close(self._old)
             self._old = None
 
