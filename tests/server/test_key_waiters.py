@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from corum.pb import rpc
 from corum.server.reads.key_waiters import Change, Listeners
+from corum.server.writes import operations as op
+from support.lone_node import Lone
 
 
 @pytest.fixture
@@ -59,3 +62,16 @@ def test_a_dropped_ear_hears_nothing(listeners: Listeners) -> None:
     listeners.drop(gone)
     listeners.tell([change(1, b"k")])
     assert heard == ["here"]
+
+
+def test_a_compaction_in_the_same_batch_hides_no_change() -> None:
+    """Otherwise a client would wait for ever for a lock that was released."""
+    member, changes = Lone(), []
+    member.propose(op.PUT, rpc.PutRequest(key=b"lock"))
+    applier = member.node.applier
+    applier.listen(b"lock", 2, changes.append)
+    applier.begin_batch()
+    applier.delete_range(rpc.DeleteRangeRequest(key=b"lock"))
+    applier.compaction(rpc.CompactionRequest(revision=2))
+    applier.end_batch()
+    assert changes == [(3, b"lock", None)]

@@ -15,7 +15,7 @@ from corum.mvcc.txn import plan_of
 from corum.mvcc.write import put_alone
 from corum.pb import rpc
 from corum.server.writes import operations as op
-from corum.server.writes.apply import Deferred
+from corum.server.writes.apply import MANY_MESSAGES, Deferred
 from corum.sim.__main__ import run
 from support.lone_node import Lone
 
@@ -81,6 +81,22 @@ def test_a_watcher_gets_a_deletion_in_one_response_while_puts_go_on():
     found = [(event.kv.key, event.prev_kv.value) for event in deletion.events]
     assert found == [(b"k/%05d" % n, b"v") for n in range(MANY)]
     assert [event.kv.mod_revision for event in puts.events] == list(range(4, 18))
+
+
+@pytest.mark.parametrize("start_revision", [0, 3])
+def test_a_deletion_during_a_pause_of_notifications_reaches_watchers_whole(start_revision):
+    member = filled()
+    watch = member.node.watch
+    for stream in (1, 2):
+        watch.open(stream, 0, 1 << 60)
+    for _ in range(MANY_MESSAGES):
+        watch.create(2, b"other")
+    member.propose(op.PUT, rpc.PutRequest(key=b"other"))  # the pause begins
+    watch.create(1, b"k/", b"k0", start_revision=start_revision)
+    member.propose(op.DELETE_RANGE, DELETE)
+    member.turn(50)
+    sent = [data for stream, data in member.transport.sent if stream == 1]
+    assert [len(rpc.WatchResponse.FromString(data).events) for data in sent] == [MANY]
 
 
 def test_reads_of_its_keys_wait_for_a_deletion_and_others_do_not():

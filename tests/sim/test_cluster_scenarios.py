@@ -182,6 +182,23 @@ def test_a_member_that_dies_while_it_gets_a_snapshot_gets_it_again(effect: str, 
     assert scene.get(b"k", at=behind) == b"29"
 
 
+def test_a_snapshot_wakes_the_waiters_of_locks_and_elections() -> None:
+    scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
+    behind, keys, changes = scene.followers[0], (b"released", b"changed", b"held"), []
+    for key in keys:
+        scene.put(key, b"", at=behind)
+    for key in (*keys, b"election/", b"empty/"):
+        behind.node.applier.listen(key, 4, changes.append, whole=key in keys)
+    scene.cut_off(behind)
+    scene.ask(scene.leader, "KV/DeleteRange", rpc.DeleteRangeRequest(key=b"released"))
+    for key in (b"election/b", b"election/a", *[b"changed"] * 30):
+        scene.put(key, b"v")
+    scene.heal()
+    scene.converge()
+    exists = {key: stored is not None for _, key, stored in changes}
+    assert exists == {b"released": False, b"changed": True, b"election/b": True}
+
+
 def test_a_member_without_room_for_a_database_that_it_has_to_take_over_starts_later() -> None:
     """Each start fails until there is free space."""
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)

@@ -303,7 +303,8 @@ class WatchHub:
     def leave_behind(self, start: bytes, end: bytes | None) -> None:
         """Let the watchers of [start, end) read the coming changes from the store.
 
-        Call it before the `notify` of a deletion that does not list all its keys.
+        Call it for a deletion that does not list all its keys; `notify` must follow before the next
+        `sync_slice`.
         """
         for group in self._index.overlapping(start, end):
             for watcher in (*group.plain, *(group.special or ())):
@@ -327,8 +328,7 @@ class WatchHub:
         except LongRevision as long:
             if long.revision <= self.revision:
                 self._begin_long(long.revision, out)
-                return out
-            changes = ()
+            return out
         high = changes[-1][0] if changes else self.revision
         assert high >= first.next, f"changes since {first.next} end at {high}"
         if high > self.revision:  # the store is ahead of `notify`, which will bring the rest

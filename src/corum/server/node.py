@@ -337,6 +337,7 @@ class Node:
             contents=contents,
             store=store,
             watch=self.watch,
+            listeners=self.applier.listeners,
             v2=self.v2,
             commits=self.commits,
             defragmentation=self.defragmentation,

@@ -19,6 +19,7 @@ from corum.raft import Message, RaftError, RawNode, Snapshot
 from corum.server.cluster.cluster_version import Versions
 from corum.server.contents import Contents
 from corum.server.ports import SnapshotKeeper
+from corum.server.reads.key_waiters import Listeners
 from corum.server.state import NodeState
 from corum.server.upkeep.compactions import Compactions
 from corum.server.upkeep.maintenance import Defragmentation
@@ -48,6 +49,7 @@ class Installation:
     contents: Contents
     store: Store
     watch: WatchHub
+    listeners: Listeners
     v2: V2
     commits: Commits
     defragmentation: Defragmentation
@@ -115,3 +117,4 @@ class Installation:
         about = {"incoming-leader-snapshot-index": snapshot.index}
         world.transition("info", "applied snapshot", **about)
         self.versions.leader_changed()
+        self.listeners.restored(self.store.reads)

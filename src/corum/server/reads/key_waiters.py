@@ -7,10 +7,11 @@ one change, and can listen again from within its callback.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
-Change: TypeAlias = tuple[int, bytes, bytes | None]
-"""(revision, key, stored KeyValue or None for a delete)."""
+from corum.mvcc.reads import ASCEND, BY_CREATE, RangeOptions, ReadView
+from corum.mvcc.revision import Change, key_of
+from corum.mvcc.watch_ranges import prefix_end
 
 
 class LongCall(Protocol):
@@ -82,6 +83,16 @@ class Listeners:
                     self.drop(ear)
                     ear.heard(change)
 
+    def restored(self, reads: ReadView) -> None:
+        """Report the changes that came with a snapshot, which are in no batch."""
+        for ear in [
+            ear for ears in (*self._keys.values(), *self._folders.values()) for ear in ears
+        ]:
+            change = _missed(ear, reads)
+            if change is not None:
+                self.drop(ear)
+                ear.heard(change)
+
     def _of(self, key: bytes) -> list[Ear]:
         found = list(self._keys.get(key, ()))
         if self._folders:
@@ -90,3 +101,18 @@ class Listeners:
                 found += self._folders.get(key[: at + 1], ())
                 at = key.find(b"/", at + 1)
         return found
+
+
+def _missed(ear: Ear, reads: ReadView) -> Change | None:
+    """Derive a change from the present state, since the history may be compacted.
+
+    Listeners wait for a key that existed, or for the first key of an empty folder.
+    """
+    if not ear.whole:
+        oldest = RangeOptions(limit=1, sort_order=ASCEND, sort_target=BY_CREATE)
+        kvs = reads.range(ear.key, prefix_end(ear.key), oldest).kvs
+        return (reads.revision, key_of(kvs[0]), kvs[0]) if kvs else None
+    now = reads.describe(ear.key)
+    if not 0 < now.create_revision <= ear.after:
+        return reads.revision, ear.key, None
+    return (now.mod_revision, ear.key, reads.get(ear.key)) if now.mod_revision > ear.after else None

@@ -122,6 +122,8 @@ class Applier:
         """Applied changes that watchers have not received yet."""
         self._heard = 0
         """The number of them that the listeners have received."""
+        self._unheard: list[Change] = []
+        """Changes that watchers got in the middle of a batch, and listeners get at its end."""
         self.tell_at_ns = 0
         """The earliest time of the next notification."""
         self.granted_total = 0
@@ -231,6 +233,7 @@ class Applier:
         self._changes += write.end()
         for deletion in write.unlisted:
             self.watch.leave_behind(deletion.start, deletion.end)
+            self.tell_at_ns = 0  # a watcher that caught up during a pause would miss the keys
         for key, _, lease in write.lease_changes:
             if lease:
                 self.lessor.attach(LeaseId(lease), key)
@@ -250,9 +253,9 @@ class Applier:
 
     def end_batch(self) -> None:
         """Report the changes of the batch to watchers and listeners."""
-        if not self._changes:
+        if not self._changes and not self._unheard:
             return
-        fresh = self._changes[self._heard :]
+        fresh, self._unheard = self._unheard + self._changes[self._heard :], []
         self._heard = len(self._changes)
         if self.watchers_due:
             self.tell_watchers()
@@ -277,6 +280,7 @@ class Applier:
         this before adding or removing a watcher.
         """
         if self._changes:
+            self._unheard += self._changes[self._heard :]
             changes, self._changes, self._heard = self._changes, [], 0
             told = self.watch.notify(self.store.revision, changes)
             self._out.messages += told
