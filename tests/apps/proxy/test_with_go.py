@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 import subprocess
 from collections.abc import Iterator
@@ -173,10 +174,11 @@ def test_words_of_etcdctl(both: Both) -> None:
 
 
 def test_a_snapshot(both: Both) -> None:
-    """Bytes of the database and its hash: as long as the server's own."""
-    sizes = [sum(len(part.blob) for part in client.snapshot()) for client in both.clients]
-    assert sizes[1] > 10_000
-    assert sizes[0] == sizes[1]
+    """The database arrives whole. Its size differs between servers with the timing of commits."""
+    for client in both.clients:
+        data = b"".join(part.blob for part in client.snapshot())
+        assert len(data) > 10_000
+        assert hashlib.sha256(data[:-32]).digest() == data[-32:]
 
 
 def test_pages(both: Both) -> None:
