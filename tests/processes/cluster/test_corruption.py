@@ -74,7 +74,8 @@ def test_a_damaged_member_is_found(cluster: Cluster, our_program: Program, how: 
     gate = "--feature-gates=CompactHashCheck=true"
     flags = [how, gate] if "compact" in how else [how]
     victim = three(cluster, our_program, *flags)
-    victim.start()
+    victim.spawn()
+    until(lambda: victim.healthy() or '"CORRUPT"' in victim.log())  # the alarm may come first
     leader = cluster.leader()
     member = call(victim, "maintenance/status", {})["header"]["member_id"]
     with Client(leader.endpoint) as client:
