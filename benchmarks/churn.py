@@ -30,21 +30,21 @@ FLAGS = ("--quota-backend-bytes=17179869184", "--max-txn-ops=128")
 
 
 class Churn:
-    """The keys of one fresh server, and the dice that choose their values."""
+    """The keys of one fresh server, and the rng that choose their values."""
 
     def __init__(self, client: corum.Client, keys: int, rewrites: int) -> None:
         self.client = client
         self.names = [b"registry/%08d" % number for number in range(keys)]
         self.rewrites = rewrites
-        self.dice = random.Random(1)
+        self.rng = random.Random(1)
 
     def write_all(self) -> int:
         """Write each key once, in a new order; return the last revision."""
-        self.dice.shuffle(self.names)
+        self.rng.shuffle(self.names)
         revision = 0
         for first in range(0, len(self.names), TXN_PUTS):
             puts = [
-                requests.put(name, self.dice.randbytes(self.dice.randint(*VALUE_BYTES)))
+                requests.put(name, self.rng.randbytes(self.rng.randint(*VALUE_BYTES)))
                 for name in self.names[first : first + TXN_PUTS]
             ]
             revision = self.client.txn(success=puts, timeout_s=LONG_S).header.revision

@@ -39,7 +39,7 @@ def member(
     storage.apply_snapshot(Snapshot(1, 1, ConfState(voters)))
     config = Config(
         id=ident,
-        dice=random.Random(ident),
+        rng=random.Random(ident),
         applied=1,
         uncommitted_bytes_max=GIB,
         async_storage_writes=pipelined,

@@ -42,7 +42,7 @@ CORES: Final = (
 IMPURE: Final = frozenset(
     ("time", "random", "asyncio", "threading", "socket", "os", "subprocess", "select", "secrets")
 )
-# `Random` is the type of the dice that a core is given; the module itself would be its own.
+# `Random` is the type of the rng that a core is given; the module itself would be its own.
 _GIVEN: Final = frozenset((("random", "Random"),))
 
 # Code, Markdown and configuration that people write; not locks and generated data.

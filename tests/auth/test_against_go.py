@@ -59,18 +59,18 @@ def outcome(action: Any) -> Any:
         return error.text
 
 
-def any_bounds(dice: random.Random) -> tuple[bytes, bytes]:
+def any_bounds(rng: random.Random) -> tuple[bytes, bytes]:
     """A valid range."""
-    low, high = sorted(dice.sample(KEYS, 2))
-    return low, dice.choice([b"", high, high, b"\0"])
+    low, high = sorted(rng.sample(KEYS, 2))
+    return low, rng.choice([b"", high, high, b"\0"])
 
 
-def change(dice: random.Random, go: Go, store: AuthStore, token: str) -> tuple[Any, Any, str]:
+def change(rng: random.Random, go: Go, store: AuthStore, token: str) -> tuple[Any, Any, str]:
     """One random change: (ours, Go's, what it was). Successes are None on both sides."""
-    user, role = dice.choice(NAMES), dice.choice(ROLES)
-    key, end = any_bounds(dice)
-    kind = dice.randint(0, 2)
-    what = dice.choice(["add", "grant", "revoke", "role", "drop", "perm", "perm", "unperm", "off"])
+    user, role = rng.choice(NAMES), rng.choice(ROLES)
+    key, end = any_bounds(rng)
+    kind = rng.randint(0, 2)
+    what = rng.choice(["add", "grant", "revoke", "role", "drop", "perm", "perm", "unperm", "off"])
     if what == "add":
         pair = ("UserAdd", {"name": user, "options": {"no_password": True}})
         ours = outcome(lambda: store.user_add(user, b"", no_password=True))
@@ -94,7 +94,7 @@ def change(dice: random.Random, go: Go, store: AuthStore, token: str) -> tuple[A
         pair = ("RoleRevokePermission", {"role": role, "key": key, "range_end": end})
         ours = outcome(lambda: store.role_revoke_permission(role, key, end))
     else:
-        pair = ("UserDelete", {"name": dice.choice(["ghost", "root"])})
+        pair = ("UserDelete", {"name": rng.choice(["ghost", "root"])})
         ours = outcome(lambda: store.user_delete(pair[1]["name"]))
     theirs = go.call(f"Auth/{pair[0]}", token, **pair[1])
     return ours, theirs if isinstance(theirs, str) else None, f"{pair}"
@@ -114,7 +114,7 @@ def same_roles(go: Go, store: AuthStore, token: str) -> None:
 @pytest.mark.slow
 def test_same_changes_and_permissions(go_program: servers.Program, tmp_path: Path) -> None:
     """250 changes with authentication on, and what three users may do in between."""
-    dice = random.Random(5)
+    rng = random.Random(5)
     store = AuthStore(MemoryBackend(), Silent())
     with servers.running(go_program, tmp_path, "--bcrypt-cost=4") as server:
         go = Go(server.endpoint)
@@ -134,19 +134,19 @@ def test_same_changes_and_permissions(go_program: servers.Program, tmp_path: Pat
             for name in ("root", "p", "q")
         }
         for _ in range(250):
-            ours, theirs, what = change(dice, go, store, tokens["root"])
+            ours, theirs, what = change(rng, go, store, tokens["root"])
             assert ours == theirs, what
-            ask(dice, go, store, tokens)
+            ask(rng, go, store, tokens)
         same_roles(go, store, tokens["root"])
         status = go.call("Auth/AuthStatus", tokens["root"])
         assert status.authRevision == store.revision
 
 
-def ask(dice: random.Random, go: Go, store: AuthStore, tokens: dict[str, str]) -> None:
+def ask(rng: random.Random, go: Go, store: AuthStore, tokens: dict[str, str]) -> None:
     """One range and one put by a user."""
-    name = dice.choice(["p", "q"])
+    name = rng.choice(["p", "q"])
     me = Identity(name, store.revision)
-    key, end = any_bounds(dice)
+    key, end = any_bounds(rng)
     theirs = go.call("KV/Range", tokens[name], key=key, range_end=end)
     ours = outcome(lambda: store.check_read(me, key, end))
     assert ours == (theirs if isinstance(theirs, str) else None), (name, key, end)

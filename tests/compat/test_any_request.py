@@ -52,16 +52,16 @@ def as_json(server: Server, request: Message, body: str) -> Any:
 
 def asked(pair: Pair, requests: Requests, request: Message) -> tuple[Any, Any]:
     """Go's answer and ours."""
-    dice = requests.dice
-    if isinstance(request, rpc.RangeRequest) and dice.random() < 0.15:
+    rng = requests.rng
+    if isinstance(request, rpc.RangeRequest) and rng.random() < 0.15:
         if request.sort_order:  # a target without one: "streams with a sort target"
             request.sort_target = 0
         answers = pair.each(lambda client: client.range_stream(request))
-    elif dice.random() < 0.2 and method_of(request) in PATHS:
-        names = dice.random() < 0.5
+    elif rng.random() < 0.2 and method_of(request) in PATHS:
+        names = rng.random() < 0.5
         body = json_format.MessageToJson(request, preserving_proto_field_name=names, indent=None)
-        if dice.random() < 0.2 and not isinstance(request, rpc.LeaseGrantRequest):
-            body = dice.choice([*BAD_BODIES, body[: dice.randrange(len(body))]])
+        if rng.random() < 0.2 and not isinstance(request, rpc.LeaseGrantRequest):
+            body = rng.choice([*BAD_BODIES, body[: rng.randrange(len(body))]])
             request = type(request)()
         go, ours = [as_json(server, request, body) for server in pair.servers]
         return go, ours

@@ -413,7 +413,7 @@ WORDS = st.one_of(
 def test_any_command_line_is_read_or_refused(argv: list[str]) -> None:
     """No words make anything but a Config or an error that is meant."""
     if any("config-file" in word for word in argv):
-        return  # would read whatever file the dice name
+        return  # would read whatever file the rng name
     try:
         assert parse(*argv).data_dir
     except (ConfigError, config.HelpWanted, config.VersionWanted):

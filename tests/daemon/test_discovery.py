@@ -19,7 +19,7 @@ ME = ["http://127.0.0.1:1", "http://127.0.0.1:2"]
 OTHER = "b=http://127.0.0.1:3"
 
 
-def say(level: str, message: str, **fields: Any) -> None:
+def logger(level: str, message: str, **fields: Any) -> None:
     """Nobody listens."""
 
 
@@ -52,19 +52,19 @@ def service(member: corum.Member) -> Iterator[corum.Client]:
 
 
 def join_v3(member: corum.Member) -> str:
-    return discovery_v3.join(Options(member.endpoint), TOKEN, "a", ME, say)
+    return discovery_v3.join(Options(member.endpoint), TOKEN, "a", ME, logger)
 
 
 def test_v2_a_token_of_one_place(url: str) -> None:
     """A member that registers gets the member list, with all its URLs under its name."""
     send("PUT", f"{url}/_config/size", "1")
     mine = f"a={ME[0]},a={ME[1]}"
-    assert discovery.join(url, "a", ME, "", say) == mine
-    assert discovery.cluster(url, "", say) == mine
+    assert discovery.join(url, "a", ME, "", logger) == mine
+    assert discovery.cluster(url, "", logger) == mine
     with pytest.raises(BootstrapError, match="found duplicate id"):
-        discovery.join(url, "a", ME, "", say)
+        discovery.join(url, "a", ME, "", logger)
     with pytest.raises(ClusterFull) as full:
-        discovery.join(url, "b", ["http://127.0.0.1:3"], "", say)
+        discovery.join(url, "b", ["http://127.0.0.1:3"], "", logger)
     assert full.value.cluster == mine
 
 
@@ -76,7 +76,7 @@ def test_v2_a_token_needs_a_size(url: str, size: str, text: str) -> None:
     """The creator of a token writes the size."""
     send("PUT", f"{url}/_config/{'size' if size else 'other'}", size or "1")
     with pytest.raises(BootstrapError) as caught:
-        discovery.join(url, "a", ME, "", say)
+        discovery.join(url, "a", ME, "", logger)
     assert str(caught.value) == f"failed to join discovery cluster (discovery: {text})"
 
 
@@ -85,7 +85,7 @@ def test_v2_two_of_one_name_are_no_cluster(url: str) -> None:
     send("PUT", f"{url}/_config/size", "2")
     send("PUT", f"{url}/abc", "a=http://127.0.0.1:3")
     with pytest.raises(BootstrapError, match="found duplicate name"):
-        discovery.join(url, "a", ME, "", say)
+        discovery.join(url, "a", ME, "", logger)
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_v2_two_of_one_name_are_no_cluster(url: str) -> None:
 def test_v2_a_url_must_be_one(url: str, text: str) -> None:
     """Nobody is asked."""
     with pytest.raises(BootstrapError, match=text):
-        discovery.join(url, "a", ME, "", say)
+        discovery.join(url, "a", ME, "", logger)
 
 
 def test_v3_a_token_of_one_place(member: corum.Member, service: corum.Client) -> None:
@@ -105,7 +105,7 @@ def test_v3_a_token_of_one_place(member: corum.Member, service: corum.Client) ->
     assert join_v3(member) == mine
     assert join_v3(member) == mine
     with pytest.raises(ClusterFull) as full:
-        discovery_v3.join(Options(member.endpoint), TOKEN, "b", ["http://127.0.0.1:3"], say)
+        discovery_v3.join(Options(member.endpoint), TOKEN, "b", ["http://127.0.0.1:3"], logger)
     assert full.value.cluster == mine
 
 

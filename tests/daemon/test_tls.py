@@ -140,18 +140,18 @@ def test_calls_to_others_may_have_their_own_certificate(
 
 def test_self_made_certificates_stay(tmp_path: Path) -> None:
     """Made once, the key for its owner only; the next start finds them."""
-    say = Said()
+    logger = Said()
     folder = tmp_path / "data" / "fixtures" / "peer"
-    made = tls.self_signed(folder, ["127.0.0.1", "etcd.local"], 1, say)
-    assert say.lines == [
+    made = tls.self_signed(folder, ["127.0.0.1", "etcd.local"], 1, logger)
+    assert logger.lines == [
         "automatically generate certificates",
         "created cert file",
         "created key file",
     ]
     content = Path(made[0]).read_bytes()
     assert stat.S_IMODE(Path(made[1]).stat().st_mode) == 0o600
-    assert tls.self_signed(folder, ["other"], 1, say) == made
+    assert tls.self_signed(folder, ["other"], 1, logger) == made
     assert Path(made[0]).read_bytes() == content
-    assert len(say.lines) == 3
+    assert len(logger.lines) == 3
     with pytest.raises(tls.TlsError, match="selfSignedCertValidity"):
-        tls.self_signed(tmp_path / "elsewhere", [], 0, say)
+        tls.self_signed(tmp_path / "elsewhere", [], 0, logger)

@@ -156,7 +156,7 @@ def test_same_requests_same_answers(go: Client) -> None:
         requests.revision = ours.store.revision
         what = theirs.text if isinstance(theirs, Refused) else method
         seen[what] = seen.get(what, 0) + 1
-    # The dice must have reached what this test is for.
+    # The rng must have reached what this test is for.
     refused = [what for what in seen if what.startswith("etcdserver")]
     assert len(refused) >= 8, refused
     assert len(seen) - len(refused) == 6, seen

@@ -29,13 +29,13 @@ def alive(store: Store, keys: list[bytes]) -> list[bytes]:
 @pytest.mark.parametrize("seed", range(20))
 def test_no_deleted_key_is_alive_in_a_copy_made_during_a_compaction(seed: int) -> None:
     """Puts go before the tombstones that ended them, whatever the size of the slices."""
-    dice = Random(seed)
+    rng = Random(seed)
     store, keys = Store(MemoryBackend()), [b"k%d" % n for n in range(4)]
 
     def change() -> None:
         write = store.begin()
-        key = dice.choice(keys)
-        if dice.random() < 0.4:
+        key = rng.choice(keys)
+        if rng.random() < 0.4:
             write.delete_range(key)
         else:
             write.put(key, b"v", 0)
@@ -43,11 +43,11 @@ def test_no_deleted_key_is_alive_in_a_copy_made_during_a_compaction(seed: int) -
 
     for _ in range(40):
         change()
-    store.compact(dice.randint(2, store.revision))
+    store.compact(rng.randint(2, store.revision))
     compaction = store.compaction
     assert compaction is not None
-    while not compaction.step(dice.choice((1, 2, 5))):
-        if dice.random() < 0.3:
+    while not compaction.step(rng.choice((1, 2, 5))):
+        if rng.random() < 0.3:
             change()
         copy = copied(store)
         assert alive(copy, keys) == alive(store, keys)

@@ -23,10 +23,10 @@ KEYS = [*(b"k%02d" % number for number in range(40)), LONG]
 class Twins:
     """Two stores with the same writes; only the first computes rows."""
 
-    def __init__(self, computing: Backend, writing: Backend, dice: Random) -> None:
+    def __init__(self, computing: Backend, writing: Backend, rng: Random) -> None:
         self.backends = computing, writing
         self.stores = Store(computing), Store(writing)
-        self.dice = dice
+        self.rng = rng
         self.index = 0
         self.batches: list | None = None
 
@@ -40,11 +40,11 @@ class Twins:
     def transact(self) -> None:
         """Puts, and deletions of ranges and of lists, in one transaction."""
         ops = []
-        for _ in range(self.dice.randint(1, 3)):
-            start, end = sorted(self.dice.sample(KEYS, 2))
-            kind = self.dice.choice(["put", "put", "range", "keys"])
-            some = self.dice.sample(KEYS, self.dice.randint(1, 20))
-            ops.append((kind, start, end, some, self.dice.choice([0, 0, 0, 7])))
+        for _ in range(self.rng.randint(1, 3)):
+            start, end = sorted(self.rng.sample(KEYS, 2))
+            kind = self.rng.choice(["put", "put", "range", "keys"])
+            some = self.rng.sample(KEYS, self.rng.randint(1, 20))
+            ops.append((kind, start, end, some, self.rng.choice([0, 0, 0, 7])))
         self.index += 1
 
         def act(store: Store) -> object:
@@ -64,7 +64,7 @@ class Twins:
 
     def compact(self) -> None:
         """Some slices of a compaction, perhaps of one that has begun."""
-        back, steps = self.dice.randint(0, 3), self.dice.randint(0, 3)
+        back, steps = self.rng.randint(0, 3), self.rng.randint(0, 3)
 
         def act(store: Store) -> None:
             if store.revision - back > store.compacted:
@@ -148,11 +148,11 @@ def test_computed_rows_are_those_that_would_be_written(
     backends: tuple[Backend, Backend], seed: int
 ) -> None:
     """Whatever is written, compacted and committed in between, in whichever stage a commit is."""
-    dice = Random(seed)
-    twins = Twins(*backends, dice)
+    rng = Random(seed)
+    twins = Twins(*backends, rng)
     acts = [twins.transact] * 4 + [twins.compact, twins.defragment] + [twins.commit] * 3
     for step in range(60):
-        dice.choice(acts)()
+        rng.choice(acts)()
         if step % 4 == 0:
             twins.compare()
 

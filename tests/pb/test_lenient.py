@@ -10,7 +10,7 @@ from hypothesis import given, settings
 
 from corum.pb import lenient, raft_internal, rpc
 from corum.pb.wire import bytes_field, text_of, varint
-from support.messages import Dice, dice, entry
+from support.messages import Rng, entry, rng
 
 
 def shown(found: Any) -> dict[str, Any]:
@@ -38,8 +38,8 @@ def _text(field: Any, content: Any) -> Any:
 
 
 @settings(max_examples=200)
-@given(dice(60))
-def test_fields_are_read_as_protobuf_reads_them(given: Dice) -> None:
+@given(rng(60))
+def test_fields_are_read_as_protobuf_reads_them(given: Rng) -> None:
     data = entry(given, 7)
     try:
         strict = raft_internal.InternalRaftRequest.FromString(data)

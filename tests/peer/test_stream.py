@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from corum.peer.stream import APP, InStream, Patience
+from corum.peer.stream import APP, InStream, PeerTimeouts
 
 
 class Other:
@@ -46,7 +46,7 @@ def test_bytes_of_a_stream_given_up_are_nobodys() -> None:
     neither end it nor get into the stream that it opens next."""
     other: Any = Other()
     wire: Any = None
-    stream = InStream(wire, other, APP, Patience(read_ns=1_000))
+    stream = InStream(wire, other, APP, PeerTimeouts(read_ns=1_000))
     stream.tick(1)
     stream.head(200, [], 1)
     stream.tick(900)

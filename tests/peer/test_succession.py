@@ -45,7 +45,7 @@ class Raft:
         self.campaigns += 1
 
 
-def say(level: str, message: str, **fields: Any) -> None:
+def logger(level: str, message: str, **fields: Any) -> None:
     """A line for operators."""
 
 
@@ -54,7 +54,7 @@ def made(local: int) -> tuple[State, Raft, Succession]:
     raft = Raft(state)
     members = Members([One(3), One(1), One(4, is_learner=True), One(2)])
     members.local = local
-    return state, raft, Succession(state, raft, members, say, TICK_NS)  # type: ignore[arg-type]
+    return state, raft, Succession(state, raft, members, logger, TICK_NS)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(("local", "ticks"), [(2, 1), (3, 3)])

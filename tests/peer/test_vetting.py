@@ -23,12 +23,12 @@ class Hub:
         self.lines: list[dict[str, Any]] = []
         self.went_on: list[tuple[Any, ...]] = []
         self.asked: list[tuple[str, Sequence[str], Callable[[str], None]]] = []
-        self.vetting = Vetting(self.went_on.append, self, self.look_up, self.say)
+        self.vetting = Vetting(self.went_on.append, self, self.look_up, self.logger)
 
     def reply(self, call: int, status: int, text: str) -> None:
         self.replies[call] = status, text
 
-    def say(self, level: str, message: str, **fields: Any) -> None:
+    def logger(self, level: str, message: str, **fields: Any) -> None:
         assert (level, message) == ("warn", "rejected connection on peer endpoint")
         self.lines.append(fields)
 

@@ -146,7 +146,7 @@ class Interaction:
         lease = command.value("read-only") == "lease-based"
         return Config(
             id=member,
-            dice=random.Random(member),
+            rng=random.Random(member),
             election_ticks=ELECTION_TICKS,
             heartbeat_ticks=HEARTBEAT_TICKS,
             applied=index,

@@ -78,7 +78,7 @@ class Peer:
         _, self.conf_state = self.storage.initial_state()
         applied = self.storage.saved().index
         options = {"election_ticks": 5, **self.settings}
-        config = Config(id=self.id, dice=random.Random(self.id), applied=applied, **options)
+        config = Config(id=self.id, rng=random.Random(self.id), applied=applied, **options)
         self.node = RawNode(config, self.storage)
         self.work = []
         self.sent = []

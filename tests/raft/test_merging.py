@@ -66,17 +66,17 @@ def follower() -> RawNode:
     storage = MemoryStorage()
     storage.apply_snapshot(Snapshot(1, 1, ConfState((1, 2, 3)), b""))
     storage.set_hard_state(HardState(TERM, 0, 1))
-    return RawNode(Config(id=2, dice=random.Random(1), applied=1), storage)
+    return RawNode(Config(id=2, rng=random.Random(1), applied=1), storage)
 
 
 def test_a_follower_ends_where_it_would_have_ended() -> None:
     """Its log, what it takes for committed, and what it acknowledges last; 300 random rows."""
-    dice = random.Random(7)
+    rng = random.Random(7)
     for _ in range(300):
         index, commit, row = 1, 1, list[Message]()
-        for _ in range(dice.randrange(1, 8)):
-            count = dice.choice((0, 0, 1, 3))
-            commit = dice.randrange(commit, index + count + 1)
+        for _ in range(rng.randrange(1, 8)):
+            count = rng.choice((0, 0, 1, 3))
+            commit = rng.randrange(commit, index + count + 1)
             row.append(append(index, count, commit))
             index += count
         one, other = follower(), follower()

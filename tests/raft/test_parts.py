@@ -183,7 +183,7 @@ def test_malformed_messages_are_refused(msg: Message) -> None:
 )
 def test_impossible_settings_are_refused(settings: dict[str, object]) -> None:
     """Config.validate raises ValueError for what no member can run with."""
-    options = {"id": 1, "dice": random.Random(1), **settings}
+    options = {"id": 1, "rng": random.Random(1), **settings}
     with pytest.raises(ValueError):
         RawNode(Config(**options), MemoryStorage())
 

@@ -96,7 +96,7 @@ class Bench:
         storage.apply_snapshot(Snapshot(1, 1, ConfState((ME, LEADER, THIRD)), b""))
         storage.set_hard_state(HardState(TERM - 1, 0, 1))
         self.log, self.machine = HandLog(), Machine()
-        config = Config(id=ME, dice=random.Random(1), async_storage_writes=True, applied=1)
+        config = Config(id=ME, rng=random.Random(1), async_storage_writes=True, applied=1)
         self.raft = RawNode(config, storage)
         machine = self.machine
         self.driver = Driver(

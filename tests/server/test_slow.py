@@ -109,7 +109,7 @@ def test_a_slow_sync_is_told(tmp_path: Any) -> None:
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=1 << 20)
     jobs, writer = HandJobs(), Writer()
     world = Lone()
-    log = LogFiles(wal, Saved(), writer, jobs, fatal, say=world.transition)
+    log = LogFiles(wal, Saved(), writer, jobs, fatal, logger=world.logger)
     world.lines.clear()
     for token, took_ns in ((1, SLOW_SYNC_NS), (2, SLOW_SYNC_NS + 1)):
         assert log.write(token, HardState(1, 1, token), [], True)

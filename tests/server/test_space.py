@@ -26,7 +26,7 @@ def test_alarms_are_kept_as_protobuf_writes_them(member: int, alarm: int) -> Non
 def test_an_alarm_lasts_until_it_is_cleared() -> None:
     """It is on the disk meanwhile; raising it twice raises it once."""
     backend = MemoryBackend()
-    alarms = Alarms(backend, Lone().transition)
+    alarms = Alarms(backend, Lone().logger)
     assert alarms.activate(1, NOSPACE) == [(1, NOSPACE)]
     assert alarms.activate(1, NOSPACE) == [(1, NOSPACE)]
     assert alarms.no_space
@@ -40,7 +40,7 @@ def test_an_alarm_lasts_until_it_is_cleared() -> None:
 
 def test_an_alarm_of_one_member_counts_for_all() -> None:
     """Space is short until the last of them has cleared it."""
-    alarms = Alarms(MemoryBackend(), Lone().transition)
+    alarms = Alarms(MemoryBackend(), Lone().logger)
     alarms.activate(1, NOSPACE)
     alarms.activate(2, NOSPACE)
     alarms.deactivate(1, NOSPACE)
@@ -51,7 +51,7 @@ def test_an_alarm_of_one_member_counts_for_all() -> None:
 
 def test_alarms_are_found_by_member_and_kind() -> None:
     """0 stands for any; the answer is sorted."""
-    alarms = Alarms(MemoryBackend(), Lone().transition)
+    alarms = Alarms(MemoryBackend(), Lone().logger)
     alarms.restore([(2, NOSPACE), (1, CORRUPT), (1, NOSPACE)])
     assert alarms.corrupt
     assert alarms.get(0, 0) == [(1, NOSPACE), (1, CORRUPT), (2, NOSPACE)]

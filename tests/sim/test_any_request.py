@@ -21,7 +21,7 @@ from corum.raft import Entry
 from corum.sim.cluster_simulation import v2_content_of
 from corum.sim.machines import Machine
 from support.examples import examples
-from support.messages import Dice, dice, entry, message
+from support.messages import Rng, entry, message, rng
 
 from .cluster_scenes import ClusterScene
 
@@ -50,13 +50,13 @@ V2_FORM = {
 }
 
 
-def by_grpc(machine: Machine, given: Dice) -> None:
+def by_grpc(machine: Machine, given: Rng) -> None:
     number, method = given.choose(CALLS)
     data = message(method.request_class().DESCRIPTOR, given)
     machine.network.unary(number, data, lambda answer: None, lambda code, text: None)
 
 
-def by_json(machine: Machine, given: Dice) -> None:
+def by_json(machine: Machine, given: Rng) -> None:
     """The same requests, as far as JSON can say them."""
     _, method = given.choose(CALLS)
     data = message(method.request_class().DESCRIPTOR, given)
@@ -66,14 +66,14 @@ def by_json(machine: Machine, given: Dice) -> None:
     machine.network.http("POST", path, body, lambda answer: None, lambda code, text: None)
 
 
-def by_v2(machine: Machine, given: Dice) -> None:
+def by_v2(machine: Machine, given: Rng) -> None:
     form = {name: given.choose(texts) for name, texts in V2_FORM.items() if given.below(3) == 0}
     verb, path = given.choose(VERBS), "/v2/keys/" + given.choose(V2_KEYS)
     body = urlencode(form).encode()
     machine.network.http(verb, path, body, lambda answer: None, lambda code, text: None)
 
 
-def foreign(scene: ClusterScene, number: int, given: Dice) -> None:
+def foreign(scene: ClusterScene, number: int, given: Rng) -> None:
     """An entry that no member here has checked, or knows already."""
     leader = scene.leader
     data = Entry(data=entry(given, number))
@@ -101,8 +101,8 @@ def settled(scene: ClusterScene) -> None:
 
 @pytest.mark.parametrize("members", [1, 3])
 @settings(max_examples=examples(3))
-@given(dice(400))
-def test_entries_of_a_foreign_leader(members: int, given: Dice) -> None:
+@given(rng(400))
+def test_entries_of_a_foreign_leader(members: int, given: Rng) -> None:
     scene = ClusterScene(members=members, bcrypt_cost=4)
     number = 0
     while not given.is_used_up:
@@ -115,8 +115,8 @@ def test_entries_of_a_foreign_leader(members: int, given: Dice) -> None:
 
 @pytest.mark.parametrize("members", [1, 3])
 @settings(max_examples=examples(3))
-@given(dice(400))
-def test_requests_of_clients(members: int, given: Dice) -> None:
+@given(rng(400))
+def test_requests_of_clients(members: int, given: Rng) -> None:
     scene = ClusterScene(members=members, bcrypt_cost=4)
     while not given.is_used_up:
         machine = given.choose(scene.cluster.machines)

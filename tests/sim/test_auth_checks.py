@@ -10,7 +10,7 @@ import pytest
 from corum.auth.records import Role
 from corum.auth.store import AuthStore
 from corum.auth.tokens import SimpleTokens
-from corum.server.gate import Gate
+from corum.server.authorizer import Authorizer
 from corum.sim.auth_model import ALL, OFF, Fact, Facts
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.features import Features
@@ -80,7 +80,7 @@ def _nothing(self: Any, *_: Any) -> None:
     [
         (AuthStore, "_put_role", _put_role_without_looking),
         (SimpleTokens, "forget_user", _nothing),
-        (Gate, "check_committed", _nothing),
+        (Authorizer, "check_committed", _nothing),
     ],
 )
 def test_wrong_rights_are_found_out(

@@ -29,7 +29,7 @@ def lines(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
     """The log lines of members about entries that they cannot apply. Granting one certain lease
     raises an error."""
     said: list[dict[str, Any]] = []
-    grant, turn, transition = Applier.lease_grant, Machine._turn, Machine.transition
+    grant, turn, logger = Applier.lease_grant, Machine._turn, Machine.logger
 
     def broken(applier: Applier, request: Any) -> Any:
         if request.ID == BAD_LEASE:
@@ -46,7 +46,7 @@ def lines(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
     def heard(machine: Machine, level: str, message: str, **fields: Any) -> None:
         if message == "failed to apply an entry":
             said.append({"member": machine.name, **fields})
-        transition(machine, level, message, **fields)
+        logger(machine, level, message, **fields)
 
     def campaign(machine: Machine) -> None:
         try:
@@ -58,7 +58,7 @@ def lines(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
     monkeypatch.setattr(Applier, "lease_grant", broken)
     monkeypatch.setattr(Machine, "_turn", turned)
     monkeypatch.setattr(Machine, "_campaign_alone", campaign)
-    monkeypatch.setattr(Machine, "transition", heard)
+    monkeypatch.setattr(Machine, "logger", heard)
     return said
 
 

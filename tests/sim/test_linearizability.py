@@ -56,18 +56,18 @@ def test_a_deletion_that_found_nothing_was_no_deletion_of_something() -> None:
 @pytest.mark.parametrize("seed", range(30))
 def test_what_really_happened_one_after_the_other_is_always_accepted(seed: int) -> None:
     """Points in time with calls stretched around them; then one answer from the past is not."""
-    dice = Random(seed)
+    rng = Random(seed)
     state: bytes | None = None
     history: list[OnKey] = []
     for number in range(40):
         at = 10 * number
-        begin, end = at - dice.randint(0, 40), at + dice.randint(1, 40)
-        match dice.randint(0, 2):
+        begin, end = at - rng.randint(0, 40), at + rng.randint(1, 40)
+        match rng.randint(0, 2):
             case 0:
                 history.append(read(begin, end, state))
             case 1:
                 state = b"%d" % number
-                history.append(write(begin, NEVER if dice.random() < 0.2 else end, state))
+                history.append(write(begin, NEVER if rng.random() < 0.2 else end, state))
             case _:
                 history.append(OnKey(begin, end, ((Existed(state is not None), Write(None)),)))
                 state = None

@@ -22,7 +22,7 @@ class Requests:
     """About a server whose newest revision is `revision`; the caller keeps it up to date."""
 
     def __init__(self, seed: int) -> None:
-        self.dice = random.Random(seed)
+        self.rng = random.Random(seed)
         self.revision = 1
         self._deletes_to_the_end = True
         """Within the present transaction; otherwise its puts may keep values. Both together can end
@@ -30,7 +30,7 @@ class Requests:
 
     def any(self) -> Message:
         """Any request whose answer can be compared."""
-        number = self.dice.random()
+        number = self.rng.random()
         if number < 0.85:
             return self.of_keys()
         if number < 0.94:
@@ -41,7 +41,7 @@ class Requests:
 
     def of_keys(self) -> Message:
         """Requests that a store can answer alone."""
-        number = self.dice.random()
+        number = self.rng.random()
         if number < 0.3:
             return self.put()
         if number < 0.4:
@@ -51,82 +51,82 @@ class Requests:
         if number < 0.9:
             return self.range()
         if number < 0.92:
-            revision = self.revision - self.dice.randrange(-1, 9)
+            revision = self.revision - self.rng.randrange(-1, 9)
             return rpc.CompactionRequest(revision=revision, physical=True)
-        back = self.dice.choice([*range(-1, 9), 40, 90, self.revision + 1])
+        back = self.rng.choice([*range(-1, 9), 40, 90, self.revision + 1])
         return rpc.HashKVRequest(revision=self.revision - back)
 
     def range(self) -> Message:
-        dice = self.dice
-        request = rpc.RangeRequest(key=dice.choice([*KEYS, b"\0"]), range_end=dice.choice(ENDS))
-        if dice.random() < 0.5:
-            request.limit = dice.randrange(-1, 5)
-        if dice.random() < 0.5:
-            near = self.revision + dice.randrange(-9, 2)
-            request.revision = dice.choice([near] * 20 + [-1, *INT64])
-        if dice.random() < 0.3:
-            request.sort_order = dice.choice([0, 1, 2] * 9 + [3, -1])
-        if dice.random() < 0.3:
+        rng = self.rng
+        request = rpc.RangeRequest(key=rng.choice([*KEYS, b"\0"]), range_end=rng.choice(ENDS))
+        if rng.random() < 0.5:
+            request.limit = rng.randrange(-1, 5)
+        if rng.random() < 0.5:
+            near = self.revision + rng.randrange(-9, 2)
+            request.revision = rng.choice([near] * 20 + [-1, *INT64])
+        if rng.random() < 0.3:
+            request.sort_order = rng.choice([0, 1, 2] * 9 + [3, -1])
+        if rng.random() < 0.3:
             # Several keys may have the same target; a limit must not cut between two of them.
-            request.sort_target = dice.choice([0, 1, 2, 3, 4] * 9 + [5])
+            request.sort_target = rng.choice([0, 1, 2, 3, 4] * 9 + [5])
             if request.sort_target:
                 request.limit = 0
-        request.serializable = dice.random() < 0.2
-        request.keys_only = dice.random() < 0.2
-        request.count_only = dice.random() < 0.2
+        request.serializable = rng.random() < 0.2
+        request.keys_only = rng.random() < 0.2
+        request.count_only = rng.random() < 0.2
         for name in ("min_mod", "max_mod", "min_create", "max_create"):
-            if dice.random() < 0.1:
-                setattr(request, f"{name}_revision", max(self.revision + dice.randrange(-9, 3), 0))
+            if rng.random() < 0.1:
+                setattr(request, f"{name}_revision", max(self.revision + rng.randrange(-9, 3), 0))
         return request
 
     def put(self) -> Message:
-        dice = self.dice
-        request = rpc.PutRequest(key=dice.choice(KEYS), value=dice.randbytes(dice.randrange(4)))
-        request.lease = dice.choice([0] * 9 + [*CHOSEN_LEASES, 99])
-        request.prev_kv = dice.random() < 0.5
-        if dice.random() < 0.1:
-            request.ignore_value, request.value = True, dice.choice([b"", b"", b"x"])
-        if dice.random() < 0.1:
-            request.ignore_lease, request.lease = True, dice.choice([0, 0, 7])
-        if dice.random() < 0.02:
+        rng = self.rng
+        request = rpc.PutRequest(key=rng.choice(KEYS), value=rng.randbytes(rng.randrange(4)))
+        request.lease = rng.choice([0] * 9 + [*CHOSEN_LEASES, 99])
+        request.prev_kv = rng.random() < 0.5
+        if rng.random() < 0.1:
+            request.ignore_value, request.value = True, rng.choice([b"", b"", b"x"])
+        if rng.random() < 0.1:
+            request.ignore_lease, request.lease = True, rng.choice([0, 0, 7])
+        if rng.random() < 0.02:
             request.key = b""
         return request
 
     def delete(self) -> Message:
-        dice = self.dice
-        key, end = dice.choice(KEYS), dice.choice(ENDS)
-        return rpc.DeleteRangeRequest(key=key, range_end=end, prev_kv=dice.random() < 0.5)
+        rng = self.rng
+        key, end = rng.choice(KEYS), rng.choice(ENDS)
+        return rpc.DeleteRangeRequest(key=key, range_end=end, prev_kv=rng.random() < 0.5)
 
     def txn(self, depth: int = 0) -> Message:
         """At the limit of operations now and then."""
-        dice = self.dice
-        request = rpc.TxnRequest(compare=[self._compare() for _ in range(dice.randrange(3))])
+        rng = self.rng
+        request = rpc.TxnRequest(compare=[self._compare() for _ in range(rng.randrange(3))])
         if depth == 0:
-            self._deletes_to_the_end = dice.random() < 0.5
+            self._deletes_to_the_end = rng.random() < 0.5
         for ops in (request.success, request.failure):
-            ops.extend(self._op(depth) for _ in range(dice.randrange(4 - depth)))
-        if depth == 0 and dice.random() < 0.01:
+            ops.extend(self._op(depth) for _ in range(rng.randrange(4 - depth)))
+        if depth == 0 and rng.random() < 0.01:
             del request.success[:]
-            for number in range(dice.choice([128, 129])):
+            for number in range(rng.choice([128, 129])):
                 request.success.add().request_put.key = b"many%d" % number
         return request
 
     def _compare(self) -> Message:
-        dice = self.dice
-        request = rpc.Compare(key=dice.choice(KEYS), result=dice.choice([0, 1, 2, 3] * 9 + [9]))
-        if dice.random() < 0.3:
-            request.range_end = dice.choice(ENDS)
-        request.target = dice.choice([0, 1, 2, 3, 4] * 9 + [99])
-        union = request.target if dice.random() < 0.95 else dice.randrange(5)  # or another's
+        rng = self.rng
+        request = rpc.Compare(key=rng.choice(KEYS), result=rng.choice([0, 1, 2, 3] * 9 + [9]))
+        if rng.random() < 0.3:
+            request.range_end = rng.choice(ENDS)
+        request.target = rng.choice([0, 1, 2, 3, 4] * 9 + [99])
+        union = request.target if rng.random() < 0.95 else rng.randrange(5)  # or another's
         if union == 3:
-            request.value = dice.randbytes(dice.randrange(2))
+            request.value = rng.randbytes(rng.randrange(2))
         elif union < 5:
             name = ("version", "create_revision", "mod_revision", "", "lease")[union]
-            setattr(request, name, dice.choice([0, 1, 2, self.revision, self.revision // 2]))
+            setattr(request, name, rng.choice([0, 1, 2, self.revision, self.revision // 2]))
         return request
 
     def _op(self, depth: int) -> Message:
-        number = self.dice.random()
+        number = self.rng.random()
         if number < 0.3:
             return rpc.RequestOp(request_range=self.range())
         if number < 0.7:
@@ -146,14 +146,14 @@ class Requests:
     # ---- the rest
 
     def _of_leases(self) -> Message:
-        dice = self.dice
-        lease = dice.choice([*CHOSEN_LEASES, 0, 99])
-        ttl_s = dice.choice([600, 900, 9_000_000_000, 9_000_000_001, INT64[1]])
-        return dice.choice(
+        rng = self.rng
+        lease = rng.choice([*CHOSEN_LEASES, 0, 99])
+        ttl_s = rng.choice([600, 900, 9_000_000_000, 9_000_000_001, INT64[1]])
+        return rng.choice(
             [
-                rpc.LeaseGrantRequest(ID=dice.choice(CHOSEN_LEASES), TTL=ttl_s),
+                rpc.LeaseGrantRequest(ID=rng.choice(CHOSEN_LEASES), TTL=ttl_s),
                 rpc.LeaseRevokeRequest(ID=lease),
-                rpc.LeaseTimeToLiveRequest(ID=lease, keys=dice.random() < 0.5),
+                rpc.LeaseTimeToLiveRequest(ID=lease, keys=rng.random() < 0.5),
                 rpc.LeaseLeasesRequest(),
             ]
         )
@@ -161,11 +161,11 @@ class Requests:
     def _of_members(self) -> Message:
         """Go etcd drops a change that follows another too soon, so there is only one that counts,
         of the member with id 0, which is nobody's."""
-        dice = self.dice
-        urls = dice.choice([["http://127.0.0.1:3"], ["nonsense"], []])
-        return dice.choice(
+        rng = self.rng
+        urls = rng.choice([["http://127.0.0.1:3"], ["nonsense"], []])
+        return rng.choice(
             [
-                rpc.MemberListRequest(linearizable=dice.random() < 0.5),
+                rpc.MemberListRequest(linearizable=rng.random() < 0.5),
                 rpc.MemberAddRequest(peerURLs=["nonsense"], isLearner=True),
                 rpc.MemberUpdateRequest(ID=5, peerURLs=urls),
                 rpc.MoveLeaderRequest(targetID=77),
@@ -173,13 +173,13 @@ class Requests:
         )
 
     def _of_upkeep(self) -> Message:
-        dice = self.dice
-        version = dice.choice(["", "3.1.0", "3.9.0", "x", "3", "99.1"])
-        return dice.choice(
+        rng = self.rng
+        version = rng.choice(["", "3.1.0", "3.9.0", "x", "3", "99.1"])
+        return rng.choice(
             [
-                rpc.AlarmRequest(memberID=dice.choice([0, 9]), alarm=dice.randrange(3)),
+                rpc.AlarmRequest(memberID=rng.choice([0, 9]), alarm=rng.randrange(3)),
                 rpc.AlarmRequest(action=rpc.AlarmRequest.DEACTIVATE, memberID=9, alarm=1),
-                rpc.DowngradeRequest(action=dice.choice([0, 2, 9]), version=version),
+                rpc.DowngradeRequest(action=rng.choice([0, 2, 9]), version=version),
                 rpc.StatusRequest(),
                 rpc.DefragmentRequest(),
             ]

@@ -80,7 +80,7 @@ class Lone:
         self.transport = Wire()
         self.jobs = HandJobs()
         self.log = log or MemoryLog()
-        self.dice = self.secrets = random.Random(1)
+        self.rng = self.secrets = random.Random(1)
         self.lines: list[str] = []
         self.sent: list[Message] = []
         self.published_count = 0
@@ -93,7 +93,7 @@ class Lone:
         first = boot.new_members({"default": [PEER]}, "etcd-cluster", "default", [PEER])
         booted = boot.in_memory(first)
         raft = RawNode(
-            Config(id=first.local, dice=self.dice, async_storage_writes=True), booted.storage
+            Config(id=first.local, rng=self.rng, async_storage_writes=True), booted.storage
         )
         config = NodeConfig(**{"client_urls": ("http://127.0.0.1:2379",), **options})
         self.backend = MemoryBackend(self.disk)
@@ -146,7 +146,7 @@ class Lone:
     def snapshots(self) -> Any:
         return self.log
 
-    def transition(self, level: str, message: str, **fields: Any) -> None:
+    def logger(self, level: str, message: str, **fields: Any) -> None:
         self.lines.append(message)
 
     def published(self) -> None:

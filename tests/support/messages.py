@@ -53,7 +53,7 @@ REQUESTS = [one for one in raft_internal.InternalRaftRequest.DESCRIPTOR.fields i
 """The fields of an entry that are requests; the first field is the header."""
 
 
-class Dice:
+class Rng:
     """Choices by the bytes of a string; when it is used up, the first choice every time."""
 
     def __init__(self, data: bytes) -> None:
@@ -73,12 +73,12 @@ class Dice:
         return from_[self.below(len(from_))]
 
 
-def dice(size: int) -> st.SearchStrategy[Dice]:
-    """Dice for about `size` choices."""
-    return st.binary(min_size=size, max_size=size).map(Dice)
+def rng(size: int) -> st.SearchStrategy[Rng]:
+    """Rng for about `size` choices."""
+    return st.binary(min_size=size, max_size=size).map(Rng)
 
 
-def message(descriptor: Any, given: Dice, depth: int = DEPTH, *, every: bool = False) -> bytes:
+def message(descriptor: Any, given: Rng, depth: int = DEPTH, *, every: bool = False) -> bytes:
     """A message of this kind: `every` field once, or half of the time some, a few of them twice."""
     plain, unions = _fields(descriptor, depth > 0)
     every = every or given.below(2) == 0
@@ -99,7 +99,7 @@ def _fields(descriptor: Any, nested: bool) -> tuple[list[Any], list[list[Any]]]:
     return [one for one in fields if one.containing_oneof is None], [one for one in unions if one]
 
 
-def _record(field: Any, given: Dice, depth: int) -> bytes:
+def _record(field: Any, given: Rng, depth: int) -> bytes:
     """One value of a field with its tag."""
     if field.type == field.TYPE_MESSAGE:
         return bytes_field(field.number, message(field.message_type, given, depth - 1))
@@ -116,7 +116,7 @@ def _plain_records(number: int, kind: int, name: str) -> list[bytes]:
     return [tag(number, VARINT) + varint(one) for one in numbers]
 
 
-def entry(given: Dice, request_id: int) -> bytes:
+def entry(given: Rng, request_id: int) -> bytes:
     """An entry of the log with one request and its header, as any leader might have written it."""
     request = given.choose(REQUESTS[1:])
     if request.name == "v2" and given.below(2):  # as etcd up to 3.5 writes it

@@ -85,14 +85,14 @@ def plain_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     return kept | dict(extra or {})
 
 
-_dice = random.Random(os.getpid() ^ time.time_ns())
+_rng = random.Random(os.getpid() ^ time.time_ns())
 _given: set[int] = set()
 
 
 def free_port() -> int:
     """A loopback port nobody listens on; the same one is never given twice."""
     for _ in range(1_000):
-        port = _dice.choice(PORTS)
+        port = _rng.choice(PORTS)
         if port in _given:
             continue
         with socket.socket() as probe:

@@ -17,49 +17,49 @@ from .steps import Step, now_ns, ours, step, theirs, without_ttl
 PATHS = ["/a", "/a/b", "/a/b/c", "/a/_h", "/_h/x", "/d", "/d/e", "/ab", "/", "/a//b/../c/"]
 
 
-def any_step(dice: random.Random, store: Store) -> Step:
+def any_step(rng: random.Random, store: Store) -> Step:
     """A request that clients may send; the index of a compare is often right."""
-    path = dice.choice(PATHS[:-1])
-    verb = dice.choice(["PUT", "PUT", "PUT", "PUT", "POST", "DELETE", "GET", "WAIT"])
+    path = rng.choice(PATHS[:-1])
+    verb = rng.choice(["PUT", "PUT", "PUT", "PUT", "POST", "DELETE", "GET", "WAIT"])
     if verb == "GET":
-        form = {"sorted": "true", "recursive": dice.choice(["true", "false"])}
+        form = {"sorted": "true", "recursive": rng.choice(["true", "false"])}
     elif verb == "WAIT":
-        since = dice.randint(max(1, store.index - 30), store.index)
+        since = rng.randint(max(1, store.index - 30), store.index)
         form = {
             "wait": "true",
             "waitIndex": str(since),
-            "recursive": dice.choice(["true", "false"]),
+            "recursive": rng.choice(["true", "false"]),
         }
         verb = "GET"
     else:
-        form = write_form(dice, store, verb)
+        form = write_form(rng, store, verb)
     return step(verb, path, **form)
 
 
-def write_form(dice: random.Random, store: Store, verb: str) -> dict[str, str]:
+def write_form(rng: random.Random, store: Store, verb: str) -> dict[str, str]:
     form: dict[str, str] = {}
     if verb in ("PUT", "POST"):
-        if dice.random() < 0.2:
+        if rng.random() < 0.2:
             form["dir"] = "true"
         else:
-            form["value"] = dice.choice(["", "1", "2", "<3>"])
-        if dice.random() < 0.3:
-            form["ttl"] = str(dice.randint(500, 5_000))
-        if "ttl" in form and dice.random() < 0.3:
+            form["value"] = rng.choice(["", "1", "2", "<3>"])
+        if rng.random() < 0.3:
+            form["ttl"] = str(rng.randint(500, 5_000))
+        if "ttl" in form and rng.random() < 0.3:
             form["refresh"] = "true"
             form.pop("value", None)
         if (
-            "ttl" not in form and dice.random() < 0.1
+            "ttl" not in form and rng.random() < 0.1
         ):  # with a TTL the answer would not tell the expiry
             form["noValueOnSuccess"] = "true"
     else:
-        form |= {name: dice.choice(["true", "false"]) for name in ("dir", "recursive")}
-    if verb == "PUT" and dice.random() < 0.3:
-        form["prevExist"] = dice.choice(["true", "false"])
-    if verb != "POST" and dice.random() < 0.3:
-        form["prevValue"] = dice.choice(["1", "2"])
-    if verb != "POST" and dice.random() < 0.2:
-        form["prevIndex"] = str(dice.choice([store.index, store.index - 1, 1]))
+        form |= {name: rng.choice(["true", "false"]) for name in ("dir", "recursive")}
+    if verb == "PUT" and rng.random() < 0.3:
+        form["prevExist"] = rng.choice(["true", "false"])
+    if verb != "POST" and rng.random() < 0.3:
+        form["prevValue"] = rng.choice(["1", "2"])
+    if verb != "POST" and rng.random() < 0.2:
+        form["prevIndex"] = str(rng.choice([store.index, store.index - 1, 1]))
     return form
 
 
@@ -84,7 +84,7 @@ def test_random_requests_get_the_same_answers(
     seed: int, go_program: servers.Program, tmp_path: Path
 ) -> None:
     """2,700 requests, so that the history overflows: status, body, index, statistics agree."""
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     with servers.running(go_program, tmp_path, "--enable-v2") as server:
         store = Store()
         for path in ("/0/members/x/raftAttributes", "/0/members/x/attributes", "/0/version"):
@@ -92,7 +92,7 @@ def test_random_requests_get_the_same_answers(
         store.stats.counts |= dict.fromkeys(store.stats.counts, 0)
         before = statistics(server)
         for number in range(2_700):
-            each = any_step(dice, store) if number % 4 else step("PUT", "/fill", value=number)
+            each = any_step(rng, store) if number % 4 else step("PUT", "/fill", value=number)
             if updates_a_directory(store, each):
                 continue
             if "wait" in each.form:

@@ -164,7 +164,7 @@ class Audit:
             self._next_told_ns = self._node.state.now_ns + TELL_NS
             lost, self._lost_told = self._file.lost - self._lost_told, self._file.lost
             text = "lines of the audit log are lost: its disk is full or too slow"
-            self._node.ports.transition("error", text, count=lost)
+            self._node.ports.logger("error", text, count=lost)
 
     def _failed(self, call: int, code: int, text: str) -> None:
         asked = self._open.pop(call, None)

@@ -146,10 +146,10 @@ class SimpleTokens:
         del self._deadlines[token]
 
 
-def draw_prefix(dice: Random) -> str:
-    """The random half of a simple token. `dice` must be an unpredictable random source outside of
+def draw_prefix(rng: Random) -> str:
+    """The random half of a simple token. `rng` must be an unpredictable random source outside of
     tests."""
-    return "".join(dice.choices(_LETTERS, k=PREFIX_LETTERS))
+    return "".join(rng.choices(_LETTERS, k=PREFIX_LETTERS))
 
 
 def index_of(token: str) -> int | None:

@@ -38,7 +38,7 @@ def start(values: Values) -> int:
     raise_limit()
     delay_ns = values.integer("retry-delay") or 300 * 1_000_000_000
     picker = Picker(targets, random.Random())
-    gateway = TcpGateway(listener, picker, delay_ns, format_duration(delay_ns), _say)
+    gateway = TcpGateway(listener, picker, delay_ns, format_duration(delay_ns), _logger)
     notify("READY=1")
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # as SIGTERM: there is nothing to put in order
     gc.enable()
@@ -46,7 +46,7 @@ def start(values: Values) -> int:
     return 0
 
 
-def _say(level: str, message: str, **fields: object) -> None:
+def _logger(level: str, message: str, **fields: object) -> None:
     _log.log(level, message, fields)
 
 
@@ -56,7 +56,7 @@ def _targets(values: Values) -> list[Target]:
     found = domain and srv.discover(
         domain,
         values.string("discovery-srv-name"),
-        _say,
+        _logger,
         accept_insecure=values.boolean("insecure-discovery"),
         ca_file=values.string("trusted-ca-file"),
     )

@@ -133,7 +133,7 @@ def _proxy(transport: _transport.Transport, values: Values) -> GrpcProxy:
         keepalive_timeout_ms=values.integer("dial-keepalive-timeout") // NS_PER_MS,
         keepalive_permit_without_stream=values.boolean("permit-without-stream"),
     )
-    return make(transport, settings, up, _way_home(transport, settings.advertised, port), _say)
+    return make(transport, settings, up, _way_home(transport, settings.advertised, port), _logger)
 
 
 def _way_home(
@@ -152,7 +152,7 @@ def _way_home(
     )
 
 
-def _say(level: str, message: str, **fields: object) -> None:
+def _logger(level: str, message: str, **fields: object) -> None:
     _log.log(level, message, fields)
 
 
@@ -162,7 +162,7 @@ def _endpoints(values: Values) -> tuple[str, ...]:
     found = domain and srv.discover(
         domain,
         values.string("discovery-srv-name"),
-        _say,
+        _logger,
         accept_insecure=values.boolean("insecure-discovery"),
         ca_file=values.string("cacert"),
     )
@@ -183,7 +183,7 @@ def _own_tls(values: Values) -> tls.PortTls | None:
         folder = Path(values.string("data-dir")) / "fixtures" / "proxy"
         hosts = [values.string("listen-addr").rpartition(":")[0].strip("[]")]
         years = values.integer("self-signed-cert-validity")
-        cert, key = tls.self_signed(folder, hosts, years, _say)
+        cert, key = tls.self_signed(folder, hosts, years, _logger)
     elif not (cert or key or ca_file):
         return None
     tls.check_pair(cert, key)
@@ -197,7 +197,7 @@ def _own_tls(values: Values) -> tls.PortTls | None:
         crl_file=values.string("client-crl-file"),
         min_version="1.3" if values.string("tls-min-version") == "TLS1.3" else "1.2",
         max_version="1.2" if high == "TLS1.2" else "1.3",
-        cipher_suites=tls.usable_suites(values.strings("listen-cipher-suites"), _say),
+        cipher_suites=tls.usable_suites(values.strings("listen-cipher-suites"), _logger),
         self_signed=is_made,
     )
 

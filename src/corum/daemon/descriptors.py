@@ -53,9 +53,9 @@ def connections_max() -> int:
 class Watch:
     """Says when descriptors become few, and when a connection could not be taken."""
 
-    def __init__(self, transport: Transport, say: Callable[..., None]) -> None:
+    def __init__(self, transport: Transport, logger: Callable[..., None]) -> None:
         self._transport = transport
-        self._say = say
+        self._logger = logger
         self._errors = self._waits = 0
         self.due_ns = 0
 
@@ -65,11 +65,13 @@ class Watch:
         used, limit = open_fds(), fd_limit()
         if limit > 0 and used >= limit // 5 * 4:
             fields: dict[str, object] = {"used": used, "limit": limit}
-            self._say("warn", "80% of file descriptors are used", **fields)
+            self._logger("warn", "80% of file descriptors are used", **fields)
         found = self._transport.stats()
         if found["accept_errors"] > self._errors:
             failed = found["accept_errors"] - self._errors
-            self._say("warn", "failed to accept connections", failed=failed, used=used, limit=limit)
+            self._logger(
+                "warn", "failed to accept connections", failed=failed, used=used, limit=limit
+            )
         if found["accept_waits"] > self._waits:
-            self._say("warn", "all connections for clients are taken; others wait", limit=limit)
+            self._logger("warn", "all connections for clients are taken; others wait", limit=limit)
         self._errors, self._waits = found["accept_errors"], found["accept_waits"]

@@ -29,8 +29,8 @@ WAIT_S: Final = 60.0
 """Timeout of one long poll."""
 BACKOFF_EXPONENT_MAX: Final = 8
 
-Say = Callable[..., None]
-"""`say(level, message, **fields)`: a line for operators."""
+Logger = Callable[..., None]
+"""`logger(level, message, **fields)`: a line for operators."""
 
 
 def failed(reason: str) -> BootstrapError:
@@ -54,14 +54,14 @@ class Discovery:
     `proxy`: an HTTP proxy on the way; without one the environment's is used, as by any tool.
     """
 
-    def __init__(self, url: str, proxy: str, say: Say) -> None:
+    def __init__(self, url: str, proxy: str, logger: Logger) -> None:
         parts = urlsplit(url)
         if not parts.scheme:
             raise failed(f'parse "{url}": missing protocol scheme')
         if parts.scheme not in ("http", "https"):
             raise failed(f'unsupported protocol scheme "{parts.scheme}"')
         self._token = url
-        self._say = say
+        self._logger = logger
         path = parts.path.rstrip("/")
         # The URL may contain /v2/keys already. Other URLs name the path below it.
         keys = path if path.startswith("/v2/keys") else f"/v2/keys{path}"
@@ -129,7 +129,7 @@ class Discovery:
             except (OSError, http.client.HTTPException) as error:
                 problem = str(error) or repr(error)
             attempt = min(attempt + 1, BACKOFF_EXPONENT_MAX)
-            self._say(
+            self._logger(
                 "warn",
                 "failed to get from discovery server",
                 discovery_url=self._token,
@@ -157,12 +157,12 @@ def _lower(headers: Any) -> dict[str, str]:
     return {str(name).lower(): str(text) for name, text in headers.items()}
 
 
-def join(url: str, name: str, peer_urls: Sequence[str], proxy: str, say: Say) -> str:
+def join(url: str, name: str, peer_urls: Sequence[str], proxy: str, logger: Logger) -> str:
     """Register under `url` and wait for the others: an `--initial-cluster` of all.
 
     Raises ClusterFull, BootstrapError.
     """
-    service = Discovery(url, proxy, say)
+    service = Discovery(url, proxy, logger)
     member = member_id(peer_urls, url)
     size = service.size()
     found = service.registered(size, member)
@@ -176,7 +176,9 @@ def join(url: str, name: str, peer_urls: Sequence[str], proxy: str, say: Say) ->
         if len(found.members) >= size:
             break
         needed = size - len(found.members)
-        say("info", "found peers; waiting for more", found_peers=len(found.members), needed=needed)
+        logger(
+            "info", "found peers; waiting for more", found_peers=len(found.members), needed=needed
+        )
         service.wait(found.index)
         found = service.registered(size, member)
     _check_names(found.members)
@@ -199,7 +201,7 @@ def _check_names(members: Sequence[str]) -> None:
         raise failed("discovery: found duplicate name")
 
 
-def cluster(url: str, proxy: str, say: Say) -> str:
+def cluster(url: str, proxy: str, logger: Logger) -> str:
     """The members registered under `url`, for a process that is no member."""
-    service = Discovery(url, proxy, say)
+    service = Discovery(url, proxy, logger)
     return ",".join(service.registered(service.size(), 0).members)

@@ -19,7 +19,7 @@ from corum.client._sync.watching import Watching
 from corum.client.errors import ClientError
 from corum.client.options import Options, Tls
 from corum.client.watch_state import WatchState
-from corum.daemon.discovery import BACKOFF_EXPONENT_MAX, Say, entry, failed, full
+from corum.daemon.discovery import BACKOFF_EXPONENT_MAX, Logger, entry, failed, full
 from corum.membership.members import member_id
 from corum.pb import rpc
 from corum.values import NS_PER_S, value
@@ -43,9 +43,9 @@ class Registered:
 class Registry:
     """One token of one service."""
 
-    def __init__(self, session: Session, token: str, say: Say) -> None:
+    def __init__(self, session: Session, token: str, logger: Logger) -> None:
         self._session = session
-        self._say = say
+        self._logger = logger
         self._size = f"/_etcd/registry/{token}/_config/size"
         self._members = f"/_etcd/registry/{token}/members"
 
@@ -91,7 +91,7 @@ class Registry:
             except TimeoutError:
                 pass
             except ClientError as error:
-                self._say("warn", "lost the watch of the discovery service", error=str(error))
+                self._logger("warn", "lost the watch of the discovery service", error=str(error))
                 time.sleep(1)
 
     def _call(self, method: Any, request: Any) -> Any:
@@ -105,7 +105,7 @@ class Registry:
                 return call()
             except (ClientError, OSError) as error:
                 attempt = min(attempt + 1, BACKOFF_EXPONENT_MAX)
-                self._say(
+                self._logger(
                     "warn",
                     "failed to reach the discovery service",
                     operation=what,
@@ -139,14 +139,14 @@ def options_of(config: Config) -> Options:
     )
 
 
-def join(options: Options, token: str, name: str, peer_urls: Sequence[str], say: Say) -> str:
+def join(options: Options, token: str, name: str, peer_urls: Sequence[str], logger: Logger) -> str:
     """Register under `token` and wait for the others: an `--initial-cluster` of all.
 
     Raises ClusterFull, BootstrapError.
     """
     member = member_id(peer_urls, token)
     with Session(options) as session:
-        registry = Registry(session, token, say)
+        registry = Registry(session, token, logger)
         size = registry.size()
         found = registry.registered()
         _check_place(found, member, size, is_registered=False)
@@ -158,7 +158,7 @@ def join(options: Options, token: str, name: str, peer_urls: Sequence[str], say:
                 return _checked(found.members[:size])
             needed = size - len(found.members)
             found_peers = len(found.members)
-            say("info", "found peers; waiting for more", found_peers=found_peers, needed=needed)
+            logger("info", "found peers; waiting for more", found_peers=found_peers, needed=needed)
             registry.wait(found.revision)
             found = registry.registered()
 

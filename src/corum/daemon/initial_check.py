@@ -18,7 +18,7 @@ from corum.server.node import Node
 from corum.server.upkeep.corruption import PATH, parse, question
 from corum.values import NS_PER_MS
 
-Say = Callable[..., None]
+Logger = Callable[..., None]
 
 _REFUSALS: Final = {
     "future revision": "cannot fetch hash from slow remote peer",
@@ -27,20 +27,20 @@ _REFUSALS: Final = {
 }
 
 
-def check(node: Node, tls: _transport.ClientTls | None, say: Say) -> None:
+def check(node: Node, tls: _transport.ClientTls | None, logger: Logger) -> None:
     """Raises BootstrapError when another member holds something else."""
     local = {"local-member-id": f"{node.members.local:x}"}
-    say("info", "starting initial corruption check", **local)
+    logger("info", "starting initial corruption check", **local)
     mine = node.store.hash_kv().run()
     with _transport.Transport() as transport:
         wrong = sum(
-            _differs(transport, node, mine, member.id, member.peer_urls, tls, say)
+            _differs(transport, node, mine, member.id, member.peer_urls, tls, logger)
             for member in node.members
             if member.id != node.members.local
         )
     if wrong:
         raise BootstrapError(f"{node.members.local:x} found data inconsistency with peers")
-    say("info", "initial corruption checking passed; no corruption", **local)
+    logger("info", "initial corruption checking passed; no corruption", **local)
 
 
 def _differs(
@@ -50,7 +50,7 @@ def _differs(
     member: int,
     urls: tuple[str, ...] | list[str],
     tls: _transport.ClientTls | None,
-    say: Say,
+    logger: Logger,
 ) -> bool:
     """Has this member another hash where it should have ours?"""
     headers = [("X-Etcd-Cluster-ID", f"{node.members.cluster:x}")]
@@ -60,21 +60,21 @@ def _differs(
     for url in urls:
         answer = ask(transport, "GET", url, PATH, body, headers, timeout_ms, tls)
         if answer is None:
-            say("warn", "failed hash kv request", url=url, error="no answer", **fields)
+            logger("warn", "failed hash kv request", url=url, error="no answer", **fields)
             continue
         theirs = parse(answer.body) if answer.status == 200 else None
         if theirs is None:
             text = answer.body.decode("utf-8", "replace").strip()
             known = (say_so for word, say_so in _REFUSALS.items() if word in text)
-            say("warn", next(known, "failed hash kv request"), error=text, **fields)
+            logger("warn", next(known, "failed hash kv request"), error=text, **fields)
             return False
         fields |= {"remote-peer-endpoints": url, "local-member-hash": str(mine.hash)}
         fields |= {"remote-peer-hash": str(theirs.found.hash)}
         if theirs.found.hash == mine.hash:
             return False
         if theirs.found.compact_revision != mine.compact_revision:
-            say("warn", "found different compact revision values from remote peer", **fields)
+            logger("warn", "found different compact revision values from remote peer", **fields)
             return False
-        say("warn", "found different hash values from remote peer", **fields)
+        logger("warn", "found different hash values from remote peer", **fields)
         return True
     return False

@@ -20,10 +20,10 @@ if TYPE_CHECKING:
     from corum.config import Config
     from corum.daemon.settings import Settings
 
-Say = Callable[..., None]
+Logger = Callable[..., None]
 
 
-def of_flags(settings: Settings, config: Config, say: Say) -> Settings:
+def of_flags(settings: Settings, config: Config, logger: Logger) -> Settings:
     """`settings` with the list that the flags or a service give; may wait for other members.
 
     Raises BootstrapError, ClusterFull.
@@ -39,16 +39,16 @@ def of_flags(settings: Settings, config: Config, say: Say) -> Settings:
         from corum.daemon import discovery
 
         token = config.discovery
-        say("info", "joining discovery cluster", discovery_url=token)
-        text = discovery.join(token, config.name, mine, config.discovery_proxy, say)
+        logger("info", "joining discovery cluster", discovery_url=token)
+        text = discovery.join(token, config.name, mine, config.discovery_proxy, logger)
     elif config.discovery_endpoints:
         from corum.daemon import discovery_v3
 
         token = config.discovery_token
         endpoints = list(config.discovery_endpoints)
-        say("info", "joining discovery cluster", discovery_endpoints=endpoints)
+        logger("info", "joining discovery cluster", discovery_endpoints=endpoints)
         options = discovery_v3.options_of(config)
-        text = discovery_v3.join(options, token, config.name, mine, say)
+        text = discovery_v3.join(options, token, config.name, mine, logger)
     elif config.discovery_srv:
         from corum.daemon import dns_srv
 
@@ -71,11 +71,11 @@ def check_version(found: str | None, own: str) -> None:
         )
 
 
-def first_list(settings: Settings, tls: _transport.ClientTls | None, say: Say) -> FirstList:
+def first_list(settings: Settings, tls: _transport.ClientTls | None, logger: Logger) -> FirstList:
     """The members of the cluster that this one begins or joins; raises BootstrapError."""
 
     def unknown(url: str, problem: str) -> None:
-        say("warn", "failed to resolve URL Host", url=url, error=problem, retry_interval="1s")
+        logger("warn", "failed to resolve URL Host", url=url, error=problem, retry_interval="1s")
 
     resolve = host_names.resolver(unknown)
     first = static(

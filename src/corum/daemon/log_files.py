@@ -19,7 +19,7 @@ from mypy_extensions import mypyc_attr
 
 from corum._transport import SyncFailed
 from corum.raft import Entry, HardState, Snapshot
-from corum.server.ports import Jobs, Say
+from corum.server.ports import Jobs, Logger
 from corum.telemetry.metrics import Disk
 from corum.telemetry.prometheus import Registry
 from corum.values import NS_PER_MS, NS_PER_S
@@ -69,7 +69,7 @@ class LogFiles:
         jobs: Jobs,
         fatal: Callable[[str, BaseException], None],
         sync: bool = True,
-        say: Say = _silent,
+        logger: Logger = _silent,
         metrics: Disk | None = None,
     ) -> None:
         """`sync` False: `--unsafe-no-fsync`. `metrics`: None if nobody looks at them."""
@@ -88,7 +88,7 @@ class LogFiles:
         """A failure was final; the member ends."""
         self._failed: dict[int, Write] = {}
         """Failed writes. They are repeated with the same bytes before anything else is written."""
-        self._say = say
+        self._logger = logger
         self._metrics = metrics or Disk(Registry())
         self._quick = True
         """The last sync was."""
@@ -221,7 +221,7 @@ class LogFiles:
         self._fast_syncs = self._fast_syncs + 1 if took_ns <= FAST_NS else 0
         if took_ns > SLOW_SYNC_NS:
             fields = {"took": f"{took_ns / NS_PER_MS:g}ms", "expected-duration": "1s"}
-            self._say("warn", "slow fdatasync", **fields)
+            self._logger("warn", "slow fdatasync", **fields)
 
     def _out_of_space(self, error: str) -> None:
         self._full = self._full or error

@@ -90,8 +90,8 @@ class Daemon:
             settings = replace(self._secured(settings), connections_max=most)
             is_new = not has_run(settings)
             if is_new:
-                settings = of_flags(settings, self.config, self._say)
-            self.runtime = Runtime(settings, self._say, self._ready)
+                settings = of_flags(settings, self.config, self._logger)
+            self.runtime = Runtime(settings, self._logger, self._ready)
             if not is_new:
                 self._compare_with_flags()
         except ClusterFull as full:
@@ -149,7 +149,7 @@ class Daemon:
 
     def _secured(self, settings: Settings) -> Settings:
         """Add the certificates that the flags name or request; raises TlsError."""
-        client, peer = tls.prepare(self.config, settings.data_dir or "", self._say)
+        client, peer = tls.prepare(self.config, settings.data_dir or "", self._logger)
         for what, port in (("peer", peer), ("client", client)):
             if port is not None:
                 _log.info(f"starting with {what} TLS", tls_info=str(port))
@@ -193,7 +193,7 @@ class Daemon:
         if config.discovery:
             from corum.daemon import discovery
 
-            return discovery.cluster(config.discovery, config.discovery_proxy, self._say)
+            return discovery.cluster(config.discovery, config.discovery_proxy, self._logger)
         if config.discovery_srv:
             from corum.daemon import dns_srv
 
@@ -208,11 +208,11 @@ class Daemon:
         _log.info("starting the v2 proxy", initial_cluster=cluster)
         config = self.config
         urls = list(config.listen_client_urls)
-        client, peer = tls.prepare(config, config.data_dir or f"{config.name}.etcd", self._say)
+        client, peer = tls.prepare(config, config.data_dir or f"{config.name}.etcd", self._logger)
         self.runtime = ProxyRuntime(
             config,
             cluster,
-            self._say,
+            self._logger,
             lambda wire: listen_all(wire, urls, client and client.server(), grpc=False),
             peer and peer.client(),
         )
@@ -257,7 +257,7 @@ class Daemon:
             pre_vote=settings.pre_vote,
         )
 
-    def _say(self, level: str, message: str, **fields: Any) -> None:
+    def _logger(self, level: str, message: str, **fields: Any) -> None:
         name = fields.pop("logger", "")
         logs.get(name).log(level, message, fields)
 

@@ -36,7 +36,7 @@ SUFFIX: Final = ".received"
 TAKEN_OVER: Final = "db.taken-over"
 """A Go etcd's backend that is ours now; nothing reads it any more."""
 
-Say = Callable[..., None]
+Logger = Callable[..., None]
 
 
 class Received:
@@ -112,7 +112,7 @@ class Received:
             if last is None or left.name <= last:
                 left.unlink(missing_ok=True)
 
-    def take_over_etcd(self, say: Say) -> None:
+    def take_over_etcd(self, logger: Logger) -> None:
         """Import Go etcd's database at the start, if it is newer than ours.
 
         Its file stays, under a name that Go etcd does not open: it would take the outdated data for
@@ -122,7 +122,7 @@ class Received:
             return
         with _bbolt_locked(self._etcd):
             if not self._backend.exists() or _index_in(self._etcd) > _index_of(self._backend):
-                say("info", "taking over the backend of another etcd", path=str(self._etcd))
+                logger("info", "taking over the backend of another etcd", path=str(self._etcd))
                 make(self._etcd, self._ready, None, 0)
                 os.rename(self._ready, self._backend)
                 _lock_of(self._ready).unlink(missing_ok=True)

@@ -72,8 +72,8 @@ PURGE_NS: Final = 30_000 * NS_PER_MS
 
 REMOVED: Final = "the member has been permanently removed from the cluster"
 
-Say = Callable[..., None]
-"""`say(level, message, **fields)`: a line for operators."""
+Logger = Callable[..., None]
+"""`logger(level, message, **fields)`: a line for operators."""
 
 
 class Runtime:
@@ -82,7 +82,7 @@ class Runtime:
     def __init__(
         self,
         settings: Settings,
-        say: Say,
+        logger: Logger,
         ready: Callable[[], None] = lambda: None,
         *,
         embedded: bool = False,
@@ -92,7 +92,7 @@ class Runtime:
 
         Opens everything and listens; raises BootstrapError, WalError, BackendError, OSError."""
         self.settings = settings
-        self._say = say
+        self._logger = logger
         self._embedded = embedded
         self._stop_wanted = False
         self.failure: BaseException | None = None
@@ -116,7 +116,7 @@ class Runtime:
 
     def _open(self) -> None:
         settings = self.settings
-        self.dice = random.Random()
+        self.rng = random.Random()
         self.secrets = random.SystemRandom()
         self.transport = self._wire()
         self._cleanup.append(self.transport.close)
@@ -134,7 +134,7 @@ class Runtime:
         raft = RawNode(
             RaftConfig(
                 id=booted.members.local,
-                dice=self.dice,
+                rng=self.rng,
                 election_ticks=settings.node.election_ticks,
                 pre_vote=settings.pre_vote,
                 async_storage_writes=True,
@@ -158,7 +158,7 @@ class Runtime:
         if settings.initial_corrupt_check and self.node.state.consistent_index:
             from corum.daemon import initial_check
 
-            initial_check.check(self.node, self._dial_tls, self._say)
+            initial_check.check(self.node, self._dial_tls, self._logger)
         self.calls = Calls(self.node, services_of(self.node), self.metrics, self._audit())
         self.front = Front(
             self.node,
@@ -172,7 +172,7 @@ class Runtime:
         self.router = Router(self.node, self.calls, self.front, self)
         self.members_changed()
         self._next_purge_ns = time.monotonic_ns() + PURGE_NS
-        self._descriptors = descriptors.Watch(self.transport, self._say)
+        self._descriptors = descriptors.Watch(self.transport, self._logger)
 
     def _audit(self) -> Audit | None:
         if not self.settings.audit_log:
@@ -245,7 +245,7 @@ class Runtime:
 
     def _first_list(self) -> FirstList:
         settings = self.settings
-        first = first_list(settings, self._dial_tls, self._say)
+        first = first_list(settings, self._dial_tls, self._logger)
         if settings.initial_cluster_state == "existing":
             self._others = tuple(m for m in first.members if m.id != first.local)
         return first
@@ -263,7 +263,7 @@ class Runtime:
         self._cleanup.append(data.unlock)
         self._received = Received(data)
         if first is None:
-            self._received.take_over_etcd(self._say)
+            self._received.take_over_etcd(self._logger)
         self.backend = LmdbBackend(data.backend)
         self._cleanup.append(self.backend.close)
         if first is None:
@@ -288,7 +288,7 @@ class Runtime:
             self.jobs,
             self.fatal,
             settings.sync,
-            self.transition,
+            self.logger,
             disk,
         )
         # Stop the workers first: the backend must stay open until they have finished reading.
@@ -304,18 +304,20 @@ class Runtime:
         }
         if backend.size - backend.size_in_use < threshold_bytes:
             limit = {"bootstrap-defrag-threshold-bytes": threshold_bytes}
-            self._say("info", "Skipping defragmentation", **sizes, **limit)
+            self._logger("info", "Skipping defragmentation", **sizes, **limit)
             return
-        self._say("info", "defragmenting", **sizes)
+        self._logger("info", "defragmenting", **sizes)
         job = backend.defragment()
         assert job is not None, "nobody else has the backend yet"
         error = job.run()
         backend.defragmented(job)
         job.free()
         if error is not None:  # as large as before it serves, too
-            self._say("error", "failed to defragment", error=str(error))
+            self._logger("error", "failed to defragment", error=str(error))
         else:
-            self._say("info", "finished defragmenting", **{"current-db-size-bytes": backend.size})
+            self._logger(
+                "info", "finished defragmenting", **{"current-db-size-bytes": backend.size}
+            )
 
     # ---- ports of the node
 
@@ -324,14 +326,14 @@ class Runtime:
         """Where the node keeps snapshots: with the log."""
         return self.log
 
-    def transition(self, level: str, message: str, **fields: object) -> None:
+    def logger(self, level: str, message: str, **fields: object) -> None:
         """A line for operators."""
-        self._say(level, message, **fields)
+        self._logger(level, message, **fields)
 
     def published(self) -> None:
         """The cluster knows this member."""
         node = self.node
-        self._say(
+        self._logger(
             "info",
             "published local member to cluster through raft",
             **{"local-member-id": f"{node.members.local:x}"},
@@ -347,15 +349,15 @@ class Runtime:
         """This member was removed: leave."""
         if self.was_removed:
             return
-        self._say("warn", "server error", error=REMOVED)
-        self._say("warn", "data-dir used by this member must be removed")
+        self._logger("warn", "server error", error=REMOVED)
+        self._logger("warn", "data-dir used by this member must be removed")
         self.was_removed = True
         self._stop_ns = self.node.state.now_ns + REMOVED_NS
         self._next_purge_ns = min(self._next_purge_ns, self._stop_ns)
 
     def bug(self, where: str, error: Exception) -> None:
         """A handler failed unexpectedly: worth a line, not worth the member."""
-        self._say("error", "failed to handle a request", method=where, error=repr(error))
+        self._logger("error", "failed to handle a request", method=where, error=repr(error))
 
     def unix_time_ns(self) -> int:
         """Now, for ids of new members and expiries of v2 nodes."""
@@ -437,7 +439,7 @@ class Runtime:
 
     def fatal(self, message: str, error: BaseException) -> None:
         """Stop without answering: writes that are not on disk must not be acknowledged."""
-        self._say("fatal", message, **failures.fields(error))
+        self._logger("fatal", message, **failures.fields(error))
         self.failure = error
         self._stop_wanted = True
 
@@ -497,7 +499,7 @@ class Runtime:
             else:
                 self._next_purge_ns = now_ns + REMOVED_NS
                 if now_ns < self._stop_ns + REMOVED_NS:
-                    self._say("warn", "no other member has heard of the removal yet: staying")
+                    self._logger("warn", "no other member has heard of the removal yet: staying")
         settings, data = self.settings, self._data
         if data is None:
             return
@@ -505,11 +507,11 @@ class Runtime:
 
     def _purged(self, result: object) -> None:
         if isinstance(result, BaseException):
-            self._say("warn", "failed to purge files", error=str(result))
+            self._logger("warn", "failed to purge files", error=str(result))
             return
         assert isinstance(result, list)
         for path in cast("list[Path]", result):
-            self._say("info", "purged", path=str(path))
+            self._logger("info", "purged", path=str(path))
 
     def stop(self) -> None:
         """End the loop after its current turn; safe from any thread."""
@@ -522,12 +524,12 @@ class Runtime:
             self._stop_wanted = True
             return
         self._leaving = True
-        self._say("info", "leadership transfer starting", transferee=f"{successor:x}")
+        self._logger("info", "leadership transfer starting", transferee=f"{successor:x}")
         self.node.handover.start(successor, self._handed_over)
 
     def _handed_over(self, error: BaseException | None) -> None:
         if error is not None:
-            self._say("warn", "leadership transfer failed", error=str(error))
+            self._logger("warn", "leadership transfer failed", error=str(error))
         self._stop_wanted = True
 
     def _shut_down(self) -> None:

@@ -24,7 +24,7 @@ KEY_MODE: Final = 0o600
 _SAFE_SUITES: Final = re.compile(r"TLS_(ECDHE_(ECDSA|RSA)_WITH_)?(AES_\w+_GCM|CHACHA20_POLY1305).*")
 """The supported suites: all have forward secrecy, and none uses an old mode."""
 
-Say = Callable[..., None]
+Logger = Callable[..., None]
 Version = Literal["1.2", "1.3"]
 
 
@@ -98,10 +98,10 @@ def is_secure(url: str) -> bool:
     return urlsplit(url).scheme in SECURE_SCHEMES
 
 
-def prepare(config: Config, data_dir: str, say: Say) -> tuple[PortTls | None, PortTls | None]:
+def prepare(config: Config, data_dir: str, logger: Logger) -> tuple[PortTls | None, PortTls | None]:
     """(client port, peer port); None where no certificate is given. Raises TlsError."""
     fixtures = Path(data_dir) / "fixtures"
-    suites = usable_suites(config.cipher_suites, say)
+    suites = usable_suites(config.cipher_suites, logger)
     # DNS answers can be forged. A member found by DNS must therefore have a certificate for the
     # domain, or one signed by our authority.
     domain = "" if config.peer_trusted_ca_file else config.discovery_srv
@@ -117,7 +117,9 @@ def prepare(config: Config, data_dir: str, say: Say) -> tuple[PortTls | None, Po
         cipher_suites=suites,
         server_name=domain,
         checks_addresses=not config.peer_skip_client_san_verification,
-        auto=_auto(config.peer_auto_tls, config.listen_peer_urls, fixtures / "peer", config, say),
+        auto=_auto(
+            config.peer_auto_tls, config.listen_peer_urls, fixtures / "peer", config, logger
+        ),
     )
     client = _port(
         config,
@@ -129,13 +131,15 @@ def prepare(config: Config, data_dir: str, say: Say) -> tuple[PortTls | None, Po
         allowed_common_names=config.client_cert_allowed_cn,
         allowed_host_names=config.client_cert_allowed_hostname,
         cipher_suites=suites,
-        auto=_auto(config.auto_tls, config.listen_client_urls, fixtures / "client", config, say),
+        auto=_auto(config.auto_tls, config.listen_client_urls, fixtures / "client", config, logger),
     )
-    _check_urls(config, client, peer, say)
+    _check_urls(config, client, peer, logger)
     return client, peer
 
 
-def _check_urls(config: Config, client: PortTls | None, peer: PortTls | None, say: Say) -> None:
+def _check_urls(
+    config: Config, client: PortTls | None, peer: PortTls | None, logger: Logger
+) -> None:
     """Check that every https URL has a certificate, and report unused certificates."""
     for url in (*config.listen_client_urls, *config.listen_client_http_urls):
         if is_secure(url):
@@ -150,13 +154,13 @@ def _check_urls(config: Config, client: PortTls | None, peer: PortTls | None, sa
             text = (
                 "scheme is HTTP while key and cert files are present; ignoring key and cert files"
             )
-            say("warn", text, **field)
+            logger("warn", text, **field)
         if config.client_cert_auth:
             text = (
                 "scheme is HTTP while --client-cert-auth is enabled; "
                 "ignoring client cert auth for this URL"
             )
-            say("warn", text, **field)
+            logger("warn", text, **field)
     if client is None and any(map(is_secure, config.listen_metrics_urls)):
         raise TlsError(
             "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
@@ -171,17 +175,17 @@ def _check_urls(config: Config, client: PortTls | None, peer: PortTls | None, sa
             text = (
                 "scheme is HTTP while key and cert files are present; ignoring key and cert files"
             )
-            say("warn", text, **{"peer-url": url})
+            logger("warn", text, **{"peer-url": url})
 
 
 def _auto(
-    wanted: bool, urls: Sequence[str], folder: Path, config: Config, say: Say
+    wanted: bool, urls: Sequence[str], folder: Path, config: Config, logger: Logger
 ) -> tuple[str, str] | None:
     """The files of a self-made certificate, if the flags ask for one."""
     if not wanted:
         return None
     hosts = [urlsplit(url).hostname or "" for url in urls]
-    return self_signed(folder, hosts, config.self_signed_cert_validity, say)
+    return self_signed(folder, hosts, config.self_signed_cert_validity, logger)
 
 
 def _port(
@@ -222,13 +226,15 @@ def _port(
     return port
 
 
-def usable_suites(names: Sequence[str], say: Say) -> tuple[str, ...]:
+def usable_suites(names: Sequence[str], logger: Logger) -> tuple[str, ...]:
     """Drop the old suites that many lists still name; if none is left, allow all of ours."""
     usable = tuple(name for name in names if _SAFE_SUITES.fullmatch(name))
     if not usable or len(usable) == len(names):
         return tuple(names)
     left_out = [name for name in names if name not in usable]
-    say("warn", "old cipher suites are not supported, and left out", **{"cipher-suites": left_out})
+    logger(
+        "warn", "old cipher suites are not supported, and left out", **{"cipher-suites": left_out}
+    )
     return usable
 
 
@@ -265,7 +271,7 @@ def _system_bundle() -> str:
 
 
 def self_signed(
-    folder: Path, hosts: Sequence[str], years: int, say: Say = lambda *_, **__: None
+    folder: Path, hosts: Sequence[str], years: int, logger: Logger = lambda *_, **__: None
 ) -> tuple[str, str]:
     """(certificate, key) files in `folder`: those found there, or new ones for `hosts`.
 
@@ -277,7 +283,7 @@ def self_signed(
     if years <= 0:
         raise TlsError("selfSignedCertValidity is invalid,it should be greater than 0")
     cert, key, until = _make(hosts, years)
-    say(
+    logger(
         "warn",
         "automatically generate certificates",
         **{"certificate-validity-bound-not-after": until},
@@ -286,10 +292,10 @@ def self_signed(
         folder.parent.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         cert_path.write_bytes(cert)
-        say("info", "created cert file", path=str(cert_path))
+        logger("info", "created cert file", path=str(cert_path))
         with open(os.open(key_path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, KEY_MODE), "wb") as file:
             file.write(key)
-        say("info", "created key file", path=str(key_path))
+        logger("info", "created key file", path=str(key_path))
     except OSError as error:
         raise TlsError(f"cannot write certificates below {folder}: {error.strerror}") from None
     return str(cert_path), str(key_path)

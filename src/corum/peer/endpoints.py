@@ -109,7 +109,7 @@ class Endpoints:
         token = headers.get("authorization")
         try:
             if headers.get("x-server-from") != f"{int(who):x}":
-                node.auth.gate.admin((token, None, None, None, 0, None, None))
+                node.auth.authorizer.admin((token, None, None, None, 0, None, None))
         except EarlyToken as early:
             node.auth.wait(early, again)
         except errors.EtcdError as error:

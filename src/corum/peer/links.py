@@ -8,7 +8,7 @@ from typing import Final, Protocol
 
 from corum.peer.codec import AppWriter, MessageWriter, encode
 from corum.peer.rules import Headers, Identity
-from corum.peer.stream import APP, MESSAGE, InStream, OutStream, Patience, Wire
+from corum.peer.stream import APP, MESSAGE, InStream, OutStream, PeerTimeouts, Wire
 from corum.peer.succession import NOBODY_LISTENS
 from corum.raft import Message, MessageType
 from corum.server.cluster.peering import Appends, LinkStatistics
@@ -48,7 +48,7 @@ class Hub(Protocol):
 
     wire: Wire
     identity: Identity
-    patience: Patience
+    patience: PeerTimeouts
     now_ns: int
     calls: dict[int, Call]
     appends_sent: Appends

@@ -22,7 +22,7 @@ from corum.peer.prober import Prober
 from corum.peer.receptions import RECEIVING, Incoming, Keeper
 from corum.peer.rules import Headers, Identity
 from corum.peer.snapshots import Outgoing
-from corum.peer.stream import APP, MESSAGE, OutStream, Patience, Wire
+from corum.peer.stream import APP, MESSAGE, OutStream, PeerTimeouts, Wire
 from corum.peer.succession import Succession
 from corum.peer.version_poll import VersionPoll
 from corum.peer.vetting import LookUp, Vetting
@@ -41,7 +41,7 @@ UNREADABLE_MAX: Final = 64
 class World(Protocol):
     """The process, as far as peers need it."""
 
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
     def removed(self) -> None: ...
 
 
@@ -72,7 +72,7 @@ class Peers:
         self.identity = Identity(
             members.local, members.cluster, node.config.server_version, copies_as
         )
-        self.patience = Patience(node.config.peer_read_ns, node.config.peer_write_ns)
+        self.patience = PeerTimeouts(node.config.peer_read_ns, node.config.peer_write_ns)
         self.now_ns = node.state.now_ns
         self.calls: dict[int, Call] = {}
         self._peers: dict[int, Peer] = {}
@@ -88,7 +88,7 @@ class Peers:
         self.outgoing = Outgoing(self)
         self.versions = VersionPoll(self)
         self._succession = Succession(
-            node.state, node.raft, members, world.transition, node.config.tick_ns
+            node.state, node.raft, members, world.logger, node.config.tick_ns
         )
         self._prober = Prober(self)
         self._kinds: dict[int, Callable[[TransportEvent], None]] = {
@@ -100,8 +100,8 @@ class Peers:
             _transport.RESPONSE_CHUNK: self.chunk,
             _transport.RESPONSE_END: self.end,
         }
-        say = world.transition
-        self._vetting = None if look_up is None else Vetting(self._deal_with, self, look_up, say)
+        logger = world.logger
+        self._vetting = None if look_up is None else Vetting(self._deal_with, self, look_up, logger)
         self.sync()
 
     # ---- members
@@ -122,13 +122,13 @@ class Peers:
             if peer is None:
                 known = self._remotes.pop(member.id, None)
                 self._peers[member.id] = known or Peer(self, member.id, member.peer_urls)
-                self._say("info", "started remote peer", **{"remote-peer-id": f"{member.id:x}"})
+                self._logger("info", "started remote peer", **{"remote-peer-id": f"{member.id:x}"})
                 self._next_tick_ns = 0
             else:
                 peer.moved(member.peer_urls)
         for gone in [one for one in self._peers if one not in members.by_id]:
             self._forget(self._peers, gone)
-            self._say("info", "stopped remote peer", **{"remote-peer-id": f"{gone:x}"})
+            self._logger("info", "stopped remote peer", **{"remote-peer-id": f"{gone:x}"})
             self.gone(gone)
         for gone in [one for one in self._remotes if one in members.removed]:
             self._forget(self._remotes, gone)
@@ -187,7 +187,7 @@ class Peers:
         try:
             return self._channels(url)
         except ValueError:
-            self._say("warn", "a peer URL is no address", url=url)
+            self._logger("warn", "a peer URL is no address", url=url)
             return self._channels(NOWHERE)
 
     # ---- out
@@ -249,10 +249,10 @@ class Peers:
         fields = {"peer-id": f"{member:x}"}
         if is_active:
             self._said.pop(member, None)
-            self._say("info", "peer became active", **fields)
+            self._logger("info", "peer became active", **fields)
         else:
             text = "peer became inactive (message send to peer failed)"
-            self._say("warn", text, error=why, **fields)
+            self._logger("warn", text, error=why, **fields)
 
     def runs(self, member: int, headers: Mapping[str, str]) -> None:
         """Note the version and addresses in the headers of a member."""
@@ -281,15 +281,15 @@ class Peers:
         if self._said.get(member) != text:
             self._said[member] = text
             message = rules.REFUSED.get(text.strip(), "request to remote peer refused")
-            self._say("warn", message, error=text.strip(), **{"remote-peer-id": f"{member:x}"})
+            self._logger("warn", message, error=text.strip(), **{"remote-peer-id": f"{member:x}"})
 
     def note(self, text: str, member: int, level: str = "info", **fields: object) -> None:
         """A line about a member."""
-        self._say(level, text, **{"remote-peer-id": f"{member:x}"}, **fields)
+        self._logger(level, text, **{"remote-peer-id": f"{member:x}"}, **fields)
 
-    def _say(self, level: str, text: str, **fields: object) -> None:
+    def _logger(self, level: str, text: str, **fields: object) -> None:
         local = {"local-member-id": f"{self.node.members.local:x}"}
-        self._world.transition(level, text, **local, **fields)
+        self._world.logger(level, text, **local, **fields)
 
     # ---- time
 

@@ -26,14 +26,14 @@ MESSAGE: Final = "message"
 
 
 @value
-class Patience:
+class PeerTimeouts:
     """How long (ns) a stream may say nothing, or take nothing, until it is given up."""
 
     read_ns: int = 5_000 * NS_PER_MS
     write_ns: int = 5_000 * NS_PER_MS
 
 
-PATIENCE: Final = Patience()
+PATIENCE: Final = PeerTimeouts()
 
 
 class Wire(Protocol):
@@ -65,7 +65,7 @@ class OutStream:
         self,
         wire: Wire,
         writer: Callable[[], AppWriter | MessageWriter],
-        patience: Patience = PATIENCE,
+        patience: PeerTimeouts = PATIENCE,
     ) -> None:
         self._wire = wire
         self._patience = patience
@@ -155,7 +155,9 @@ class InStream:
     """A stream that we opened to receive another member's messages. It is reopened whenever it
     ends."""
 
-    def __init__(self, wire: Wire, peer: Dialler, kind: str, patience: Patience = PATIENCE) -> None:
+    def __init__(
+        self, wire: Wire, peer: Dialler, kind: str, patience: PeerTimeouts = PATIENCE
+    ) -> None:
         self._wire = wire
         self._patience = patience
         self._peer = peer

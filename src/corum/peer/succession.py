@@ -17,7 +17,7 @@ from typing import Final
 
 from corum.membership.members import Members
 from corum.raft import RaftError, RawNode
-from corum.server.ports import Say
+from corum.server.ports import Logger
 from corum.server.state import NodeState
 
 NOBODY_LISTENS: Final = "connection refused"
@@ -28,12 +28,12 @@ class Succession:
     """Watches one node's leader; see the module's docstring. Owned by the loop."""
 
     def __init__(
-        self, state: NodeState, raft: RawNode, members: Members, say: Say, tick_ns: int
+        self, state: NodeState, raft: RawNode, members: Members, logger: Logger, tick_ns: int
     ) -> None:
         self._state = state
         self._raft = raft
         self._members = members
-        self._say = say
+        self._logger = logger
         self._tick_ns = tick_ns
         self._campaign_ns = 0
         """When to campaign; 0: there is no reason to."""
@@ -59,7 +59,7 @@ class Succession:
             self._campaign_ns = 0
             if not self._state.leader:
                 text = "the leader is gone: campaigning before the election timeout"
-                self._say("info", text)
+                self._logger("info", text)
                 try:
                     self._raft.campaign()
                 except RaftError:

@@ -43,14 +43,14 @@ class Vetting:
         go_on: Callable[[TransportEvent], None],
         hub: Port,
         look_up: LookUp,
-        say: Callable[..., None],
+        logger: Callable[..., None],
     ) -> None:
         """`go_on(event)` with those that had to wait; `hub` replies, and knows the time (`Peers`);
-        `say(level, message, fields)` is the member's log."""
+        `logger(level, message, fields)` is the member's log."""
         self._go_on = go_on
         self._hub = hub
         self._look_up = look_up
-        self._say = say
+        self._logger = logger
         self._known: dict[Origin, tuple[str, int]] = {}
         """(why not, until when)"""
         self._held: dict[Origin, list[TransportEvent]] = {}
@@ -124,7 +124,7 @@ class Vetting:
         if len(self._said) >= KNOWN_MAX:
             self._said.clear()
         self._said[host] = now_ns + SAY_NS
-        self._say(
+        self._logger(
             "warn",
             "rejected connection on peer endpoint",
             error=why,

@@ -10,7 +10,7 @@ from corum.raft.messages import NO_LIMIT, NO_MEMBER
 from corum.values import MIB
 
 
-class Dice(Protocol):
+class Rng(Protocol):
     """Chance from outside; `random.Random` is one."""
 
     def randrange(self, stop: int, /) -> int: ...
@@ -27,13 +27,13 @@ class ReadOnly(IntEnum):
 class Config:
     """Settings of one member; the defaults are those of an etcd server. Sizes are bytes.
 
-    `id` is this member's id. `dice` is the random source of the election timeout, which is chosen
+    `id` is this member's id. `rng` is the random source of the election timeout, which is chosen
     in each term from `election_ticks` to 2 * `election_ticks` - 1. `applied` is the index of the
     last applied entry; it must not exceed the commit index in the storage.
     """
 
     id: int
-    dice: Dice
+    rng: Rng
     election_ticks: int = 10
     heartbeat_ticks: int = 1
     applied: int = 0

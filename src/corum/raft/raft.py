@@ -215,7 +215,7 @@ class Raft:
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         election_ticks = self.config.election_ticks
-        self._randomized_ticks = election_ticks + self.config.dice.randrange(election_ticks)
+        self._randomized_ticks = election_ticks + self.config.rng.randrange(election_ticks)
         self.lead_transferee = NO_MEMBER
         self.votes = {}
         self.acknowledged = 0

@@ -7,5 +7,5 @@ so that the simulator runs the same code. Then:
 - `reads/`: linearizable reads, ranges, and calls that wait for a key to change.
 - `cluster/`: members, their versions, hand-over of leadership, a leader's snapshot.
 - `upkeep/`: compaction, quota, hashes, defragmentation, snapshots of the log.
-- `auth`, `gate`, `leases`, `v2`: users and tokens, permissions, leases, the v2 store.
+- `auth`, `authorizer`, `leases`, `v2`: users and tokens, permissions, leases, the v2 store.
 """

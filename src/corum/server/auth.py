@@ -33,8 +33,8 @@ from corum.lease import Lessor
 from corum.pb import raft_internal
 from corum.pb.wire import bytes_field, bytes_of, int_field
 from corum.raft import Entry
+from corum.server.authorizer import Authorizer, OpenAuthorizer
 from corum.server.callers import AUTHORIZATION, PEER, TOKEN, Meta
-from corum.server.gate import Gate, OpenGate
 from corum.server.logins import Logins, Visitor
 from corum.server.outbox import Outbox
 from corum.server.ports import Jobs, NodeConfig, Tokens
@@ -98,7 +98,7 @@ class World(Protocol):
     @property
     def secrets(self) -> Random: ...
     def unix_time_ns(self) -> int: ...
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class Auth:
@@ -129,13 +129,13 @@ class Auth:
         self._out = out
         self._world = world
         self._cluster = cluster
-        self._open = OpenGate()
-        self._closed = Gate(store, lessor, self.identify, out.refuse)
-        self.gate: Gate | OpenGate = self._open
+        self._open = OpenAuthorizer()
+        self._closed = Authorizer(store, lessor, self.identify, out.refuse)
+        self.authorizer: Authorizer | OpenAuthorizer = self._open
         """Decides what a caller may do. Replaced when authentication is turned on or off."""
         cost = config.bcrypt_cost
         self._cost = cost if COST_MIN <= cost <= COST_MAX else COST_DEFAULT
-        self.logins = Logins(state, world.jobs, world.transition)
+        self.logins = Logins(state, world.jobs, world.logger)
         self.refuse_login: Callable[[int, errors.EtcdError], None] = out.refuse
         """Ends an Authenticate call; the router counts it."""
         self.followers: list[Callable[[bool], None]] = []
@@ -152,10 +152,10 @@ class Auth:
     def restore(self, backend: Backend) -> None:
         """Load the state from the backend."""
         self.store.restore(backend)
-        self._choose_gate()
+        self._choose_authorizer()
 
-    def _choose_gate(self) -> None:
-        self.gate = self._closed if self.store.enabled else self._open
+    def _choose_authorizer(self) -> None:
+        self.authorizer = self._closed if self.store.enabled else self._open
 
     def _operations(self) -> dict[int, Callable[[Any], object]]:
         """Applies each committed request about users, roles and tokens."""
@@ -377,13 +377,13 @@ class Auth:
 
     def _enable(self, request: Any) -> bytes:
         self.store.enable()
-        self._choose_gate()
+        self._choose_authorizer()
         return b""
 
     def _disable(self, request: Any) -> bytes:
         self.store.disable()
         self._closed.forget_owners()
-        self._choose_gate()
+        self._choose_authorizer()
         return b""
 
     def _status(self, request: Any) -> bytes:

@@ -14,7 +14,7 @@ from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from corum import errors
-from corum.server.ports import Jobs, Say
+from corum.server.ports import Jobs, Logger
 from corum.server.state import Clock
 from corum.values import NS_PER_MS, NS_PER_S, value
 
@@ -50,10 +50,10 @@ class Visitor:
 class Logins:
     """See the module's docstring. Owned by the loop."""
 
-    def __init__(self, clock: Clock, jobs: Jobs, say: Say) -> None:
+    def __init__(self, clock: Clock, jobs: Jobs, logger: Logger) -> None:
         self._clock = clock
         self._jobs = jobs
-        self._tell = say
+        self._tell = logger
         self._queue: list[tuple[int, int, int, Callable[[], object], Visitor, Done]] = []
         """(jobs of this visitor before it, of this address, number, ...)."""
         self._number = 0
@@ -119,7 +119,7 @@ class Logins:
             _, _, who, done, result = heappop(self._late)
             self._answer(who, done, result)
         if self._unsaid and now_ns >= self._lines_since_ns + LINES_NS:
-            self._say("more failed logins than are logged", count=self._unsaid)
+            self._logger("more failed logins than are logged", count=self._unsaid)
             self._unsaid = 0
 
     # ---- failures
@@ -153,9 +153,9 @@ class Logins:
             return
         self._lines += 1
         name = who.user[:NAME_CHARACTERS]
-        self._say("invalid authentication was requested", user=name, address=who.address)
+        self._logger("invalid authentication was requested", user=name, address=who.address)
 
-    def _say(self, message: str, **fields: object) -> None:
+    def _logger(self, message: str, **fields: object) -> None:
         self._tell("warn", message, **fields)
 
 

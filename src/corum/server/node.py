@@ -19,6 +19,7 @@ from corum.mvcc.watch import WatchHub
 from corum.raft import MemoryStorage, RawNode
 from corum.server.admission import Admission
 from corum.server.auth import Auth
+from corum.server.authorizer import own_mark
 from corum.server.cluster.cluster_info import ClusterInfo
 from corum.server.cluster.cluster_version import Versions
 from corum.server.cluster.first_election import FirstElection
@@ -33,7 +34,6 @@ from corum.server.cluster.snapshot_install import Installation
 from corum.server.contents import Contents
 from corum.server.deadlines import Deadlines
 from corum.server.drive import Driver
-from corum.server.gate import own_mark
 from corum.server.headers import Headers
 from corum.server.leases import Leases
 from corum.server.outbox import Outbox
@@ -123,7 +123,7 @@ class Node:
         )
         self.tokens = config.tokens()
         self.rights = AuthStore(backend, self.tokens)
-        self.alarms = Alarms(backend, self.ports.transition)
+        self.alarms = Alarms(backend, self.ports.logger)
         self.v2_store = v2store.Store()
         self.v2_members = V2Members(self.v2_store, members, self.ports.unix_time_ns)
 
@@ -178,7 +178,7 @@ class Node:
             members,
             self.backend,
             self.v2_members,
-            ports.transition,
+            ports.logger,
             reports_storage=config.reports_storage,
         )
         self.versions = Versions(config, state, members, self.proposals, ports)
@@ -233,7 +233,7 @@ class Node:
     def _make_ways_out(self) -> None:
         """Create the parts that apply committed entries and answer reads."""
         ports, metrics = self.ports, self.metrics
-        self.compaction_hashes = CompactionHashes(self.store, ports.jobs, ports.transition)
+        self.compaction_hashes = CompactionHashes(self.store, ports.jobs, ports.logger)
         self.applier = Applier(
             self.state,
             self.store,
@@ -267,7 +267,7 @@ class Node:
             skipped=SkippedEntries(
                 self.backend, self.config.skip_entries, self.state.consistent_index
             ),
-            say=ports.transition,
+            logger=ports.logger,
         )
 
     def _make_upkeep(self) -> None:
@@ -408,7 +408,7 @@ class Node:
             state,
             self.members,
             ports,
-            ports.transition,
+            ports.logger,
             self.reads,
             self.hashing,
             self.compaction_hashes,

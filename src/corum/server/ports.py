@@ -92,8 +92,8 @@ class NodeConfig:
         return self.election_ms * NS_PER_MS
 
 
-class Say(Protocol):
-    """Writes a line for operators: `say(level, message, **fields)`."""
+class Logger(Protocol):
+    """Writes a line for operators: `logger(level, message, **fields)`."""
 
     def __call__(self, level: str, message: str, **fields: object) -> None: ...
 
@@ -168,7 +168,7 @@ class Log(Protocol):
         ...
 
 
-class SnapshotKeeper(Protocol):
+class SnapshotStore(Protocol):
     """Where snapshots are kept."""
 
     def save(self, snapshot: Snapshot) -> None:
@@ -190,20 +190,20 @@ class Ports(Protocol):
     @property
     def log(self) -> Log: ...
     @property
-    def snapshots(self) -> SnapshotKeeper: ...
+    def snapshots(self) -> SnapshotStore: ...
     @property
     def peers(self) -> Peering:
         """The other members; `NoPeers` until there is one."""
         ...
 
     @property
-    def dice(self) -> random.Random: ...
+    def rng(self) -> random.Random: ...
     @property
     def secrets(self) -> random.Random:
         """Unpredictable random numbers, for tokens."""
         ...
 
-    def transition(self, level: str, message: str, **fields: object) -> None:
+    def logger(self, level: str, message: str, **fields: object) -> None:
         """Write a line for operators."""
         ...
 

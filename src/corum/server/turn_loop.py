@@ -105,7 +105,7 @@ class TurnLoop:
         """Serve the reads that are due, do the upkeep, and send the answers."""
         reads = self.reads.ready(self.state.applied_index)
         if reads:
-            self.ranges.timed(self.auth.gate.serve, reads)
+            self.ranges.timed(self.auth.authorizer.serve, reads)
         self.upkeep.step(now_ns)
         self.ranges.resume()
         for call in self.out.flush(self.transport):

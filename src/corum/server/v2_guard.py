@@ -36,7 +36,7 @@ class World(Protocol):
 
     def clock_ns(self) -> int: ...
     def unix_time_ns(self) -> int: ...
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class Guard:
@@ -92,7 +92,7 @@ class Guard:
         if too_new:
             text = "a member is too new for v2 requests: all will be refused"
             told = {"member-id": f"{member:x}", "server-version": version}
-            self._world.transition("warn", text, **told)
+            self._world.logger("warn", text, **told)
         self._look()
 
     def knows(self, member: int) -> bool:

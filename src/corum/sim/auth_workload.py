@@ -61,9 +61,9 @@ class AuthWorkload:
         self._client = client
         self.new_value = new_value
         self._secrets = 0
-        self._think_ns = world.dice.choice((10, 40)) * NS_PER_MS
-        self._change_ns = world.dice.choice((60, 300)) * NS_PER_MS
-        self._switches = world.dice.choice((0, 1, 3))
+        self._think_ns = world.rng.choice((10, 40)) * NS_PER_MS
+        self._change_ns = world.rng.choice((60, 300)) * NS_PER_MS
+        self._switches = world.rng.choice((0, 1, 3))
 
     def processes(self, is_over: Callable[[], bool]) -> list[Process]:
         """All of them; they end when it `is_over`."""
@@ -85,7 +85,7 @@ class AuthWorkload:
         )
         while not is_over():
             yield client.sleep(self.world.delay(self._change_ns))
-            yield from self.world.dice.choice(changes)(client)
+            yield from self.world.rng.choice(changes)(client)
         self.running -= 1
 
     def found(self, client: Client) -> Process:
@@ -125,7 +125,7 @@ class AuthWorkload:
         yet."""
         for user, token in self._tokens.items():
             client = self._client(f"{user}3")
-            put = rpc.PutRequest(key=self.world.dice.choice(KEYS).encode(), value=self.new_value())
+            put = rpc.PutRequest(key=self.world.rng.choice(KEYS).encode(), value=self.new_value())
             spawn(self._try(client, user, put, token))
 
     def _try(self, client: Client, user: str, request: Any, token: Operation) -> Process:
@@ -153,13 +153,13 @@ class AuthWorkload:
         yield from self._enable_again(client)
 
     def _bounds(self) -> tuple[str, str]:
-        return self.world.dice.choice([ALL, *[(key, "") for key in KEYS]])
+        return self.world.rng.choice([ALL, *[(key, "") for key in KEYS]])
 
     def _grant_right(self, client: Client, role: str = "") -> Process:
         """Grant a right, replacing any other for the same range."""
-        dice = self.world.dice
-        role, (key, end) = role or dice.choice(ROLES), self._bounds()
-        kind = dice.choice(tuple(KINDS))
+        rng = self.world.rng
+        role, (key, end) = role or rng.choice(ROLES), self._bounds()
+        kind = rng.choice(tuple(KINDS))
         right = authpb.Permission(permType=kind, key=key.encode(), range_end=end.encode())
         request = rpc.AuthRoleGrantPermissionRequest(name=role, perm=right)
         makes = [("right", role, each, key, end) for each in KINDS[kind]]
@@ -168,7 +168,7 @@ class AuthWorkload:
         yield from self._ask(client, "Auth/RoleGrantPermission", request, makes, ends)
 
     def _revoke_right(self, client: Client) -> Process:
-        role, (key, end) = self.world.dice.choice(ROLES), self._bounds()
+        role, (key, end) = self.world.rng.choice(ROLES), self._bounds()
         request = rpc.AuthRoleRevokePermissionRequest(
             role=role, key=key.encode(), range_end=end.encode()
         )
@@ -176,12 +176,12 @@ class AuthWorkload:
         yield from self._ask(client, "Auth/RoleRevokePermission", request, ends=ends)
 
     def _grant_role(self, client: Client, user: str = "", role: str = "") -> Process:
-        user, role = user or self.world.dice.choice(USERS), role or self.world.dice.choice(ROLES)
+        user, role = user or self.world.rng.choice(USERS), role or self.world.rng.choice(ROLES)
         request = rpc.AuthUserGrantRoleRequest(user=user, role=role)
         yield from self._ask(client, "Auth/UserGrantRole", request, [("role", user, role)])
 
     def _revoke_role(self, client: Client) -> Process:
-        user, role = self.world.dice.choice(USERS), self.world.dice.choice(ROLES)
+        user, role = self.world.rng.choice(USERS), self.world.rng.choice(ROLES)
         request = rpc.AuthUserRevokeRoleRequest(name=user, role=role)
         yield from self._ask(client, "Auth/UserRevokeRole", request, ends=[("role", user, role)])
 
@@ -197,7 +197,7 @@ class AuthWorkload:
 
     def change_password(self, client: Client, user: str = "") -> Process:
         """A new one."""
-        user = user or self.world.dice.choice(USERS)
+        user = user or self.world.rng.choice(USERS)
         ends = self._log_ins(user)
         secret = self._secret(user)
         request = rpc.AuthUserChangePasswordRequest(name=user, password=secret)
@@ -210,7 +210,7 @@ class AuthWorkload:
 
     def _delete_user(self, client: Client) -> Process:
         """Delete a user and create it again without roles."""
-        user = self.world.dice.choice(USERS)
+        user = self.world.rng.choice(USERS)
         ends = [*self._log_ins(user), *[("role", user, role) for role in ROLES]]
         request = rpc.AuthUserDeleteRequest(name=user)
         yield from self._ask(client, "Auth/UserDelete", request, ends=ends)
@@ -219,7 +219,7 @@ class AuthWorkload:
 
     def _delete_role(self, client: Client) -> Process:
         """Delete a role and create it again without rights or users."""
-        role = self.world.dice.choice(ROLES)
+        role = self.world.rng.choice(ROLES)
         ends = [*self.facts.known(("right", role)), *[("role", user, role) for user in USERS]]
         request = rpc.AuthRoleDeleteRequest(role=role)
         yield from self._ask(client, "Auth/RoleDelete", request, ends=ends)
@@ -262,7 +262,7 @@ class AuthWorkload:
         if not known:
             return None
         if not secret:
-            secret = known[-1] if self.world.chance(0.7) else self.world.dice.choice(known)
+            secret = known[-1] if self.world.chance(0.7) else self.world.rng.choice(known)
         request = rpc.AuthenticateRequest(name=user, password=secret)
         done: Operation = yield client.ask("Auth/Authenticate", request, PATIENCE_NS)
         self.attempts.append((user, done, None))
@@ -274,14 +274,14 @@ class AuthWorkload:
         return done
 
     def _attempt(self) -> tuple[str, Any]:
-        dice = self.world.dice
-        key = dice.choice(KEYS).encode()
+        rng = self.world.rng
+        key = rng.choice(KEYS).encode()
         match self.world.between(0, 6):
             case 0 | 1 | 2:
-                prev_kv = dice.random() < 0.2
+                prev_kv = rng.random() < 0.2
                 return "KV/Put", rpc.PutRequest(key=key, value=self.new_value(), prev_kv=prev_kv)
             case 3 | 4:
-                serializable = dice.random() < 0.2
+                serializable = rng.random() < 0.2
                 return "KV/Range", rpc.RangeRequest(key=key, serializable=serializable)
             case 5:
                 return "KV/DeleteRange", rpc.DeleteRangeRequest(key=key)

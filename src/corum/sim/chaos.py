@@ -45,12 +45,12 @@ class Chaos:
         self.world = cluster.world
         self.cluster = cluster
         self.is_over = False
-        dice = self.world.dice
-        self._pause_ns = dice.choice((100, 300, 1_000)) * NS_PER_MS
+        rng = self.world.rng
+        self._pause_ns = rng.choice((100, 300, 1_000)) * NS_PER_MS
         self._mangling = Mangling(
-            lost=dice.choice((0.0, 0.0, 0.01, 0.1)),
-            twice=dice.choice((0.0, 0.0, 0.02, 0.1)),
-            late=dice.choice((0.0, 0.0, 0.02, 0.1)),
+            lost=rng.choice((0.0, 0.0, 0.01, 0.1)),
+            twice=rng.choice((0.0, 0.0, 0.02, 0.1)),
+            late=rng.choice((0.0, 0.0, 0.02, 0.1)),
         )
         kinds: list[Callable[[], Iterator[Later]]] = [
             self._partition,
@@ -67,7 +67,7 @@ class Chaos:
             self._slow_disk,
             self._full_disk,
         ]
-        self._kinds = [(kind, dice.choice((0, 0, 1, 3))) for kind in kinds]
+        self._kinds = [(kind, rng.choice((0, 0, 1, 3))) for kind in kinds]
 
     def begin(self) -> None:
         """Strike from now on."""
@@ -107,19 +107,19 @@ class Chaos:
             yield self._sleep(self._pause_ns)
             if self.is_over:
                 return
-            yield from self.world.dice.choices(kinds, weights)[0]()
+            yield from self.world.rng.choices(kinds, weights)[0]()
 
     def _any(self) -> Machine:
         """A machine, the leader more often than others."""
         leader = self.cluster.leader
         if leader is not None and self.world.chance(0.4):
             return leader
-        return self.world.dice.choice(self.cluster.members)
+        return self.world.rng.choice(self.cluster.members)
 
     # ---- links
 
     def _partition(self) -> Iterator[Later]:
-        yield from self._cut(self._division(), self.world.dice.choice((300, 1_500, 4_000)))
+        yield from self._cut(self._division(), self.world.rng.choice((300, 1_500, 4_000)))
 
     def _cut(self, links: list[Link], typical_ms: int) -> Iterator[Later]:
         fabric = self.cluster.fabric
@@ -137,10 +137,10 @@ class Chaos:
 
     def _division(self) -> list[Link]:
         """Halves, one alone, one direction only, a chain."""
-        dice = self.world.dice
+        rng = self.world.rng
         names = [each.name for each in self.cluster.machines]
-        dice.shuffle(names)
-        kind = dice.choice(("halves", "alone", "deaf", "mute", "one link", "bridge"))
+        rng.shuffle(names)
+        kind = rng.choice(("halves", "alone", "deaf", "mute", "one link", "bridge"))
         self.world.counts[f"partitions: {kind}"] += 1
         at = self.world.between(1, max(1, len(names) - 1))
         if kind in ("alone", "deaf", "mute"):
@@ -161,9 +161,9 @@ class Chaos:
         followers = [each for each in self.cluster.members if each is not self.cluster.leader]
         if not followers:
             return
-        victim = self.world.dice.choice(followers)
+        victim = self.world.rng.choice(followers)
         if self.world.chance(0.6):
-            self._arm(victim, self.world.dice.choice(OF_SNAPSHOTS))
+            self._arm(victim, self.world.rng.choice(OF_SNAPSHOTS))
         others = [each.name for each in self.cluster.machines if each is not victim]
         away = [(victim.name, each) for each in others]
         yield from self._cut(away + [(to, sender) for sender, to in away], 2_000)
@@ -199,7 +199,7 @@ class Chaos:
     def _many_crashes(self) -> Iterator[Later]:
         """Up to all of them, at about the same time."""
         power = self.world.chance(0.7)
-        victims = self.world.dice.sample(
+        victims = self.world.rng.sample(
             self.cluster.members, self.world.between(1, len(self.cluster.members))
         )
         for machine in victims:
@@ -208,7 +208,7 @@ class Chaos:
                 yield self._sleep(50 * NS_PER_MS)
 
     def _crash_to_come(self) -> Iterator[Later]:
-        self._arm(self._any(), self.world.dice.choice(RARE))
+        self._arm(self._any(), self.world.rng.choice(RARE))
         yield self._sleep(NS_PER_MS)
 
     def _torn_write(self) -> Iterator[Later]:
@@ -232,7 +232,7 @@ class Chaos:
         yield self._sleep(NS_PER_S)
 
     def _standstill(self) -> Iterator[Later]:
-        self._any().pause(self.world.delay(self.world.dice.choice((300, 2_000)) * NS_PER_MS))
+        self._any().pause(self.world.delay(self.world.rng.choice((300, 2_000)) * NS_PER_MS))
         yield self._sleep(NS_PER_S)
 
     def _clock(self) -> Iterator[Later]:
@@ -246,7 +246,7 @@ class Chaos:
     def _slow_disk(self) -> Iterator[Later]:
         machine = self._any()
         before = machine.sync_ns
-        machine.sync_ns = self.world.dice.choice((30, 300, 1_000)) * NS_PER_MS
+        machine.sync_ns = self.world.rng.choice((30, 300, 1_000)) * NS_PER_MS
         self.world.trace(f"{machine.name}: its disk is slow")
         yield self._sleep(2 * NS_PER_S)
         machine.sync_ns = before

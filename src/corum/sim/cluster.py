@@ -92,7 +92,7 @@ class Cluster:
         conditions = self.conditions
         machine.wake_ns, machine.restart_ns = conditions.wake_ns, conditions.restart_ns
         if conditions.skew:
-            machine.pace = self.world.dice.uniform(1 - conditions.skew, 1 + conditions.skew)
+            machine.pace = self.world.rng.uniform(1 - conditions.skew, 1 + conditions.skew)
             self.world.trace(f"{name}: its clock runs {machine.pace:.3f} times as fast")
         self.machines.append(machine)
         return machine
@@ -190,7 +190,7 @@ class Balancer:
         world, cluster = self._cluster.world, self._cluster
         at = self._at
         if at is None or not at.is_up or at.is_removed or world.chance(self._restless):
-            at = self._at = world.dice.choice(cluster.members or cluster.machines)
+            at = self._at = world.rng.choice(cluster.members or cluster.machines)
         return at
 
     def _moving_on(self, on_end: OnEnd) -> OnEnd:

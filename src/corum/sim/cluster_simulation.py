@@ -52,33 +52,33 @@ TICKS: Final = ((100, 10), (200, 5), (250, 4))
 
 def of_cluster(world: World, config: NodeConfig) -> NodeConfig:
     """How finely members see time, and whether changes of members wait for six calm seconds."""
-    tick_ms, election_ticks = world.dice.choice(TICKS)
+    tick_ms, election_ticks = world.rng.choice(TICKS)
     return replace(
         config,
         tick_ns=tick_ms * NS_PER_MS,
         election_ticks=election_ticks,
-        strict_reconfig=world.dice.random() < 0.3,
+        strict_reconfig=world.rng.random() < 0.3,
     )
 
 
 def random_conditions(world: World) -> Conditions:
     """Loops that take events one by one or many at once, machines that are back soon or late."""
-    dice = world.dice
+    rng = world.rng
     return Conditions(
-        wake_ns=dice.choice((20_000, 20_000, 400_000)),
-        restart_ns=dice.choice((50, 200, 1_000)) * NS_PER_MS,
-        skew=dice.choice((0.0, 0.0, 0.001, 0.05, 0.3)),
+        wake_ns=rng.choice((20_000, 20_000, 400_000)),
+        restart_ns=rng.choice((50, 200, 1_000)) * NS_PER_MS,
+        skew=rng.choice((0.0, 0.0, 0.001, 0.05, 0.3)),
     )
 
 
 def random_faults(world: World) -> Faults:
     """Choose fault rates, from none to a crash every few hundred effects of a member."""
-    dice = world.dice
+    rng = world.rng
     return Faults(
-        crash=dice.choice((0.0, 0.0, 0.0005, 0.002)),
-        power=dice.choice((0.0, 0.5, 1.0)),
-        sync_error=dice.choice((0.0, 0.0, 0.0, 0.001)),
-        clean_stop=dice.choice((0.0, 0.0, 0.0, 0.0003)),
+        crash=rng.choice((0.0, 0.0, 0.0005, 0.002)),
+        power=rng.choice((0.0, 0.5, 1.0)),
+        sync_error=rng.choice((0.0, 0.0, 0.0, 0.001)),
+        clean_stop=rng.choice((0.0, 0.0, 0.0, 0.0003)),
     )
 
 
@@ -101,7 +101,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         """`features` overrides the seed's choice."""
         self.world = World(seed, say)
         self.features = features or random_features(seed)
-        dice = self.world.dice
+        rng = self.world.rng
         config = of_cluster(self.world, random_config(self.world))
         self.cluster = Cluster(
             self.world,
@@ -112,10 +112,10 @@ class ClusterSimulation(Acts[ClusterWorkload]):
                 bcrypt_cost=COST_MIN,
             ),
             members,
-            segment_bytes=dice.choice((1_024, 4_096, 65_536)),
+            segment_bytes=rng.choice((1_024, 4_096, 65_536)),
             faults=random_faults(self.world),
             conditions=random_conditions(self.world),
-            pre_vote=dice.random() < 0.8,
+            pre_vote=rng.random() < 0.8,
             meta=ROOTS_META if self.features.auth else META,
         )
         self.chaos = Chaos(self.cluster)
@@ -125,7 +125,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
             self.chaos,
             self.features,
             operations=operations // 2 if self.features.crowded else operations,
-            clients=dice.randint(2, 4),
+            clients=rng.randint(2, 4),
         )
         self.compared = 0
         self.told = self.world.counts

@@ -43,13 +43,13 @@ class ClusterWorkload(Workload):
         self.features = features
         self.cluster = cluster
         self.chaos = chaos
-        self._restless = world.dice.choice((0.0, 0.1, 1.0))
-        self._impatience = world.dice.choice((0.0, 0.3, 1.0))
-        self._changes = world.dice.choice((0, 0, 4, 10))
-        self._moves = world.dice.choice((0, 1, 4))
-        self._guarded = world.dice.choice((0, 0, 20))
+        self._restless = world.rng.choice((0.0, 0.1, 1.0))
+        self._impatience = world.rng.choice((0.0, 0.3, 1.0))
+        self._changes = world.rng.choice((0, 0, 4, 10))
+        self._moves = world.rng.choice((0, 1, 4))
+        self._guarded = world.rng.choice((0, 0, 20))
         super().__init__(world, cluster.machines[0], operations=operations, clients=clients)
-        self._think_ns = world.dice.choice((5, 40, 120)) * NS_PER_MS
+        self._think_ns = world.rng.choice((5, 40, 120)) * NS_PER_MS
         self._compact_ns = 5 * self._think_ns
         self.v2: V2Workload | None = None
         if features.v2:
@@ -75,7 +75,7 @@ class ClusterWorkload(Workload):
         """Now and then less than an answer takes."""
         if not self.world.chance(self._impatience):
             return 0
-        return self.world.delay(self.world.dice.choice((5, 1_000)) * NS_PER_MS)
+        return self.world.delay(self.world.rng.choice((5, 1_000)) * NS_PER_MS)
 
     def client(self, name: str) -> Client:
         """One more client, of any member."""
@@ -174,7 +174,7 @@ class ClusterWorkload(Workload):
             if self.is_over():
                 break
             leader = self.cluster.leader
-            target = self.world.dice.choice(self.cluster.members)
+            target = self.world.rng.choice(self.cluster.members)
             if leader is None or not target.is_up:
                 continue
             at_leader = Client(self.world, leader.network, "mover", self.operations)
@@ -184,14 +184,14 @@ class ClusterWorkload(Workload):
 
     def _guard(self, client: Client) -> Process:
         """Add and delete users and roles while authentication is off."""
-        dice = self.world.dice
+        rng = self.world.rng
         for _ in range(self._guarded):
             yield client.sleep(self.world.delay(2 * self._think_ns))
             if self.is_over():
                 return
-            user, role = dice.choice(("u1", "u2", "u3")), dice.choice(("r1", "r2"))
-            permission = authpb.Permission(permType=dice.choice((0, 1, 2)), key=self.key())
-            name, request = dice.choice(
+            user, role = rng.choice(("u1", "u2", "u3")), rng.choice(("r1", "r2"))
+            permission = authpb.Permission(permType=rng.choice((0, 1, 2)), key=self.key())
+            name, request = rng.choice(
                 (
                     ("Auth/UserAdd", rpc.AuthUserAddRequest(name=user, options=NO_PASSWORD)),
                     ("Auth/UserDelete", rpc.AuthUserDeleteRequest(name=user)),
@@ -216,7 +216,7 @@ class ClusterWorkload(Workload):
             yield client.sleep(self.world.delay(200 * NS_PER_MS))
             if self.is_over():
                 break
-            yield from self.world.dice.choice(kinds)(client)
+            yield from self.world.rng.choice(kinds)(client)
         self.running -= 1
 
     def _add(self, client: Client) -> Process:
@@ -286,4 +286,4 @@ class ClusterWorkload(Workload):
 
     def _any_known(self) -> Machine | None:
         started = [each for each in self.cluster.members if hasattr(each, "node")]
-        return self.world.dice.choice(started) if started else None
+        return self.world.rng.choice(started) if started else None

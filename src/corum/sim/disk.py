@@ -84,7 +84,7 @@ class Segment:
             if in_order:  # the sectors up to some point are as of one write, the others old
                 end = versions[newest] if start <= reached else self.synced
             else:
-                end = world.dice.choice(versions)
+                end = world.rng.choice(versions)
             sector = self.data[start : max(start, min(end, start + SECTOR_BYTES))]
             left[start:] = sector.ljust(SECTOR_BYTES, b"\0")
         self.data = bytearray(bytes(left).rstrip(b"\0").ljust(self.synced, b"\0"))

@@ -42,15 +42,15 @@ PLAIN: Final = Features()
 
 def random_features(seed: int) -> Features:
     """Choose the features of a seed."""
-    dice = Random(f"features of {seed}")
-    v2, auth = dice.random() < 0.3, dice.random() < 0.25
-    quota_kib = dice.choice(QUOTAS) if dice.random() < 0.25 else 0
+    rng = Random(f"features of {seed}")
+    v2, auth = rng.random() < 0.3, rng.random() < 0.25
+    quota_kib = rng.choice(QUOTAS) if rng.random() < 0.25 else 0
     if auth and quota_kib:
         quota_kib = max(quota_kib, QUOTA_WITH_AUTH_MIN)
     return Features(
         v2=v2,
         auth=auth,
         quota_bytes=quota_kib * 1_024,
-        downgrades=dice.random() < 0.2,
-        promotions=dice.random() < 0.8,
+        downgrades=rng.random() < 0.2,
+        promotions=rng.random() < 0.8,
     )

@@ -52,7 +52,7 @@ class SimJobs:
         job = getattr(run, "__self__", None)
         if not isinstance(job, HashPassword):
             return run()
-        salt = "".join(self._machine.world.dice.choices(SALT_LETTERS, k=21)) + "."
+        salt = "".join(self._machine.world.rng.choices(SALT_LETTERS, k=21)) + "."
         return bcrypt.hashpw(job.password.encode(), f"$2a${job.cost:02d}${salt}".encode())
 
 

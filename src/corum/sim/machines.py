@@ -427,7 +427,7 @@ class Machine(SimMember):
         else:
             self.later(REMOVED_NS, self._go)
 
-    def transition(self, level: str, message: str, **fields: Any) -> None:
+    def logger(self, level: str, message: str, **fields: Any) -> None:
         """A line for operators."""
         self.world.trace(f"{self.name}: {level}: {message}")
 

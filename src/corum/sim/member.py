@@ -91,7 +91,7 @@ class SimMember:
         self.config = config
         self.faults = faults
         self.segment_bytes = segment_bytes
-        self.sync_ns = world.dice.choice((50_000, 400_000, 5_000_000))
+        self.sync_ns = world.rng.choice((50_000, 400_000, 5_000_000))
         self.disk = Disk(world)
         self.network = Network(world, self)
         self.incarnation = 0
@@ -148,7 +148,7 @@ class SimMember:
 
     def _boot(self) -> None:
         world, node_config = self.world, self.config
-        self.dice = self.secrets = Random(world.dice.getrandbits(64))
+        self.rng = self.secrets = Random(world.rng.getrandbits(64))
         self.transport = self.network
         self.metrics = Metrics()
         self.peers: Peering = NoPeers()
@@ -167,7 +167,7 @@ class SimMember:
         raft = RawNode(
             RaftConfig(
                 id=booted.members.local,
-                dice=self.dice,
+                rng=self.rng,
                 election_ticks=node_config.election_ticks,
                 pre_vote=self.pre_vote,
                 async_storage_writes=True,
@@ -391,7 +391,7 @@ class SimMember:
         """`.snap` files of the log."""
         self.disk.save(snapshot)
 
-    def transition(self, level: str, message: str, **fields: object) -> None:
+    def logger(self, level: str, message: str, **fields: object) -> None:
         """A line for operators."""
         self.world.trace(f"{level}: {message}")
 

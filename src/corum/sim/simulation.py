@@ -21,16 +21,16 @@ ACT_NS: Final = 600 * NS_PER_S
 
 def random_config(world: World) -> NodeConfig:
     """Small numbers, so that snapshots, compactions and commits happen all the time."""
-    dice = world.dice
+    rng = world.rng
     return NodeConfig(
-        batch_interval_ns=dice.choice((1, 10, 100)) * NS_PER_MS,
-        batch_operations_max=dice.choice((5, 50, 10_000)),
-        watch_progress_ns=dice.choice((200, 2_000)) * NS_PER_MS,
-        compaction_rows=dice.choice((1, 5, 1_000)),
-        compaction_pause_ns=dice.choice((1, 10)) * NS_PER_MS,
-        snapshot_count=dice.choice((5, 20, 100)),
-        snapshot_catchup_entries=dice.choice((1, 5, 50)),
-        lease_checkpoints=dice.random() < 0.5,
+        batch_interval_ns=rng.choice((1, 10, 100)) * NS_PER_MS,
+        batch_operations_max=rng.choice((5, 50, 10_000)),
+        watch_progress_ns=rng.choice((200, 2_000)) * NS_PER_MS,
+        compaction_rows=rng.choice((1, 5, 1_000)),
+        compaction_pause_ns=rng.choice((1, 10)) * NS_PER_MS,
+        snapshot_count=rng.choice((5, 20, 100)),
+        snapshot_catchup_entries=rng.choice((1, 5, 50)),
+        lease_checkpoints=rng.random() < 0.5,
         client_urls=("http://sim:2379",),
         name="sim",
     )
@@ -38,12 +38,12 @@ def random_config(world: World) -> NodeConfig:
 
 def random_faults(world: World) -> Faults:
     """Choose fault rates, from none to a crash every few effects."""
-    dice = world.dice
+    rng = world.rng
     return Faults(
-        crash=dice.choice((0.0, 0.001, 0.004, 0.02)),
-        power=dice.choice((0.0, 0.5, 1.0)),
-        sync_error=dice.choice((0.0, 0.0, 0.003)),
-        clean_stop=dice.choice((0.0, 0.0, 0.001)),
+        crash=rng.choice((0.0, 0.001, 0.004, 0.02)),
+        power=rng.choice((0.0, 0.5, 1.0)),
+        sync_error=rng.choice((0.0, 0.0, 0.003)),
+        clean_stop=rng.choice((0.0, 0.0, 0.001)),
     )
 
 
@@ -62,17 +62,17 @@ class Simulation(Acts[Workload]):
     ) -> None:
         """`faults` overrides the seed's choice."""
         self.world = World(seed, say)
-        dice = self.world.dice
+        rng = self.world.rng
         config, chosen = random_config(self.world), random_faults(self.world)
         self.member = SimMember(
             self.world,
             config,
-            segment_bytes=dice.choice((1_024, 4_096, 65_536)),
+            segment_bytes=rng.choice((1_024, 4_096, 65_536)),
             faults=chosen if faults is None else faults,
         )
-        self._disk_fills = dice.random() < 0.3 and faults is None
+        self._disk_fills = rng.random() < 0.3 and faults is None
         self.workload = Workload(
-            self.world, self.member, operations=operations, clients=dice.randint(2, 5)
+            self.world, self.member, operations=operations, clients=rng.randint(2, 5)
         )
 
     def run(self) -> None:

@@ -37,8 +37,8 @@ class V2Workload:
         self._values = 0
         self._known: dict[str, tuple[str, int]] = {}
         """By key: the value and index that a client saw last."""
-        self._think_ns = world.dice.choice((20, 80)) * NS_PER_MS
-        self._impatience = world.dice.choice((0.0, 0.3))
+        self._think_ns = world.rng.choice((20, 80)) * NS_PER_MS
+        self._impatience = world.rng.choice((0.0, 0.3))
         self.watchers = [V2Watcher(self.client(f"v2wait {key}"), key) for key in ("/", "/a", "/d")]
         self.streams = [V2Stream(self.client("v2stream"), "/", 2 * NS_PER_S)]
         plain = (self.put, self.put, self.swap, self.swap, self.get, self.get)
@@ -60,7 +60,7 @@ class V2Workload:
         for _ in range(OPERATIONS_MAX):
             if is_over():
                 break
-            make: Callable[[], V2Request] = self.world.dice.choices(kinds, weights)[0]
+            make: Callable[[], V2Request] = self.world.rng.choices(kinds, weights)[0]
             found: V2Operation = yield client.ask(make(), self._patience_ns())
             self._learn(found)
             pause_ns = 100 * NS_PER_MS if found.text else self._think_ns
@@ -70,7 +70,7 @@ class V2Workload:
     def _patience_ns(self) -> int:
         if not self.world.chance(self._impatience):
             return PATIENCE_NS
-        return self.world.delay(self.world.dice.choice((5, 1_000)) * NS_PER_MS)
+        return self.world.delay(self.world.rng.choice((5, 1_000)) * NS_PER_MS)
 
     def _learn(self, found: V2Operation) -> None:
         node = found.body.get("node", {})
@@ -91,7 +91,7 @@ class V2Workload:
     # ---- requests
 
     def _key(self) -> str:
-        return self.world.dice.choice(PLAIN + MORTAL)
+        return self.world.rng.choice(PLAIN + MORTAL)
 
     def _text(self) -> str:
         self._values += 1
@@ -118,7 +118,7 @@ class V2Workload:
 
     def renew(self) -> V2Request:
         """Set a new TTL without a new value. Waiting clients are not notified."""
-        key = self.world.dice.choice(MORTAL)
+        key = self.world.rng.choice(MORTAL)
         ttl = str(self.world.between(1, 4))
         return V2Request("PUT", key, ttl=ttl, prev_exist=True, refresh=True)
 
@@ -154,7 +154,7 @@ class V2Workload:
 
     def folder(self) -> V2Request:
         """A directory comes, goes, or gets a TTL."""
-        key = self.world.dice.choice(FOLDERS)
+        key = self.world.rng.choice(FOLDERS)
         ttl = str(self.world.between(1, 4)) if self.world.chance(0.5) else ""
         match self.world.between(0, 4):
             case 0:
@@ -168,14 +168,14 @@ class V2Workload:
 
     def get(self) -> V2Request:
         """Read with a quorum, or from any member."""
-        dice = self.world.dice
-        key = dice.choice((*PLAIN, *MORTAL, *FOLDERS, "/", "/"))
+        rng = self.world.rng
+        key = rng.choice((*PLAIN, *MORTAL, *FOLDERS, "/", "/"))
         return V2Request(
             "GET",
             key,
-            recursive=dice.random() < 0.5,
-            ordered=dice.random() < 0.5,
-            quorum=dice.random() < 0.6,
+            recursive=rng.random() < 0.5,
+            ordered=rng.random() < 0.5,
+            quorum=rng.random() < 0.6,
         )
 
 

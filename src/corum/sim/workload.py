@@ -39,7 +39,7 @@ class Workload:
         self._operations_each = operations
         self._clients = clients
         self._values = 0
-        self._think_ns = world.dice.choice((200_000, 2 * NS_PER_MS, 20 * NS_PER_MS))
+        self._think_ns = world.rng.choice((200_000, 2 * NS_PER_MS, 20 * NS_PER_MS))
         self._compact_ns = 30 * self._think_ns
         kinds = (self.put, self.delete, self.txn, self.range, self.old_range, self.lease_use)
         self._kinds = [(kind, world.between(1, 10)) for kind in kinds]
@@ -77,7 +77,7 @@ class Workload:
         for _ in range(self._operations_each):
             if self.world.chance(0.1):
                 self._volley(client)
-            make = self.world.dice.choices(kinds, weights)[0]
+            make = self.world.rng.choices(kinds, weights)[0]
             name, request = make()
             operation = yield client.ask(name, request, self.patience_ns())
             pause_ns = self._think_ns if operation.code != errors.UNAVAILABLE else 50 * NS_PER_MS
@@ -92,7 +92,7 @@ class Workload:
     def _volley(self, client: Client) -> None:
         """Send several requests without waiting, so that they share a log write."""
         for _ in range(self.world.between(2, 8)):
-            name, request = self.world.dice.choice((self.put, self.delete, self.txn))()
+            name, request = self.world.rng.choice((self.put, self.delete, self.txn))()
             client.ask(name, request)(lambda _: None)
 
     def _tenant(self, client: Client) -> Process:
@@ -109,7 +109,7 @@ class Workload:
                 yield client.sleep(100 * NS_PER_MS)
                 continue
             self.leases.append(lease)
-            for key in world.dice.sample(LEASED_KEYS, world.between(0, 3)):
+            for key in world.rng.sample(LEASED_KEYS, world.between(0, 3)):
                 put = rpc.PutRequest(key=key, value=self.value(), lease=lease)
                 yield client.ask("KV/Put", put)
             for _ in range(world.between(0, 5)):
@@ -176,7 +176,7 @@ class Workload:
                 key=key,
                 range_end=end,
                 watch_id=watch_id,
-                start_revision=world.dice.choice((0, 1, 5, 40)),
+                start_revision=world.rng.choice((0, 1, 5, 40)),
                 prev_kv=world.chance(0.5),
                 fragment=world.chance(0.5),
                 progress_notify=world.chance(0.5),
@@ -189,8 +189,8 @@ class Workload:
             self.network(),
             name,
             requests,
-            read_ns=world.dice.choice((50_000, NS_PER_MS, 30 * NS_PER_MS)),
-            patience_ns=world.dice.choice((0, 500 * NS_PER_MS)),
+            read_ns=world.rng.choice((50_000, NS_PER_MS, 30 * NS_PER_MS)),
+            patience_ns=world.rng.choice((0, 500 * NS_PER_MS)),
         )
 
     # ---- requests
@@ -202,28 +202,28 @@ class Workload:
 
     def key(self) -> bytes:
         """One of few."""
-        return self.world.dice.choice(KEYS)
+        return self.world.rng.choice(KEYS)
 
     def bounds(self) -> tuple[bytes, bytes]:
         """A key, a range, a prefix, everything from a key on."""
-        key = self.world.dice.choice(KEYS + LEASED_KEYS)
-        end = self.world.dice.choice((b"", b"", key[:1] + b"9", b"z", b"\0"))
+        key = self.world.rng.choice(KEYS + LEASED_KEYS)
+        end = self.world.rng.choice((b"", b"", key[:1] + b"9", b"z", b"\0"))
         return key, end
 
     def put(self) -> tuple[str, Any]:
         """A put in one of its forms."""
-        dice = self.world.dice
-        request = rpc.PutRequest(key=self.key(), value=self.value(), prev_kv=dice.random() < 0.3)
-        if dice.random() < 0.1:
+        rng = self.world.rng
+        request = rpc.PutRequest(key=self.key(), value=self.value(), prev_kv=rng.random() < 0.3)
+        if rng.random() < 0.1:
             request.ignore_lease = True
         return "KV/Put", request
 
     def lease_use(self) -> tuple[str, Any]:
         """A put under a lease that may be gone, or a look at one."""
-        lease = self.world.dice.choice(self.leases) if self.leases else 7
+        lease = self.world.rng.choice(self.leases) if self.leases else 7
         if self.world.chance(0.5):
             return "Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)
-        key = self.world.dice.choice(LEASED_KEYS)
+        key = self.world.rng.choice(LEASED_KEYS)
         return "KV/Put", rpc.PutRequest(key=key, value=self.value(), lease=lease)
 
     def delete(self) -> tuple[str, Any]:
@@ -236,17 +236,17 @@ class Workload:
 
     def range(self) -> tuple[str, Any]:
         """A read of the newest state, linearizable or not."""
-        dice = self.world.dice
+        rng = self.world.rng
         key, end = self.bounds()
         request = rpc.RangeRequest(
             key=key,
             range_end=end,
-            serializable=dice.random() < 0.3,
-            limit=dice.choice((0, 0, 1, 3)),
-            keys_only=dice.random() < 0.1,
-            count_only=dice.random() < 0.1,
-            sort_order=dice.choice((0, 0, 1, 2)),
-            sort_target=dice.choice((rpc.RangeRequest.KEY, rpc.RangeRequest.VALUE)),
+            serializable=rng.random() < 0.3,
+            limit=rng.choice((0, 0, 1, 3)),
+            keys_only=rng.random() < 0.1,
+            count_only=rng.random() < 0.1,
+            sort_order=rng.choice((0, 0, 1, 2)),
+            sort_target=rng.choice((rpc.RangeRequest.KEY, rpc.RangeRequest.VALUE)),
         )
         return "KV/Range", request
 
@@ -259,15 +259,15 @@ class Workload:
 
     def txn(self) -> tuple[str, Any]:
         """A transaction that fails if another client was faster."""
-        dice, keys = self.world.dice, self.world.dice.sample(KEYS, 4)
+        rng, keys = self.world.rng, self.world.rng.sample(KEYS, 4)
         request = rpc.TxnRequest()
-        for key in keys[: dice.randint(0, 2)]:
-            target = dice.choice((rpc.Compare.VERSION, rpc.Compare.MOD, rpc.Compare.CREATE))
-            compare = request.compare.add(key=key, target=target, result=dice.choice((0, 1, 2, 3)))
+        for key in keys[: rng.randint(0, 2)]:
+            target = rng.choice((rpc.Compare.VERSION, rpc.Compare.MOD, rpc.Compare.CREATE))
+            compare = request.compare.add(key=key, target=target, result=rng.choice((0, 1, 2, 3)))
             name = {0: "version", 1: "create_revision", 2: "mod_revision"}[target]
-            setattr(compare, name, dice.choice((0, 1, 3, self.auditor.history.revision)))
+            setattr(compare, name, rng.choice((0, 1, 3, self.auditor.history.revision)))
         for branch in (request.success, request.failure):
-            self._fill(branch, dice.sample(keys, 4))
+            self._fill(branch, rng.sample(keys, 4))
         return "KV/Txn", request
 
     def _fill(self, branch: Any, keys: list[bytes]) -> None:

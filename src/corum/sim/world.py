@@ -33,7 +33,7 @@ class World:
     def __init__(self, seed: int, say: Callable[[str], None] | None = None) -> None:
         """`say` gets every line of the trace."""
         self.seed = seed
-        self.dice = Random(seed)
+        self.rng = Random(seed)
         self.now_ns = 0
         self.steps = 0
         self.recent: deque[str] = deque(maxlen=TRACE_LINES)
@@ -100,15 +100,15 @@ class World:
 
     def chance(self, probability: float) -> bool:
         """Return True with this probability."""
-        return probability > 0 and self.dice.random() < probability
+        return probability > 0 and self.rng.random() < probability
 
     def between(self, low: int, high: int) -> int:
         """Any whole number from `low` to `high`."""
-        return low + int(self.dice.random() * (high - low + 1))
+        return low + int(self.rng.random() * (high - low + 1))
 
     def delay(self, typical_ns: int) -> int:
         """A delay: mostly around `typical_ns`, now and then fifty times as long."""
-        random = self.dice.random
+        random = self.rng.random
         longest = 50 * typical_ns if random() < 0.02 else 2 * typical_ns
         shortest = typical_ns // 4
         return shortest + int(random() * (longest - shortest))

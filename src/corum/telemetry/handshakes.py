@@ -7,7 +7,7 @@ from collections.abc import Callable
 from corum.values import TransportEvent
 
 
-def tell(say: Callable[..., None], port: str, event: TransportEvent) -> None:
+def tell(logger: Callable[..., None], port: str, event: TransportEvent) -> None:
     """Log a `HANDSHAKE_FAILED` event; `port` is "client" or "peer".
 
     The transport reports a limited burst of failures, and then a few each second.
@@ -16,4 +16,4 @@ def tell(say: Callable[..., None], port: str, event: TransportEvent) -> None:
     fields = {"remote-addr": peer.address, "server-name": peer.server_name or "", "error": reason}
     if untold:
         fields["others-not-logged"] = untold
-    say("warn", f"rejected connection on {port} endpoint", **fields)
+    logger("warn", f"rejected connection on {port} endpoint", **fields)

@@ -97,19 +97,19 @@ def test_a_resource_may_want_more_time() -> None:
 
 def test_failures_are_retried_later_each_time_and_changes_at_once() -> None:
     """The pause doubles up to its limit; a success begins anew."""
-    schedule, dice, now, pauses = started(), Random(1), LATER, list[int]()
+    schedule, rng, now, pauses = started(), Random(1), LATER, list[int]()
     for _ in range(12):
-        pauses.append(schedule.failed("a", 6, now, dice))
+        pauses.append(schedule.failed("a", 6, now, rng))
         assert schedule.due(now + pauses[-1] - 1) == []
         now += pauses[-1]
         assert schedule.due(now) == ["a"]
     assert all(2**n <= p / RETRY_MIN_NS < 1.5 * 2**n for n, p in enumerate(pauses[:9]))
     assert RETRY_MAX_NS <= pauses[-1] < 1.5 * RETRY_MAX_NS
-    schedule.failed("a", 6, now, dice)
+    schedule.failed("a", 6, now, rng)
     schedule.changed(["/a"], 7, now + SPACING_NS)
     assert schedule.due(now + SPACING_NS + GATHER_NS) == ["a"]
     schedule.done("a", 7, now)
-    assert schedule.failed("a", 7, now, dice) < 1.5 * RETRY_MIN_NS
+    assert schedule.failed("a", 7, now, rng) < 1.5 * RETRY_MIN_NS
 
 
 def test_many_machines_do_not_come_back_at_once() -> None:

@@ -25,25 +25,25 @@ TYPES = ("A", "AAAA", "SRV", "TXT", "MX", "CNAME", "NS", "SOA", "DS")
 WORLDS = 8
 
 
-def some_name(dice: random.Random) -> str:
-    labels = [dice.choice(LABELS) for _ in range(dice.randint(1, 3))]
-    return ".".join([*labels, dice.choice(ZONES)])
+def some_name(rng: random.Random) -> str:
+    labels = [rng.choice(LABELS) for _ in range(rng.randint(1, 3))]
+    return ".".join([*labels, rng.choice(ZONES)])
 
 
-def some_service(dice: random.Random) -> dict[str, Any]:
-    hosts = [f"10.1.0.{dice.randint(1, 9)}", f"fd00::{dice.randint(1, 9)}", some_name(dice)]
-    service: dict[str, Any] = {"host": dice.choice([*hosts, hosts[0], "out.side.example"])}
-    if dice.random() < 0.15:
-        service = {"text": dice.choice(["hello", "x" * 300])}
+def some_service(rng: random.Random) -> dict[str, Any]:
+    hosts = [f"10.1.0.{rng.randint(1, 9)}", f"fd00::{rng.randint(1, 9)}", some_name(rng)]
+    service: dict[str, Any] = {"host": rng.choice([*hosts, hosts[0], "out.side.example"])}
+    if rng.random() < 0.15:
+        service = {"text": rng.choice(["hello", "x" * 300])}
     for field, likely, value in (
-        ("port", 0.5, dice.randint(1, 99)),
-        ("priority", 0.3, dice.randint(0, 20)),
-        ("weight", 0.3, dice.randint(0, 200)),
-        ("ttl", 0.2, dice.randint(1, 999)),
+        ("port", 0.5, rng.randint(1, 99)),
+        ("priority", 0.3, rng.randint(0, 20)),
+        ("weight", 0.3, rng.randint(0, 200)),
+        ("ttl", 0.2, rng.randint(1, 999)),
         ("mail", 0.3, True),
         ("group", 0.1, "g1"),
     ):
-        if dice.random() < likely:
+        if rng.random() < likely:
             service[field] = value
     return service
 
@@ -61,13 +61,13 @@ def asked(port: int, name: str, rdtype: str) -> list[Any]:
     return [dns.rcode.to_text(reply.rcode()), answer, additional]
 
 
-def world(client: corum.Client, port: int, dice: random.Random) -> dict[str, Any]:
-    services = {some_name(dice): some_service(dice) for _ in range(dice.randint(3, 14))}
-    services |= {"n1.ns.dns.skydns.local": {"host": "10.1.0.53"}} if dice.random() < 0.5 else {}
+def world(client: corum.Client, port: int, rng: random.Random) -> dict[str, Any]:
+    services = {some_name(rng): some_service(rng) for _ in range(rng.randint(3, 14))}
+    services |= {"n1.ns.dns.skydns.local": {"host": "10.1.0.53"}} if rng.random() < 0.5 else {}
     client.delete("/skydns/", prefix=True)
     keys = {"/skydns/" + "/".join(name.split(".")[::-1]): told for name, told in services.items()}
     client.txn([], [put(key, json.dumps(told)) for key, told in keys.items()])
-    names = {*services, *ZONES, some_name(dice), f"*.{ZONES[0]}", f"any.web.{ZONES[1]}"}
+    names = {*services, *ZONES, some_name(rng), f"*.{ZONES[0]}", f"any.web.{ZONES[1]}"}
     questions = [f"{name} {rdtype}" for name in sorted(names) for rdtype in TYPES]
     return {"services": services, "answers": {q: asked(port, *q.split()) for q in questions}}
 

@@ -258,7 +258,7 @@ def test_no_value_breaks_an_answer(told: list[dict[str, Any]], host: str) -> Non
     query = dns.message.make_query("web.skydns.local", "A")
     for rdtype in ("A", "AAAA", "SRV", "MX", "TXT", "CNAME"):
         found = ask(book, "web.skydns.local", rdtype)
-        assert reply(query, found, recursive=False, tcp=True, dice=Random(1))
+        assert reply(query, found, recursive=False, tcp=True, rng=Random(1))
 
 
 def test_groups_keep_services_apart() -> None:

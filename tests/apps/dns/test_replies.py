@@ -128,13 +128,13 @@ def test_queries_that_are_none(replies: Replies) -> None:
 
 def test_no_noise_breaks_it(replies: Replies) -> None:
     """Queries with bytes changed, cut and added, by either transport."""
-    dice = random.Random(5)
+    rng = random.Random(5)
     good = query("web.skydns.local", use_edns=0)
     for _ in range(2_000):
         data = bytearray(good)
-        for _ in range(dice.randint(1, 4)):
-            data[dice.randrange(len(data))] = dice.randrange(256)
-        answer = replies.at_once(bytes(data[: dice.randint(0, 60)]), tcp=dice.random() < 0.5)
+        for _ in range(rng.randint(1, 4)):
+            data[rng.randrange(len(data))] = rng.randrange(256)
+        answer = replies.at_once(bytes(data[: rng.randint(0, 60)]), tcp=rng.random() < 0.5)
         assert answer is None or answer == b"" or answer[:2] == data[:2]
 
 

@@ -37,7 +37,7 @@ class World:
         self.members.append(member)
         return member
 
-    def say(self, level: str, message: str, **fields: object) -> None:
+    def logger(self, level: str, message: str, **fields: object) -> None:
         with self.heard:
             self.said.append(message)
             self.heard.notify_all()
@@ -52,7 +52,7 @@ class World:
         targets = [Target(*member.getsockname()) for member in self.members]
         listener = socket.create_server((LOCAL, 0))
         port = listener.getsockname()[1]
-        gateway = TcpGateway(listener, Picker(targets, Random(1)), self.retry_ns, "1s", self.say)
+        gateway = TcpGateway(listener, Picker(targets, Random(1)), self.retry_ns, "1s", self.logger)
         thread = threading.Thread(target=gateway.run)
         thread.start()
         try:

@@ -32,10 +32,10 @@ def source(name: bytes, rows: Rows) -> Source:
 
 def buckets() -> dict[bytes, Rows]:
     """Small rows, rows longer than a page, and a bucket without any."""
-    dice = random.Random(3)
+    rng = random.Random(3)
     return {
         b"alarm": [],
-        b"key": [(b"%08d" % n, dice.randbytes(dice.choice((3, 900, 9_000)))) for n in range(700)],
+        b"key": [(b"%08d" % n, rng.randbytes(rng.choice((3, 900, 9_000)))) for n in range(700)],
         b"meta": [(b"term", b"x")],
         b"lease": [(b"%05d" % n, b"") for n in range(2_000)],
     }

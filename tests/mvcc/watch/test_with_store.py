@@ -17,7 +17,7 @@ def events_of(output: list[tuple[int, bytes]]) -> list[tuple[int, bytes, bool, b
 
 def test_catch_up_tells_what_live_watchers_heard() -> None:
     """Transactions of several keys, deletions and previous values included."""
-    dice = random.Random(7)
+    rng = random.Random(7)
     store = Store(MemoryBackend())
     hub = WatchHub(store, header)
     hub.open(1, 0, 1)
@@ -25,12 +25,12 @@ def test_catch_up_tells_what_live_watchers_heard() -> None:
     live = []
     for _ in range(1_500):
         write = store.begin()
-        for _ in range(dice.randint(1, 3)):
-            key = dice.choice([b"a1", b"a2", b"b", b"c"])
-            if dice.random() < 0.3:
+        for _ in range(rng.randint(1, 3)):
+            key = rng.choice([b"a1", b"a2", b"b", b"c"])
+            if rng.random() < 0.3:
                 write.delete_range(key)
             else:
-                write.put(key, b"%d" % dice.randint(0, 99), 0)
+                write.put(key, b"%d" % rng.randint(0, 99), 0)
         changes = write.end()
         if changes:
             live += events_of(hub.notify(store.revision, changes))

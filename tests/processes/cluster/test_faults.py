@@ -60,13 +60,13 @@ def more(writers: ClusterWriters, count: int) -> None:
 
 def test_kill_under_load(stage: Stage, long: bool) -> None:
     """kill -9 of the leader and of followers, at any moment; the others go on meanwhile."""
-    dice = random.Random(4)
+    rng = random.Random(4)
     cluster = stage.cluster
     with stage.writers() as writers:
         for number in range(ROUNDS_LONG if long else ROUNDS):
-            more(writers, dice.randrange(20, 200))
+            more(writers, rng.randrange(20, 200))
             leader = cluster.leader()
-            victim = leader if number % 2 == 0 else dice.choice(cluster.followers())
+            victim = leader if number % 2 == 0 else rng.choice(cluster.followers())
             cluster.kill(victim)
             more(writers, 50)
             cluster.start(victim)

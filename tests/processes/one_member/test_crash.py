@@ -22,7 +22,7 @@ def test_kill_under_load(our_program: servers.Program, tmp_path: Path) -> None:
 
     A small --snapshot-count makes snapshots and log truncation part of what is interrupted.
     """
-    dice = random.Random(20)
+    rng = random.Random(20)
     ledgers: list[Ledger] = []
     server = servers.Server(our_program, tmp_path / "server", ["--snapshot-count=500"])
     try:
@@ -32,7 +32,7 @@ def test_kill_under_load(our_program: servers.Program, tmp_path: Path) -> None:
                 with Client(server.endpoint) as client:
                     check(client, ledgers)
             writers = Writers(server.endpoint, round_number).start()
-            wanted = dice.randrange(50, WRITES_BEFORE_KILL_MAX)
+            wanted = rng.randrange(50, WRITES_BEFORE_KILL_MAX)
             end = time.monotonic() + LOAD_TIMEOUT_S
             while writers.written() < wanted and time.monotonic() < end:
                 time.sleep(0.002)

@@ -174,7 +174,7 @@ def test_pings_of_a_client_that_measures_bandwidth(server: servers.Server) -> No
 
 def test_random_bytes(server: servers.Server) -> None:
     """The same for bytes nobody thought of, also behind a valid beginning."""
-    dice = random.Random(1)
+    rng = random.Random(1)
     before = resident_kib(server.pid)
     with contextlib.ExitStack() as wires:
         for number in range(200):
@@ -183,7 +183,7 @@ def test_random_bytes(server: servers.Server) -> None:
             )
             start = (b"", H2, b"POST /v3/kv/put HTTP/1.1\r\n", PREFACE)[number % 4]
             with contextlib.suppress(OSError):
-                wire.sendall(start + dice.randbytes(dice.randrange(1, 3_000)))
+                wire.sendall(start + rng.randbytes(rng.randrange(1, 3_000)))
         still_well(server)
     still_well(server)
     assert resident_kib(server.pid) - before < GROWTH_MAX_KIB
@@ -191,13 +191,13 @@ def test_random_bytes(server: servers.Server) -> None:
 
 def test_random_messages(server: servers.Server) -> None:
     """gRPC calls whose message is noise are refused or, when they decode, answered."""
-    dice = random.Random(2)
+    rng = random.Random(2)
     methods = ("KV/Range", "KV/Put", "KV/Txn", "KV/DeleteRange", "Lease/LeaseGrant", "KV/Compact")
     valid = put("a", "b", lease=1).SerializeToString()
     with Client(server.endpoint) as client:
         for number in range(300):
-            noise = bytearray(valid if number % 2 else dice.randbytes(40))
-            noise[dice.randrange(len(noise))] ^= 1 << dice.randrange(8)
+            noise = bytearray(valid if number % 2 else rng.randbytes(40))
+            noise[rng.randrange(len(noise))] ^= 1 << rng.randrange(8)
             client.raw("/etcdserverpb." + methods[number % len(methods)], bytes(noise))
         assert not isinstance(client.call("KV/Put", put("after", "1")), Refused)
     still_well(server)

@@ -12,7 +12,7 @@ from corum.auth import NOBODY, READ, WRITE, AuthStore, Identity, Permission
 from corum.backend.memory_backend import MemoryBackend
 from corum.lease import Lessor
 from corum.pb import raft_internal, rpc
-from corum.server.gate import Gate, mark, own_mark
+from corum.server.authorizer import Authorizer, mark, own_mark
 from corum.server.writes import operations as op
 from corum.values import LeaseId
 from support.talk import delete, get, nested, put
@@ -30,7 +30,7 @@ class Doors:
         self.store = AuthStore(MemoryBackend(), tokens)
         self.lessor = Lessor(1)
         self.refused: list[tuple[Any, str]] = []
-        self.gate = Gate(self.store, self.lessor, self.who, self.refuse)
+        self.authorizer = Authorizer(self.store, self.lessor, self.who, self.refuse)
         store = self.store
         for name in ("root", "u"):
             store.user_add(name, b"", no_password=True)
@@ -101,29 +101,29 @@ FIELDS = {"put": "put", "delete": "delete_range", "txn": "txn"}
 @pytest.mark.parametrize(("question", "request_"), MAY)
 def test_what_is_covered_passes(doors: Doors, question: str, request_: Any) -> None:
     """A user's requests within their ranges carry their name, and pass again at apply."""
-    marked = getattr(doors.gate, question)("u", request_)
+    marked = getattr(doors.authorizer, question)("u", request_)
     header = raft_internal.RequestHeader.FromString(marked)
     assert (header.username, header.auth_revision) == ("u", doors.store.revision)
     entry = doors.entry(FIELDS[question], request_, "u")
-    doors.gate.check_committed(OPERATIONS[question], entry)
+    doors.authorizer.check_committed(OPERATIONS[question], entry)
 
 
 @pytest.mark.parametrize(("question", "request_"), MAY_NOT)
 def test_what_is_not_covered_is_denied_twice(doors: Doors, question: str, request_: Any) -> None:
     """Before it is proposed, and at apply, should another member have let it pass."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        getattr(doors.gate, question)("u", request_)
+        getattr(doors.authorizer, question)("u", request_)
     entry = doors.entry(FIELDS[question], request_, "u")
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.gate.check_committed(OPERATIONS[question], entry)
+        doors.authorizer.check_committed(OPERATIONS[question], entry)
 
 
 @pytest.mark.parametrize(("question", "request_"), [*MAY[:-1], *MAY_NOT])
 def test_root_may_everything_nobody_nothing(doors: Doors, question: str, request_: Any) -> None:
     """Role root needs no permissions; a call without token has none."""
-    getattr(doors.gate, question)("root", request_)
+    getattr(doors.authorizer, question)("root", request_)
     with pytest.raises(errors.USER_EMPTY):
-        getattr(doors.gate, question)(None, request_)
+        getattr(doors.authorizer, question)(None, request_)
 
 
 def test_rights_that_moved_meanwhile(doors: Doors) -> None:
@@ -131,14 +131,14 @@ def test_rights_that_moved_meanwhile(doors: Doors) -> None:
     request = rpc.PutRequest(key=b"s")
     entry = doors.entry("put", request, "u", doors.store.revision - 1)
     with pytest.raises(errors.AUTH_OLD_REVISION):
-        doors.gate.check_committed(op.PUT, entry)
+        doors.authorizer.check_committed(op.PUT, entry)
 
 
 def test_an_unsigned_entry_is_nobodys(doors: Doors) -> None:
     """An entry that was proposed before authentication was on, and is applied afterwards, is
     refused."""
     with pytest.raises(errors.USER_EMPTY):
-        doors.gate.check_committed(op.PUT, doors.entry("put", rpc.PutRequest(key=b"s"), None))
+        doors.authorizer.check_committed(op.PUT, doors.entry("put", rpc.PutRequest(key=b"s"), None))
 
 
 @pytest.mark.parametrize(
@@ -155,18 +155,18 @@ def test_members_ask_no_more_than_etcd_at_apply(
     doors: Doors, operation: int, field: str, request_: Any
 ) -> None:
     """Go members carry these out unasked; one that refused them would differ from the others."""
-    doors.gate.check_committed(operation, doors.entry(field, request_, None))
+    doors.authorizer.check_committed(operation, doors.entry(field, request_, None))
 
 
 def test_revoking_needs_write_on_every_key(doors: Doors) -> None:
     """At the door and at apply; the member's own expiries are signed by root and pass."""
-    doors.gate.lease("u", MINE)
+    doors.authorizer.lease("u", MINE)
     revoke = rpc.LeaseRevokeRequest(ID=YOURS)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.gate.lease("u", YOURS)
+        doors.authorizer.lease("u", YOURS)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.gate.check_committed(op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "u"))
-    doors.gate.check_committed(op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "root"))
+        doors.authorizer.check_committed(op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "u"))
+    doors.authorizer.check_committed(op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "root"))
     header = raft_internal.RequestHeader.FromString(own_mark(doors.store))
     assert header.username == "root"
 
@@ -174,35 +174,37 @@ def test_revoking_needs_write_on_every_key(doors: Doors) -> None:
 def test_an_empty_lease_is_its_owners(doors: Doors) -> None:
     """Only who granted it and root may end it; apply asks nothing of it, as in etcd."""
     grant, revoke = rpc.LeaseGrantRequest(ID=9, TTL=60), rpc.LeaseRevokeRequest(ID=9)
-    doors.gate.check_committed(op.LEASE_GRANT, doors.entry("lease_grant", grant, "u"))
+    doors.authorizer.check_committed(op.LEASE_GRANT, doors.entry("lease_grant", grant, "u"))
     doors.lessor.grant(LeaseId(9), 60, 0)
-    doors.gate.check_committed(op.LEASE_GRANT, doors.entry("lease_grant", grant, "thief"))
+    doors.authorizer.check_committed(op.LEASE_GRANT, doors.entry("lease_grant", grant, "thief"))
     doors.store.user_add("thief", b"", no_password=True)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.gate.lease("thief", 9)
-    doors.gate.check_committed(op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "thief"))
-    doors.gate.lease("u", 9)
-    doors.gate.lease("root", 9)
-    doors.gate.forget_owners()
-    doors.gate.lease("thief", 9)
+        doors.authorizer.lease("thief", 9)
+    doors.authorizer.check_committed(op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "thief"))
+    doors.authorizer.lease("u", 9)
+    doors.authorizer.lease("root", 9)
+    doors.authorizer.forget_owners()
+    doors.authorizer.lease("thief", 9)
 
 
 def test_an_expiry_is_not_stopped_by_changed_rights(doors: Doors) -> None:
     """An admin's revision may be old where only leases are concerned, as in etcd."""
     revoke = rpc.LeaseRevokeRequest(ID=YOURS)
-    doors.gate.check_committed(op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "root", 1))
+    doors.authorizer.check_committed(
+        op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "root", 1)
+    )
 
 
 def test_seeing_leases_needs_read_on_their_keys(doors: Doors) -> None:
     """Reading one lease needs the permission for its keys, and listing all leases that for all
     their keys. Root may do both, a caller without a token neither."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.gate.all_leases("u")
-    doors.gate.all_leases("root")
+        doors.authorizer.all_leases("u")
+    doors.authorizer.all_leases("root")
     doors.lessor.revoke(YOURS)
-    doors.gate.all_leases("u")
-    doors.gate.lease("u", MINE, write=False)
-    for ask in (doors.gate.all_leases, doors.gate.any_user):
+    doors.authorizer.all_leases("u")
+    doors.authorizer.lease("u", MINE, write=False)
+    for ask in (doors.authorizer.all_leases, doors.authorizer.any_user):
         with pytest.raises(errors.USER_EMPTY):
             ask(None)
 
@@ -219,25 +221,25 @@ def test_seeing_leases_needs_read_on_their_keys(doors: Doors) -> None:
 def test_admins_only(doors: Doors, operation: int, field: str, request_: Any, who: str) -> None:
     """Changes of users and roles, and looking at those of others."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.gate.check_committed(operation, doors.entry(field, request_, who))
-    doors.gate.check_committed(operation, doors.entry(field, request_, "root"))
+        doors.authorizer.check_committed(operation, doors.entry(field, request_, who))
+    doors.authorizer.check_committed(operation, doors.entry(field, request_, "root"))
 
 
 def test_everybody_may_look_at_themselves(doors: Doors) -> None:
     """One's own user, and a role one has."""
     user = doors.entry("auth_user_get", rpc.AuthUserGetRequest(name="u"), "u")
     role = doors.entry("auth_role_get", rpc.AuthRoleGetRequest(role="u"), "u")
-    doors.gate.check_committed(op.AUTH_USER_GET, user)
-    doors.gate.check_committed(op.AUTH_ROLE_GET, role)
+    doors.authorizer.check_committed(op.AUTH_USER_GET, user)
+    doors.authorizer.check_committed(op.AUTH_ROLE_GET, role)
 
 
 def test_reads_are_asked_about_when_they_are_served(doors: Doors) -> None:
     """A right that was taken away while the read waited for its index is gone."""
     served: list[int] = []
     read = (lambda call, request: served.append(call), 1, rpc.RangeRequest(key=b"r"), "u")
-    doors.gate.serve([read])
+    doors.authorizer.serve([read])
     doors.store.user_revoke_role("u", "u")
-    doors.gate.serve([read])
+    doors.authorizer.serve([read])
     assert served == [1]
     assert doors.refused == [(1, "etcdserver: permission denied")]
 
@@ -250,7 +252,9 @@ def test_a_refused_read_does_not_stop_the_next(doors: Doors) -> None:
         served.append(call)
 
     bad = (serve, 1, rpc.RangeRequest(key=b"x"), "u")
-    doors.gate.serve([bad, (serve, 2, rpc.RangeRequest(key=b"r"), "u"), (serve, 3, None, None)])
+    doors.authorizer.serve(
+        [bad, (serve, 2, rpc.RangeRequest(key=b"r"), "u"), (serve, 3, None, None)]
+    )
     assert served == [2, 3]
     assert [call for call, _ in doors.refused] == [1]
 

@@ -56,7 +56,7 @@ class Member:
         self.auth.refusal(Entry(1, index, EntryType.NORMAL, b""), op.AUTHENTICATE)
         return self.auth.operations[operation](request)
 
-    def transition(self, level: str, message: str, **fields: Any) -> None:
+    def logger(self, level: str, message: str, **fields: Any) -> None:
         """A line for operators."""
 
     def unix_time_ns(self) -> int:
@@ -116,10 +116,10 @@ def test_unused_tokens_expire_on_ticks() -> None:
 def test_disabling_opens_the_gate_and_forgets_tokens() -> None:
     """Enabling it again does not bring old tokens back."""
     member = Member()
-    assert member.auth.gate.enabled
+    assert member.auth.authorizer.enabled
     token = member.token()
     member.apply(op.AUTH_DISABLE)
-    assert not member.auth.gate.enabled
+    assert not member.auth.authorizer.enabled
     member.apply(op.AUTH_ENABLE)
     with pytest.raises(errors.INVALID_AUTH_TOKEN):
         member.who(token)
@@ -133,7 +133,7 @@ def test_a_web_token_carries_the_revision_it_was_made_at() -> None:
     member.auth.store.role_add("new")
     assert member.who(token) == Identity("u", before)
     with pytest.raises(errors.AUTH_OLD_REVISION):
-        member.auth.gate.read((token, None, None, None, 1, None, None), b"k", b"")
+        member.auth.authorizer.read((token, None, None, None, 1, None, None), b"k", b"")
     member.now_ns = 301 * NS_PER_S
     with pytest.raises(errors.INVALID_AUTH_TOKEN):
         member.who(token)

@@ -58,7 +58,7 @@ class AuthService(Service):
             request = decoded(kind, message)
             node = self.node
             node.admission.check_writable(meta)
-            user = node.auth.gate.admin(meta)
+            user = node.auth.authorizer.admin(meta)
             node.proposals.add(operation, message, request, call, prefix=user)
 
         return handle
@@ -70,7 +70,7 @@ class AuthService(Service):
             request = decoded(kind, message)
             node = self.node
             node.admission.check_writable(meta)
-            user = node.auth.gate.caller(meta)
+            user = node.auth.authorizer.caller(meta)
             node.proposals.add(operation, message, request, call, prefix=user)
 
         return handle
@@ -92,14 +92,14 @@ class AuthService(Service):
     def _add(self, call: int, operation: int, request: Any, meta: Meta) -> None:
         node = self.node
         node.admission.check_writable(meta)
-        user = node.auth.gate.admin(meta)
+        user = node.auth.authorizer.admin(meta)
         node.proposals.add(operation, request.SerializeToString(), request, call, prefix=user)
 
     def _hashed(self, call: int, operation: int, request: Any, meta: Meta) -> None:
         """Only the hash of the password enters the log."""
         node = self.node
         node.admission.check_writable(meta)
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
 
         def then(hashed: str) -> None:
             request.hashedPassword = hashed

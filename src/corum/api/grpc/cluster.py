@@ -34,7 +34,7 @@ class ClusterService(Service):
         """All members, by id; linearizable when asked."""
         request = decoded(rpc.MemberListRequest, message)
         node = self.node
-        node.auth.gate.any_user(meta)
+        node.auth.authorizer.any_user(meta)
         if request.linearizable:
             node.admission.check_open(meta)
             node.reads.add(self._list, call, request)
@@ -51,7 +51,7 @@ class ClusterService(Service):
         peer_urls = checked_urls(request.peerURLs)
         node = self.node
         node.admission.check_writable(meta)
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
         identity = member_id(peer_urls, "", node.ports.unix_time_ns() // NS_PER_S)
         member = Member(identity, peer_urls, request.isLearner)
         node.reconfiguration.check_add(member)
@@ -71,7 +71,7 @@ class ClusterService(Service):
         request = decoded(rpc.MemberRemoveRequest, message)
         node = self.node
         node.admission.check_writable(meta)
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
         node.reconfiguration.check_remove(request.ID)
         self._change(call, raftpb.ConfChangeRemoveNode, request.ID, b"", rpc.MemberRemoveResponse)
 
@@ -84,7 +84,7 @@ class ClusterService(Service):
         request = decoded(rpc.MemberUpdateRequest, message)
         node = self.node
         node.admission.check_writable(meta)
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
         member = Member(MemberId(request.ID), list(request.peerURLs))
         node.members.check_update(member)
         if len(node.members) > 1:
@@ -102,7 +102,7 @@ class ClusterService(Service):
         request = decoded(rpc.MemberPromoteRequest, message)
         node = self.node
         node.admission.check_writable(meta)
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
 
         def done(error: BaseException | None) -> None:
             if error is not None:

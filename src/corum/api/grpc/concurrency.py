@@ -151,9 +151,9 @@ class Errand:
         """A lease of its own; its id."""
         node = self.node
         node.admission.check_writable(None)
-        lease = node.ports.dice.getrandbits(63) or 1
+        lease = node.ports.rng.getrandbits(63) or 1
         request = rpc.LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_S)
-        user = node.auth.gate.any_user(self.meta)
+        user = node.auth.authorizer.any_user(self.meta)
         yield _proposed(op.LEASE_GRANT, request, request, user)
         return lease
 
@@ -163,7 +163,7 @@ class Errand:
         node.admission.check_writable(None)
         node.space.admit(request.ByteSize())
         plan = plan_of(request)
-        user = node.auth.gate.txn(self.meta, plan)
+        user = node.auth.authorizer.txn(self.meta, plan)
         return rpc.TxnResponse.FromString((yield _proposed(op.TXN, request, plan, user)))
 
     def delete(self, key: bytes) -> Generator[Step, Any, Any]:
@@ -172,7 +172,7 @@ class Errand:
             raise errors.EMPTY_KEY()
         request = rpc.DeleteRangeRequest(key=key)
         self.node.admission.check_writable(None)
-        user = self.node.auth.gate.delete(self.meta, request)
+        user = self.node.auth.authorizer.delete(self.meta, request)
         answer = yield _proposed(op.DELETE_RANGE, request, request, user)
         return rpc.DeleteRangeResponse.FromString(answer)
 
@@ -207,7 +207,7 @@ class Errand:
         """Wait until no key of the folder is older than `revision`; was there one?"""
         waited = False
         while True:
-            self.node.auth.gate.read(self.meta, folder, end_of(folder))
+            self.node.auth.authorizer.read(self.meta, folder, end_of(folder))
             older = self._one(
                 folder, sort_order=rpc.RangeRequest.DESCEND, max_create_revision=revision - 1
             )
@@ -292,7 +292,7 @@ class _Recipes(Service):
         node.admission.check_open(meta)
         node.admission.check_caught_up()
         try:
-            node.auth.gate.caller(meta)
+            node.auth.authorizer.caller(meta)
         except EarlyToken:
             raise
         except errors.EtcdError as error:
@@ -367,7 +367,7 @@ class Observer(Errand):
     def __init__(self, node: Node, call: int, meta: Meta, folder: bytes) -> None:
         super().__init__(node, call, meta, streams=True)
         self._folder = folder
-        self._user = node.auth.identify(meta).user if node.auth.gate.enabled else ""
+        self._user = node.auth.identify(meta).user if node.auth.authorizer.enabled else ""
 
     def check_rights(self) -> None:
         """End the call if they are gone."""
@@ -481,7 +481,7 @@ class ElectionService(_Recipes):
 
     def follow_rights(self, changed: bool) -> None:
         """Every tick: observers end when the user behind them, or the right, is gone."""
-        if changed and self.node.auth.gate.enabled:
+        if changed and self.node.auth.authorizer.enabled:
             for each in list(self.node.streams.long_calls.values()):
                 if isinstance(each, Observer):
                     each.check_rights()

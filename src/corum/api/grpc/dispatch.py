@@ -82,7 +82,7 @@ class Calls:
 
         def handle(call: int, message: bytes, meta: Meta) -> None:
             if len(message) > LIGHT_BYTES:
-                self.node.auth.gate.any_user(meta)
+                self.node.auth.authorizer.any_user(meta)
             handler(call, message, meta)
 
         return handle
@@ -207,7 +207,7 @@ class Calls:
         self.grpc.received[method] += 1
         try:
             if len(message) > LIGHT_BYTES:
-                self.node.auth.gate.any_user(meta)
+                self.node.auth.authorizer.any_user(meta)
             self._streams[method][1](call, message, meta)
         except EarlyToken as early:
             self._wait(early, method, call, partial(self.stream_message, call, message))

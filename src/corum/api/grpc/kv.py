@@ -63,7 +63,7 @@ class KvService(Service):
                 return
             if message[1] == size - 4 and message[-2:] == SERIALIZABLE and size > 4:
                 key = message[2:-2]
-                node.auth.gate.read(meta, key, b"")
+                node.auth.authorizer.read(meta, key, b"")
                 node.admission.check_open(meta)
                 node.ranges.serve_key(call, key)
                 return
@@ -83,7 +83,7 @@ class KvService(Service):
     def _read(self, call: int, request: Any, meta: Meta, serve: Callable[[int, Any], None]) -> None:
         node = self.node
         if request.serializable:
-            node.auth.gate.read(meta, request.key, request.range_end)
+            node.auth.authorizer.read(meta, request.key, request.range_end)
             node.admission.check_open(meta)
             serve(call, request)
         else:
@@ -113,7 +113,7 @@ class KvService(Service):
         """If / then / else; one without writes is served as a read."""
         node = self.node
         if len(message) > LIGHT_BYTES:
-            node.auth.gate.any_user(meta)
+            node.auth.authorizer.any_user(meta)
             check_operations(message, node.config.txn_ops_max)
         try:
             request = decoded(rpc.TxnRequest, message)
@@ -124,7 +124,7 @@ class KvService(Service):
             plan = check_txn(deep[0], node.config.txn_ops_max)
             node.key_writes.txn(call, deep[1], meta, plan, plan_cost(plan))
             return
-        guarded = None if node.auth.gate.enabled else guarded_put(request)
+        guarded = None if node.auth.authorizer.enabled else guarded_put(request)
         if guarded is not None and max(1, len(guarded.checks)) <= node.config.txn_ops_max:
             if COMPARE_END in message:
                 message = _without_zeros(message, request)
@@ -134,7 +134,7 @@ class KvService(Service):
         cost = plan_cost(plan)
         if cost == 0 and is_read_only(plan):
             if is_serializable(plan):
-                node.auth.gate.txn(meta, plan)
+                node.auth.authorizer.txn(meta, plan)
                 node.admission.check_open(meta)
                 node.ranges.read_txn(call, plan)
             else:
@@ -148,7 +148,7 @@ class KvService(Service):
         request = decoded(rpc.CompactionRequest, message)
         node = self.node
         node.admission.check_writable(meta)
-        user = node.auth.gate.admin(meta)
+        user = node.auth.authorizer.admin(meta)
         answer = node.compactions.answer if request.physical else None
         node.proposals.add(COMPACTION, message, request, call, answer=answer, prefix=user)
 

@@ -55,11 +55,11 @@ class LeaseService(Service):
         node = self.node
         node.admission.check_writable(meta)
         node.space.admit(64)
-        user = node.auth.gate.any_user(meta)
+        user = node.auth.authorizer.any_user(meta)
         if request.ID == 0:
-            request.ID = node.ports.dice.getrandbits(63) or 1
+            request.ID = node.ports.rng.getrandbits(63) or 1
             while LeaseId(request.ID) in node.lessor:
-                request.ID = node.ports.dice.getrandbits(63) or 1
+                request.ID = node.ports.rng.getrandbits(63) or 1
             message = request.SerializeToString()
         node.proposals.add(LEASE_GRANT, message, request, call, prefix=user)
 
@@ -68,7 +68,7 @@ class LeaseService(Service):
         request = decoded(rpc.LeaseRevokeRequest, message)
         node = self.node
         node.admission.check_writable(meta)
-        user = node.auth.gate.lease(meta, request.ID)
+        user = node.auth.authorizer.lease(meta, request.ID)
         node.proposals.add(LEASE_REVOKE, message, request, call, prefix=user)
 
     def opened(self, call: int, meta: Meta) -> None:
@@ -91,7 +91,7 @@ class LeaseService(Service):
         """One renewal; an unknown or expired lease is answered with TTL 0, not with an error."""
         request = decoded(rpc.LeaseKeepAliveRequest, message)
         node = self.node
-        node.auth.gate.lease(meta, request.ID)
+        node.auth.authorizer.lease(meta, request.ID)
         self._renewing[call] = self._renewing.get(call, 0) + 1
         node.leases.renew(LeaseId(request.ID), self, call)
 
@@ -124,9 +124,9 @@ class LeaseService(Service):
         node = self.node
         node.admission.check_open(meta)
         if request.keys:
-            node.auth.gate.lease(meta, request.ID, write=False)
+            node.auth.authorizer.lease(meta, request.ID, write=False)
         else:
-            node.auth.gate.any_user(meta)
+            node.auth.authorizer.any_user(meta)
         node.leases.time_to_live(request, lambda result: self._told(call, result))
 
     def _told(self, call: int, result: Any) -> None:
@@ -140,7 +140,7 @@ class LeaseService(Service):
         """All leases, the first to expire first."""
         node = self.node
         node.admission.check_open(meta)
-        node.auth.gate.all_leases(meta)
+        node.auth.authorizer.all_leases(meta)
         self._asking.append(call)
         if not self._listing:
             self._list()

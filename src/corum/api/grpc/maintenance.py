@@ -40,15 +40,15 @@ class MaintenanceService(Service):
         node.admission.check_open(meta)
         node.admission.check_caught_up()
         if request.action == rpc.AlarmRequest.GET:
-            user = node.auth.gate.any_user(meta)
+            user = node.auth.authorizer.any_user(meta)
         else:
-            user = node.auth.gate.admin(meta)
+            user = node.auth.authorizer.admin(meta)
         node.proposals.add(ALARM, message, request, call, prefix=user)
 
     def status(self, call: int, message: bytes, meta: Meta) -> None:
         """The state of this member. Learners answer it, too, and no leader is needed."""
         node = self.node
-        node.auth.gate.any_user(meta)
+        node.auth.authorizer.any_user(meta)
         me = node.members.me
         response = rpc.StatusResponse(
             version=node.config.server_version,
@@ -83,7 +83,7 @@ class MaintenanceService(Service):
         """CRC-32C over the whole backend, by a worker."""
         node = self.node
         node.admission.check_open(meta)
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
         check_views(node.backend)
         revision = node.store.revision
 
@@ -101,7 +101,7 @@ class MaintenanceService(Service):
         request = decoded(rpc.HashKVRequest, message)
         node = self.node
         node.admission.check_open(meta)
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
         check_views(node.backend)
         revision = node.store.revision
 
@@ -123,7 +123,7 @@ class MaintenanceService(Service):
         """Rewrite this member's backend without holes."""
         node = self.node
         node.admission.check_open(meta)
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
         node.defragmentation.start(lambda error: self._defragmented(call, error))
 
     def _defragmented(self, call: int, error: BaseException | None) -> None:
@@ -136,7 +136,7 @@ class MaintenanceService(Service):
         """The whole backend as a bbolt file in pieces, its SHA-256 last."""
         node = self.node
         node.admission.check_open(meta)
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
         node.downloads.send_to_client(call)
 
     def move_leader(self, call: int, message: bytes, meta: Meta) -> None:
@@ -144,7 +144,7 @@ class MaintenanceService(Service):
         request = decoded(rpc.MoveLeaderRequest, message)
         node = self.node
         node.admission.check_open(meta)
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
         if not node.state.is_leader:
             raise errors.NOT_LEADER()
         target = node.members.by_id.get(request.targetID)
@@ -164,7 +164,7 @@ class MaintenanceService(Service):
         node = self.node
         node.admission.check_open(meta)
         node.admission.check_caught_up()
-        node.auth.gate.admin(meta)
+        node.auth.authorizer.admin(meta)
 
         def done(result: Any) -> None:
             if isinstance(result, BaseException):

@@ -38,13 +38,13 @@ class WatchService(Service):
         node = self.node
         node.admission.check_open(meta)
         interval = node.config.watch_progress_ns
-        jitter = int(interval * PROGRESS_JITTER * node.ports.dice.random())
+        jitter = int(interval * PROGRESS_JITTER * node.ports.rng.random())
         node.watch.open(call, node.state.now_ns, interval + jitter)
 
     def follow_rights(self, changed: bool) -> None:
         """Every tick: watches end when the user behind them, or the right, is gone."""
         if changed:
-            self._unchecked = self.node.watch.streams if self.node.auth.gate.enabled else []
+            self._unchecked = self.node.watch.streams if self.node.auth.authorizer.enabled else []
         if self._unchecked:
             calls, self._unchecked = self._unchecked[:CHECKED_MAX], self._unchecked[CHECKED_MAX:]
             self.node.applier.tell_watchers()
@@ -90,8 +90,8 @@ class WatchService(Service):
         try:
             # the hub refuses a negative revision for every client, as etcd does
             if request.start_revision >= 0:
-                node.auth.gate.read(meta, key, request.range_end)
-                if node.auth.gate.enabled:
+                node.auth.authorizer.read(meta, key, request.range_end)
+                if node.auth.authorizer.enabled:
                     self._users[call] = node.auth.identify(meta).user
         except EarlyToken:
             raise

@@ -344,7 +344,7 @@ class Front:
             self.answer(call, refusal)
             return
         node = self._node
-        if node.config.client_cert_auth and node.auth.gate.enabled and peer.common_name:
+        if node.config.client_cert_auth and node.auth.authorizer.enabled and peer.common_name:
             self.answer(call, text_answer(400, NAME_IGNORED))
             return
         assert method is not None
@@ -409,7 +409,7 @@ class Front:
         """Check the caller and the number of operations before a long body is parsed."""
         node = self._node
         if method.path not in FREE:
-            node.auth.gate.any_user(meta)
+            node.auth.authorizer.any_user(meta)
         check_json(body, node.config.message_bytes_max, node.config.txn_ops_max)
 
     def _ask_stream(self, converter: _Call, meta: Meta, messages: list[bytes]) -> None:

@@ -79,7 +79,7 @@ class Access:
     @property
     def enabled(self) -> bool:
         """Whether requests need credentials."""
-        return self._node.auth.gate.enabled or self.rights.enabled
+        return self._node.auth.authorizer.enabled or self.rights.enabled
 
     def with_right(
         self, call: int, right: Right, headers: dict[str, str], peer: Peer | None, then: Then
@@ -94,7 +94,7 @@ class Access:
                 self.error(call, Refused(401, INSUFFICIENT))
 
         def ask() -> None:
-            if self._node.auth.gate.enabled or (self.rights.enabled and right != Right.LOOK):
+            if self._node.auth.authorizer.enabled or (self.rights.enabled and right != Right.LOOK):
                 self._identify(call, headers, peer, known)
             else:
                 then()
@@ -109,7 +109,9 @@ class Access:
             return True
         if right == Right.LOOK:
             return bool(caller.user or caller.v2_user)
-        return caller.is_v2_root and (right == Right.USERS or not self._node.auth.gate.enabled)
+        return caller.is_v2_root and (
+            right == Right.USERS or not self._node.auth.authorizer.enabled
+        )
 
     def with_key(
         self,
@@ -162,7 +164,7 @@ class Access:
             return not now.enabled or now.may(None, key, write=write, recursive=recursive)
         if not now.enabled or caller.is_wrong:
             return False
-        if caller.v2_user is None and self._node.auth.gate.enabled:
+        if caller.v2_user is None and self._node.auth.authorizer.enabled:
             return False
         return now.may(caller.v2_user, key, write=write, recursive=recursive)
 
@@ -203,7 +205,7 @@ class Access:
     ) -> None:
         """`known(caller)`, perhaps later: by password, token or certificate."""
         header = headers.get("authorization", "")
-        guarded = self._node.auth.gate.enabled
+        guarded = self._node.auth.authorizer.enabled
         if header.partition(" ")[0].lower() == BASIC or (header and not guarded):
             self._by_password(call, *basic(header), peer, known)
         elif guarded:

@@ -72,7 +72,7 @@ class Keys:
         authentication."""
         if verb not in VERBS:
             self._front.answer(call, wrong_verb(*VERBS))
-        elif len(body) > LIGHT_BYTES and self._node.auth.gate.enabled:
+        elif len(body) > LIGHT_BYTES and self._node.auth.authorizer.enabled:
             self._access.with_user(
                 call,
                 dict(headers),

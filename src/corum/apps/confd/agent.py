@@ -28,7 +28,7 @@ class Agent:
         self._source = source
         self._keeper = keeper
         self._heard: SimpleQueue[tuple[int, Change] | Ending] = SimpleQueue()
-        self._dice = Random()
+        self._rng = Random()
         self._watching: int | None = None  # the number of the present watch
         self._watches = 0
         self._unwatched: set[str] = set()
@@ -111,7 +111,7 @@ class Agent:
             if results.get(name) is not None:
                 schedule.done(name, snapshot.revision, _now())
             else:
-                pause = schedule.failed(name, snapshot.revision, _now(), self._dice)
+                pause = schedule.failed(name, snapshot.revision, _now(), self._rng)
                 log.info("%s: again in %.1f s, or when its keys change", name, pause / 1e9)
 
     def _watch_from(self, revision: int, refused: Mapping[str, str]) -> None:
@@ -136,7 +136,7 @@ class Agent:
         """Read and watch everything again, later each time that this is needed in a row."""
         self._stop()
         self._breaks += 1
-        pause = retry_ns(self._breaks, self._dice)
+        pause = retry_ns(self._breaks, self._rng)
         log.error("%s; reading everything again in %.1f s", why, pause / 1e9)
         schedule.all_due(_now() + pause)
 

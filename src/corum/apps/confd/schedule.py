@@ -21,14 +21,14 @@ RETRY_MIN_NS: Final = 1_000_000_000
 RETRY_MAX_NS: Final = 300_000_000_000
 
 
-def retry_ns(failures: int, dice: Random) -> int:
+def retry_ns(failures: int, rng: Random) -> int:
     """How long to wait after that many failures in a row: twice as long each time, up to 5 min.
 
     With up to half of it more by chance, so that many machines do not come back at once.
     """
     assert failures > 0, "nothing failed"
     pause = min(RETRY_MIN_NS << min(failures - 1, 16), RETRY_MAX_NS)
-    return pause + dice.randrange(pause // 2)
+    return pause + rng.randrange(pause // 2)
 
 
 def shared_reload(resource: Resource) -> str:
@@ -111,12 +111,12 @@ class Schedule:
         turn = self._turns[name]
         turn.revision, turn.last_ns, turn.failures = revision, now_ns, 0
 
-    def failed(self, name: str, revision: int, now_ns: int, dice: Random) -> int:
+    def failed(self, name: str, revision: int, now_ns: int, rng: Random) -> int:
         """Record a failed render at `revision`, and return the time until the retry."""
         turn = self._turns[name]
         turn.revision, turn.last_ns = max(revision, turn.revision), now_ns
         turn.failures += 1
-        pause = retry_ns(turn.failures, dice)
+        pause = retry_ns(turn.failures, rng)
         turn.due_ns = now_ns + pause
         return pause
 

@@ -101,12 +101,12 @@ def failure(query: Message, rcode: Rcode = SERVFAIL) -> bytes:
     return reply.to_wire()
 
 
-def reply(query: Message, answer: Answer, *, recursive: bool, tcp: bool, dice: Random) -> bytes:
+def reply(query: Message, answer: Answer, *, recursive: bool, tcp: bool, rng: Random) -> bytes:
     """Encode the answer, truncated to the client's limit, with alternatives in random order."""
     message = dns.message.make_response(query, recursive, EDNS_BYTES)
     message.flags |= AA
     message.set_rcode(answer.rcode)
-    message.answer = _rrsets(_mixed(answer.answer, dice))
+    message.answer = _rrsets(_mixed(answer.answer, rng))
     message.authority = _rrsets(answer.authority)
     message.additional = _rrsets(answer.additional)
     size = TCP_BYTES if tcp else min(max(query.payload, UDP_BYTES), EDNS_BYTES)
@@ -123,17 +123,17 @@ def _rrsets(records: Iterable[Record]) -> list[RRset]:
     return found
 
 
-def _mixed(records: Iterable[Record], dice: Random) -> list[Record]:
+def _mixed(records: Iterable[Record], rng: Random) -> list[Record]:
     """Neighbours of one name and type change places, so that clients spread; CNAMEs lead on."""
     mixed: list[Record] = []
     run: list[Record] = []
     for record in records:
         if run and (record.name, record.data.rdtype) != (run[0].name, run[0].data.rdtype):
-            dice.shuffle(run)
+            rng.shuffle(run)
             mixed += run
             run = []
         run.append(record)
-    dice.shuffle(run)
+    rng.shuffle(run)
     return mixed + run
 
 

@@ -50,7 +50,7 @@ class Replies:
         self._zones = zones
         self._upstream = upstream
         self._serial = 0
-        self._dice = Random()
+        self._rng = Random()
         self._turn = 0
         self._kept: dict[bytes, list[tuple[bytes, bytes]]] = {}
 
@@ -86,7 +86,7 @@ class Replies:
         return told
 
     def _written(self, query: Message, found: Answer, *, tcp: bool) -> bytes:
-        return reply(query, found, recursive=bool(self._upstream), tcp=tcp, dice=self._dice)
+        return reply(query, found, recursive=bool(self._upstream), tcp=tcp, rng=self._rng)
 
     def _keep(self, gist: bytes, told: tuple[bytes, bytes], records: int) -> None:
         """Cache the parts around the question, whose spelling differs between clients."""

@@ -56,7 +56,7 @@ class Neighbours:
                     told = json.loads(kv.value)
                     found[str(told["Addr"])] = str(json.loads(told["Metadata"])["name"])
                 except (ValueError, KeyError, TypeError):
-                    self._parts.say("warn", "entry of a proxy cannot be read", key=str(kv.key))
+                    self._parts.logger("warn", "entry of a proxy cannot be read", key=str(kv.key))
         self._parts.answer(call, method, self._members(found))
 
     def _members(self, found: dict[str, str]) -> bytes:
@@ -95,7 +95,7 @@ class Neighbours:
             self._session.give_up(text)
         else:
             text = "registered session with lease"
-            self._parts.say("info", text, addr=self._address, lease_ttl=self._ttl_s)
+            self._parts.logger("info", text, addr=self._address, lease_ttl=self._ttl_s)
 
     # ---- calls of our own
 

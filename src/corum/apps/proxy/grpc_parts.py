@@ -24,7 +24,7 @@ DEADLINE: Final = -1
 METADATA_MAX: Final = 10_000
 """Different sets of metadata that are remembered."""
 
-Say = Callable[..., None]
+Logger = Callable[..., None]
 
 
 def token_of(meta: Meta) -> str | None:
@@ -52,14 +52,14 @@ class Parts:
         transport: _transport.Transport,
         upstream: Upstream,
         namespace: Namespace | None,
-        say: Say,
+        logger: Logger,
         *,
         logs_answers: bool = False,
     ) -> None:
         self.transport = transport
         self.upstream = upstream
         self.namespace = namespace
-        self.say = say
+        self.logger = logger
         self._logs_answers = logs_answers
         self.out = Outbox()
         self.metrics = Metrics()
@@ -147,7 +147,7 @@ class Parts:
             kind = about.response_class() if is_answer else about.request_class()
             fields[name] = MessageToDict(decoded(kind, message))
         what = "response" if is_answer else "request"
-        self.say("info", f"server {what} payload logged as {name} field", **fields)
+        self.logger("info", f"server {what} payload logged as {name} field", **fields)
 
 
 def decoded(kind: Any, message: bytes) -> Any:

@@ -133,7 +133,7 @@ class GrpcProxy:
             _transport.WRITABLE: self._writable,
             _transport.HTTP: lambda event: pages.request(event[1], event[3], event[4]),
             _transport.RESPONSE_CHUNK: lambda event: pages.chunk(event[1], event[2]),
-            _transport.HANDSHAKE_FAILED: partial(handshakes.tell, parts.say, "client"),
+            _transport.HANDSHAKE_FAILED: partial(handshakes.tell, parts.logger, "client"),
         }
         self._send_max = settings.send_max_bytes or sys.maxsize
         self._sync_ns = 0
@@ -338,7 +338,7 @@ class GrpcProxy:
         if event[0] == _transport.UNARY:
             self._parts.refuse(event[1], event[2], errors.INTERNAL, text)
         stack = "".join(format_exception(error))
-        self._parts.say("error", "a message could not be handled", error=text, stacktrace=stack)
+        self._parts.logger("error", "a message could not be handled", error=text, stacktrace=stack)
 
     def _wait_ms(self) -> int:
         """Until something is due."""
@@ -363,7 +363,7 @@ class GrpcProxy:
     def _synced(self, code: int, text: str, answer: bytes) -> None:
         """Take over the new member list. Members that have not begun to serve have no names."""
         if code:
-            self._parts.say("warn", "failed to sync endpoints", error=text)
+            self._parts.logger("warn", "failed to sync endpoints", error=text)
             return
         from corum.pb import rpc
 
@@ -373,9 +373,9 @@ class GrpcProxy:
             try:
                 self._parts.upstream.use(found)
             except ValueError as error:
-                self._parts.say("warn", "failed to sync endpoints", error=str(error))
+                self._parts.logger("warn", "failed to sync endpoints", error=str(error))
                 return
-            self._parts.say("info", "endpoints found", endpoints=found)
+            self._parts.logger("info", "endpoints found", endpoints=found)
 
     def stop(self) -> None:
         """Stop the proxy; safe from any thread."""
@@ -388,11 +388,11 @@ def make(
     settings: ProxySettings,
     up: _transport.ChannelSettings,
     itself: _transport.Channel | None,
-    say: Callable[..., None],
+    logger: Callable[..., None],
 ) -> GrpcProxy:
     """A proxy on a transport that listens. `up`: for channels to members; `itself`: the way to our
     own address, if there is one. Raises ValueError for endpoints that are no addresses."""
     upstream = Upstream(transport, settings.endpoints, up, secure=settings.secure)
     namespace = Namespace(settings.namespace) if settings.namespace else None
-    parts = Parts(transport, upstream, namespace, say, logs_answers=settings.logs_calls)
+    parts = Parts(transport, upstream, namespace, logger, logs_answers=settings.logs_calls)
     return GrpcProxy(transport, settings, parts, Pages(parts, itself, profile=settings.profile))

@@ -62,7 +62,7 @@ class Session:
 
     def _granted(self, code: int, text: str, answer: bytes) -> None:
         if code:
-            self._parts.say("warn", "failed to create a session", error=text)
+            self._parts.logger("warn", "failed to create a session", error=text)
             self.due_ns = self._parts.upstream.now_ns + RETRY_NS
             return
         granted = rpc.LeaseGrantResponse.FromString(answer)
@@ -88,9 +88,9 @@ class Session:
 
     def give_up(self, why: str) -> None:
         """Begin anew, with another lease."""
-        say = self._parts.say
-        say("warn", "session expired; possible network partition or server restart", error=why)
-        say("warn", "creating a new session to rejoin")
+        logger = self._parts.logger
+        logger("warn", "session expired; possible network partition or server restart", error=why)
+        logger("warn", "creating a new session to rejoin")
         if self._renewal:
             self._parts.streams.pop(self._renewal, None)
             self._parts.transport.cancel(self._renewal)

@@ -18,7 +18,7 @@ from corum.values import value
 SERVICES: Final = (("etcd-client-ssl", "https"), ("etcd-client", "http"))
 CHECK_S: Final = 5.0
 
-Say = Callable[..., None]
+Logger = Callable[..., None]
 
 
 class NoRecords(Exception):
@@ -42,7 +42,7 @@ class Record:
 
 
 def discover(
-    domain: str, name: str, say: Say, *, accept_insecure: bool, ca_file: str
+    domain: str, name: str, logger: Logger, *, accept_insecure: bool, ca_file: str
 ) -> list[Record]:
     """The members that may be used; [] when none proved itself. Raises NoRecords.
 
@@ -56,17 +56,17 @@ def discover(
     if not found:
         raise NoRecords(f"dns lookup errors: {' and '.join(problems)}")
     fields: dict[str, object] = {"srv_server": domain, "endpoints": [one.url for one in found]}
-    say("info", "discovered cluster from SRV", **fields)
+    logger("info", "discovered cluster from SRV", **fields)
     if accept_insecure:
         return found
-    say("info", "validating discovered SRV endpoints", **fields)
+    logger("info", "validating discovered SRV endpoints", **fields)
     good = [one for one in found if _proves_itself(one, domain, ca_file, problems)]
     if good:
         fields["endpoints"] = [one.url for one in good]
-        say("info", "using validated discovered SRV endpoints", **fields)
+        logger("info", "using validated discovered SRV endpoints", **fields)
     if len(good) < len(found):
         error = ",".join(problems)
-        say("warn", "failed to validate discovered endpoints", **fields, error=error)
+        logger("warn", "failed to validate discovered endpoints", **fields, error=error)
     return good
 
 

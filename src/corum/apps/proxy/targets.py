@@ -39,9 +39,9 @@ class Target:
 class Picker:
     """Chooses among `targets`; remembers whose turn it is."""
 
-    def __init__(self, targets: Sequence[Target], dice: Random) -> None:
+    def __init__(self, targets: Sequence[Target], rng: Random) -> None:
         self.targets = tuple(targets)
-        self._dice = dice
+        self._rng = rng
         self._turn = 0
 
     def pick(self) -> Target | None:
@@ -53,7 +53,7 @@ class Picker:
         best = [target for target in active if target.priority == priority]
         weighted = [target for target in best if target.weight]
         plain = [target for target in best if not target.weight]
-        if weighted and not (plain and self._dice.randrange(SMALL_CHANCE) == 0):
-            return self._dice.choices(weighted, [target.weight for target in weighted])[0]
+        if weighted and not (plain and self._rng.randrange(SMALL_CHANCE) == 0):
+            return self._rng.choices(weighted, [target.weight for target in weighted])[0]
         self._turn += 1
         return plain[(self._turn - 1) % len(plain)]

@@ -37,7 +37,7 @@ KEEPALIVE_S: Final = 15
 READ: Final = selectors.EVENT_READ
 WRITE: Final = selectors.EVENT_WRITE
 
-Say = Callable[..., None]
+Logger = Callable[..., None]
 Addresses = Sequence[tuple[socket.AddressFamily, tuple[str, int]]]
 
 
@@ -194,14 +194,14 @@ class TcpGateway:
     """The gateway's process: its listener, the members, and the loop."""
 
     def __init__(
-        self, listener: socket.socket, picker: Picker, retry_ns: int, interval: str, say: Say
+        self, listener: socket.socket, picker: Picker, retry_ns: int, interval: str, logger: Logger
     ) -> None:
         """Takes over `listener`. `interval` is `retry_ns` as people read it."""
         self._listener = listener
         self._picker = picker
         self._retry_ns = retry_ns
         self._interval = interval
-        self._say = say
+        self._logger = logger
         self._selector = selectors.DefaultSelector()
         self._known: dict[Target, Addresses] = {}
         self._asked_ns: dict[Target, int] = {}
@@ -251,7 +251,7 @@ class TcpGateway:
         if dial.client is None:
             sock.close()
             dial.target.is_active = True
-            self._say("info", "activated", address=dial.target.address)
+            self._logger("info", "activated", address=dial.target.address)
             return
         near, far = End(self, dial.client), End(self, sock)
         near.other, far.other = far, near
@@ -268,7 +268,7 @@ class TcpGateway:
         if dial.client is None:
             text = "failed to activate endpoint (stay inactive for another interval)"
         fields = {"address": dial.target.address, "interval": self._interval, "error": dial.error}
-        self._say("warn", text, **fields)
+        self._logger("warn", text, **fields)
         dial.target.is_active = False
         if dial.client is not None:
             self._serve(dial.client)
@@ -295,7 +295,7 @@ class TcpGateway:
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
             except OSError as error:  # no descriptors left: others wait in the system's backlog
-                self._say("warn", "failed to accept connections", error=str(error))
+                self._logger("warn", "failed to accept connections", error=str(error))
                 self.watch(self._listener, READ, 0, self._accept)
                 self._is_full = True
                 return
@@ -321,7 +321,7 @@ class TcpGateway:
         for target in self._picker.targets:
             self._known[target] = look_up(target.host, target.port)
         endpoints = [target.address for target in self._picker.targets]
-        self._say("info", "ready to proxy client requests", endpoints=endpoints)
+        self._logger("info", "ready to proxy client requests", endpoints=endpoints)
         self.watch(self._listener, 0, READ, self._accept)
         self.watch(self._bell, 0, READ, lambda _: None)
         now_ns = time.monotonic_ns()

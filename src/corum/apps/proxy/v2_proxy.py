@@ -35,7 +35,7 @@ JSON: Final = ("Content-Type", "application/json")
 METRICS: Final = ("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 TEXT: Final = ("Content-Type", "text/plain; charset=utf-8")
 Headers = list[tuple[str, str]]
-Say = Callable[..., None]
+Logger = Callable[..., None]
 Listen = Callable[[_transport.Transport], object]
 """Opens the client URLs; a proxy knows no member, which has its own."""
 
@@ -67,14 +67,14 @@ class ProxyRuntime:
         self,
         config: Config,
         initial_cluster: str,
-        say: Say,
+        logger: Logger,
         listen: Listen,
         dial_tls: _transport.ClientTls | None = None,
     ) -> None:
         """Listens; raises TransportError. `dial_tls`: for calls to members, of both their ports."""
         self._dial_tls = dial_tls
         self._config = config
-        self._say = say
+        self._logger = logger
         self._kept = Path(config.data_dir or f"{config.name}.etcd") / "proxy" / "cluster"
         self._peer_urls = self._load() or sorted(
             url for urls in parse_cluster(initial_cluster).values() for url in urls
@@ -144,7 +144,7 @@ class ProxyRuntime:
         clients, peers = ([url for url in urls if self._usable(url)] for urls in (clients, peers))
         if clients:
             if clients != sorted(self._endpoints):
-                self._say("info", "endpoints found", endpoints=clients)
+                self._logger("info", "endpoints found", endpoints=clients)
             random.shuffle(clients)  # the first one gets the requests: take turns
             self._endpoints = clients
         if peers and (peers != self._peer_urls or not self._kept.exists()):
@@ -269,7 +269,7 @@ class ProxyRuntime:
             failed = request.left.pop(0)
             wait_ns = self._config.proxy_failure_wait * NS_PER_MS
             self._failed_until[failed] = time.monotonic_ns() + wait_ns
-            self._say("warn", "marked endpoint unavailable", endpoint=failed)
+            self._logger("warn", "marked endpoint unavailable", endpoint=failed)
             self._forward(request)
 
     def _gone(self, event: TransportEvent) -> None:
@@ -290,7 +290,7 @@ class ProxyRuntime:
             _transport.RESPONSE_HEAD: self._head,
             _transport.RESPONSE_CHUNK: self._chunk,
             _transport.RESPONSE_END: self._end,
-            _transport.HANDSHAKE_FAILED: partial(handshakes.tell, self._say, "client"),
+            _transport.HANDSHAKE_FAILED: partial(handshakes.tell, self._logger, "client"),
         }
         with self._transport:
             while not self._stop_wanted:

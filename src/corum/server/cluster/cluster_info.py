@@ -16,7 +16,7 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.membership.members import Member, Members, write_rows
 from corum.pb.wire import without_surrogates
-from corum.server.ports import Say
+from corum.server.ports import Logger
 from corum.server.v2_members import V2Members
 from corum.server.writes import operations as op
 
@@ -36,14 +36,14 @@ class ClusterInfo:
         members: Members,
         backend: Backend,
         v2_members: V2Members,
-        say: Say,
+        logger: Logger,
         *,
         reports_storage: bool,
     ) -> None:
         self._members = members
         self._backend = backend
         self._v2_members = v2_members
-        self._say = say
+        self._logger = logger
         self.reports_storage = reports_storage
         self.operations: dict[int, Callable[[Any], bytes | errors.EtcdError]] = {
             op.CLUSTER_VERSION_SET: self._apply_version,
@@ -96,7 +96,7 @@ class ClusterInfo:
             backend.delete(schema.META, schema.STORAGE_VERSION)  # etcd 3.5 does not know this key
         ids = {"cluster-id": f"{members.cluster:x}", "local-member-id": f"{members.local:x}"}
         text = "set initial cluster version" if first else "updated cluster version"
-        self._say("info", text, **ids, **{"cluster-version": without_patch(request.ver)})
+        self._logger("info", text, **ids, **{"cluster-version": without_patch(request.ver)})
         return b""
 
     def _apply_downgrade(self, request: Any) -> bytes | errors.EtcdError:

@@ -30,7 +30,7 @@ class World(Protocol):
 
     @property
     def peers(self) -> Peering: ...
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
     def published(self) -> None: ...
 
 
@@ -79,7 +79,7 @@ class Versions:
         wanted = min(versions)
         if known is not None and target is not None:
             if min(versions) == max(versions) == numbers_of(target):
-                world.transition("info", "the cluster has been downgraded", version=target)
+                world.logger("info", "the cluster has been downgraded", version=target)
                 self._set_downgrade(None, lambda _, result: None)
                 return
             if wanted < numbers_of(target):

@@ -27,7 +27,7 @@ class FollowsLeader(Protocol):
 class World(Protocol):
     """The process, as far as changes of the leader concern it."""
 
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
     def unix_time_ns(self) -> int: ...
 
 
@@ -88,7 +88,7 @@ class Leadership:
         for change in changes:
             self._headers.set_term(change.term)
             text = f"{me} became {ROLES[change.role]} at term {change.term}"
-            self._world.transition("info", text, logger="raft")
+            self._world.logger("info", text, logger="raft")
             if change.role == Role.LEADER:
                 text = f"raft.node: {me} elected leader {me} at term {change.term}"
-                self._world.transition("info", text, logger="raft")
+                self._world.logger("info", text, logger="raft")

@@ -41,7 +41,7 @@ class World(Protocol):
 
     @property
     def peers(self) -> Peering: ...
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
     def members_changed(self) -> None: ...
     def removed(self) -> None: ...
 
@@ -231,7 +231,7 @@ class Reconfiguration:
 
     def _tell(self, kind: int, member: int) -> None:
         """A change was applied."""
-        self._world.transition(
+        self._world.logger(
             "info",
             ("added member", "removed member", "updated member", "added member")[kind],
             **{"cluster-id": f"{self._members.cluster:x}"},

@@ -18,7 +18,7 @@ PAUSE_NS: Final = 2 * NS_PER_S
 class World(Protocol):
     """Receives log lines."""
 
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class SelfPromotion:
@@ -68,8 +68,8 @@ class SelfPromotion:
         self._asking = False
         refusal = str(error or "")
         if error is None:
-            self._world.transition("info", "this learner has caught up and votes from here on")
+            self._world.logger("info", "this learner has caught up and votes from here on")
         elif refusal != self._refusal:
             text = "this learner is not promoted yet; trying again"
-            self._world.transition("info", text, reason=refusal)
+            self._world.logger("info", text, reason=refusal)
         self._refusal = refusal

@@ -18,7 +18,7 @@ from corum.mvcc.watch import WatchHub
 from corum.raft import Message, RaftError, RawNode, Snapshot
 from corum.server.cluster.cluster_version import Versions
 from corum.server.contents import Contents
-from corum.server.ports import SnapshotKeeper
+from corum.server.ports import SnapshotStore
 from corum.server.reads.key_waiters import Listeners
 from corum.server.state import NodeState
 from corum.server.upkeep.compactions import Compactions
@@ -34,8 +34,8 @@ class World(Protocol):
     """The process, as far as the installation needs it."""
 
     @property
-    def snapshots(self) -> SnapshotKeeper: ...
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def snapshots(self) -> SnapshotStore: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
     def install(self, snapshot: Snapshot) -> None: ...
     def members_changed(self) -> None: ...
 
@@ -98,7 +98,7 @@ class Installation:
     def keep(self, snapshot: Snapshot) -> None:
         """Raft wants it: its file and its record go to the disk, before anything else does."""
         about = {"incoming-leader-snapshot-index": snapshot.index}
-        self.world.transition("info", "applying snapshot", **about)
+        self.world.logger("info", "applying snapshot", **about)
         self.world.snapshots.save(snapshot)
         self.world.snapshots.record(snapshot, lambda: None)
 
@@ -115,6 +115,6 @@ class Installation:
         self.watch.restored(self.store)
         world.members_changed()
         about = {"incoming-leader-snapshot-index": snapshot.index}
-        world.transition("info", "applied snapshot", **about)
+        world.logger("info", "applied snapshot", **about)
         self.versions.leader_changed()
         self.listeners.restored(self.store.reads)

@@ -10,7 +10,7 @@ from typing import Any, Final
 from corum import errors
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.store import Store
-from corum.server.ports import Jobs, Say
+from corum.server.ports import Jobs, Logger
 
 KEPT_MAX: Final = 10
 """Compactions whose hash is kept (as etcd)."""
@@ -19,10 +19,10 @@ KEPT_MAX: Final = 10
 class CompactionHashes:
     """The newest ones, oldest first."""
 
-    def __init__(self, store: Store, jobs: Jobs, say: Say) -> None:
+    def __init__(self, store: Store, jobs: Jobs, logger: Logger) -> None:
         self._store = store
         self._jobs = jobs
-        self._say = say
+        self._logger = logger
         self._kept: deque[HashKv] = deque(maxlen=KEPT_MAX)
         self._waiting: dict[int, list[Callable[[Any], None]]] = {}
         """Callers that wait for the hash of a running compaction, by revision."""
@@ -44,9 +44,9 @@ class CompactionHashes:
         if isinstance(result, HashKv):
             self._kept.append(result)
             fields = {"compact-revision": result.compact_revision, "revision": revision}
-            self._say("info", "storing new hash", hash=result.hash, **fields)
+            self._logger("info", "storing new hash", hash=result.hash, **fields)
         else:
-            self._say("warn", "failed to hash a compaction", error=str(result))
+            self._logger("warn", "failed to hash a compaction", error=str(result))
         for done in waiting:
             done(result)
 

@@ -22,7 +22,7 @@ from corum.values import NS_PER_MS, NS_PER_S
 class World(Protocol):
     """The process, as far as compactions need it."""
 
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
     def unix_time_ns(self) -> int: ...
     def clock_ns(self) -> int: ...
 
@@ -72,7 +72,7 @@ class Compactions:
             return
         revision = policy.due(now_ns, store.revision)
         if revision > store.compacted:
-            self._world.transition("info", "starting auto compaction", revision=revision)
+            self._world.logger("info", "starting auto compaction", revision=revision)
             request = rpc.CompactionRequest(revision=revision)
             self._proposals.add_own(COMPACTION, request.SerializeToString(), request)
 
@@ -96,7 +96,7 @@ class Compactions:
             self._metrics.db_compaction_total_duration_milliseconds.observe(took_ms)
             self._metrics.db_compaction_last.set(self._world.unix_time_ns() / NS_PER_S)
             fields = {"compact-revision": revision}
-            self._world.transition("info", "finished scheduled compaction", **fields)
+            self._world.logger("info", "finished scheduled compaction", **fields)
             self._commits.when_durable(lambda: self.finished(revision))
         self.next_ns = now_ns + self._pause_ns
 

@@ -21,7 +21,7 @@ from corum import errors
 from corum.membership.members import Members
 from corum.mvcc.hashing import HashKv
 from corum.server.cluster.peering import Network
-from corum.server.ports import NodeConfig, Say
+from corum.server.ports import Logger, NodeConfig
 from corum.server.reads.linearizable import Reads
 from corum.server.state import NodeState
 from corum.server.upkeep.alarm_requests import AlarmRequests
@@ -172,7 +172,7 @@ class Corruption:
         state: NodeState,
         members: Members,
         network: Network,
-        say: Say,
+        logger: Logger,
         reads: Reads,
         hashing: Hashing,
         hashes: CompactionHashes,
@@ -182,7 +182,7 @@ class Corruption:
         self._state = state
         self._members = members
         self._network = network
-        self._say = say
+        self._logger = logger
         self._reads = reads
         self._hashing = hashing
         self._hashes = hashes
@@ -213,11 +213,11 @@ class Corruption:
 
     def _end(self, text: str, **fields: object) -> None:
         self._busy = False
-        self._say("info", text, **fields)
+        self._logger("info", text, **fields)
 
     def _failed(self, error: object) -> None:
         self._busy = False
-        self._say("warn", "failed to check hash KV", error=str(error))
+        self._logger("warn", "failed to check hash KV", error=str(error))
 
     # ---- as of now
 
@@ -297,7 +297,7 @@ class Corruption:
             peers[member] = parse(body) if status == 200 else None
             if status != 200:
                 fields = {"remote-peer-id": f"{member:x}", "error": body.decode("utf-8", "replace")}
-                self._say("warn", "failed hash kv request", **fields)
+                self._logger("warn", "failed hash kv request", **fields)
             waiting.discard(member)
             if not waiting:
                 then(peers)
@@ -316,7 +316,7 @@ class Corruption:
 
     def _tell(self, line: Line) -> None:
         level, text, fields = line
-        self._say(level, text, **fields)
+        self._logger(level, text, **fields)
 
     def _raise(self, member: int) -> None:
         if not self._alarms.get(member, CORRUPT) or member == NOBODY_IN_PARTICULAR:

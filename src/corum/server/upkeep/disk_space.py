@@ -17,7 +17,7 @@ class World(Protocol):
 
     @property
     def log(self) -> Log: ...
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
     def fatal(self, message: str, error: BaseException) -> None: ...
 
 
@@ -45,13 +45,13 @@ class DiskSpace:
             state.log_full = error is not None
             if error is not None:
                 text = "no free space for the log: refusing writes"
-                self._world.transition("error", text, error=error)
+                self._world.logger("error", text, error=error)
             else:
-                self._world.transition("info", "the log has free space again")
+                self._world.logger("info", "the log has free space again")
             self._leadership.look()
         if state.backend_full and commits.resting:
             state.backend_full = False
-            self._world.transition("info", "the backend has free space again")
+            self._world.logger("info", "the backend has free space again")
             self._leadership.look()
 
     def commit_failed(self, error: BaseException) -> None:
@@ -59,7 +59,7 @@ class DiskSpace:
         if not isinstance(error, BackendFull):
             self._world.fatal("failed to commit to the backend", error)
             return
-        self._world.transition("error", "failed to commit to the backend", error=str(error))
+        self._world.logger("error", "failed to commit to the backend", error=str(error))
         if len(self._state.conf_state.voters) > 1:
             # an alarm would stop writes on the other members, whose disks have free space
             self._state.backend_full = True

@@ -14,7 +14,7 @@ from corum import v2store
 from corum.raft import MemoryStorage, Snapshot
 from corum.server.cluster.peering import Network
 from corum.server.drive import Driver
-from corum.server.ports import Jobs, Log, NodeConfig, SnapshotKeeper
+from corum.server.ports import Jobs, Log, NodeConfig, SnapshotStore
 from corum.server.state import NodeState
 from corum.server.writes.backend_commits import Commits
 from corum.values import MIB, NS_PER_S
@@ -44,8 +44,8 @@ class World(Network, Protocol):
     @property
     def log(self) -> Log: ...
     @property
-    def snapshots(self) -> SnapshotKeeper: ...
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def snapshots(self) -> SnapshotStore: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class Snapshotting:
@@ -116,17 +116,17 @@ class Snapshotting:
             return snapshot
 
         fields = {"local-member-id": f"{self._local:x}", "local-member-applied-index": index}
-        world.transition("info", "triggering snapshot", **fields)
+        world.logger("info", "triggering snapshot", **fields)
         self._commits.when_durable(lambda: world.jobs.start(save, self._saved))
 
     def _saved(self, snapshot: object) -> None:
-        say = self._world.transition
+        logger = self._world.logger
         if not isinstance(snapshot, Snapshot):
             self._busy = False
             self._retry_at_ns = self._state.now_ns + RETRY_NS
-            say("warn", "failed to save snapshot", error=str(snapshot))
+            logger("warn", "failed to save snapshot", error=str(snapshot))
             return
-        say("info", "saved snapshot", **{"snapshot-index": snapshot.index})
+        logger("info", "saved snapshot", **{"snapshot-index": snapshot.index})
         if snapshot.index > self._storage.snapshot().index:
             self._unrecorded = snapshot
         else:
@@ -150,7 +150,7 @@ class Snapshotting:
         if keep_from > storage.first_index() and not self.being_sent:
             storage.compact(keep_from)
             fields = {"compact-index": keep_from}
-            self._world.transition("info", "compacted Raft logs", **fields)
+            self._world.logger("info", "compacted Raft logs", **fields)
 
     def _keep_from(self, index: int) -> int:
         """Return the last entry that can be dropped; `index` is the snapshot's."""

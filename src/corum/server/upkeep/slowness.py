@@ -21,7 +21,7 @@ class World(Protocol):
 
     def clock_ns(self) -> int: ...
     def unix_time_ns(self) -> int: ...
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
     def leaderless(self) -> None: ...
 
 
@@ -63,7 +63,7 @@ class Slowness:
         offset_ns = self._world.unix_time_ns() - turn_ns - now_ns
         jump_ns = offset_ns - self._wall_offset_ns
         if abs(jump_ns) >= JUMP_NS and self._wall_offset_ns:
-            self._world.transition("warn", "the wall clock jumped", by=f"{jump_ns / NS_PER_S:g}s")
+            self._world.logger("warn", "the wall clock jumped", by=f"{jump_ns / NS_PER_S:g}s")
         self._wall_offset_ns = offset_ns
         if 0 < self._leaderless_at_ns <= now_ns:
             self._leaderless_at_ns = 0
@@ -77,7 +77,7 @@ class Slowness:
         fields: dict[str, object] = {"heartbeat-interval": _ms(self._tick_ns)}
         fields["expected-duration"] = _ms(2 * self._tick_ns)
         fields["exceeded-duration"] = _ms(late_ns - self._tick_ns)
-        self._world.transition(
+        self._world.logger(
             "warn",
             "leader failed to send out heartbeat on time; took too long, "
             "leader is overloaded likely from slow disk",
@@ -89,10 +89,10 @@ class Slowness:
         if took_ns > self._apply_ns:
             self.slow_applies_total += 1
             fields = {"took": _ms(took_ns), "expected-duration": _ms(self._apply_ns)}
-            self._world.transition("warn", "apply request took too long", **fields, entries=entries)
+            self._world.logger("warn", "apply request took too long", **fields, entries=entries)
         if waited_ns > self._request_ns:
             fields = {"time spent": _ms(waited_ns), "expected-duration": _ms(self._request_ns)}
-            self._world.transition("warn", "request stats", **fields, **{"request count": entries})
+            self._world.logger("warn", "request stats", **fields, **{"request count": entries})
 
 
 def _ms(ns: int) -> str:

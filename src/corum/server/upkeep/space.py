@@ -16,7 +16,7 @@ from corum.mvcc import txn
 from corum.mvcc.guarded import GuardedPut
 from corum.mvcc.txn import Plan, Step
 from corum.pb.varints import varint
-from corum.server.ports import Say
+from corum.server.ports import Logger
 from corum.server.writes import operations as op
 from corum.values import GIB
 
@@ -71,9 +71,9 @@ def alarm_bytes(member: int, alarm: int) -> bytes:
 class Alarms:
     """Active alarms of all members, as the log has raised and cleared them."""
 
-    def __init__(self, backend: Backend, say: Say) -> None:
+    def __init__(self, backend: Backend, logger: Logger) -> None:
         self._backend = backend
-        self._say = say
+        self._logger = logger
         self._active: set[tuple[int, int]] = set()
         self.no_space = False
         self.corrupt = False
@@ -108,7 +108,7 @@ class Alarms:
     def changed(self) -> None:
         """An alarm request was applied."""
         kinds = [{NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}.get(k, "?") for _, k in self.get(0, 0)]
-        self._say("warn", "alarm raised" if kinds else "alarm disarmed", alarms=kinds)
+        self._logger("warn", "alarm raised" if kinds else "alarm disarmed", alarms=kinds)
 
     def _refresh(self) -> None:
         kinds = {alarm for _, alarm in self._active}

@@ -32,7 +32,7 @@ class World(Protocol):
 
     @property
     def peers(self) -> Peering: ...
-    def transition(self, level: str, message: str, **fields: object) -> None: ...
+    def logger(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class SpaceRecovery:
@@ -78,13 +78,13 @@ class SpaceRecovery:
             self._next_ns = now_ns + PAUSE_NS
         elif self._enabled and now_ns >= self._next_ns and self._may_end():
             self._next_ns = now_ns + PAUSE_NS
-            self._world.transition("info", "there is space again: ending the alarm NOSPACE")
+            self._world.logger("info", "there is space again: ending the alarm NOSPACE")
             self._requests.end_no_space()
 
     def _warn(self, percent: int) -> None:
         level = next((level for level in WARNINGS if percent >= level), 0)
         if level > self._warned:
-            self._world.transition(
+            self._world.logger(
                 "warn",
                 f"the database uses {level} % of its quota",
                 **{"used-bytes": self._space.used_bytes, "quota-bytes": self._space.quota_bytes},

@@ -10,7 +10,7 @@ from corum.raft import Entry, EntryType
 from corum.server.auth import Auth
 from corum.server.cluster.reconfiguration import Reconfiguration
 from corum.server.outbox import Outbox
-from corum.server.ports import Say
+from corum.server.ports import Logger
 from corum.server.state import NodeState
 from corum.server.upkeep.slowness import Slowness
 from corum.server.upkeep.space import PUT_COST, Space
@@ -41,7 +41,7 @@ class CommittedEntries:
     durations: ApplyDurations
     clock_ns: Callable[[], int]
     skipped: SkippedEntries
-    say: Say
+    logger: Logger
 
     def apply(self, entries: list[Entry]) -> None:
         """Apply committed entries in order and answer their callers.
@@ -90,7 +90,7 @@ class CommittedEntries:
         except (OSError, BackendError):  # the disk failed, not the entry
             raise
         except Exception as error:
-            self.say("error", "failed to apply an entry", **failure_fields(entry, error))
+            self.logger("error", "failed to apply an entry", **failure_fields(entry, error))
             raise
         self.applier.end_batch()
         self._measure(len(entries), start_ns, oldest)

@@ -47,17 +47,17 @@ class KeyWrites:
     ) -> None:
         """`plain`: there is nothing in the request but key and value, so only they are applied."""
         self._admission.check_growth(meta, PUT_COST + len(key) + len(value))
-        gate, user = self._auth.gate, b""
-        if gate.enabled:
+        authorizer, user = self._auth.authorizer, b""
+        if authorizer.enabled:
             self._check_before_rights(PUT, message, meta, grows=True)
-            user = gate.put(meta, request)
+            user = authorizer.put(meta, request)
         self._proposals.add(PUT, message, (key, value) if plain else request, call, None, user)
 
     def delete_range(self, call: int, message: bytes, meta: Meta, request: Any) -> None:
         """Delete a key or a range."""
         self._admission.check_writable(meta)
         self._check_before_rights(DELETE_RANGE, message, meta)
-        user = self._auth.gate.delete(meta, request)
+        user = self._auth.authorizer.delete(meta, request)
         self._proposals.add(DELETE_RANGE, message, request, call, None, user)
 
     def guarded_put(self, call: int, message: bytes, meta: Meta, request: GuardedPut) -> None:
@@ -71,7 +71,7 @@ class KeyWrites:
         if cost_bytes:
             self._space.admit(cost_bytes)
         self._check_before_rights(TXN, message, meta, grows=cost_bytes > 0)
-        user = self._auth.gate.txn(meta, plan)
+        user = self._auth.authorizer.txn(meta, plan)
         self._proposals.add(TXN, message, plan, call, None, user)
 
     def _check_before_rights(
@@ -83,7 +83,7 @@ class KeyWrites:
         is_large = self._proposals.is_large(message)
         is_full = grows and self._alarms.no_space
         if is_large or is_full:
-            self._auth.gate.caller(meta)
+            self._auth.authorizer.caller(meta)
             if is_large:
                 self._proposals.check_entry(operation, message)
             if is_full:

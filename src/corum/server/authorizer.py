@@ -32,7 +32,7 @@ _USER: Final = 2
 _REVISION: Final = 3
 
 
-class OpenGate:
+class OpenAuthorizer:
     """Authentication is off: every request is permitted."""
 
     enabled = False
@@ -77,8 +77,8 @@ class OpenGate:
         """READ on every leased key."""
 
 
-class Gate:
-    """Authentication is on. Asks the same as `OpenGate`, and means it."""
+class Authorizer:
+    """Authentication is on. Asks the same as `OpenAuthorizer`, and means it."""
 
     enabled = True
 
@@ -128,7 +128,7 @@ class Gate:
     # ---- of calls
 
     def serve(self, reads: list[Read]) -> None:
-        """See `OpenGate`; reads of ranges and transactions need their permissions now."""
+        """See `OpenAuthorizer`; reads of ranges and transactions need their permissions now."""
         for serve, call, request, meta in reads:
             check = self._served.get(type(request))
             try:
@@ -140,43 +140,43 @@ class Gate:
                 serve(call, request)
 
     def any_user(self, meta: Meta) -> bytes:
-        """See `OpenGate`; an old revision of the rights will do, where no right is needed."""
+        """See `OpenAuthorizer`; an old revision of the rights will do, where no right is needed."""
         return mark(self._somebody(meta))
 
     def admin(self, meta: Meta) -> bytes:
-        """See `OpenGate`."""
+        """See `OpenAuthorizer`."""
         who = self._who(meta)
         self._store.check_admin(who)
         return mark(who)
 
     def caller(self, meta: Meta) -> bytes:
-        """See `OpenGate`."""
+        """See `OpenAuthorizer`."""
         return mark(self._who(meta))
 
     def read(self, meta: Meta, key: bytes, end: bytes) -> None:
-        """See `OpenGate`."""
+        """See `OpenAuthorizer`."""
         self._store.check_read(self._who(meta), key, end)
 
     def put(self, meta: Meta, request: Any) -> bytes:
-        """See `OpenGate`."""
+        """See `OpenAuthorizer`."""
         who = self._who(meta)
         self._may_put(who, request)
         return mark(who)
 
     def delete(self, meta: Meta, request: Any) -> bytes:
-        """See `OpenGate`."""
+        """See `OpenAuthorizer`."""
         who = self._who(meta)
         self._may_delete(who, request)
         return mark(who)
 
     def txn(self, meta: Meta, request: Any) -> bytes:
-        """See `OpenGate`."""
+        """See `OpenAuthorizer`."""
         who = self._who(meta)
         self._may_txn(who, request)
         return mark(who)
 
     def lease(self, meta: Meta, lease: int, *, write: bool = True) -> bytes:
-        """See `OpenGate`."""
+        """See `OpenAuthorizer`."""
         who = self._somebody(meta)
         self._may_lease(who, lease, write)
         owner = self._owners.get(LeaseId(lease)) if write else None
@@ -185,7 +185,7 @@ class Gate:
         return mark(who)
 
     def all_leases(self, meta: Meta) -> None:
-        """See `OpenGate`."""
+        """See `OpenAuthorizer`."""
         who = self._somebody(meta)
         if not self._is_admin(who):
             for lease in self._lessor.all():
@@ -270,11 +270,11 @@ class Gate:
         return True
 
 
-_OF_KIND: Final[dict[int, Callable[[Gate, Identity, Any], None]]] = {
-    txn.RANGE: Gate._may_range,
-    txn.PUT: Gate._may_put,
-    txn.DELETE: Gate._may_delete,
-    txn.TXN: Gate._may_txn,
+_OF_KIND: Final[dict[int, Callable[[Authorizer, Identity, Any], None]]] = {
+    txn.RANGE: Authorizer._may_range,
+    txn.PUT: Authorizer._may_put,
+    txn.DELETE: Authorizer._may_delete,
+    txn.TXN: Authorizer._may_txn,
 }
 
 _ADMIN: Final = (
