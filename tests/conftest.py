@@ -16,6 +16,7 @@ sys.path.append(str(Path(__file__).parent))  # `from support import ...`, also i
 from corum import native
 from support import servers
 from support.clusters import Cluster
+from support.production import Production, running
 from support.small_disk import SmallDisk
 
 T = TypeVar("T")
@@ -116,3 +117,10 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     finally:
         for member in made.members.values():
             member.kill()
+
+
+@pytest.fixture
+def production(tmp_path: Path) -> Iterator[Production]:
+    """Three members with mutual TLS and users."""
+    with running(tmp_path / "production") as made:
+        yield made

@@ -26,7 +26,7 @@ class Content:
         self._cluster = cluster
         first = self._first
         with Load(cluster) as self._load:
-            until(lambda: sum(self._load.tried.values()) >= writes, 60)
+            until(lambda: sum(self._load.tried.values()) >= writes)
         until(lambda: call(first, "lease/grant", {"TTL": "1000", "ID": LEASE}))
         leased = {"key": encoded("leased"), "value": encoded("x"), "lease": LEASE}
         until(lambda: call(first, "kv/put", leased))

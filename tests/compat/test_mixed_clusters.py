@@ -59,7 +59,7 @@ def test_go_etcd_is_replaced_by_ours(
         settled(cluster, load)
         replace_all(cluster, load, our_program)
     first = next(iter(cluster.members.values()))
-    until(lambda: version(first) == "3.7.0", 30)
+    until(lambda: version(first) == "3.7.0")
     load.check(first)
 
 
@@ -83,9 +83,9 @@ def test_ours_stands_between_old_and_new(
     with Load(cluster) as load:
         flags = ["--snapshot-count=20", "--snapshot-catchup-entries=5"]
         replace_all(cluster, load, our_program, *flags)
-        until(lambda: version(next(iter(cluster.members.values()))) == "3.7.0", 30)
+        until(lambda: version(next(iter(cluster.members.values()))) == "3.7.0")
         for member in cluster.members.values():
-            until(lambda member=member: "saved snapshot" in member.log(), 60)
+            until(lambda member=member: "saved snapshot" in member.log())
         load.goes_on()
         replace_all(cluster, load, newest)
 
@@ -125,5 +125,5 @@ def promote(cluster: Cluster, learner: Server) -> None:
     """Until it has caught up and votes."""
     other = next(m for m in cluster.members.values() if m is not learner)
     number = next(m["ID"] for m in members(other) if learner.peer_url in m["peerURLs"])
-    until(lambda: call(other, "cluster/member/promote", {"ID": number}), 30)
+    until(lambda: call(other, "cluster/member/promote", {"ID": number}))
     until(learner.healthy)

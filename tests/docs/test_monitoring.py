@@ -76,4 +76,4 @@ def test_every_metric_that_is_asked_for_is_there(
         text = first.http("GET", "/metrics")[1].decode()
         return wanted - set(re.findall(r"^(\w+)[ {]", text, re.M))
 
-    until(lambda: not missing(), lambda: f"no samples of {missing()}")
+    until(lambda: not missing(), complaint=lambda: f"no samples of {missing()}")

@@ -92,14 +92,14 @@ class Load:
     def goes_on(self) -> None:
         """Wait until writes are acknowledged again."""
         before = dict(self.acknowledged)
-        until(lambda: self.acknowledged != before, 30)
+        until(lambda: self.acknowledged != before)
 
     def check(self, server: Server) -> None:
         """No acknowledged write is missing, nothing was read that nobody wrote."""
         known = dict(self.acknowledged)
         assert known, "nothing was written"
         everything = {"key": encoded("w"), "range_end": encoded("x")}
-        kvs = until(lambda: call(server, "kv/range", everything).get("kvs"), 30)
+        kvs = until(lambda: call(server, "kv/range", everything).get("kvs"))
         found = {decoded(kv["key"]): int(decoded(kv["value"])) for kv in kvs}
         for key, number in known.items():
             assert number <= found.get(key, 0) <= self.tried[key], f"{key}: {found}, not {number}"
@@ -108,7 +108,7 @@ class Load:
 def same_hash(cluster: Cluster) -> int:
     """HashKV of all live members at one revision; they must agree. The revision."""
     alive = [m for m in cluster.members.values() if m.alive()]
-    found = until(lambda: call(alive[0], "kv/range", {"key": encoded("none")}).get("header"), 30)
+    found = until(lambda: call(alive[0], "kv/range", {"key": encoded("none")}).get("header"))
     revision = int(found["revision"])
 
     def hash_of(server: Server) -> Any:
@@ -122,7 +122,7 @@ def same_hash(cluster: Cluster) -> int:
         told = json.loads(text)
         return told["hash"], told.get("compact_revision", 0)
 
-    hashes = {m.name: until(lambda m=m: hash_of(m), 30) for m in alive}
+    hashes = {m.name: until(lambda m=m: hash_of(m)) for m in alive}
     assert len(set(hashes.values())) == 1, f"revision {revision}: {hashes}"
     return revision
 
@@ -146,10 +146,10 @@ def add(
     others = [m for m in cluster.members.values() if m.alive()]
     server = cluster.add(program, name, *flags)
     request = {"peerURLs": [server.peer_url], "isLearner": learner}
-    until(lambda: call(others[0], "cluster/member/add", request), 30)
+    until(lambda: call(others[0], "cluster/member/add", request))
     if learner:
         cluster.spawn(name, "existing")
-        until(lambda: any(m.get("name") == name for m in members(others[0])), 30)
+        until(lambda: any(m.get("name") == name for m in members(others[0])))
     else:
         cluster.start([name], "existing")
     return server
@@ -163,7 +163,7 @@ def remove(cluster: Cluster, name: str) -> None:
     number = next(
         m["ID"] for m in listed if m.get("name") == name or gone.peer_url in m["peerURLs"]
     )
-    until(lambda: call(others[0], "cluster/member/remove", {"ID": number}), 30)
+    until(lambda: call(others[0], "cluster/member/remove", {"ID": number}))
     del cluster.members[name]
     if gone.alive():
         gone.stop()

@@ -202,6 +202,9 @@ class Server:
             return False
         return status == 200 and b'"health":"true"' in body
 
+    def connect(self, timeout_s: float) -> http.client.HTTPConnection:
+        return http.client.HTTPConnection(self.endpoint, timeout=timeout_s)
+
     def http(
         self,
         verb: str,
@@ -210,7 +213,7 @@ class Server:
         timeout_s: float = 10,
         headers: Mapping[str, str] | None = None,
     ) -> tuple[int, bytes]:
-        connection = http.client.HTTPConnection("127.0.0.1", self.client_port, timeout=timeout_s)
+        connection = self.connect(timeout_s)
         with contextlib.closing(connection):
             sent = {"Content-Type": "application/json", **(headers or {})}
             connection.request(verb, path, body, sent)

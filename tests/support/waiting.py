@@ -14,7 +14,7 @@ WAIT_S = 60.0
 
 
 def until(
-    found: Callable[[], T], complaint: str | Callable[[], str] = "", timeout_s: float = WAIT_S
+    found: Callable[[], T], *, complaint: str | Callable[[], str] = "", timeout_s: float = WAIT_S
 ) -> T:
     """Call `found` until it returns something true, and return that; fail after `timeout_s`."""
     end = time.monotonic() + timeout_s
@@ -48,7 +48,9 @@ def keys(client: corum.Client, name: str) -> list[bytes]:
 
 def fill_quota(client: corum.Client) -> None:
     """Write until the member refuses. It notices its size only at a commit, every 100 ms."""
-    until(lambda: client.put("filler", bytes(50_000)) is None, "the quota is never reached")
+    until(
+        lambda: client.put("filler", bytes(50_000)) is None, complaint="the quota is never reached"
+    )
 
 
 def run(work: Coroutine[Any, Any, Any]) -> None:

@@ -82,14 +82,16 @@ def test_a_wait_outlives_the_leader(cluster: Cluster, our_program: Program) -> N
     leader = cluster.leader()
     assert put(leader, "/k", "before")[0] == 201
     follower = next(m for m in cluster.members.values() if m is not leader)
-    until(lambda: follower.http("GET", "/v2/keys/k")[0] == 200, "the change on the follower")
+    until(
+        lambda: follower.http("GET", "/v2/keys/k")[0] == 200, complaint="the change on the follower"
+    )
     assert statistics(leader)["sendAppendRequestCnt"] >= 2  # one for each follower
     assert statistics(follower)["recvAppendRequestCnt"] >= 1
     kept, lost = waiting(follower, "/k"), waiting(leader, "/k")
     index = int(lost.answer.headers["X-Etcd-Index"])
     leader.kill()
     assert lost.read() == b"", "an event from nowhere"
-    until(lambda: put(follower, "/k", "after")[0] == 200, "a new leader")
+    until(lambda: put(follower, "/k", "after")[0] == 200, complaint="a new leader")
     assert json.loads(kept.read())["node"]["value"] == "after"
     resumed = waiting(follower, "/k", f"&waitIndex={index + 1}")
     assert json.loads(resumed.read())["node"]["value"] == "after"
@@ -101,7 +103,7 @@ def test_clients_that_leave_leave_nothing(our_server: Server) -> None:
     assert watchers(our_server) == 200
     for connection in connections:
         connection.close()
-    until(lambda: watchers(our_server) == 0, "no watcher left")
+    until(lambda: watchers(our_server) == 0, complaint="no watcher left")
     assert put(our_server, "/w1", "x")[0] == 201
 
 
@@ -166,10 +168,10 @@ def test_a_path_of_thousands_of_parts_that_go_lets_in(
         assert ask("PUT", "/k", f"value={number}")[0] in (200, 201)
     whole = ask("GET", "/x?recursive=true")
     for server in ours:
-        until(lambda s=server: s.http("GET", f"/v2/keys{path}")[0] == 200, "the value")
+        until(lambda s=server: s.http("GET", f"/v2/keys{path}")[0] == 200, complaint="the value")
         assert server.http("GET", "/v2/keys/x?recursive=true", timeout_s=60) == whole
         saved = server.data_dir / "member" / "snap"
-        until(lambda s=saved: any(s.glob("*.snap")), "a snapshot")
+        until(lambda s=saved: any(s.glob("*.snap")), complaint="a snapshot")
     for server in ours:
         server.kill()
         server.spawn()
@@ -178,7 +180,7 @@ def test_a_path_of_thousands_of_parts_that_go_lets_in(
         assert server.http("GET", "/v2/keys/x?recursive=true", timeout_s=60) == whole
     assert ask("DELETE", "/x?recursive=true")[0] == 200
     for server in ours:
-        until(lambda s=server: s.http("GET", "/v2/keys/x")[0] == 404, "its end")
+        until(lambda s=server: s.http("GET", "/v2/keys/x")[0] == 404, complaint="its end")
 
 
 def refused(server: Server, why: str) -> None:
@@ -189,7 +191,7 @@ def refused(server: Server, why: str) -> None:
         assert status == 500, answer
         return why in answer["cause"]
 
-    until(said, why)
+    until(said, complaint=why)
 
 
 def test_a_proxys_slow_client_fills_no_memory(
@@ -203,7 +205,7 @@ def test_a_proxys_slow_client_fills_no_memory(
     proxy = Server(our_program, tmp_path / "proxy", flags)
     try:
         proxy.spawn()
-        until(lambda: served(proxy), "the proxy has endpoints")
+        until(lambda: served(proxy), complaint="the proxy has endpoints")
         before = rss_kib(proxy)
         asking = Asking(proxy, "/big?recursive=true")
         end = time.monotonic() + 3

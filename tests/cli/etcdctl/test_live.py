@@ -74,7 +74,9 @@ class Running:
         self.process.stdin.flush()
 
     def wait_for(self, text: str) -> None:
-        until(lambda: text in self.out, lambda: f"no {text!r} in {self.out!r} {self.err!r}")
+        until(
+            lambda: text in self.out, complaint=lambda: f"no {text!r} in {self.out!r} {self.err!r}"
+        )
 
     def end(self, how: signal.Signals | None = None) -> int:
         if how is not None:
@@ -171,7 +173,7 @@ def test_interactive_watch(start: Callable[..., Running], client: Client) -> Non
     watch.type("progress\n")
     watch.wait_for("progress notify: ")
     client.put("i/1", "b")
-    until(lambda: watch.out.count("PUT\ni/1\nb\n") == 2, lambda: watch.out)
+    until(lambda: watch.out.count("PUT\ni/1\nb\n") == 2, complaint=lambda: watch.out)
     assert watch.end() == 3
     assert "Invalid command nonsense (only support watch)\n" in watch.err
     assert watch.err.endswith("Error: error reading watch request line: EOF\n")
@@ -204,7 +206,7 @@ def test_lock_excludes_and_hands_over(start: Callable[..., Running], client: Cli
     first = start("lock", "l1")
     first.wait_for("l1/")
     second = start("lock", "l1")
-    until(lambda: client.range("l1/", prefix=True).count == 2, lambda: "no second waiter")
+    until(lambda: client.range("l1/", prefix=True).count == 2, complaint=lambda: "no second waiter")
     assert second.out == ""
     assert first.end(signal.SIGINT) == 0
     second.wait_for("l1/")
@@ -219,7 +221,7 @@ def test_waiting_for_a_lock_can_be_interrupted(
     first = start("lock", "l1")
     first.wait_for("l1/")
     second = start("lock", "l1")
-    until(lambda: client.range("l1/", prefix=True).count == 2, lambda: "no second waiter")
+    until(lambda: client.range("l1/", prefix=True).count == 2, complaint=lambda: "no second waiter")
     assert second.end(signal.SIGINT) == 1
     assert second.err == "Error: context canceled\n"
     assert client.range("l1/", prefix=True).count == 1
@@ -244,7 +246,9 @@ def test_election(start: Callable[..., Running], client: Client) -> None:
     observer = start("elect", "-l", "e")
     observer.wait_for("one\n")
     second = start("elect", "e", "two")
-    until(lambda: client.range("e/", prefix=True).count == 2, lambda: "no second candidate")
+    until(
+        lambda: client.range("e/", prefix=True).count == 2, complaint=lambda: "no second candidate"
+    )
     assert first.end(signal.SIGINT) == 0
     second.wait_for("two\n")
     observer.wait_for("two\n")
@@ -278,11 +282,11 @@ def test_make_mirror(
         def copied() -> list[tuple[bytes, bytes]]:
             return [(p.key, p.value) for p in mirrored.range("dst/", prefix=True)]
 
-        until(lambda: len(copied()) == 3, lambda: f"only {copied()}")
+        until(lambda: len(copied()) == 3, complaint=lambda: f"only {copied()}")
         client.delete("src/1")
         client.put("src/3", "new")
         wanted = [(b"dst/0", b"0"), (b"dst/2", b"2"), (b"dst/3", b"new")]
-        until(lambda: copied() == wanted, lambda: f"{copied()}")
+        until(lambda: copied() == wanted, complaint=lambda: f"{copied()}")
 
 
 def test_snapshot_is_private_and_whole(

@@ -52,7 +52,7 @@ def test_a_leader_that_is_asked_to_stop_hands_over(cluster: Cluster, our_program
     assert leader.stop() == 143
     assert time.monotonic() - began < 1.5
     rest = [m for m in cluster.members.values() if m is not leader]
-    assert until(lambda: put(rest[0], "key", "after"), 2)
+    assert until(lambda: put(rest[0], "key", "after"))
     assert "lost leader" not in rest[0].log()
 
 

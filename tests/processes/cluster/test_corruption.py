@@ -113,5 +113,5 @@ def test_members_that_agree_raise_no_alarm(cluster: Cluster, our_program: Progra
             periodic = log.count("finished peer corruption check")
             return periodic > 5 and log.count('"number-of-hashes-checked":1') > 2
 
-        until(checked, 30)
+        until(checked)
     assert alarms(leader) == []

@@ -73,6 +73,6 @@ def test_a_leader_without_room_is_replaced(
         found = client.call("KV/Range", get("k", "l", keys_only=True))
         assert set(acknowledged) <= {kv.key.decode() for kv in found.kvs}
         small_disk.grow(2_000)
-        until(small.healthy, 60)
+        until(small.healthy)
         revision = found.header.revision
         assert hash_of(small, revision) == hash_of(other, revision)

@@ -118,14 +118,14 @@ def test_a_lease_outlives_its_leader(cluster: Cluster, our_program: Program) -> 
         granted = client.call("Lease/LeaseGrant", rpc.LeaseGrantRequest(TTL=3))
         assert not isinstance(client.call("KV/Put", put("k", "v", lease=granted.ID)), Refused)
         time_ends = time.monotonic() + 3
-        until(lambda: time.monotonic() > time_ends - 1, 10)
+        until(lambda: time.monotonic() > time_ends - 1)
         lost = status(client).leader
         leader.kill()
         until(lambda: status(client).leader not in (0, lost))
-        until(lambda: time.monotonic() > time_ends + 0.3, 10)
+        until(lambda: time.monotonic() > time_ends + 0.3)
         assert client.call("KV/Range", get("k")).count == 1
         with second.keep_alive() as renewals:
             renewals.send(rpc.LeaseKeepAliveRequest(ID=granted.ID))
             assert renewals.receive().TTL == 3
-        until(lambda: second.call("KV/Range", get("k")).count == 0, 20)
+        until(lambda: second.call("KV/Range", get("k")).count == 0)
         assert call(other, "lease/leases", {}).get("leases", []) == []

@@ -90,7 +90,7 @@ def test_clients_that_demand_a_leader_are_told_that_there_is_none(
         lost = time.monotonic()
         leader.kill()
         other.kill()
-        until(lambda: len(streams.ends) == 3, 30)
+        until(lambda: len(streams.ends) == 3)
         assert time.monotonic() - lost >= 3
         assert streams.ends == dict.fromkeys(("watch", "alive", "observe"), NO_LEADER)
         for path, request in (

@@ -81,7 +81,7 @@ def test_more_clients_than_descriptors(our_program: servers.Program, tmp_path: P
         for one in crowd[:-1]:  # with a call each, so that they need not make room
             one.sendall(b"GET /v2/keys/a?wait=true HTTP/1.1\r\nHost: h\r\n\r\n")
         try:
-            until(lambda: "others wait" in server.log(), 30)
+            until(lambda: "others wait" in server.log())
             client.call("KV/Put", put("a", "2"))
             late = crowd[-1]
             late.sendall(b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n")

@@ -139,7 +139,7 @@ def test_a_start_that_rewrites_the_database(server: servers.Server) -> None:
         for number in range(16):
             client.put(b"k", b"%x" % number * 250_000)
         # What is compacted before it was committed never made the database any larger.
-        until(lambda: client.status().db_size > 3_500_000, 60)
+        until(lambda: client.status().db_size > 3_500_000)
         revision = client.put(b"k", b"v").header.revision
         client.compact(revision, physical=True)
     server.stop()
