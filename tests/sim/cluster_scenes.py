@@ -8,11 +8,11 @@ from typing import Any
 
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
-from corum.sim.cluster import Cluster, url_of
 from corum.sim.cluster_simulation import content_of
-from corum.sim.machines import Machine
-from corum.sim.sessions import Client, Operation
-from corum.sim.world import World
+from corum.sim.environment.cluster import Cluster, url_of
+from corum.sim.environment.machines import Machine
+from corum.sim.environment.world import World
+from corum.sim.workloads.sessions import Client, Operation
 from corum.values import NS_PER_MS, NS_PER_S
 
 

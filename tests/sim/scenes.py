@@ -6,11 +6,11 @@ from typing import Any
 
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
-from corum.sim.checkers import check
-from corum.sim.member import NO_FAULTS, Faults, SimMember
-from corum.sim.sessions import Client, Operation, spawn
-from corum.sim.watchers import Auditor
-from corum.sim.world import World
+from corum.sim.checkers.kv import check
+from corum.sim.environment.member import NO_FAULTS, Faults, SimMember
+from corum.sim.environment.world import World
+from corum.sim.workloads.sessions import Client, Operation, spawn
+from corum.sim.workloads.watchers import Auditor
 from corum.values import NS_PER_MS, NS_PER_S
 
 

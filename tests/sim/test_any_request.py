@@ -19,7 +19,7 @@ from corum.pb.methods import methods
 from corum.pb.wire import without_surrogates
 from corum.raft import Entry
 from corum.sim.cluster_simulation import v2_content_of
-from corum.sim.machines import Machine
+from corum.sim.environment.machines import Machine
 from support.examples import examples
 from support.messages import Rng, entry, message, rng
 

@@ -11,11 +11,11 @@ from corum.auth.records import Role
 from corum.auth.store import AuthStore
 from corum.auth.tokens import SimpleTokens
 from corum.server.authorizer import Authorizer
-from corum.sim.auth_model import ALL, OFF, Fact, Facts
+from corum.sim.checkers.auth_model import ALL, OFF, Fact, Facts
 from corum.sim.cluster_simulation import ClusterSimulation
-from corum.sim.features import Features
-from corum.sim.sessions import GAVE_UP, Operation
-from corum.sim.world import Violation
+from corum.sim.environment.world import Violation
+from corum.sim.workloads.features import Features
+from corum.sim.workloads.sessions import GAVE_UP, Operation
 
 FACT: Fact = ("role", "u", "r")
 
@@ -83,7 +83,7 @@ def _nothing(self: Any, *_: Any) -> None:
         (Authorizer, "check_committed", _nothing),
     ],
 )
-def test_wrong_rights_are_found_out(
+def test_wrong_permissions_are_found_out(
     monkeypatch: pytest.MonkeyPatch, where: type, name: str, broken: Any
 ) -> None:
     monkeypatch.setattr(where, name, broken)

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from corum.pb import rpc
-from corum.sim.checkers import Attribution
-from corum.sim.model import Event, History
-from corum.sim.sessions import GAVE_UP, Operation
-from corum.sim.world import Violation
+from corum.sim.checkers.kv import Attribution
+from corum.sim.checkers.kv_model import Event, History
+from corum.sim.environment.world import Violation
+from corum.sim.workloads.sessions import GAVE_UP, Operation
 
 
 def unknown(ticket: int, name: str, request: Any) -> Operation:

@@ -8,9 +8,9 @@ import pytest
 
 from corum.pb import rpc
 from corum.server.upkeep import log_snapshots
-from corum.sim.machines import Machine, Mangling
-from corum.sim.sessions import Client, Operation
-from corum.sim.world import Violation
+from corum.sim.environment.machines import Machine, Mangling
+from corum.sim.environment.world import Violation
+from corum.sim.workloads.sessions import Client, Operation
 from corum.values import NS_PER_MS, NS_PER_S, LeaseId
 
 from .cluster_scenes import ClusterScene
@@ -505,7 +505,7 @@ def test_a_leader_that_is_removed_hands_over_before_it_goes(asked: int) -> None:
 
 
 def test_a_disk_that_only_pretends_to_sync_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("corum.sim.disk.Segment.sync", lambda self: None)
+    monkeypatch.setattr("corum.sim.environment.disk.Segment.sync", lambda self: None)
 
     def fail_and_go_on() -> None:
         for seed in range(5):

@@ -10,7 +10,7 @@ import pytest
 
 from corum.sim.__main__ import run
 from corum.sim.cluster_simulation import ClusterSimulation
-from corum.sim.coverage import summary
+from corum.sim.environment.coverage import summary
 
 SEEDS, LONG_SEEDS = 4, 300
 FEW = 12

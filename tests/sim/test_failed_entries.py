@@ -13,7 +13,7 @@ from corum.pb import raft_internal, rpc
 from corum.raft import Entry
 from corum.server.writes.apply import Applier
 from corum.server.writes.skipped_entries import AlreadyApplied, has_applied
-from corum.sim.machines import Machine
+from corum.sim.environment.machines import Machine
 
 from .cluster_scenes import ClusterScene
 

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from corum.sim.linearizability import NEVER, Existed, OnKey, Read, Write, is_linearizable
+from corum.sim.checkers.linearizability import NEVER, Existed, OnKey, Read, Write, is_linearizable
 
 
 def write(begin: int, end: int, text: bytes | None) -> OnKey:

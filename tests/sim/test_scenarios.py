@@ -6,8 +6,8 @@ import pytest
 
 from corum import errors
 from corum.pb import rpc
-from corum.sim.member import Faults
-from corum.sim.world import Violation
+from corum.sim.environment.member import Faults
+from corum.sim.environment.world import Violation
 from corum.values import NS_PER_MS
 
 from .scenes import Scene
@@ -256,7 +256,7 @@ def test_a_compaction_under_way_brings_no_deleted_key_back_to_life() -> None:
 
 
 def test_a_disk_that_only_pretends_to_sync_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("corum.sim.disk.Segment.sync", lambda self: None)
+    monkeypatch.setattr("corum.sim.environment.disk.Segment.sync", lambda self: None)
     scene = Scene()
     for number in range(30):
         scene.put(b"k%d" % number, b"%d" % number)

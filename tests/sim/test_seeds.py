@@ -47,7 +47,7 @@ def test_the_runs_reach_what_they_are_for() -> None:
     """Crashes of both kinds, snapshots, new segments, repairs, alarms, compactions, expiries."""
     lines: list[str] = []
     for seed in range(1, 25):
-        Simulation(seed, operations=20, say=lines.append).run()
+        Simulation(seed, operations=20, on_trace=lines.append).run()
     story = "\n".join(lines)
     for event in (
         "power failure",

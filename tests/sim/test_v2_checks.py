@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from corum.sim.checkers.v2 import check_waits
 from corum.sim.cluster_simulation import ClusterSimulation
-from corum.sim.features import Features
-from corum.sim.v2_checks import check_waits
-from corum.sim.v2_workload import V2Workload
-from corum.sim.world import Violation
+from corum.sim.environment.world import Violation
+from corum.sim.workloads.features import Features
+from corum.sim.workloads.v2 import V2Workload
 from corum.v2store import Event, Waiter
 from corum.v2store.store import Store
 from corum.v2store.tree import Node
@@ -35,16 +35,16 @@ def test_a_run_reaches_what_it_is_for_and_a_lost_event_is_noticed() -> None:
     for seed in SEEDS:
         v2 = run(seed)
         actions = {change.action for change in v2.record.changes.values()}
-        streamed = any(heard.events for stream in v2.streams for heard in stream.heard)
+        streamed = any(received.events for stream in v2.streams for received in stream.received)
         if actions >= WANTED and streamed:
             break
     assert actions >= WANTED
     assert streamed
-    heard = v2.watchers[0].heard[0]
-    events, heard.events = heard.events, heard.events[:-1]
+    received = v2.watchers[0].received[0]
+    events, received.events = received.events, received.events[:-1]
     with pytest.raises(Violation, match="v2wait"):
         check_waits(v2.record, v2.watchers, v2.streams)
-    heard.events = [*events, events[-1]]
+    received.events = [*events, events[-1]]
     with pytest.raises(Violation, match="v2wait"):
         check_waits(v2.record, v2.watchers, v2.streams)
 

@@ -1,8 +1,7 @@
 """Runs clusters of complete members in one thread, with simulated time, disks and networks
 (docs/simulator.md).
 
-`world` provides time and randomness, and `disk` a disk that can crash. `log`, `jobs` and `calls`
-simulate what a node gets from its process. `member` boots, runs and crashes a member, `workload`
-simulates clients, and `model` and `checkers` verify the answers. A seed determines a whole run:
-`python -m corum.sim --seed 7`.
+`environment` runs the members, `workloads` holds clients and faults, and `checkers` verifies the
+results. `simulation` (one member) and `cluster_simulation` combine the three into a run that one
+seed determines: `python -m corum.sim --seed 7`. `playground` is the interface for users' tests.
 """

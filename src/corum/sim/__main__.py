@@ -14,9 +14,9 @@ from concurrent.futures import ProcessPoolExecutor
 from itertools import starmap
 
 from corum.sim.cluster_simulation import ClusterSimulation
-from corum.sim.coverage import summary
-from corum.sim.features import PLAIN, random_features
+from corum.sim.environment.coverage import summary
 from corum.sim.simulation import Simulation
+from corum.sim.workloads.features import PLAIN, random_features
 
 STORY_LINES = 25
 Outcome = tuple[int, str, str, Counter[str]]
@@ -76,12 +76,12 @@ def _outcomes(jobs: list[tuple[int, int, bool, int, bool]], processes: int) -> I
 
 def run(seed: int, members: int, steps: bool, story: int, plain: bool = False) -> Outcome:
     """Run one seed; `plain` turns the optional features off."""
-    say = print if steps else None
+    on_trace = print if steps else None
     if members == 1:
-        simulation: Simulation | ClusterSimulation = Simulation(seed, say=say)
+        simulation: Simulation | ClusterSimulation = Simulation(seed, on_trace=on_trace)
     else:
         features = PLAIN if plain else random_features(seed)
-        simulation = ClusterSimulation(seed, members=members, say=say, features=features)
+        simulation = ClusterSimulation(seed, members=members, on_trace=on_trace, features=features)
     gc.disable()  # one run's garbage is a few MB; looking for it in between takes a tenth
     try:
         simulation.run()

@@ -1,4 +1,4 @@
-"""A run of several members. Act one injects faults. In act two there are none, and all requests
+"""A run of several members. Phase one injects faults. In phase two there are none, and all requests
 must finish. Then the checks run."""
 
 from __future__ import annotations
@@ -12,28 +12,28 @@ from corum.auth.passwords import COST_MIN
 from corum.backend import schema
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
-from corum.sim.acts import Acts
-from corum.sim.auth_checks import check_auth, probe
-from corum.sim.auth_workload import ROOTS_META
-from corum.sim.calls import META
-from corum.sim.chaos import Chaos
-from corum.sim.checkers import check_alarms
-from corum.sim.cluster import Cluster, Conditions
-from corum.sim.cluster_workload import ClusterWorkload
-from corum.sim.features import Features, random_features
-from corum.sim.linearizability import check_linearizable
-from corum.sim.machines import Machine
-from corum.sim.member import Faults
-from corum.sim.sessions import Client, Operation, Process, Steps, spawn
+from corum.sim.checkers.auth import check_auth, probe
+from corum.sim.checkers.kv import check_alarms
+from corum.sim.checkers.linearizability import check_linearizable
+from corum.sim.checkers.v2 import check_v2, check_waits
+from corum.sim.environment.calls import META
+from corum.sim.environment.cluster import Cluster, Conditions
+from corum.sim.environment.machines import Machine
+from corum.sim.environment.member import Faults
+from corum.sim.environment.world import Violation, World
+from corum.sim.phases import Phases
 from corum.sim.simulation import random_config
-from corum.sim.v2_checks import check_v2, check_waits
-from corum.sim.v2_workload import V2Workload
-from corum.sim.workload import KEYS
-from corum.sim.world import Violation, World
+from corum.sim.workloads.auth import ROOTS_META
+from corum.sim.workloads.cluster import ClusterWorkload
+from corum.sim.workloads.faults import Chaos
+from corum.sim.workloads.features import Features, random_features
+from corum.sim.workloads.kv import KEYS
+from corum.sim.workloads.sessions import Client, Operation, Process, Steps, spawn
+from corum.sim.workloads.v2 import V2Workload
 from corum.values import NS_PER_MS, NS_PER_S
 
-ACT_NS: Final = 900 * NS_PER_S
-"""Virtual time that an act may take."""
+PHASE_NS: Final = 900 * NS_PER_S
+"""Virtual time that a phase may take."""
 CONVERGED_NS: Final = 60 * NS_PER_S
 """Time without faults after which all members must hold the same state."""
 LATE_ANSWERS_NS: Final = 10 * NS_PER_S
@@ -82,12 +82,12 @@ def random_faults(world: World) -> Faults:
     )
 
 
-class ClusterSimulation(Acts[ClusterWorkload]):
+class ClusterSimulation(Phases[ClusterWorkload]):
     """One seed."""
 
-    act_ns = ACT_NS
+    phase_ns = PHASE_NS
     answer_ns = CONVERGED_NS
-    patience_ns = 5 * NS_PER_S
+    timeout_ns = 5 * NS_PER_S
 
     def __init__(
         self,
@@ -95,11 +95,11 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         *,
         members: int = 3,
         operations: int = 25,
-        say: Callable[[str], None] | None = None,
+        on_trace: Callable[[str], None] | None = None,
         features: Features | None = None,
     ) -> None:
         """`features` overrides the seed's choice."""
-        self.world = World(seed, say)
+        self.world = World(seed, on_trace)
         self.features = features or random_features(seed)
         rng = self.world.rng
         config = of_cluster(self.world, random_config(self.world))
@@ -129,19 +129,19 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         )
         self.compared = 0
         self.told = self.world.counts
-        """Events of the first act, by kind (`coverage`)."""
+        """Events of the first phase, by kind (`coverage`)."""
 
     def run(self) -> None:
-        """Both acts and the verdict. Raises Violation."""
+        """Both phases and the verdict. Raises Violation."""
         workload = self.workload
         self.cluster.start()
         for process in workload.processes():
             spawn(process)
         spawn(self._compare())
         self.chaos.begin()
-        self.act(lambda: not workload.busy(), "the clients are not done")
+        self.run_phase(lambda: not workload.busy(), "the clients are not done")
         self.told = self.world.counts.copy()
-        self.world.trace("act two")
+        self.world.trace("phase two")
         self.chaos.stop()
         self.workload.calm_down()
         revision = self._settle()
@@ -157,18 +157,18 @@ class ClusterSimulation(Acts[ClusterWorkload]):
             self.compared += self.cluster.compare_hashes(history)
 
     def fastest(self) -> float:
-        """See `Acts`."""
+        """See `Phases`."""
         return 1 + self.cluster.conditions.skew
 
     def leases_left(self) -> bool:
-        """See `Acts`."""
+        """See `Phases`."""
         return any(len(each.node.lessor) for each in self.cluster.up)
 
     def await_slow_disks(self) -> None:
-        """See `Acts`."""
+        """See `Phases`."""
         self._converge()
 
-    # ---- act two
+    # ---- phase two
 
     def _settle(self) -> int:
         """All come together, leases run out, watchers catch up, a power failure changes nothing."""
@@ -180,9 +180,9 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         if self.features.quota_bytes:
             self._alarms_end()
         if self.workload.auth is not None:
-            self._until("nobody is told of rights", self._probe_rights)
+            self._until("nobody is told of permissions", self._probe_permissions)
             complaint = "the last requests are not answered"
-            self.act(lambda: not self.workload.busy(), complaint, CONVERGED_NS)
+            self.run_phase(lambda: not self.workload.busy(), complaint, CONVERGED_NS)
         if self.workload.v2 is not None:
             self._let_v2_keys_expire(self.workload.v2)
         self._await_late_writes()
@@ -196,7 +196,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         self.watchers_get_to(after.revision)
         if self.workload.v2 is not None:
             complaint = "who waits for v2 events does not get them"
-            self.act(self.workload.v2.caught_up, complaint, CONVERGED_NS)
+            self.run_phase(self.workload.v2.caught_up, complaint, CONVERGED_NS)
         return after.revision
 
     def _await_late_writes(self) -> None:
@@ -221,10 +221,10 @@ class ClusterSimulation(Acts[ClusterWorkload]):
         def gone() -> bool:
             return not any(each.node.v2.store.has_ttl_keys for each in self.cluster.up)
 
-        self.act(gone, "v2 keys that do not expire", CONVERGED_NS)
+        self.run_phase(gone, "v2 keys that do not expire", CONVERGED_NS)
 
     def verdict(self) -> None:
-        """See `Acts`."""
+        """See `Phases`."""
         super().verdict()
         check_alarms(self.workload.operations, self.workload.alarmed)
         v2 = self.workload.v2
@@ -246,7 +246,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
 
         while not done:
             spawn(process())
-            self.act(lambda: bool(done), complaint, CONVERGED_NS)
+            self.run_phase(lambda: bool(done), complaint, CONVERGED_NS)
 
     def _end_downgrades(self) -> None:
         """The cluster has its version again."""
@@ -257,9 +257,9 @@ class ClusterSimulation(Acts[ClusterWorkload]):
             members = [each.node.members for each in self.cluster.up]
             return all(each.version == wanted and not each.downgrade_target for each in members)
 
-        self.act(is_back, "the cluster does not come back to its version", CONVERGED_NS)
+        self.run_phase(is_back, "the cluster does not come back to its version", CONVERGED_NS)
 
-    def _probe_rights(self, client: Client) -> Steps[bool]:
+    def _probe_permissions(self, client: Client) -> Steps[bool]:
         """Probe at the leader, since learners refuse the requests."""
         leader, auth = self.cluster.leader, self.workload.auth
         assert auth is not None, "without authentication"
@@ -269,7 +269,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
 
     def _alarms_end(self) -> None:
         """All disks have free space again, and all members know it."""
-        self.act(
+        self.run_phase(
             lambda: not any(each.node.alarms.get(0, 0) for each in self.cluster.up),
             "alarms that nobody can end",
             CONVERGED_NS,
@@ -279,7 +279,7 @@ class ClusterSimulation(Acts[ClusterWorkload]):
     def _writes(self, client: Client) -> Steps[bool]:
         """Try a put, with a new value each time: a refused put may still be applied."""
         request = rpc.PutRequest(key=KEYS[0], value=self.workload.value())
-        written: Operation = yield client.ask("KV/Put", request, self.patience_ns)
+        written: Operation = yield client.ask("KV/Put", request, self.timeout_ns)
         return written.succeeded
 
     def _converge(self) -> None:
@@ -359,9 +359,9 @@ def v2_content_of(machine: Machine) -> str:
 
 
 def simulate_cluster(
-    seed: int, members: int = 3, say: Callable[[str], None] | None = None
+    seed: int, members: int = 3, on_trace: Callable[[str], None] | None = None
 ) -> ClusterSimulation:
     """Run a seed. Raises Violation and whatever a member raises."""
-    simulation = ClusterSimulation(seed, members=members, say=say)
+    simulation = ClusterSimulation(seed, members=members, on_trace=on_trace)
     simulation.run()
     return simulation

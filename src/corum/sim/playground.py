@@ -25,8 +25,8 @@ from corum.client.errors import ClientError, DeadlineExceeded, from_status
 from corum.client.watch_state import WatchState
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
-from corum.sim.cluster import Cluster
-from corum.sim.world import World
+from corum.sim.environment.cluster import Cluster
+from corum.sim.environment.world import World
 from corum.values import NS_PER_S
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
         PutOptions,
         RangeOptions,
     )
-    from corum.sim.machines import Machine
+    from corum.sim.environment.machines import Machine
 
     T = TypeVar("T", bound=Message)
 

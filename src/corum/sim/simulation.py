@@ -1,4 +1,4 @@
-"""A run of one member. Act one injects faults. In act two there are none, and all requests must
+"""A run of one member. Phase one injects faults. In phase two there are none, and all requests must
 finish. Then the checks run."""
 
 from __future__ import annotations
@@ -8,15 +8,15 @@ from typing import Final
 
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
-from corum.sim.acts import Acts
-from corum.sim.member import NO_FAULTS, Faults, SimMember
-from corum.sim.sessions import Process, spawn
-from corum.sim.workload import Workload
-from corum.sim.world import World
+from corum.sim.environment.member import NO_FAULTS, Faults, SimMember
+from corum.sim.environment.world import World
+from corum.sim.phases import Phases
+from corum.sim.workloads.kv import Workload
+from corum.sim.workloads.sessions import Process, spawn
 from corum.values import NS_PER_MS, NS_PER_S
 
-ACT_NS: Final = 600 * NS_PER_S
-"""Virtual time that an act may take."""
+PHASE_NS: Final = 600 * NS_PER_S
+"""Virtual time that a phase may take."""
 
 
 def random_config(world: World) -> NodeConfig:
@@ -47,10 +47,10 @@ def random_faults(world: World) -> Faults:
     )
 
 
-class Simulation(Acts[Workload]):
+class Simulation(Phases[Workload]):
     """One seed."""
 
-    act_ns = answer_ns = ACT_NS
+    phase_ns = answer_ns = PHASE_NS
 
     def __init__(
         self,
@@ -58,10 +58,10 @@ class Simulation(Acts[Workload]):
         *,
         faults: Faults | None = None,
         operations: int = 60,
-        say: Callable[[str], None] | None = None,
+        on_trace: Callable[[str], None] | None = None,
     ) -> None:
         """`faults` overrides the seed's choice."""
-        self.world = World(seed, say)
+        self.world = World(seed, on_trace)
         rng = self.world.rng
         config, chosen = random_config(self.world), random_faults(self.world)
         self.member = SimMember(
@@ -76,13 +76,13 @@ class Simulation(Acts[Workload]):
         )
 
     def run(self) -> None:
-        """Both acts and the verdict. Raises Violation."""
+        """Both phases and the verdict. Raises Violation."""
         self.member.start()
         for process in self.workload.processes():
             spawn(process)
         spawn(self._fill_disk())
-        self.act(lambda: self.workload.running == 0, "the clients are not done")
-        self.world.trace("act two")
+        self.run_phase(lambda: self.workload.running == 0, "the clients are not done")
+        self.world.trace("phase two")
         self._heal()
         revision = self._settle()
         self.world.trace(f"settled at {revision}")
@@ -108,12 +108,12 @@ class Simulation(Acts[Workload]):
         self.member.disk.free()
 
     def leases_left(self) -> bool:
-        """See `Acts`."""
+        """See `Phases`."""
         return not self.member.is_up or bool(len(self.member.node.lessor))
 
     def _settle(self) -> int:
         """Leases run out, watchers catch up, a restart changes nothing; the last revision."""
-        self.act(lambda: self.member.is_up, "the member does not come up")
+        self.run_phase(lambda: self.member.is_up, "the member does not come up")
         self.let_leases_expire()
         self.ask("Maintenance/HashKV", rpc.HashKVRequest())
         before = self.everything()
@@ -125,8 +125,8 @@ class Simulation(Acts[Workload]):
         return after.revision
 
 
-def simulate(seed: int, say: Callable[[str], None] | None = None) -> str:
+def simulate(seed: int, on_trace: Callable[[str], None] | None = None) -> str:
     """Run a seed; the hash of its trace. Raises Violation and whatever the member raises."""
-    simulation = Simulation(seed, say=say)
+    simulation = Simulation(seed, on_trace=on_trace)
     simulation.run()
     return simulation.world.trace_hash

@@ -1,0 +1,56 @@
+"""Optional features of a run beside keys, leases, watches and faults.
+
+A random source of their own draws them, so that a run without features does not depend on how many
+features exist.
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Final
+
+from corum.values import value
+
+QUOTAS: Final = (28, 30, 34)
+"""Quotas in kiB; an empty backend has 20, and a fully compacted one 24 or 28."""
+QUOTA_WITH_AUTH_MIN: Final = 64
+"""Compaction waits for the watchers, which may have lost their permission."""
+
+
+@value
+class Features:
+    """Which of them there are."""
+
+    v2: bool = False
+    """Clients of the v2 API."""
+    auth: bool = False
+    """Authentication is switched on and off, and permissions change."""
+    quota_bytes: int = 0
+    """Quota of each member's backend; 0: unlimited."""
+    downgrades: bool = False
+    promotions: bool = False
+    """Whether a client retries the promotion of learners."""
+
+    @property
+    def crowded(self) -> bool:
+        """Whether there are special clients, so that the usual ones can do less."""
+        return self.v2 or self.auth
+
+
+PLAIN: Final = Features()
+
+
+def random_features(seed: int) -> Features:
+    """Choose the features of a seed."""
+    rng = Random(f"features of {seed}")
+    v2, auth = rng.random() < 0.3, rng.random() < 0.25
+    quota_kib = rng.choice(QUOTAS) if rng.random() < 0.25 else 0
+    if auth and quota_kib:
+        quota_kib = max(quota_kib, QUOTA_WITH_AUTH_MIN)
+    return Features(
+        v2=v2,
+        auth=auth,
+        quota_bytes=quota_kib * 1_024,
+        downgrades=rng.random() < 0.2,
+        promotions=rng.random() < 0.8,
+    )
