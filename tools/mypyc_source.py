@@ -10,10 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-DECORATORS: Final = {
-    "value": "@dataclasses.dataclass(unsafe_hash=True)",
-    "wired": "@dataclasses.dataclass(eq=False, repr=False, kw_only=True)",
-}
+DATACLASS: Final = "@dataclasses.dataclass(unsafe_hash=True)"
 FUTURE: Final = "from __future__ import annotations"
 SLICE: Final = re.compile(r"^(\w+): Final = slice\((-?\d+), (?:None|(-?\d+))\)", re.M)
 PURE: Final = frozenset(("len", "min", "max", "bisect_left", "bisect_right"))
@@ -37,16 +34,14 @@ def with_literal_slices(text: str, slices: Mapping[str, str]) -> str:
 
 
 def with_dataclasses(text: str) -> str:
-    """Replace `@value` and `@wired` by the standard decorator, the only one that mypyc knows."""
+    """Replace `@value` by the standard decorator, the only one that mypyc knows."""
     lines = text.split("\n")
     for node in ast.parse(text).body:
         if not (isinstance(node, ast.ClassDef) and node.decorator_list):
             continue
         decorator = node.decorator_list[0]
-        name = ast.unparse(decorator)
-        if name in DECORATORS:
-            lines[decorator.lineno - 1] = DECORATORS[name]
-        if name == "value" and node.end_lineno:
+        if ast.unparse(decorator) == "value" and node.end_lineno:
+            lines[decorator.lineno - 1] = DATACLASS
             lines[node.end_lineno] = _constructor(node)  # the blank line after the class
     return "\n".join(lines).replace(FUTURE, f"{FUTURE}; import dataclasses")
 

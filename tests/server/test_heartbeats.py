@@ -11,12 +11,12 @@ def test_a_lone_leader_has_nobody_to_tell() -> None:
     """Nothing is sent when there are no messages; otherwise all of them, once an interval."""
     sent: list[object] = []
     messages: list[str] = []
-    world = SimpleNamespace(clock_ns=lambda: 5, send=sent.append)
+    clock = SimpleNamespace(clock_ns=lambda: 5)
     raft = SimpleNamespace(heartbeats=lambda: messages)
-    Heartbeats(SimpleNamespace(is_leader=True), raft, world, 10).keep_up()
+    Heartbeats(SimpleNamespace(is_leader=True), raft, clock, sent.append, 10).keep_up()
     assert sent == []
     messages.append("beat")
-    heartbeats = Heartbeats(SimpleNamespace(is_leader=True), raft, world, 10)
+    heartbeats = Heartbeats(SimpleNamespace(is_leader=True), raft, clock, sent.append, 10)
     heartbeats.keep_up()
     heartbeats.keep_up()
     assert sent == [["beat"]]

@@ -57,7 +57,7 @@ def test_a_request_that_waits_long_is_told() -> None:
     """More than what --warning-unary-request-duration says, of those that came to this member."""
     world = Lone()
     world.lines.clear()
-    slow = Slowness(1, 1, world, request_ns=NS_PER_MS)
+    slow = Slowness(1, 1, world.logger, world, world.leaderless, request_ns=NS_PER_MS)
     slow.applied(3, 0, NS_PER_MS)
     assert world.lines == []
     slow.applied(3, 0, NS_PER_MS + 1)

@@ -10,7 +10,7 @@ import pytest
 from corum.auth.records import Role
 from corum.auth.store import AuthStore
 from corum.auth.tokens import SimpleTokens
-from corum.server.authorizer import Authorizer
+from corum.server.auth.authorizer import Authorizer
 from corum.sim.checkers.auth_model import ALL, OFF, Fact, Facts
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.world import Violation

@@ -21,8 +21,8 @@ from corum.api.v2.access import BASIC
 from corum.api.v2.callers import basic
 from corum.pb import lenient, rpc
 from corum.pb.methods import methods
+from corum.server.auth.logins import address_of
 from corum.server.callers import PEER, Meta
-from corum.server.logins import address_of
 from corum.server.node import Node
 from corum.server.outbox import GRPC_OK, Message, Outbox, whole
 from corum.telemetry.audit_file import AuditFile

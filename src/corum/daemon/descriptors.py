@@ -8,10 +8,10 @@ etcd, and a further client waits until another one leaves.
 from __future__ import annotations
 
 import resource
-from collections.abc import Callable
 from typing import Final
 
 from corum._transport import Transport
+from corum.telemetry.logger import Logger
 from corum.telemetry.process_metrics import fd_limit, open_fds
 from corum.values import NS_PER_S
 
@@ -53,7 +53,7 @@ def connections_max() -> int:
 class Watch:
     """Says when descriptors become few, and when a connection could not be taken."""
 
-    def __init__(self, transport: Transport, logger: Callable[..., None]) -> None:
+    def __init__(self, transport: Transport, logger: Logger) -> None:
         self._transport = transport
         self._logger = logger
         self._errors = self._waits = 0

@@ -15,22 +15,20 @@ import json
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
 from corum.daemon.blocking_http import Answer
 from corum.membership.bootstrap import BootstrapError, ClusterFull
 from corum.membership.members import member_id
+from corum.telemetry.logger import Logger
 from corum.values import value
 
 TIMEOUT_S: Final = 5.0
 WAIT_S: Final = 60.0
 """Timeout of one long poll."""
 BACKOFF_EXPONENT_MAX: Final = 8
-
-Logger = Callable[..., None]
-"""`logger(level, message, **fields)`: a line for operators."""
 
 
 def failed(reason: str) -> BootstrapError:

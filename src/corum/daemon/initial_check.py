@@ -7,7 +7,6 @@ behind, do not count.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from corum import _transport
@@ -16,9 +15,8 @@ from corum.membership.bootstrap import BootstrapError
 from corum.mvcc.hashing import HashKv
 from corum.server.node import Node
 from corum.server.upkeep.corruption import PATH, parse, question
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_MS
-
-Logger = Callable[..., None]
 
 _REFUSALS: Final = {
     "future revision": "cannot fetch hash from slow remote peer",

@@ -6,7 +6,6 @@ None of these is asked if the member has run before.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -14,13 +13,12 @@ from corum.config.urls import BadUrl, parse_cluster
 from corum.daemon import host_names
 from corum.membership.bootstrap import BootstrapError, FirstList, static
 from corum.peer.rules import minor
+from corum.telemetry.logger import Logger
 
 if TYPE_CHECKING:
     from corum import _transport
     from corum.config import Config
     from corum.daemon.settings import Settings
-
-Logger = Callable[..., None]
 
 
 def of_flags(settings: Settings, config: Config, logger: Logger) -> Settings:

@@ -15,7 +15,7 @@ import itertools
 import os
 import tempfile
 import time
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -24,6 +24,7 @@ from corum.backend import schema
 from corum.backend.bbolt import HEAD_BYTES, Arrival, Filling, commit, spans_of
 from corum.backend.copying import MARK, Copy
 from corum.raft import Snapshot
+from corum.telemetry.logger import Logger
 from corum.wal import DataDir, DataDirLocked, SnapshotFiles
 from corum.wal.snapshot_files import sync_directory
 
@@ -35,8 +36,6 @@ if TYPE_CHECKING:
 SUFFIX: Final = ".received"
 TAKEN_OVER: Final = "db.taken-over"
 """A Go etcd's backend that is ours now; nothing reads it any more."""
-
-Logger = Callable[..., None]
 
 
 class Received:

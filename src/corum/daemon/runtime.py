@@ -46,6 +46,7 @@ from corum.server.callers import METADATA_KEYS
 from corum.server.cluster.peering import NoPeers, Peering
 from corum.server.node import Node
 from corum.server.ports import NodeConfig
+from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Metrics
 from corum.values import NS_PER_MS
 from corum.wal import DataDir, SnapshotFiles
@@ -71,9 +72,6 @@ REMOVED_NS: Final = 1_000 * NS_PER_MS
 PURGE_NS: Final = 30_000 * NS_PER_MS
 
 REMOVED: Final = "the member has been permanently removed from the cluster"
-
-Logger = Callable[..., None]
-"""`logger(level, message, **fields)`: a line for operators."""
 
 
 class Runtime:
@@ -386,7 +384,8 @@ class Runtime:
             self._peers = Peers(
                 self.node,
                 self.transport,
-                self,
+                self.logger,
+                self.removed,
                 self._connect,
                 self.settings.initial_advertise_peer_urls,
                 self._received,

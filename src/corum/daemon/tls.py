@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, Literal
 from urllib.parse import urlsplit
 
 from corum._transport import ClientTls, ServerTls
 from corum.config import Config
+from corum.telemetry.logger import Logger
 from corum.values import value
 
 SECURE_SCHEMES: Final = ("https", "unixs")
@@ -24,7 +25,6 @@ KEY_MODE: Final = 0o600
 _SAFE_SUITES: Final = re.compile(r"TLS_(ECDHE_(ECDSA|RSA)_WITH_)?(AES_\w+_GCM|CHACHA20_POLY1305).*")
 """The supported suites: all have forward secrecy, and none uses an old mode."""
 
-Logger = Callable[..., None]
 Version = Literal["1.2", "1.3"]
 
 

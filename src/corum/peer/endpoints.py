@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 
 from corum import errors
 from corum.pb import leasepb, rpc
-from corum.server.auth import EarlyToken
+from corum.server.auth.authenticator import EarlyToken
 from corum.server.upkeep import corruption
 from corum.server.upkeep.maintenance import check_views
 from corum.server.writes.skipped_entries import POSITION_PATH

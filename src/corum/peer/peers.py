@@ -8,7 +8,7 @@ the log names it.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from mypy_extensions import mypyc_attr
 
@@ -29,6 +29,7 @@ from corum.peer.vetting import LookUp, Vetting
 from corum.raft import Message, MessageType
 from corum.server.cluster.peering import Appends, LinkStatistics
 from corum.server.node import Node
+from corum.telemetry.logger import Logger
 from corum.values import TransportEvent
 
 STREAMS: Final = "/raft/stream/"
@@ -36,13 +37,6 @@ REMOTES_MAX: Final = 64
 """Unknown members that are remembered."""
 UNREADABLE_MAX: Final = 64
 """Addresses whose unreadable messages are counted separately; others share one counter."""
-
-
-class World(Protocol):
-    """The process, as far as peers need it."""
-
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-    def removed(self) -> None: ...
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)  # the simulator has one
@@ -53,7 +47,8 @@ class Peers:
         self,
         node: Node,
         wire: Wire,
-        world: World,
+        logger: Logger,
+        on_removed: Callable[[], None],
         channels: Callable[[str], Channel],
         advertised: Sequence[str],
         database: Keeper | None,
@@ -65,7 +60,8 @@ class Peers:
         self.node = node
         self.wire = wire
         self._channels = channels
-        self._world = world
+        self._logger = logger
+        self._on_removed = on_removed
         self._advertised = advertised
         members = node.members
         copies_as = node.backend.copies_as and f"{node.backend.copies_as}-{LAYOUT.decode()}"
@@ -87,9 +83,7 @@ class Peers:
         self.incoming = Incoming(self, database)
         self.outgoing = Outgoing(self)
         self.versions = VersionPoll(self)
-        self._succession = Succession(
-            node.state, node.raft, members, world.logger, node.config.tick_ns
-        )
+        self._succession = Succession(node.state, node.raft, members, logger, node.config.tick_ns)
         self._prober = Prober(self)
         self._kinds: dict[int, Callable[[TransportEvent], None]] = {
             _transport.HTTP: self.http,
@@ -100,7 +94,6 @@ class Peers:
             _transport.RESPONSE_CHUNK: self.chunk,
             _transport.RESPONSE_END: self.end,
         }
-        logger = world.logger
         self._vetting = None if look_up is None else Vetting(self._deal_with, self, look_up, logger)
         self.sync()
 
@@ -122,13 +115,13 @@ class Peers:
             if peer is None:
                 known = self._remotes.pop(member.id, None)
                 self._peers[member.id] = known or Peer(self, member.id, member.peer_urls)
-                self._logger("info", "started remote peer", **{"remote-peer-id": f"{member.id:x}"})
+                self._log("info", "started remote peer", **{"remote-peer-id": f"{member.id:x}"})
                 self._next_tick_ns = 0
             else:
                 peer.moved(member.peer_urls)
         for gone in [one for one in self._peers if one not in members.by_id]:
             self._forget(self._peers, gone)
-            self._logger("info", "stopped remote peer", **{"remote-peer-id": f"{gone:x}"})
+            self._log("info", "stopped remote peer", **{"remote-peer-id": f"{gone:x}"})
             self.gone(gone)
         for gone in [one for one in self._remotes if one in members.removed]:
             self._forget(self._remotes, gone)
@@ -187,7 +180,7 @@ class Peers:
         try:
             return self._channels(url)
         except ValueError:
-            self._logger("warn", "a peer URL is no address", url=url)
+            self._log("warn", "a peer URL is no address", url=url)
             return self._channels(NOWHERE)
 
     # ---- out
@@ -249,10 +242,10 @@ class Peers:
         fields = {"peer-id": f"{member:x}"}
         if is_active:
             self._said.pop(member, None)
-            self._logger("info", "peer became active", **fields)
+            self._log("info", "peer became active", **fields)
         else:
             text = "peer became inactive (message send to peer failed)"
-            self._logger("warn", text, error=why, **fields)
+            self._log("warn", text, error=why, **fields)
 
     def runs(self, member: int, headers: Mapping[str, str]) -> None:
         """Note the version and addresses in the headers of a member."""
@@ -274,22 +267,22 @@ class Peers:
         if not self._removed:
             self._removed = True
             self.node.handover.removal_heard()
-            self._world.removed()
+            self._on_removed()
 
     def said(self, member: int, text: str) -> None:
         """A member refuses to talk to us; once per reason."""
         if self._said.get(member) != text:
             self._said[member] = text
             message = rules.REFUSED.get(text.strip(), "request to remote peer refused")
-            self._logger("warn", message, error=text.strip(), **{"remote-peer-id": f"{member:x}"})
+            self._log("warn", message, error=text.strip(), **{"remote-peer-id": f"{member:x}"})
 
     def note(self, text: str, member: int, level: str = "info", **fields: object) -> None:
         """A line about a member."""
-        self._logger(level, text, **{"remote-peer-id": f"{member:x}"}, **fields)
+        self._log(level, text, **{"remote-peer-id": f"{member:x}"}, **fields)
 
-    def _logger(self, level: str, text: str, **fields: object) -> None:
+    def _log(self, level: str, text: str, **fields: object) -> None:
         local = {"local-member-id": f"{self.node.members.local:x}"}
-        self._world.logger(level, text, **local, **fields)
+        self._logger(level, text, **local, **fields)
 
     # ---- time
 

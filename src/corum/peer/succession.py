@@ -17,8 +17,8 @@ from typing import Final
 
 from corum.membership.members import Members
 from corum.raft import RaftError, RawNode
-from corum.server.ports import Logger
 from corum.server.state import NodeState
+from corum.telemetry.logger import Logger
 
 NOBODY_LISTENS: Final = "connection refused"
 """The transport's error for an address where no process listens."""

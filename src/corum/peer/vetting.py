@@ -13,6 +13,7 @@ from ipaddress import IPv6Address, ip_address
 from typing import TYPE_CHECKING, Any, Final
 
 from corum import _transport
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S, TransportEvent
 
 if TYPE_CHECKING:
@@ -43,7 +44,7 @@ class Vetting:
         go_on: Callable[[TransportEvent], None],
         hub: Port,
         look_up: LookUp,
-        logger: Callable[..., None],
+        logger: Logger,
     ) -> None:
         """`go_on(event)` with those that had to wait; `hub` replies, and knows the time (`Peers`);
         `logger(level, message, fields)` is the member's log."""

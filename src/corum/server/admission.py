@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from corum import errors
-from corum.server.auth import NotCaughtUp
+from corum.server.auth.authenticator import NotCaughtUp
 from corum.server.callers import HAS_LEADER, Meta
 from corum.server.state import NodeState
 from corum.server.upkeep.space import Alarms, Space

@@ -8,7 +8,7 @@ from corum.lease import Lessor
 from corum.membership.members import Members
 from corum.mvcc.store import Store
 from corum.pb import rpc
-from corum.server.auth import Auth
+from corum.server.auth.authenticator import Auth
 from corum.server.upkeep.space import Alarms
 from corum.values import LeaseId
 

@@ -18,8 +18,8 @@ from corum.mvcc.store import Store
 from corum.mvcc.watch import WatchHub
 from corum.raft import MemoryStorage, RawNode
 from corum.server.admission import Admission
-from corum.server.auth import Auth
-from corum.server.authorizer import own_mark
+from corum.server.auth.authenticator import Auth
+from corum.server.auth.authorizer import own_mark
 from corum.server.cluster.cluster_info import ClusterInfo
 from corum.server.cluster.cluster_version import Versions
 from corum.server.cluster.first_election import FirstElection
@@ -112,7 +112,7 @@ class Node:
 
     def _make_state_machines(self) -> None:
         config, members, backend = self.config, self.members, self.backend
-        heartbeats = Heartbeats(self.state, self.raft, self.ports, config.tick_ns)
+        heartbeats = Heartbeats(self.state, self.raft, self.ports, self.ports.send, config.tick_ns)
         self.headers = Headers(members.cluster, members.local)
         self.store = Store(backend, heartbeats.keep_up)
         self.lessor = Lessor(config.lease_ttl_min_s)
@@ -122,7 +122,7 @@ class Node:
             fragment_bytes=config.request_bytes_max + FRAGMENT_MARGIN_BYTES,
         )
         self.tokens = config.tokens()
-        self.rights = AuthStore(backend, self.tokens)
+        self.auth_store = AuthStore(backend, self.tokens)
         self.alarms = Alarms(backend, self.ports.logger)
         self.v2_store = v2store.Store()
         self.v2_members = V2Members(self.v2_store, members, self.ports.unix_time_ns)
@@ -135,7 +135,7 @@ class Node:
             self.ids,
             config.request_bytes_max,
             config.timeout_ns,
-            partial(own_mark, self.rights),
+            partial(own_mark, self.auth_store),
         )
         self.reads = Reads(config.timeout_ns, self.ids.next()[0])
         self.leader_queries = LeaderQueries(state, self.ports, config.timeout_ns)
@@ -146,13 +146,16 @@ class Node:
             config,
             state,
             self.tokens,
-            self.rights,
+            self.auth_store,
             self.lessor,
             lambda: self.headers.at(self.store.revision),
             self.proposals,
             self.reads,
             self.out,
+            self.ports.logger,
             self.ports,
+            self.ports.jobs,
+            self.ports.secrets,
             self.members.cluster,
         )
 
@@ -181,7 +184,9 @@ class Node:
             ports.logger,
             reports_storage=config.reports_storage,
         )
-        self.versions = Versions(config, state, members, self.proposals, ports)
+        self.versions = Versions(
+            config, state, members, self.proposals, ports.logger, ports, ports.published
+        )
         self.v2 = V2(
             state,
             self.v2_store,
@@ -190,6 +195,7 @@ class Node:
             self.proposals,
             self.out,
             self.cluster_info,
+            ports.logger,
             ports,
         )
         self.v2.recover(self.raft_storage.snapshot().data)
@@ -207,7 +213,10 @@ class Node:
             self.handover,
             self.leader_queries,
             self.v2_members,
+            ports.logger,
             ports,
+            ports.members_changed,
+            ports.removed,
             strict=config.strict_reconfig,
         )
         self.self_promotion = SelfPromotion(
@@ -215,19 +224,21 @@ class Node:
             members,
             self.reads,
             self.reconfiguration,
-            ports,
+            ports.logger,
             enabled=config.promotes_itself,
         )
         self.slowness = Slowness(
             config.tick_ns,
             config.election_ns,
+            ports.logger,
             ports,
+            ports.leaderless,
             apply_ns=config.slow_apply_ns,
             request_ns=config.slow_request_ns,
         )
         followers = (self.leases, self.versions, self.reads, self.handover)
         self.leadership = Leadership(
-            state, self.raft, self.headers, self.slowness, followers, ports
+            state, self.raft, self.headers, self.slowness, followers, ports.logger, ports
         )
 
     def _make_ways_out(self) -> None:
@@ -246,7 +257,7 @@ class Node:
             self.compaction_hashes,
             metrics.leases.ttl_total,
         )
-        self.ranges = Ranges(self.store, self.headers, self.out, ports, metrics.server)
+        self.ranges = Ranges(self.store, self.headers, self.out, ports, ports.jobs, metrics.server)
         self.apply_durations = ApplyDurations(metrics.server)
         self.committed_entries = CommittedEntries(
             state=self.state,
@@ -273,7 +284,9 @@ class Node:
     def _make_upkeep(self) -> None:
         """Create the parts that commit the backend, free space in it and compact the history."""
         config, state, backend, ports = self.config, self.state, self.backend, self.ports
-        self.disk_space = DiskSpace(state, self.leadership, self.alarm_requests, ports)
+        self.disk_space = DiskSpace(
+            state, self.leadership, self.alarm_requests, ports.logger, ports.log, ports.fatal
+        )
         self.commits = Commits(
             backend,
             ports.jobs,
@@ -289,6 +302,7 @@ class Node:
             self.alarms,
             self.alarm_requests,
             self.commits,
+            ports.logger,
             ports,
             local=self.members.local,
             enabled=config.recovers_space,
@@ -301,6 +315,7 @@ class Node:
             self.commits,
             self.proposals,
             self.out,
+            ports.logger,
             ports,
             self.metrics.mvcc,
         )
@@ -343,7 +358,10 @@ class Node:
             defragmentation=self.defragmentation,
             compactions=self.compactions,
             versions=self.versions,
-            world=ports,
+            logger=ports.logger,
+            snapshots=ports.snapshots,
+            replace_backend=ports.install,
+            on_members_changed=ports.members_changed,
         )
 
     def _make_driver(self) -> None:
@@ -367,6 +385,10 @@ class Node:
             self.v2_store,
             self.commits,
             self.driver,
+            ports.logger,
+            ports.jobs,
+            ports.log,
+            ports.snapshots,
             ports,
             self.members.local,
         )

@@ -92,10 +92,16 @@ class NodeConfig:
         return self.election_ms * NS_PER_MS
 
 
-class Logger(Protocol):
-    """Writes a line for operators: `logger(level, message, **fields)`."""
+class Clock(Protocol):
+    """The clocks of the process."""
 
-    def __call__(self, level: str, message: str, **fields: object) -> None: ...
+    def unix_time_ns(self) -> int:
+        """The wall clock, which may jump: for times that are shown, never for durations."""
+        ...
+
+    def clock_ns(self) -> int:
+        """The monotonic clock, read again within a turn."""
+        ...
 
 
 class Jobs(Protocol):
@@ -180,8 +186,8 @@ class SnapshotStore(Protocol):
         ...
 
 
-class Ports(Protocol):
-    """The world outside: all that a node does to it, and asks of it, goes through here."""
+class Ports(Clock, Protocol):
+    """Everything outside the node. `Node` gives each of its parts only the ports it uses."""
 
     @property
     def transport(self) -> Answers: ...
@@ -225,14 +231,6 @@ class Ports(Protocol):
 
     def bug(self, where: str, error: Exception) -> None:
         """A handler raised something else than an error for its client."""
-        ...
-
-    def unix_time_ns(self) -> int:
-        """The wall clock, which may jump: for times that are shown, never for durations."""
-        ...
-
-    def clock_ns(self) -> int:
-        """The monotonic clock, read again within a turn."""
         ...
 
     def send(self, messages: list[Message]) -> None:

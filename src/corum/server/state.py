@@ -9,7 +9,7 @@ from corum.backend.backend import Backend
 from corum.raft import ConfState, RawNode, Role, Snapshot, SoftState
 
 
-class Clock(Protocol):
+class TurnClock(Protocol):
     """The time of a turn: everything in it happens at `now_ns`."""
 
     now_ns: int

@@ -11,10 +11,12 @@ through `writes/committed`. There is no I/O here: log, transport, workers and cl
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from corum import errors
 from corum.raft import Message, MessageType, RaftError, RawNode
 from corum.server.admission import Admission
-from corum.server.auth import Auth
+from corum.server.auth.authenticator import Auth
 from corum.server.cluster.cluster_version import Versions
 from corum.server.cluster.reconfiguration import Reconfiguration
 from corum.server.drive import Driver
@@ -27,13 +29,12 @@ from corum.server.ticks import Ticks
 from corum.server.timeouts import Timeouts
 from corum.server.upkeep.disk_space import DiskSpace
 from corum.server.upkeep.each_turn import Upkeep
-from corum.server.wiring import wired
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.proposals import Proposals
 from corum.values import NS_PER_MS
 
 
-@wired
+@dataclass(eq=False, repr=False, kw_only=True)
 class TurnLoop:
     """Owned by one thread, which calls `begin` and `end` once per turn."""
 

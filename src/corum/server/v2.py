@@ -18,11 +18,13 @@ from corum.pb.wire import bytes_field, text_of
 from corum.raft import Entry, EntryType, MemoryStorage
 from corum.server.cluster.cluster_info import ClusterInfo
 from corum.server.outbox import Call, Outbox
+from corum.server.ports import Clock
 from corum.server.state import NodeState
-from corum.server.v2_guard import Guard, World
+from corum.server.v2_guard import Guard
 from corum.server.writes.operations import V2_REQUEST
 from corum.server.writes.proposals import Answer, Proposals, nobody_waits
 from corum.server.writes.request_ids import ID_AT
+from corum.telemetry.logger import Logger
 from corum.v2store import Event, Request, V2Error, Waiter
 from corum.values import NS_PER_MS
 
@@ -43,16 +45,17 @@ class V2:
         proposals: Proposals,
         out: Outbox,
         info: ClusterInfo,
-        world: World,
+        logger: Logger,
+        clock: Clock,
     ) -> None:
         """`storage`: Raft's, whose entries tell whether the cluster uses v2."""
         self._state = state
         self.store = store
         self._proposals = proposals
         self._info = info
-        self._world = world
+        self._clock = clock
         self._next_sync_ns = 0
-        self.guard = Guard(state, members, storage, store, out, world, self.queue)
+        self.guard = Guard(state, members, storage, store, out, logger, clock, self.queue)
         self.rights_moved = True
         """Set by writes below `RIGHTS`; the reader resets it."""
 
@@ -98,7 +101,7 @@ class V2:
     ) -> Event | V2Error | errors.EtcdError | bytes:
         if request.method not in _METHODS:
             return errors.EtcdError(errors.UNKNOWN, "etcdserver: unknown method")
-        result = v2store.apply(self.store, request, self._world.unix_time_ns())
+        result = v2store.apply(self.store, request, self._clock.unix_time_ns())
         path = request.path
         if not path.startswith(v2store.KEYS_PREFIX):
             self.rights_moved = self.rights_moved or path.startswith(RIGHTS)
@@ -112,7 +115,7 @@ class V2:
         if now_ns < self._next_sync_ns or not self._state.is_leader or not self.store.has_ttl_keys:
             return
         self._next_sync_ns = now_ns + SYNC_NS
-        request = Request("SYNC", time_ns=self._world.unix_time_ns())
+        request = Request("SYNC", time_ns=self._clock.unix_time_ns())
         with contextlib.suppress(errors.EtcdError):  # the next tick repeats it
             self.propose(request, None, nobody_waits)
 

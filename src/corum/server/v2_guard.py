@@ -13,14 +13,16 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from corum import errors
 from corum.membership.members import Members
 from corum.raft import EntryType, MemoryStorage
 from corum.server.outbox import Call, Outbox
+from corum.server.ports import Clock
 from corum.server.state import NodeState
 from corum.server.writes.proposals import Answer
+from corum.telemetry.logger import Logger
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, Request, Store
 from corum.values import NS_PER_S
 
@@ -29,14 +31,6 @@ HOLD_NS: Final = 5 * NS_PER_S
 HELD_MAX: Final = 1_000
 V2_ENTRY: Final = b"\x08"
 """The first byte of a v2 request in the log, its id; entries of v3 have no field 1."""
-
-
-class World(Protocol):
-    """The process, as far as v2 requests need it."""
-
-    def clock_ns(self) -> int: ...
-    def unix_time_ns(self) -> int: ...
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class Guard:
@@ -49,7 +43,8 @@ class Guard:
         storage: MemoryStorage,
         store: Store,
         out: Outbox,
-        world: World,
+        logger: Logger,
+        clock: Clock,
         queue: Callable[[Request, Any, Answer], None],
     ) -> None:
         """`queue` proposes a request."""
@@ -58,7 +53,8 @@ class Guard:
         self._storage = storage
         self._store = store
         self._out = out
-        self._world = world
+        self._logger = logger
+        self._clock = clock
         self._queue = queue
         self.open = True
         self._runs: dict[int, str] = {}
@@ -77,7 +73,7 @@ class Guard:
         others = [one for one in members.by_id if one != members.local]
         since = self._unknown
         self._runs = {one: self._runs[one] for one in others if one in self._runs}
-        now_ns = self._world.clock_ns()  # the node's own clock is not set before its first turn
+        now_ns = self._clock.clock_ns()  # the node's own clock is not set before its first turn
         self._unknown = {one: since.get(one, now_ns) for one in others if one not in self._runs}
         self._look()
 
@@ -92,7 +88,7 @@ class Guard:
         if too_new:
             text = "a member is too new for v2 requests: all will be refused"
             told = {"member-id": f"{member:x}", "server-version": version}
-            self._world.logger("warn", text, **told)
+            self._logger("warn", text, **told)
         self._look()
 
     def knows(self, member: int) -> bool:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
+from corum.telemetry.logger import Logger
 from corum.values import TransportEvent
 
 
-def tell(logger: Callable[..., None], port: str, event: TransportEvent) -> None:
+def tell(logger: Logger, port: str, event: TransportEvent) -> None:
     """Log a `HANDSHAKE_FAILED` event; `port` is "client" or "peer".
 
     The transport reports a limited burst of failures, and then a few each second.

@@ -10,12 +10,12 @@ import pytest
 
 import corum
 from corum import errors
-from corum.server import logins
-from corum.server.logins import Visitor
+from corum.server.auth import logins
+from corum.server.auth.logins import LoginAttempt
 from support.lone_node import Lone
 from support.talk import Talk
 
-ROOT, USER = Visitor("root", "10.0.0.1"), Visitor("u", "10.0.0.1")
+ROOT, USER = LoginAttempt("root", "10.0.0.1"), LoginAttempt("u", "10.0.0.1")
 
 
 class Guesses:
@@ -27,7 +27,7 @@ class Guesses:
         self.checked: list[str] = []
         self.answered: list[str] = []
 
-    def start(self, who: Visitor, *, right: bool = False, name: str = "") -> None:
+    def start(self, who: LoginAttempt, *, right: bool = False, name: str = "") -> None:
         told = name or who.user
 
         def run() -> bool:
@@ -36,7 +36,7 @@ class Guesses:
 
         self.logins.start(who, run, lambda result: self.answered.append(told))
 
-    def fail(self, who: Visitor, times: int) -> None:
+    def fail(self, who: LoginAttempt, times: int) -> None:
         for _ in range(times):
             self.start(who)
             self.lone.turn(10_000)
@@ -48,7 +48,7 @@ def test_a_guesser_holds_up_nobody_else() -> None:
     for _ in range(10):
         guesses.start(ROOT)
     guesses.start(USER, right=True)
-    guesses.start(Visitor("root", "10.0.0.2"), right=True, name="root from elsewhere")
+    guesses.start(LoginAttempt("root", "10.0.0.2"), right=True, name="root from elsewhere")
     guesses.lone.turn()
     first = guesses.checked[: logins.WORKERS + 2]
     assert {"u", "root from elsewhere"} <= set(first)
@@ -79,7 +79,7 @@ def test_an_address_that_tries_many_users_is_slowed_down_too() -> None:
     """And may have fewer checks at work than others."""
     guesses = Guesses()
     for number in range(logins.FREE_OF_ADDRESS + 1):
-        guesses.start(Visitor(f"user{number}", "10.0.0.1"))
+        guesses.start(LoginAttempt(f"user{number}", "10.0.0.1"))
         guesses.lone.turn()
     assert len(guesses.answered) == logins.FREE_OF_ADDRESS
     for _ in range(logins.SUSPECT_MAX - 1):  # one answer is late
@@ -87,7 +87,7 @@ def test_an_address_that_tries_many_users_is_slowed_down_too() -> None:
     with pytest.raises(errors.TOO_MANY_REQUESTS):
         guesses.start(USER)
     for _ in range(logins.SUSPECT_MAX):
-        guesses.start(Visitor("u", "10.0.0.2"), right=True)
+        guesses.start(LoginAttempt("u", "10.0.0.2"), right=True)
 
 
 def test_only_so_many_are_checked_at_once() -> None:
@@ -105,7 +105,7 @@ def test_the_log_names_them_and_is_not_flooded() -> None:
     """Ten lines in ten seconds, then how many there were beside them."""
     guesses = Guesses()
     for _ in range(3 * logins.LINES_MAX):
-        guesses.start(Visitor("x" * 1_000, "10.0.0.1"))
+        guesses.start(LoginAttempt("x" * 1_000, "10.0.0.1"))
     guesses.lone.turn()
     assert guesses.lone.lines.count("invalid authentication was requested") == logins.LINES_MAX
     guesses.lone.turn(logins.LINES_NS // 1_000_000)

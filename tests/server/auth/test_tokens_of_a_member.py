@@ -15,7 +15,7 @@ from corum.backend.memory_backend import MemoryBackend
 from corum.lease import Lessor
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry, EntryType
-from corum.server.auth import EARLY_MAX, Auth, EarlyToken, NotCaughtUp
+from corum.server.auth.authenticator import EARLY_MAX, Auth, EarlyToken, NotCaughtUp
 from corum.server.outbox import Outbox
 from corum.server.ports import NodeConfig
 from corum.server.state import NodeState
@@ -45,7 +45,20 @@ class Member:
         reads: Any = SimpleNamespace(confirm=lambda then, failed: self.rounds.append(then))
         proposals = Proposals(self, ids, settings.request_bytes_max, settings.timeout_ns)
         self.auth = Auth(
-            settings, state, tokens, store, Lessor(1), bytes, proposals, reads, out, self, 1
+            settings,
+            state,
+            tokens,
+            store,
+            Lessor(1),
+            bytes,
+            proposals,
+            reads,
+            out,
+            self.logger,
+            self,
+            self.jobs,
+            self.secrets,
+            1,
         )
         for name in ("root", "u"):
             store.user_add(name, b"hash")

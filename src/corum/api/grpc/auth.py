@@ -12,8 +12,8 @@ from typing import Any
 from corum import errors
 from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.pb import rpc
+from corum.server.auth.logins import address_of
 from corum.server.callers import PEER, Meta
-from corum.server.logins import address_of
 from corum.server.writes import operations as op
 
 Handler = Callable[[int, bytes, Meta], None]

@@ -10,7 +10,7 @@ from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.config import urls
 from corum.membership.members import Member, member_id
 from corum.pb import raftpb, rpc
-from corum.server.auth import token_of
+from corum.server.auth.authenticator import token_of
 from corum.server.callers import Meta
 from corum.values import NS_PER_S, MemberId
 

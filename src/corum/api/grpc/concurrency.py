@@ -21,7 +21,7 @@ from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.mvcc.txn import plan_of
 from corum.pb import electionpb, kv, lockpb, rpc
 from corum.pb.wire import bytes_field
-from corum.server.auth import EarlyToken
+from corum.server.auth.authenticator import EarlyToken
 from corum.server.callers import HAS_LEADER, Meta
 from corum.server.node import Node
 from corum.server.reads.key_waiters import Change, Ear

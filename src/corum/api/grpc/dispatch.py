@@ -18,7 +18,7 @@ from corum.api.grpc.bounds import CHEAP, LIGHT_BYTES
 from corum.api.grpc.calls import Service
 from corum.api.grpc.methods import METHODS
 from corum.pb import rpc
-from corum.server.auth import EarlyToken
+from corum.server.auth.authenticator import EarlyToken
 from corum.server.callers import CLIENT_VERSION, HAS_LEADER, Meta
 from corum.server.node import Node
 from corum.telemetry.metrics import Metrics

@@ -7,7 +7,7 @@ from typing import Any, Final
 from corum import errors
 from corum.api.grpc.calls import Service, decoded
 from corum.pb import rpc
-from corum.server.auth import EarlyToken
+from corum.server.auth.authenticator import EarlyToken
 from corum.server.callers import Meta
 from corum.server.node import Node
 

@@ -45,7 +45,7 @@ from corum.api.v2.keys import Keys
 from corum.api.v2.security import PREFIX as SECURITY
 from corum.api.v2.security import Security
 from corum.pb.methods import Method
-from corum.server.auth import EarlyToken
+from corum.server.auth.authenticator import EarlyToken
 from corum.server.callers import Meta
 from corum.server.node import Node
 from corum.telemetry import process_metrics

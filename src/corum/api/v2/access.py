@@ -18,8 +18,8 @@ from corum.api.v2 import rights
 from corum.api.v2.callers import Caller, Results, basic, hash_of
 from corum.api.v2.rights import INSUFFICIENT, ROOT, Document, Refused, Rights
 from corum.auth import CheckPasswords, decoy
-from corum.server.auth import EarlyToken
-from corum.server.logins import Visitor, address_of
+from corum.server.auth.authenticator import EarlyToken
+from corum.server.auth.logins import LoginAttempt, address_of
 from corum.server.node import Node
 from corum.server.v2 import RIGHTS
 from corum.v2store import NodeView, V2Error
@@ -260,14 +260,14 @@ class Access:
 
         if name:
             hashes = tuple([v3_hash] * store.enabled + [v2_hash] * self.rights.enabled)
-            self._check(call, Visitor(name, address_of(peer)), password, hashes, checked)
+            self._check(call, LoginAttempt(name, address_of(peer)), password, hashes, checked)
         else:
             checked(frozenset())
 
     def _check(
         self,
         call: int,
-        who: Visitor,
+        who: LoginAttempt,
         password: str,
         hashes: tuple[bytes, ...],
         then: Callable[[frozenset[bytes]], None],
@@ -286,7 +286,7 @@ class Access:
         self.work(call, who, CheckPasswords(password, hashes).run, checked)
 
     def work(
-        self, call: int, who: Visitor, job: Callable[[], object], then: Callable[[Any], None]
+        self, call: int, who: LoginAttempt, job: Callable[[], object], then: Callable[[Any], None]
     ) -> None:
         """`then(result)` of a job about a password, by a worker."""
 

@@ -18,7 +18,7 @@ from corum.api.v2.access import Access, Answers, Right, Then
 from corum.api.v2.rights import ROOT, Document, Refused, Rights, wrong
 from corum.auth import HashPassword
 from corum.auth.passwords import check_length
-from corum.server.logins import Visitor
+from corum.server.auth.logins import LoginAttempt
 from corum.server.node import Node
 from corum.server.v2 import RIGHTS
 from corum.v2store import Event, Request, V2Error
@@ -227,7 +227,7 @@ class Security:
         except errors.EtcdError as error:
             raise wrong(400, error.text) from None
         job = HashPassword(password, self._node.config.bcrypt_cost)
-        self._access.work(call, Visitor(), job.run, hashed)
+        self._access.work(call, LoginAttempt(), job.run, hashed)
 
     def _create_user(self, call: int, name: str, asked: Document, status: int) -> None:
         user = rights.with_root_role(asked)

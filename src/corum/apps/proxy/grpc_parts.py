@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from google.protobuf.message import DecodeError
@@ -14,6 +13,7 @@ from corum.apps.proxy.upstream import Ask, Ended, Metadata, Upstream
 from corum.pb.methods import methods
 from corum.server.callers import Meta
 from corum.server.outbox import Outbox
+from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Metrics
 from corum.versions import DEFAULT, EMULATED, go_version
 
@@ -23,8 +23,6 @@ _TOKEN, _AUTHORIZATION, _HAS_LEADER = 0, 1, 2
 DEADLINE: Final = -1
 METADATA_MAX: Final = 10_000
 """Different sets of metadata that are remembered."""
-
-Logger = Callable[..., None]
 
 
 def token_of(meta: Meta) -> str | None:

@@ -32,6 +32,7 @@ from corum.apps.proxy.upstream import Upstream
 from corum.client.retry import never_sent
 from corum.server.callers import Meta
 from corum.telemetry import handshakes
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_MS, TransportEvent, value
 
 EVENTS_MAX: Final = 4_096
@@ -388,7 +389,7 @@ def make(
     settings: ProxySettings,
     up: _transport.ChannelSettings,
     itself: _transport.Channel | None,
-    logger: Callable[..., None],
+    logger: Logger,
 ) -> GrpcProxy:
     """A proxy on a transport that listens. `up`: for channels to members; `itself`: the way to our
     own address, if there is one. Raises ValueError for endpoints that are no addresses."""

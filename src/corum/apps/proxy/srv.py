@@ -10,15 +10,14 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
+from corum.telemetry.logger import Logger
 from corum.values import value
 
 SERVICES: Final = (("etcd-client-ssl", "https"), ("etcd-client", "http"))
 CHECK_S: Final = 5.0
-
-Logger = Callable[..., None]
 
 
 class NoRecords(Exception):

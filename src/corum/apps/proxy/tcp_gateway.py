@@ -21,6 +21,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from corum.apps.proxy.targets import Picker, Target
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 PIECE_BYTES: Final = 1 << 17
@@ -37,7 +38,6 @@ KEEPALIVE_S: Final = 15
 READ: Final = selectors.EVENT_READ
 WRITE: Final = selectors.EVENT_WRITE
 
-Logger = Callable[..., None]
 Addresses = Sequence[tuple[socket.AddressFamily, tuple[str, int]]]
 
 

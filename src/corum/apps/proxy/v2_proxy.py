@@ -22,6 +22,7 @@ from corum.api.http.visitors import Visitors
 from corum.config import Config
 from corum.config.urls import parse_cluster
 from corum.telemetry import handshakes, process_metrics
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_MS, TransportEvent
 
 EVENTS_MAX: Final = 1_024
@@ -35,7 +36,6 @@ JSON: Final = ("Content-Type", "application/json")
 METRICS: Final = ("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 TEXT: Final = ("Content-Type", "text/plain; charset=utf-8")
 Headers = list[tuple[str, str]]
-Logger = Callable[..., None]
 Listen = Callable[[_transport.Transport], object]
 """Opens the client URLs; a proxy knows no member, which has its own."""
 

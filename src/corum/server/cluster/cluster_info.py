@@ -16,9 +16,9 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.membership.members import Member, Members, write_rows
 from corum.pb.wire import without_surrogates
-from corum.server.ports import Logger
 from corum.server.v2_members import V2Members
 from corum.server.writes import operations as op
+from corum.telemetry.logger import Logger
 
 VERSION_PATH: Final = "/0/version"
 ATTRIBUTES_PATH: Final = re.compile(r"/0/members/([0-9a-f]+)/attributes")

@@ -5,17 +5,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from corum import errors
 from corum.membership.members import Members
 from corum.pb import membershippb, rpc
 from corum.server.cluster.cluster_info import numbers_of, without_patch
-from corum.server.cluster.peering import Peering
+from corum.server.cluster.peering import Network
 from corum.server.ports import NodeConfig
 from corum.server.state import NodeState
 from corum.server.writes import operations as op
 from corum.server.writes.proposals import Proposals
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 RETRY_NS: Final = 2 * NS_PER_S
@@ -23,15 +24,6 @@ PATIENCE_NS: Final = 3 * NS_PER_S
 """How long a new leader waits for the versions of all before it takes the oldest for granted."""
 OLDEST_CLUSTER: Final = "3.0.0"
 _VERSION: Final = re.compile(r"(\d+)\.(\d+)(?:\.\d+)?$")
-
-
-class World(Protocol):
-    """The process, as far as the cluster's version depends on it."""
-
-    @property
-    def peers(self) -> Peering: ...
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-    def published(self) -> None: ...
 
 
 class Versions:
@@ -44,13 +36,17 @@ class Versions:
         state: NodeState,
         members: Members,
         proposals: Proposals,
-        world: World,
+        logger: Logger,
+        network: Network,
+        on_published: Callable[[], None],
     ) -> None:
         self.config = config
         self._state = state
         self._members = members
         self._proposals = proposals
-        self._world = world
+        self._logger = logger
+        self._network = network
+        self._on_published = on_published
         self._next_ns = 0
 
     def tick(self, now_ns: int) -> None:
@@ -66,10 +62,10 @@ class Versions:
 
     def _lead(self, now_ns: int) -> None:
         """The cluster's version follows its members', a downgrade job ends when all are down."""
-        members, world = self._members, self._world
+        members = self._members
         known = members.version
         alone = len(members) == 1
-        others = [] if alone else world.peers.versions_of_others()
+        others = [] if alone else self._network.peers.versions_of_others()
         if others is None:
             if known is None and now_ns - self._state.leader_since_ns >= PATIENCE_NS:
                 self._set_version(OLDEST_CLUSTER)
@@ -79,7 +75,7 @@ class Versions:
         wanted = min(versions)
         if known is not None and target is not None:
             if min(versions) == max(versions) == numbers_of(target):
-                world.logger("info", "the cluster has been downgraded", version=target)
+                self._logger("info", "the cluster has been downgraded", version=target)
                 self._set_downgrade(None, lambda _, result: None)
                 return
             if wanted < numbers_of(target):
@@ -127,7 +123,7 @@ class Versions:
     def _was_published(self, _: object, result: object) -> None:
         if not isinstance(result, BaseException):
             self._state.published = True
-            self._world.published()
+            self._on_published()
 
     def _set_version(self, version: str) -> None:
         request = membershippb.ClusterVersionSetRequest(ver=version)

@@ -7,8 +7,10 @@ from typing import Final, Protocol
 
 from corum.raft import RawNode, Role, RoleChange, SoftState
 from corum.server.headers import Headers
+from corum.server.ports import Clock
 from corum.server.state import NodeState
 from corum.server.upkeep.slowness import Slowness
+from corum.telemetry.logger import Logger
 
 ROLES: Final = {
     Role.FOLLOWER: "follower",
@@ -24,13 +26,6 @@ class FollowsLeader(Protocol):
     def leader_changed(self) -> object: ...
 
 
-class World(Protocol):
-    """The process, as far as changes of the leader concern it."""
-
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-    def unix_time_ns(self) -> int: ...
-
-
 class Leadership:
     """Keeps `NodeState` up to date, and tells the parts that depend on it."""
 
@@ -41,7 +36,8 @@ class Leadership:
         headers: Headers,
         slowness: Slowness,
         followers: Sequence[FollowsLeader],
-        world: World,
+        logger: Logger,
+        clock: Clock,
     ) -> None:
         """`followers` are notified in this order."""
         self._state = state
@@ -49,10 +45,11 @@ class Leadership:
         self._headers = headers
         self._slowness = slowness
         self._followers = followers
-        self._world = world
+        self._logger = logger
+        self._clock = clock
         self.changes_total = 0
         """Leaders seen."""
-        self.since_unix_ns = self.started_unix_ns = world.unix_time_ns()
+        self.since_unix_ns = self.started_unix_ns = clock.unix_time_ns()
         """When the present leader became known; when this member started."""
 
     def changed(self, soft: SoftState) -> None:
@@ -60,7 +57,7 @@ class Leadership:
         state = self._state
         if soft.leader and soft.leader != state.leader:
             self.changes_total += 1
-            self.since_unix_ns = self._world.unix_time_ns()
+            self.since_unix_ns = self._clock.unix_time_ns()
             state.leader_since_ns = state.now_ns
         self._slowness.leader_changed(state.leader, soft.leader, state.now_ns)
         state.follow(soft)
@@ -88,7 +85,7 @@ class Leadership:
         for change in changes:
             self._headers.set_term(change.term)
             text = f"{me} became {ROLES[change.role]} at term {change.term}"
-            self._world.logger("info", text, logger="raft")
+            self._logger("info", text, logger="raft")
             if change.role == Role.LEADER:
                 text = f"raft.node: {me} elected leader {me} at term {change.term}"
-                self._world.logger("info", text, logger="raft")
+                self._logger("info", text, logger="raft")

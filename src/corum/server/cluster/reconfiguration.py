@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from corum import errors
 from corum.backend import schema
@@ -24,26 +24,17 @@ from corum.raft import (
 )
 from corum.server.cluster.handover import Handover
 from corum.server.cluster.leader_queries import LeaderQueries
-from corum.server.cluster.peering import Peering
+from corum.server.cluster.peering import Network
 from corum.server.outbox import Call
 from corum.server.reads.linearizable import Reads
 from corum.server.state import NodeState
 from corum.server.v2_members import V2Members
 from corum.server.writes.proposals import Answer, Proposals
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 HEALTHY_NS: Final = 5 * NS_PER_S
 """A member counts as connected when it has been so for this long (etcd: `HealthInterval`)."""
-
-
-class World(Protocol):
-    """The process, as far as changes of the member list need it."""
-
-    @property
-    def peers(self) -> Peering: ...
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-    def members_changed(self) -> None: ...
-    def removed(self) -> None: ...
 
 
 class Reconfiguration:
@@ -60,7 +51,10 @@ class Reconfiguration:
         handover: Handover,
         leader: LeaderQueries,
         mirror: V2Members,
-        world: World,
+        logger: Logger,
+        network: Network,
+        on_members_changed: Callable[[], None],
+        on_removed: Callable[[], None],
         *,
         strict: bool,
     ) -> None:
@@ -74,7 +68,10 @@ class Reconfiguration:
         self._handover = handover
         self._leader = leader
         self._v2_members = mirror
-        self._world = world
+        self._logger = logger
+        self._network = network
+        self._on_members_changed = on_members_changed
+        self._on_removed = on_removed
         self.strict = strict
         self.promotions_total = 0
         self.promotions_failed: dict[str, int] = {}
@@ -129,7 +126,7 @@ class Reconfiguration:
             return
         if not members.quorum_survives_remove(member):
             raise errors.MEMBER_NOT_ENOUGH_STARTED()
-        if member != members.local and not self._world.peers.active_since(member):
+        if member != members.local and not self._network.peers.active_since(member):
             return
         voters = members.voters
         if self._connected(voters) - 1 < (len(voters) - 1) // 2 + 1:
@@ -146,7 +143,7 @@ class Reconfiguration:
 
     def _connected(self, members: list[Member]) -> int:
         """How many of them have been reachable long enough, this one among them."""
-        since_ns, peers = self._state.now_ns - HEALTHY_NS, self._world.peers
+        since_ns, peers = self._state.now_ns - HEALTHY_NS, self._network.peers
         return sum(
             one.id == self._members.local or 0 < peers.active_since(one.id) <= since_ns
             for one in members
@@ -231,17 +228,17 @@ class Reconfiguration:
 
     def _tell(self, kind: int, member: int) -> None:
         """A change was applied."""
-        self._world.logger(
+        self._logger(
             "info",
             ("added member", "removed member", "updated member", "added member")[kind],
             **{"cluster-id": f"{self._members.cluster:x}"},
             **{"local-member-id": f"{self._members.local:x}", "added-peer-id": f"{member:x}"},
         )
-        self._world.members_changed()
+        self._on_members_changed()
         is_me = kind == raftpb.ConfChangeRemoveNode and member == self._members.local
         if is_me and not self._state.replaying:
             self._handover.removed()
-            self._world.removed()
+            self._on_removed()
 
     def _mirror(self, change: raftpb.ConfChange) -> None:
         """The v2 store knows the members too; it replays the whole log, the backend does not."""

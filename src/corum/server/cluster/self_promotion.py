@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Final
 
 from corum import errors
 from corum.membership.members import Members
 from corum.server.cluster.reconfiguration import Reconfiguration
 from corum.server.reads.linearizable import Reads
 from corum.server.state import NodeState
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 PAUSE_NS: Final = 2 * NS_PER_S
 """Between two attempts."""
-
-
-class World(Protocol):
-    """Receives log lines."""
-
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
 
 
 class SelfPromotion:
@@ -33,7 +28,7 @@ class SelfPromotion:
         members: Members,
         reads: Reads,
         reconfiguration: Reconfiguration,
-        world: World,
+        logger: Logger,
         *,
         enabled: bool,
     ) -> None:
@@ -41,7 +36,7 @@ class SelfPromotion:
         self._members = members
         self._reads = reads
         self._reconfiguration = reconfiguration
-        self._world = world
+        self._logger = logger
         self._enabled = enabled
         self._asking = False
         self._next_ns = 0
@@ -68,8 +63,8 @@ class SelfPromotion:
         self._asking = False
         refusal = str(error or "")
         if error is None:
-            self._world.logger("info", "this learner has caught up and votes from here on")
+            self._logger("info", "this learner has caught up and votes from here on")
         elif refusal != self._refusal:
             text = "this learner is not promoted yet; trying again"
-            self._world.logger("info", text, reason=refusal)
+            self._logger("info", text, reason=refusal)
         self._refusal = refusal

@@ -10,8 +10,7 @@ After a crash in between, the next start finds the received database and finishe
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import field
-from typing import Protocol
+from dataclasses import dataclass, field
 
 from corum.mvcc.store import Store
 from corum.mvcc.watch import WatchHub
@@ -24,23 +23,13 @@ from corum.server.state import NodeState
 from corum.server.upkeep.compactions import Compactions
 from corum.server.upkeep.maintenance import Defragmentation
 from corum.server.v2 import V2
-from corum.server.wiring import wired
 from corum.server.writes.backend_commits import Commits
+from corum.telemetry.logger import Logger
 
 Done = Callable[[RaftError | None], None]
 
 
-class World(Protocol):
-    """The process, as far as the installation needs it."""
-
-    @property
-    def snapshots(self) -> SnapshotStore: ...
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-    def install(self, snapshot: Snapshot) -> None: ...
-    def members_changed(self) -> None: ...
-
-
-@wired
+@dataclass(eq=False, repr=False, kw_only=True)
 class Installation:
     """One offered snapshot at a time; another one meanwhile takes its place."""
 
@@ -55,7 +44,10 @@ class Installation:
     defragmentation: Defragmentation
     compactions: Compactions
     versions: Versions
-    world: World
+    logger: Logger
+    snapshots: SnapshotStore
+    replace_backend: Callable[[Snapshot], None]
+    on_members_changed: Callable[[], None]
     _offer: tuple[Message, Done] | None = field(default=None, init=False)
     _installing: bool = field(default=False, init=False)
     """Raft wants it; its record is on the way to the disk."""
@@ -98,23 +90,22 @@ class Installation:
     def keep(self, snapshot: Snapshot) -> None:
         """Raft wants it: its file and its record go to the disk, before anything else does."""
         about = {"incoming-leader-snapshot-index": snapshot.index}
-        self.world.logger("info", "applying snapshot", **about)
-        self.world.snapshots.save(snapshot)
-        self.world.snapshots.record(snapshot, lambda: None)
+        self.logger("info", "applying snapshot", **about)
+        self.snapshots.save(snapshot)
+        self.snapshots.record(snapshot, lambda: None)
 
     def install(self, snapshot: Snapshot) -> None:
         """Replace all state by this snapshot. The snapshot is on the disk already."""
-        world = self.world
         self.store.reads.settle()
-        world.install(snapshot)
+        self.replace_backend(snapshot)
         self._installing = self.commits.paused = False
         self.contents.replaced()
         self.state.restored(snapshot)
         self.v2.recover(snapshot.data)
         self.compactions.restarted()
         self.watch.restored(self.store)
-        world.members_changed()
+        self.on_members_changed()
         about = {"incoming-leader-snapshot-index": snapshot.index}
-        world.logger("info", "applied snapshot", **about)
+        self.logger("info", "applied snapshot", **about)
         self.versions.leader_changed()
         self.listeners.restored(self.store.reads)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from threading import Lock
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from corum import errors
 from corum.mvcc.counts import OverBudget
@@ -15,7 +15,7 @@ from corum.mvcc.txn import range_options, read, steps_of
 from corum.pb.varints import varint
 from corum.server.headers import Headers
 from corum.server.outbox import Outbox
-from corum.server.ports import Jobs
+from corum.server.ports import Clock, Jobs
 from corum.server.reads.large_answers import big_body, big_stream, big_txn_body, range_chunks
 from corum.server.writes.apply import range_body, range_tail, txn_body
 from corum.telemetry.metrics import Server
@@ -27,14 +27,6 @@ ForCall: TypeAlias = Callable[[int, Any], None]
 """Does something for a call, with its request or with its result."""
 
 
-class World(Protocol):
-    """Workers, and a clock to measure how long ranges take."""
-
-    @property
-    def jobs(self) -> Jobs: ...
-    def clock_ns(self) -> int: ...
-
-
 class Ranges:
     """Answers confirmed reads, through `serve`, `stream` and `read_txn`."""
 
@@ -43,13 +35,14 @@ class Ranges:
         store: Store,
         headers: Headers,
         out: Outbox,
-        world: World,
+        clock: Clock,
+        jobs: Jobs,
         metrics: Server,
     ) -> None:
         self._store = store
         self._headers = headers
         self._out = out
-        self._jobs = world.jobs
+        self._jobs = jobs
         self._later: dict[int, tuple[ForCall, Any]] = {}
         """Calls that wait for a free worker, for a worker's count, or for the end of a large
         deletion. The limit on calls bounds them."""
@@ -57,7 +50,7 @@ class Ranges:
         self._jobs_out = 0
         self._reading = Lock()
         self.ranges_total = 0
-        self._clock = world.clock_ns
+        self._clock = clock.clock_ns
         self._in_workers = 0
         self._durations = metrics.range_duration_seconds.labels("true")
         self._requests = metrics.request_duration_seconds.labels("Range", "true")

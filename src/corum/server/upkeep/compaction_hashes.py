@@ -10,7 +10,8 @@ from typing import Any, Final
 from corum import errors
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.store import Store
-from corum.server.ports import Jobs, Logger
+from corum.server.ports import Jobs
+from corum.telemetry.logger import Logger
 
 KEPT_MAX: Final = 10
 """Compactions whose hash is kept (as etcd)."""

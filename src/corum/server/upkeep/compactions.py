@@ -3,28 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any
 
 from corum.backend.backend import Backend
 from corum.mvcc.compaction import Compaction
 from corum.mvcc.store import Store
 from corum.pb import rpc
 from corum.server.outbox import Outbox
-from corum.server.ports import NodeConfig
+from corum.server.ports import Clock, NodeConfig
 from corum.server.state import NodeState
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.operations import COMPACTION
 from corum.server.writes.proposals import Proposals
+from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Mvcc
 from corum.values import NS_PER_MS, NS_PER_S
-
-
-class World(Protocol):
-    """The process, as far as compactions need it."""
-
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-    def unix_time_ns(self) -> int: ...
-    def clock_ns(self) -> int: ...
 
 
 class Compactions:
@@ -40,7 +33,8 @@ class Compactions:
         commits: Commits,
         proposals: Proposals,
         out: Outbox,
-        world: World,
+        logger: Logger,
+        clock: Clock,
         metrics: Mvcc,
     ) -> None:
         self._state = state
@@ -49,7 +43,8 @@ class Compactions:
         self._commits = commits
         self._proposals = proposals
         self._out = out
-        self._world = world
+        self._logger = logger
+        self._clock = clock
         self._metrics = metrics
         self._policy = config.auto_compaction() if config.auto_compaction else None
         self._rows = config.compaction_rows
@@ -72,7 +67,7 @@ class Compactions:
             return
         revision = policy.due(now_ns, store.revision)
         if revision > store.compacted:
-            self._world.logger("info", "starting auto compaction", revision=revision)
+            self._logger("info", "starting auto compaction", revision=revision)
             request = rpc.CompactionRequest(revision=revision)
             self._proposals.add_own(COMPACTION, request.SerializeToString(), request)
 
@@ -85,18 +80,18 @@ class Compactions:
         if compaction is not self._seen:
             self._seen, self._began_ns = compaction, now_ns
         removed = compaction.removed
-        began_ns = self._world.clock_ns()
+        began_ns = self._clock.clock_ns()
         done = compaction.step(self._rows)
-        paused_ms = (self._world.clock_ns() - began_ns) / NS_PER_MS
+        paused_ms = (self._clock.clock_ns() - began_ns) / NS_PER_MS
         self._metrics.db_compaction_pause_duration_milliseconds.observe(paused_ms)
         self._metrics.db_compaction_keys_total.add(compaction.removed - removed)
         if done:
             revision = compaction.revision
             took_ms = (now_ns - self._began_ns) / NS_PER_MS
             self._metrics.db_compaction_total_duration_milliseconds.observe(took_ms)
-            self._metrics.db_compaction_last.set(self._world.unix_time_ns() / NS_PER_S)
+            self._metrics.db_compaction_last.set(self._clock.unix_time_ns() / NS_PER_S)
             fields = {"compact-revision": revision}
-            self._world.logger("info", "finished scheduled compaction", **fields)
+            self._logger("info", "finished scheduled compaction", **fields)
             self._commits.when_durable(lambda: self.finished(revision))
         self.next_ns = now_ns + self._pause_ns
 

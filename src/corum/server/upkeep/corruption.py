@@ -21,13 +21,14 @@ from corum import errors
 from corum.membership.members import Members
 from corum.mvcc.hashing import HashKv
 from corum.server.cluster.peering import Network
-from corum.server.ports import Logger, NodeConfig
+from corum.server.ports import NodeConfig
 from corum.server.reads.linearizable import Reads
 from corum.server.state import NodeState
 from corum.server.upkeep.alarm_requests import AlarmRequests
 from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.maintenance import Hashing
 from corum.server.upkeep.space import CORRUPT, Alarms
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_MS, value
 
 NOBODY_IN_PARTICULAR: Final = 0

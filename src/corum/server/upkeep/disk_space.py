@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from collections.abc import Callable
 
 from corum.backend.backend import BackendFull
 from corum.server.cluster.leadership import Leadership
@@ -10,15 +10,7 @@ from corum.server.ports import Log
 from corum.server.state import NodeState
 from corum.server.upkeep.alarm_requests import AlarmRequests
 from corum.server.writes.backend_commits import Commits
-
-
-class World(Protocol):
-    """The write-ahead log, and the operator's log."""
-
-    @property
-    def log(self) -> Log: ...
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-    def fatal(self, message: str, error: BaseException) -> None: ...
+from corum.telemetry.logger import Logger
 
 
 class DiskSpace:
@@ -26,40 +18,48 @@ class DiskSpace:
     alarm."""
 
     def __init__(
-        self, state: NodeState, leadership: Leadership, alarms: AlarmRequests, world: World
+        self,
+        state: NodeState,
+        leadership: Leadership,
+        alarms: AlarmRequests,
+        logger: Logger,
+        log: Log,
+        fatal: Callable[[str, BaseException], None],
     ) -> None:
         self._state = state
         self._leadership = leadership
         self._alarms = alarms
-        self._world = world
+        self._logger = logger
+        self._log = log
+        self._fatal = fatal
 
     def tick(self, now_ns: int) -> None:
         """Let the log retry the writes that did not fit."""
-        self._world.log.retry(now_ns)
+        self._log.retry(now_ns)
 
     def look(self, commits: Commits) -> None:
         """Once per turn: has space run out, or is there some again?"""
         state = self._state
-        error = self._world.log.full
+        error = self._log.full
         if (error is not None) != state.log_full:
             state.log_full = error is not None
             if error is not None:
                 text = "no free space for the log: refusing writes"
-                self._world.logger("error", text, error=error)
+                self._logger("error", text, error=error)
             else:
-                self._world.logger("info", "the log has free space again")
+                self._logger("info", "the log has free space again")
             self._leadership.look()
         if state.backend_full and commits.resting:
             state.backend_full = False
-            self._world.logger("info", "the backend has free space again")
+            self._logger("info", "the backend has free space again")
             self._leadership.look()
 
     def commit_failed(self, error: BaseException) -> None:
         """The backend could not be written."""
         if not isinstance(error, BackendFull):
-            self._world.fatal("failed to commit to the backend", error)
+            self._fatal("failed to commit to the backend", error)
             return
-        self._world.logger("error", "failed to commit to the backend", error=str(error))
+        self._logger("error", "failed to commit to the backend", error=str(error))
         if len(self._state.conf_state.voters) > 1:
             # an alarm would stop writes on the other members, whose disks have free space
             self._state.backend_full = True

@@ -3,6 +3,8 @@ work."""
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from corum.mvcc.store import Store
 from corum.mvcc.watch import WatchHub
 from corum.server.cluster.snapshot_install import Installation
@@ -11,12 +13,11 @@ from corum.server.state import NodeState
 from corum.server.upkeep.compactions import Compactions
 from corum.server.upkeep.log_snapshots import Snapshotting
 from corum.server.upkeep.maintenance import DEFRAGMENT_POLL_NS, Defragmentation
-from corum.server.wiring import wired
 from corum.server.writes.apply import Applier
 from corum.server.writes.backend_commits import Commits
 
 
-@wired
+@dataclass(eq=False, repr=False, kw_only=True)
 class Upkeep:
     """Gives each part its slice when it has something to do."""
 

@@ -8,7 +8,7 @@ forgotten. A follower that needs an older one is sent the whole state.
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Final
 
 from corum import v2store
 from corum.raft import MemoryStorage, Snapshot
@@ -17,6 +17,7 @@ from corum.server.drive import Driver
 from corum.server.ports import Jobs, Log, NodeConfig, SnapshotStore
 from corum.server.state import NodeState
 from corum.server.writes.backend_commits import Commits
+from corum.telemetry.logger import Logger
 from corum.values import MIB, NS_PER_S
 
 RETRY_NS: Final = NS_PER_S
@@ -36,18 +37,6 @@ up to `--snapshot-catchup-entries`: while writes go on, a snapshot might never b
 """
 
 
-class World(Network, Protocol):
-    """The process, as far as snapshots need it."""
-
-    @property
-    def jobs(self) -> Jobs: ...
-    @property
-    def log(self) -> Log: ...
-    @property
-    def snapshots(self) -> SnapshotStore: ...
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-
-
 class Snapshotting:
     """One snapshot at a time."""
 
@@ -59,7 +48,11 @@ class Snapshotting:
         v2: v2store.Store,
         commits: Commits,
         driver: Driver,
-        world: World,
+        logger: Logger,
+        jobs: Jobs,
+        log: Log,
+        snapshots: SnapshotStore,
+        network: Network,
         local: int,
     ) -> None:
         """`local`: this member's id."""
@@ -69,7 +62,11 @@ class Snapshotting:
         self._v2 = v2
         self._commits = commits
         self._driver = driver
-        self._world = world
+        self._logger = logger
+        self._jobs = jobs
+        self._log = log
+        self._snapshots = snapshots
+        self._network = network
         self._local = local
         self._busy = False
         self._retry_at_ns = 0
@@ -96,8 +93,8 @@ class Snapshotting:
 
     def step(self) -> None:
         """Once per turn, after entries were applied."""
-        state, world = self._state, self._world
-        if self._unrecorded is not None and world.log.ready:
+        state = self._state
+        if self._unrecorded is not None and self._log.ready:
             self._record(self._unrecorded)
         newest = self._storage.snapshot()
         if newest is not self._newest:
@@ -112,15 +109,15 @@ class Snapshotting:
 
         def save() -> Snapshot:
             snapshot = Snapshot(index, term, conf_state, captured.encode())
-            world.snapshots.save(snapshot)
+            self._snapshots.save(snapshot)
             return snapshot
 
         fields = {"local-member-id": f"{self._local:x}", "local-member-applied-index": index}
-        world.logger("info", "triggering snapshot", **fields)
-        self._commits.when_durable(lambda: world.jobs.start(save, self._saved))
+        self._logger("info", "triggering snapshot", **fields)
+        self._commits.when_durable(lambda: self._jobs.start(save, self._saved))
 
     def _saved(self, snapshot: object) -> None:
-        logger = self._world.logger
+        logger = self._logger
         if not isinstance(snapshot, Snapshot):
             self._busy = False
             self._retry_at_ns = self._state.now_ns + RETRY_NS
@@ -138,7 +135,7 @@ class Snapshotting:
             self._busy = False  # a snapshot from the leader has replaced it
             return
         self._driver.flush_state()
-        self._world.snapshots.record(snapshot, lambda: self._recorded(snapshot))
+        self._snapshots.record(snapshot, lambda: self._recorded(snapshot))
 
     def _recorded(self, snapshot: Snapshot) -> None:
         storage = self._storage
@@ -150,7 +147,7 @@ class Snapshotting:
         if keep_from > storage.first_index() and not self.being_sent:
             storage.compact(keep_from)
             fields = {"compact-index": keep_from}
-            self._world.logger("info", "compacted Raft logs", **fields)
+            self._logger("info", "compacted Raft logs", **fields)
 
     def _keep_from(self, index: int) -> int:
         """Return the last entry that can be dropped; `index` is the snapshot's."""
@@ -158,6 +155,6 @@ class Snapshotting:
         followed = [
             progress.match
             for member, progress in self._driver.raft.status().progress.items()
-            if self._world.peers.active_since(member)
+            if self._network.peers.active_since(member)
         ]
         return max(index - self._config.snapshot_catchup_entries, min([light, *followed]))

@@ -6,23 +6,17 @@ Thresholds are etcd's.
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from collections.abc import Callable
+from typing import Final
 
+from corum.server.ports import Clock
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_MS, NS_PER_S
 
 JUMP_NS: Final = NS_PER_S
 """Between two looks at the wall clock; slewing (NTP) moves it by less."""
 LEADERLESS_ELECTIONS: Final = 3
 """Election timeouts without a leader after which streams that require one end."""
-
-
-class World(Protocol):
-    """The process, as far as slowness is measured and reported."""
-
-    def clock_ns(self) -> int: ...
-    def unix_time_ns(self) -> int: ...
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-    def leaderless(self) -> None: ...
 
 
 class Slowness:
@@ -32,7 +26,9 @@ class Slowness:
         self,
         tick_ns: int,
         election_ns: int,
-        world: World,
+        logger: Logger,
+        clock: Clock,
+        on_leaderless: Callable[[], None],
         *,
         apply_ns: int = 100 * NS_PER_MS,
         request_ns: int = 300 * NS_PER_MS,
@@ -42,7 +38,9 @@ class Slowness:
         self._request_ns = request_ns
         self._tick_ns = tick_ns
         self._patience_ns = LEADERLESS_ELECTIONS * election_ns
-        self._world = world
+        self._logger = logger
+        self._clock = clock
+        self._on_leaderless = on_leaderless
         self._leaderless_at_ns = 0
         """When to report the missing leader; 0 if there is one or it was reported."""
         self._wall_offset_ns = 0
@@ -59,15 +57,15 @@ class Slowness:
 
     def tick(self, now_ns: int) -> None:
         """Compare the clocks, and tell when there has been no leader for long."""
-        turn_ns = self._world.clock_ns() - now_ns  # time since the turn began
-        offset_ns = self._world.unix_time_ns() - turn_ns - now_ns
+        turn_ns = self._clock.clock_ns() - now_ns  # time since the turn began
+        offset_ns = self._clock.unix_time_ns() - turn_ns - now_ns
         jump_ns = offset_ns - self._wall_offset_ns
         if abs(jump_ns) >= JUMP_NS and self._wall_offset_ns:
-            self._world.logger("warn", "the wall clock jumped", by=f"{jump_ns / NS_PER_S:g}s")
+            self._logger("warn", "the wall clock jumped", by=f"{jump_ns / NS_PER_S:g}s")
         self._wall_offset_ns = offset_ns
         if 0 < self._leaderless_at_ns <= now_ns:
             self._leaderless_at_ns = 0
-            self._world.leaderless()
+            self._on_leaderless()
 
     def heartbeat(self, late_ns: int) -> None:
         """Record how late a leader's heartbeat was; one interval is tolerated."""
@@ -77,7 +75,7 @@ class Slowness:
         fields: dict[str, object] = {"heartbeat-interval": _ms(self._tick_ns)}
         fields["expected-duration"] = _ms(2 * self._tick_ns)
         fields["exceeded-duration"] = _ms(late_ns - self._tick_ns)
-        self._world.logger(
+        self._logger(
             "warn",
             "leader failed to send out heartbeat on time; took too long, "
             "leader is overloaded likely from slow disk",
@@ -89,10 +87,10 @@ class Slowness:
         if took_ns > self._apply_ns:
             self.slow_applies_total += 1
             fields = {"took": _ms(took_ns), "expected-duration": _ms(self._apply_ns)}
-            self._world.logger("warn", "apply request took too long", **fields, entries=entries)
+            self._logger("warn", "apply request took too long", **fields, entries=entries)
         if waited_ns > self._request_ns:
             fields = {"time spent": _ms(waited_ns), "expected-duration": _ms(self._request_ns)}
-            self._world.logger("warn", "request stats", **fields, **{"request count": entries})
+            self._logger("warn", "request stats", **fields, **{"request count": entries})
 
 
 def _ms(ns: int) -> str:

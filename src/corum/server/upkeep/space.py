@@ -16,8 +16,8 @@ from corum.mvcc import txn
 from corum.mvcc.guarded import GuardedPut
 from corum.mvcc.txn import Plan, Step
 from corum.pb.varints import varint
-from corum.server.ports import Logger
 from corum.server.writes import operations as op
+from corum.telemetry.logger import Logger
 from corum.values import GIB
 
 QUOTA_DEFAULT: Final = 2 * GIB

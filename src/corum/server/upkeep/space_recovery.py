@@ -6,14 +6,15 @@ members agree at which entry writes are refused and admitted, whatever their dat
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Final
 
 from corum.backend.backend import Backend
-from corum.server.cluster.peering import Peering
+from corum.server.cluster.peering import Network
 from corum.server.state import NodeState
 from corum.server.upkeep.alarm_requests import AlarmRequests
 from corum.server.upkeep.space import NOSPACE, Alarms, Space
 from corum.server.writes.backend_commits import Commits
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 WARNINGS: Final = (90, 80)
@@ -27,14 +28,6 @@ PAUSE_NS: Final = 3 * NS_PER_S
 (compact, defrag, disarm) finds it still on."""
 
 
-class World(Protocol):
-    """The other members, and the log."""
-
-    @property
-    def peers(self) -> Peering: ...
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-
-
 class SpaceRecovery:
     """Looks at the quota ten times a second."""
 
@@ -46,7 +39,8 @@ class SpaceRecovery:
         alarms: Alarms,
         requests: AlarmRequests,
         commits: Commits,
-        world: World,
+        logger: Logger,
+        network: Network,
         *,
         local: int,
         enabled: bool,
@@ -59,7 +53,8 @@ class SpaceRecovery:
         self._alarms = alarms
         self._requests = requests
         self._commits = commits
-        self._world = world
+        self._logger = logger
+        self._network = network
         self._local = local
         self._enabled = enabled
         self._warned = 0
@@ -78,13 +73,13 @@ class SpaceRecovery:
             self._next_ns = now_ns + PAUSE_NS
         elif self._enabled and now_ns >= self._next_ns and self._may_end():
             self._next_ns = now_ns + PAUSE_NS
-            self._world.logger("info", "there is space again: ending the alarm NOSPACE")
+            self._logger("info", "there is space again: ending the alarm NOSPACE")
             self._requests.end_no_space()
 
     def _warn(self, percent: int) -> None:
         level = next((level for level in WARNINGS if percent >= level), 0)
         if level > self._warned:
-            self._world.logger(
+            self._logger(
                 "warn",
                 f"the database uses {level} % of its quota",
                 **{"used-bytes": self._space.used_bytes, "quota-bytes": self._space.quota_bytes},
@@ -104,5 +99,5 @@ class SpaceRecovery:
             and state.leader != 0
             and not (state.log_full or state.backend_full or state.stopping)
             and self._commits.resting
-            and self._world.peers.runs_corum_only()
+            and self._network.peers.runs_corum_only()
         )

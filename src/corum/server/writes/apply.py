@@ -38,7 +38,7 @@ from corum.pb.wire import BYTES, bytes_field, tag
 from corum.server.headers import Headers, revision_only
 from corum.server.outbox import Outbox
 from corum.server.reads.key_waiters import Ear, Listeners
-from corum.server.state import Clock
+from corum.server.state import TurnClock
 from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.space import Alarms, alarm_bytes
 from corum.server.writes import operations as op
@@ -83,7 +83,7 @@ class Applier:
 
     def __init__(
         self,
-        clock: Clock,
+        clock: TurnClock,
         store: Store,
         lessor: Lessor,
         backend: Backend,

@@ -3,27 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
 
 from corum.backend import BackendError
 from corum.raft import Entry, EntryType
-from corum.server.auth import Auth
+from corum.server.auth.authenticator import Auth
 from corum.server.cluster.reconfiguration import Reconfiguration
 from corum.server.outbox import Outbox
-from corum.server.ports import Logger
 from corum.server.state import NodeState
 from corum.server.upkeep.slowness import Slowness
 from corum.server.upkeep.space import PUT_COST, Space
 from corum.server.v2 import V2
-from corum.server.wiring import wired
 from corum.server.writes.apply import Applier, Deferred
 from corum.server.writes.durations import ApplyDurations
 from corum.server.writes.entries import decode
 from corum.server.writes.proposals import Proposals, Waiter, nobody_waits
 from corum.server.writes.skipped_entries import SkippedEntries, failure_fields
+from corum.telemetry.logger import Logger
 
 
-@wired
+@dataclass(eq=False, repr=False, kw_only=True)
 class CommittedEntries:
     """Applies entries."""
 

@@ -8,7 +8,7 @@ from corum import errors
 from corum.mvcc.guarded import GuardedPut
 from corum.mvcc.txn import Plan
 from corum.server.admission import Admission
-from corum.server.auth import Auth
+from corum.server.auth.authenticator import Auth
 from corum.server.callers import Meta
 from corum.server.upkeep.space import PUT_COST, Alarms, Space
 from corum.server.writes.operations import DELETE_RANGE, PUT, TXN

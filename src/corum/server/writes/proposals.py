@@ -20,7 +20,7 @@ from corum.pb.varints import varint
 from corum.pb.wire import BYTES, tag
 from corum.raft import Entry, EntryType, Message
 from corum.server.outbox import Call
-from corum.server.state import Clock
+from corum.server.state import TurnClock
 from corum.server.writes.request_ids import ID_AT, RequestIds
 from corum.values import MIB, NS_PER_S
 
@@ -83,7 +83,7 @@ class Proposals:
 
     def __init__(
         self,
-        clock: Clock,
+        clock: TurnClock,
         ids: RequestIds,
         request_bytes_max: int,
         timeout_ns: int,

@@ -55,7 +55,15 @@ class MangledPeers(Peers):
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         wire = machine.wire
-        super().__init__(machine.node, wire, machine, wire.connect, machine.urls, machine.databases)
+        super().__init__(
+            machine.node,
+            wire,
+            machine.logger,
+            machine.removed,
+            wire.connect,
+            machine.urls,
+            machine.databases,
+        )
 
     def received(self, messages: list[Message]) -> None:
         """Messages of another member."""

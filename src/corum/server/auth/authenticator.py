@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import sha256
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from corum import errors
 from corum.auth import (
@@ -33,15 +33,16 @@ from corum.lease import Lessor
 from corum.pb import raft_internal
 from corum.pb.wire import bytes_field, bytes_of, int_field
 from corum.raft import Entry
-from corum.server.authorizer import Authorizer, OpenAuthorizer
+from corum.server.auth.authorizer import Authorizer, OpenAuthorizer
+from corum.server.auth.logins import LoginAttempt, Logins
 from corum.server.callers import AUTHORIZATION, PEER, TOKEN, Meta
-from corum.server.logins import Logins, Visitor
 from corum.server.outbox import Outbox
-from corum.server.ports import Jobs, NodeConfig, Tokens
+from corum.server.ports import Clock, Jobs, NodeConfig, Tokens
 from corum.server.reads.linearizable import Reads
 from corum.server.state import NodeState
 from corum.server.writes import operations as op
 from corum.server.writes.proposals import Proposals
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 if TYPE_CHECKING:
@@ -90,17 +91,6 @@ class NotCaughtUp(EarlyToken):
         super().__init__(NEVER)
 
 
-class World(Protocol):
-    """The process, as far as authentication needs it."""
-
-    @property
-    def jobs(self) -> Jobs: ...
-    @property
-    def secrets(self) -> Random: ...
-    def unix_time_ns(self) -> int: ...
-    def logger(self, level: str, message: str, **fields: object) -> None: ...
-
-
 class Auth:
     """The node's users, roles and tokens."""
 
@@ -115,7 +105,10 @@ class Auth:
         proposals: Proposals,
         reads: Reads,
         out: Outbox,
-        world: World,
+        logger: Logger,
+        clock: Clock,
+        jobs: Jobs,
+        secrets: Random,
         cluster: int,
     ) -> None:
         """`tokens`: those of `store`; `header()`: the header of an answer; `cluster`: its id."""
@@ -127,7 +120,8 @@ class Auth:
         self._proposals = proposals
         self._reads = reads
         self._out = out
-        self._world = world
+        self._clock = clock
+        self._secrets = secrets
         self._cluster = cluster
         self._open = OpenAuthorizer()
         self._closed = Authorizer(store, lessor, self.identify, out.refuse)
@@ -135,7 +129,7 @@ class Auth:
         """Decides what a caller may do. Replaced when authentication is turned on or off."""
         cost = config.bcrypt_cost
         self._cost = cost if COST_MIN <= cost <= COST_MAX else COST_DEFAULT
-        self.logins = Logins(state, world.jobs, world.logger)
+        self.logins = Logins(state, jobs, logger)
         self.refuse_login: Callable[[int, errors.EtcdError], None] = out.refuse
         """Ends an Authenticate call; the router counts it."""
         self.followers: list[Callable[[bool], None]] = []
@@ -204,7 +198,7 @@ class Auth:
             return self._certified(meta[PEER])
         tokens = self.tokens
         if isinstance(tokens, JwtTokens):
-            who = tokens.identify(token, self._world.unix_time_ns() // NS_PER_S)
+            who = tokens.identify(token, self._clock.unix_time_ns() // NS_PER_S)
             if who is not None and who.revision > self.store.revision:
                 self._of_another_history(token)
         else:
@@ -303,7 +297,7 @@ class Auth:
             else:
                 self._guarded(call, lambda: then(pack_hash(result)), self._out.refuse)
 
-        self.logins.start(Visitor(), HashPassword(password, self._cost).run, hashed)
+        self.logins.start(LoginAttempt(), HashPassword(password, self._cost).run, hashed)
 
     def authenticate(self, call: int, request: Any, address: str) -> None:
         """Answer an AuthenticateRequest: check the password, then have a token assigned by all.
@@ -316,7 +310,7 @@ class Auth:
             if not matches:
                 raise errors.AUTH_FAILED()
             is_simple = isinstance(self.tokens, SimpleTokens)
-            prefix = draw_prefix(self._world.secrets) if is_simple else ""
+            prefix = draw_prefix(self._secrets) if is_simple else ""
             internal = raft_internal.InternalAuthenticateRequest(
                 name=request.name, simple_token=prefix
             )
@@ -332,7 +326,7 @@ class Auth:
                 )
 
         self.logins.start(
-            Visitor(request.name, address),
+            LoginAttempt(request.name, address),
             job.run,
             lambda result: self._guarded(call, lambda: checked(result), self.refuse_login),
         )
@@ -393,7 +387,7 @@ class Auth:
         self.store.may_have_token(request.name)
         tokens = self.tokens
         if isinstance(tokens, JwtTokens):
-            now_s = self._world.unix_time_ns() // NS_PER_S
+            now_s = self._clock.unix_time_ns() // NS_PER_S
             token = tokens.assign(request.name, self.store.revision, now_s)
         else:
             token = tokens.assign(

@@ -14,8 +14,9 @@ from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from corum import errors
-from corum.server.ports import Jobs, Logger
-from corum.server.state import Clock
+from corum.server.ports import Jobs
+from corum.server.state import TurnClock
+from corum.telemetry.logger import Logger
 from corum.values import NS_PER_MS, NS_PER_S, value
 
 if TYPE_CHECKING:
@@ -40,7 +41,7 @@ Done: TypeAlias = Callable[[Any], None]
 
 
 @value
-class Visitor:
+class LoginAttempt:
     """A client that logs in: the name that it gives, and its IP address."""
 
     user: str = ""
@@ -50,26 +51,26 @@ class Visitor:
 class Logins:
     """See the module's docstring. Owned by the loop."""
 
-    def __init__(self, clock: Clock, jobs: Jobs, logger: Logger) -> None:
+    def __init__(self, clock: TurnClock, jobs: Jobs, logger: Logger) -> None:
         self._clock = clock
         self._jobs = jobs
         self._tell = logger
-        self._queue: list[tuple[int, int, int, Callable[[], object], Visitor, Done]] = []
+        self._queue: list[tuple[int, int, int, Callable[[], object], LoginAttempt, Done]] = []
         """(jobs of this visitor before it, of this address, number, ...)."""
         self._number = 0
         self._running = 0
-        self._open: dict[Visitor, int] = {}
+        self._open: dict[LoginAttempt, int] = {}
         """Jobs and late answers, of visitors and (without a user) of addresses."""
-        self._failures: dict[Visitor, tuple[int, int]] = {}
+        self._failures: dict[LoginAttempt, tuple[int, int]] = {}
         """(how many, when the last one was), likewise."""
-        self._late: list[tuple[int, int, Visitor, Done, object]] = []
+        self._late: list[tuple[int, int, LoginAttempt, Done, object]] = []
         self._lines_since_ns = 0
         self._lines = self._unsaid = 0
         self.failed_total = 0
 
-    def start(self, who: Visitor, run: Callable[[], object], done: Done) -> None:
+    def start(self, who: LoginAttempt, run: Callable[[], object], done: Done) -> None:
         """`done(run())`; an empty result is a wrong password. Raises TOO_MANY_REQUESTS."""
-        everybody = Visitor("", who.address)
+        everybody = LoginAttempt("", who.address)
         mine, all_here = self._open.get(who, 0), self._open.get(everybody, 0)
         is_suspect = self._failed(everybody) > FREE_OF_ADDRESS
         if self._open.get(ANYBODY, 0) >= CHECKS_MAX or (is_suspect and all_here >= SUSPECT_MAX):
@@ -86,7 +87,7 @@ class Logins:
             self._running += 1
             self._jobs.start_login(run, self._ended(who, done))
 
-    def _ended(self, who: Visitor, done: Done) -> Done:
+    def _ended(self, who: LoginAttempt, done: Done) -> Done:
         def ended(result: object) -> None:
             self._running -= 1
             self._next()
@@ -104,8 +105,8 @@ class Logins:
 
         return ended
 
-    def _answer(self, who: Visitor, done: Done, result: object) -> None:
-        for one in {who, Visitor("", who.address), ANYBODY}:
+    def _answer(self, who: LoginAttempt, done: Done, result: object) -> None:
+        for one in {who, LoginAttempt("", who.address), ANYBODY}:
             left = self._open[one] - 1
             if left:
                 self._open[one] = left
@@ -124,17 +125,17 @@ class Logins:
 
     # ---- failures
 
-    def _failed(self, who: Visitor) -> int:
+    def _failed(self, who: LoginAttempt) -> int:
         """How often lately."""
         count, last_ns = self._failures.get(who, (0, 0))
         return count if self._clock.now_ns - last_ns < FORGET_NS else 0
 
-    def _fail(self, who: Visitor) -> int:
+    def _fail(self, who: LoginAttempt) -> int:
         """Note a failure; for how long its answer waits."""
         now_ns, failures = self._clock.now_ns, self._failures
         self.failed_total += 1
         excess = 0
-        for one, free in ((who, FREE_OF_USER), (Visitor("", who.address), FREE_OF_ADDRESS)):
+        for one, free in ((who, FREE_OF_USER), (LoginAttempt("", who.address), FREE_OF_ADDRESS)):
             count = self._failed(one) + 1
             failures.pop(one, None)  # reinsert it, so that the latest failure is forgotten last
             failures[one] = (count, now_ns)
@@ -144,7 +145,7 @@ class Logins:
         self._log(who)
         return min(DELAY_NS << min(excess - 1, 8), DELAY_MAX_NS) if excess > 0 else 0
 
-    def _log(self, who: Visitor) -> None:
+    def _log(self, who: LoginAttempt) -> None:
         now_ns = self._clock.now_ns
         if now_ns >= self._lines_since_ns + LINES_NS:
             self._lines_since_ns, self._lines = now_ns, 0
@@ -159,7 +160,7 @@ class Logins:
         self._tell("warn", message, **fields)
 
 
-ANYBODY: Final = Visitor("", "*")
+ANYBODY: Final = LoginAttempt("", "*")
 
 
 def address_of(peer: Peer | None) -> str:

@@ -12,7 +12,7 @@ from corum.auth import NOBODY, READ, WRITE, AuthStore, Identity, Permission
 from corum.backend.memory_backend import MemoryBackend
 from corum.lease import Lessor
 from corum.pb import raft_internal, rpc
-from corum.server.authorizer import Authorizer, mark, own_mark
+from corum.server.auth.authorizer import Authorizer, mark, own_mark
 from corum.server.writes import operations as op
 from corum.values import LeaseId
 from support.talk import delete, get, nested, put

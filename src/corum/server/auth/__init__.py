@@ -1,0 +1,1 @@
+"""Who calls (`authenticator`, `logins`) and what they may do (`authorizer`)."""
