@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from corum.raft.messages import ConfState, Entry, HardState, Snapshot
+from corum.system import try_lock
 from corum.wal import (
     SEGMENT_BYTES,
     SnapshotFiles,
@@ -28,7 +29,6 @@ from corum.wal import (
     valid_snapshots,
 )
 from corum.wal.codec import encode_hard_state
-from corum.wal.locks import try_lock
 
 from .helpers import METADATA, entries, names, perform, read, save
 

@@ -21,6 +21,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Final, NamedTuple
 
+from corum import system
 from corum.backend.bbolt_format import (
     BRANCH,
     BRANCH_ELEMENT,
@@ -309,4 +310,4 @@ def _write(path: Path, chunks: Iterable[bytes]) -> None:
         for chunk in chunks:
             file.write(chunk)
         file.flush()
-        os.fsync(fd)
+        system.sync(fd)

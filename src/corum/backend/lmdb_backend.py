@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
+from corum import system
 from corum.backend import paced_files, schema
 from corum.backend.backend import (
     Backend,
@@ -384,7 +385,7 @@ class LmdbBackend(LayeredBackend):
     def _sync_directory(self) -> None:
         directory = os.open(self.path.parent, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            os.fsync(directory)
+            system.sync(directory)
         except OSError as error:
             error.filename = os.fspath(self.path.parent)
             raise

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import lmdb
 
+from corum import system
 from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, BackendError, Row
 
@@ -68,7 +69,7 @@ class LmdbFile:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:
             self._env.copyfd(fd, compact=True)
-            os.fsync(fd)
+            system.sync(fd)
         except lmdb.Error as error:
             raise BackendError(f"{path}: {error}") from error
         finally:

@@ -10,6 +10,7 @@ import os
 from collections.abc import Callable
 from typing import Final
 
+from corum import system
 from corum.values import MIB
 
 SYNC_BYTES: Final = 4 * MIB
@@ -35,7 +36,7 @@ def write_synced(fd: int, produce: Callable[[int], None]) -> None:
             while data := pipe.read(SYNC_BYTES):
                 file.write(data)
                 file.flush()
-                os.fsync(fd)
+                system.sync(fd)
     produced.result()
 
 
@@ -45,4 +46,4 @@ def free(fd: int) -> None:
     if found.st_nlink == 0:
         for size in range(found.st_size - FREE_BYTES, 0, -FREE_BYTES):
             os.ftruncate(fd, size)
-            os.fsync(fd)
+            system.sync(fd)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import json
+import select
 import signal
+import socket
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -149,14 +151,20 @@ def register(name: str, host: str, keep: bool, lease_ttl: int, path: str, **opti
 def _signals() -> Generator[Callable[[float], bool]]:
     """Yield a function that waits for a number of seconds, and returns true if a signal came.
 
-    The signals are blocked in all threads, so that none interrupts a call.
+    The handlers only record the signal, so that none interrupts a call.
     """
-    ends = {signal.SIGINT, signal.SIGTERM}
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, ends)
-    try:
-        yield lambda pause_s: signal.sigtimedwait(ends, pause_s) is not None
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+    reader, writer = socket.socketpair()
+    writer.setblocking(False)
+    ends = (signal.SIGINT, signal.SIGTERM)
+    wakeup_fd = signal.set_wakeup_fd(writer.fileno())
+    handlers = {number: signal.signal(number, lambda *_: None) for number in ends}
+    with reader, writer:
+        try:
+            yield lambda pause_s: bool(select.select([reader], [], [], pause_s)[0])
+        finally:
+            signal.set_wakeup_fd(wakeup_fd)
+            for number, handler in handlers.items():
+                signal.signal(number, handler)
 
 
 @dns.command()

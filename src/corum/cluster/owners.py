@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import struct
 from collections.abc import Iterable
 from typing import Final
 
-TABLE: Final = "/proc/net/tcp"
+from corum import system
+
+TABLE: Final = "net/tcp"
 Address = tuple[str, int]
 GONE: Final = 0
 """The socket is closed already, so its process is unknown."""
@@ -16,7 +17,7 @@ GONE: Final = 0
 
 def can_tell() -> bool:
     """Whether `owner` works on this system."""
-    return os.path.exists(TABLE)
+    return bool(system.read_proc(TABLE))
 
 
 def owner(near: Address, far: Address, pids: Iterable[int]) -> int | None:
@@ -27,23 +28,16 @@ def owner(near: Address, far: Address, pids: Iterable[int]) -> int | None:
     inode = _inode(near, far)
     if inode is None:
         return None
-    wanted = f"socket:[{inode}]"
-    found = next((pid for pid in pids if inode and _holds(pid, wanted)), None)
+    found = next((pid for pid in pids if inode and system.holds_socket(pid, inode)), None)
     return found or (None if _inode(near, far) == inode != 0 else GONE)
 
 
 def _inode(near: Address, far: Address) -> int | None:
     """0 for a closed one, None without a table."""
     ends = [_as_the_kernel_writes(near), _as_the_kernel_writes(far)]
-    try:
-        with open(TABLE, encoding="ascii") as table:
-            for line in table:
-                words = line.split()
-                if words[1:3] == ends:
-                    return int(words[9])
-    except OSError:
-        return None
-    return 0
+    table = system.read_proc(TABLE)
+    rows = (line.split() for line in table.splitlines() if ends[0] in line)
+    return next((int(row[9]) for row in rows if row[1:3] == ends), 0) if table else None
 
 
 def _as_the_kernel_writes(address: Address) -> str:
@@ -51,17 +45,3 @@ def _as_the_kernel_writes(address: Address) -> str:
     host, port = address
     (number,) = struct.unpack("=I", socket.inet_aton(host))
     return f"{number:08X}:{port:04X}"
-
-
-def _holds(pid: int, wanted: str) -> bool:
-    folder = f"/proc/{pid}/fd"
-    try:
-        for fd in os.listdir(folder):
-            try:
-                if os.readlink(f"{folder}/{fd}") == wanted:
-                    return True
-            except OSError:
-                continue  # closed meanwhile
-    except OSError:
-        pass  # the process is gone
-    return False

@@ -11,8 +11,9 @@ import resource
 from typing import Final
 
 from corum._transport import Transport
+from corum.system import open_fds
 from corum.telemetry.logger import Logger
-from corum.telemetry.process_metrics import fd_limit, open_fds
+from corum.telemetry.process_metrics import fd_limit
 from corum.values import NS_PER_S
 
 RESERVED: Final = 150

@@ -7,9 +7,9 @@ live, are another cluster from then on.
 
 from __future__ import annotations
 
-import os
 from dataclasses import replace
 
+from corum import system
 from corum.membership.members import Member
 from corum.pb import etcdserver, raftpb
 from corum.raft import Entry, EntryType, HardState, Snapshot
@@ -49,7 +49,7 @@ def go_on_alone(wal: Wal, snapshot: Snapshot | None, consistent_index: int) -> N
     assert write is not None
     with naming(wal.path):
         write_all(write.fd, write.data)
-        os.fsync(write.fd)
+        system.sync(write.fd)
     wal.replay = replace(found, hard_state=state, entries=[*kept, *added])
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Final, Protocol, TypeAlias
+
+from corum import system
 
 WORKERS: Final = 3
 """One for commits, which must never wait behind a big read; two for everything else."""
@@ -66,8 +67,7 @@ class Jobs:
         self._logins.put((run, done))
 
     def _check(self) -> None:
-        with suppress(OSError):
-            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), LOGIN_NICENESS)
+        system.lower_thread_priority(LOGIN_NICENESS)
         self._work(self._logins)
 
     def _work(self, queue: Queue) -> None:

@@ -24,6 +24,7 @@ from corum.daemon.from_flags import settings_of
 from corum.daemon.initial_members import of_flags
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import BootstrapError, ClusterFull, WasRemoved
+from corum.system import lock_memory, usable_cpus
 from corum.telemetry import logs
 from corum.wal import DataDir
 from corum.wal.datadir import Contents
@@ -36,7 +37,6 @@ _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 def _lock_memory() -> None:
     """Lock the process's memory; raises BootstrapError with a remedy."""
-    from corum.daemon.memory_lock import lock_memory
 
     try:
         lock_memory()
@@ -224,7 +224,7 @@ class Daemon:
     def _announce(self, settings: Settings) -> None:
         node = settings.node
         cpus = os.cpu_count() or 1
-        usable = len(os.sched_getaffinity(0))
+        usable = usable_cpus()
         system, machine = versions.os_arch()
         fresh = not has_run(settings)
         _log.info(
@@ -292,7 +292,7 @@ def notify(state: str) -> None:
         return
     _log.info("notifying init daemon")
     address = "\0" + path[1:] if path.startswith("@") else path
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sock:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         try:
             sock.connect(address)
             sock.sendall(state.encode())

@@ -20,6 +20,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from corum import system
 from corum.backend import schema
 from corum.backend.bbolt import HEAD_BYTES, Arrival, Filling, commit, spans_of
 from corum.backend.copying import MARK, Copy
@@ -162,7 +163,7 @@ class Arriving:
         """All of the file is on the disk. Raises OSError."""
         self._file.write(self._head or b"")
         self._file.flush()
-        os.fsync(self._file.fileno())
+        system.sync(self._file.fileno())
         self._file.close()
 
     def finish(self, index: int, term: int, path: Path) -> None:

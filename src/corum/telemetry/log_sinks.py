@@ -147,7 +147,7 @@ class Journal(Sink):
     """systemd's journal by its native protocol; lines go to stderr where there is none."""
 
     def __init__(self) -> None:
-        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._socket.setblocking(False)
 
     def write(self, line: bytes, level: str) -> None:

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import os
 import resource
-import threading
 from collections.abc import Iterable
 from itertools import pairwise
 from typing import Final
 
+from corum.system import open_fds, read_proc, thread_count
 from corum.telemetry.prometheus import go_float, header
 from corum.versions import go_version
 
@@ -34,7 +34,7 @@ _Sample = tuple[str, str, str, float]
 
 def _go() -> list[_Sample]:
     resident = float(_memory_pages()[1] * _PAGE_BYTES)
-    threads = len(_listing("/proc/self/task")) or threading.active_count()
+    threads = thread_count()
     said = "Resident memory (stand-in)."
     return [
         ("go_goroutines", "gauge", "Threads (stand-in).", float(threads)),
@@ -82,40 +82,15 @@ def fd_limit() -> int:
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
-def open_fds() -> int:
-    """Open file descriptors of this process; 0 where the system does not tell."""
-    folder = "/proc/self/fd"
-    try:
-        count = os.stat(folder).st_size  # Linux 6.2 and later
-    except OSError:
-        return 0
-    return count or len(_listing(folder))
-
-
-def _listing(folder: str) -> list[str]:
-    try:
-        return os.listdir(folder)
-    except OSError:
-        return []
-
-
-def _read(path: str) -> str:
-    try:
-        with open(path, encoding="ascii", errors="replace") as file:
-            return file.read()
-    except OSError:
-        return ""
-
-
 def _memory_pages() -> tuple[int, int]:
     """(virtual, resident)."""
-    words = _read("/proc/self/statm").split()
+    words = read_proc("self/statm").split()
     return (int(words[0]), int(words[1])) if len(words) > 1 else (0, 0)
 
 
 def _start_time_s() -> float:
-    after_name = _read("/proc/self/stat").rpartition(")")[2].split()
-    boot = [line for line in _read("/proc/stat").splitlines() if line.startswith("btime ")]
+    after_name = read_proc("self/stat").rpartition(")")[2].split()
+    boot = [line for line in read_proc("stat").splitlines() if line.startswith("btime ")]
     if len(after_name) < 20 or not boot:
         return 0.0
     return int(boot[0].split()[1]) + int(after_name[19]) / _TICKS_PER_S
@@ -123,7 +98,7 @@ def _start_time_s() -> float:
 
 def _network_octets() -> tuple[float, float]:
     """(received, sent) in this network namespace, as Go's client reports it."""
-    rows = [row.split() for row in _read("/proc/self/net/netstat").splitlines()]
+    rows = [row.split() for row in read_proc("self/net/netstat").splitlines()]
     for names, values in pairwise(rows):
         if names[:1] == ["IpExt:"] and "InOctets" in names and values[:1] == ["IpExt:"]:
             found = dict(zip(names, values, strict=False))

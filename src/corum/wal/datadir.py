@@ -13,8 +13,8 @@ from enum import Enum
 from pathlib import Path
 from typing import Final
 
+from corum.system import try_lock
 from corum.wal.errors import DataDirLocked
-from corum.wal.locks import try_lock
 from corum.wal.snapshot_files import sync_directory
 
 DIRECTORY_MODE: Final = 0o700

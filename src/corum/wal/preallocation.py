@@ -8,12 +8,12 @@ reserved at once and zeroed a few MiB ahead of the log, in slices, by a worker.
 
 from __future__ import annotations
 
-import errno
 import os
 from pathlib import Path
 from threading import Lock
 from typing import Final
 
+from corum.system import sync_data
 from corum.values import KIB, MIB
 
 FIRST_BYTES: Final = 256 * KIB
@@ -26,21 +26,6 @@ SLICE_BYTES: Final = 256 * KIB
 """Bytes written and synced at a time, which a sync of the log may have to wait for."""
 
 _ZEROS: Final = bytes(SLICE_BYTES)
-
-sync_data = os.fdatasync if hasattr(os, "fdatasync") else os.fsync  # macOS has only the latter
-
-
-def reserve(fd: int, size: int) -> None:
-    """Make the file `size` bytes long, reserved where the file system can. Raises OSError."""
-    if hasattr(os, "posix_fallocate"):
-        try:
-            os.posix_fallocate(fd, 0, size)
-            return
-        except OSError as error:
-            if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS):
-                raise
-    if os.fstat(fd).st_size < size:
-        os.ftruncate(fd, size)
 
 
 class ZeroAhead:

@@ -11,6 +11,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from corum import system
 from corum.raft.messages import Entry, HardState, Snapshot
 from corum.values import value
 from corum.wal import records
@@ -267,7 +268,7 @@ def repair(directory: Path) -> Path | None:
         shutil.copyfile(last.path, broken)
         os.chmod(broken, 0o600)
         os.ftruncate(fd, fault.offset)
-        os.fsync(fd)
+        system.sync(fd)
         return broken
     finally:
         os.close(fd)

@@ -27,12 +27,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from corum import system
 from corum.raft.messages import Entry, HardState
+from corum.system import reserve
 from corum.wal import records
 from corum.wal.codec import WalSnapshot, encode_hard_state, encode_wal_snapshot
 from corum.wal.errors import naming
 from corum.wal.locks import lock_file
-from corum.wal.preallocation import FIRST_BYTES, ZeroAhead, reserve
+from corum.wal.preallocation import FIRST_BYTES, ZeroAhead
 from corum.wal.replay import Replay, SegmentName, replay, segment_path, segments_from
 from corum.wal.snapshot_files import sync_directory
 
@@ -342,7 +344,7 @@ class Cut:
         try:
             # Release the reserved space only now: on a full disk, the old segment still needs it.
             os.ftruncate(self._old_fd, self._old_bytes)
-            self._sync(lambda: os.fsync(self._old_fd))
+            self._sync(lambda: system.sync(self._old_fd))
             self.ended_old = True
             os.rename(building, self.segment.path)
             # The new segment's name may be on the disk despite the error, and it ends the old
@@ -374,7 +376,7 @@ def _begin_segment(path: Path, header: bytes, segment_bytes: int) -> int:
             reserve(fd, segment_bytes)
             write_all(fd, header.ljust(min(FIRST_BYTES, segment_bytes), b"\0"))
             os.lseek(fd, len(header), os.SEEK_SET)
-            os.fsync(fd)
+            system.sync(fd)
         except BaseException:
             os.close(fd)
             with suppress(OSError):
@@ -397,4 +399,4 @@ def _reopen_tail(fd: int, end: int, segment_bytes: int) -> None:
         reserve(fd, segment_bytes)
         os.pwrite(fd, bytes(min(FIRST_BYTES, segment_bytes - end)), end)
     os.lseek(fd, end, os.SEEK_SET)
-    os.fsync(fd)
+    system.sync(fd)

@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+from corum import system
 from corum.pb.varints import varint
 from corum.raft.messages import Snapshot
 from corum.wal.codec import (
@@ -86,7 +87,7 @@ class SnapshotFiles:
             with open(fd, "wb") as file:
                 file.write(content)
                 file.flush()
-                os.fsync(fd)
+                system.sync(fd)
             os.rename(building, path)
         except OSError:
             building.unlink(missing_ok=True)
@@ -145,6 +146,6 @@ def sync_directory(directory: Path) -> None:
     fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
         with naming(directory):
-            os.fsync(fd)
+            system.sync(fd)
     finally:
         os.close(fd)

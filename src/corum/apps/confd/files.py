@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from corum import system
 from corum.apps.confd.gotemplate.lexer import tokens
 from corum.apps.confd.resources import Resource
 
@@ -109,7 +110,7 @@ def stage(dest: Path, data: bytes, wanted: Attributes) -> Path:
             file.write(data)
             file.flush()
             _apply(file.fileno(), dest, wanted)
-            os.fsync(file.fileno())
+            system.sync(file.fileno())
     except BaseException:
         discard(Path(name))
         raise
@@ -152,7 +153,7 @@ def _write_in_place(dest: Path, data: bytes, wanted: Attributes) -> None:
         file.truncate()
         file.write(data)
         file.flush()
-        os.fsync(file.fileno())
+        system.sync(file.fileno())
 
 
 def _attributes_of(path: Path) -> Attributes:

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import os
 import socket
-import struct
 from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
 from typing import Final
 
+from corum import system
 from corum.apps.confd.gotemplate.times import Time
 from corum.apps.confd.gotemplate.values import Slice, Strings, Struct, Value
 
-_GET_IPV4: Final = 0x8915  # SIOCGIFADDR
 DNS_TIMEOUT_S: Final = 5.0
 
 
@@ -77,22 +76,8 @@ def _lookup_srv(service: str, proto: str, name: str) -> Slice:
     return Slice(records)
 
 
-def _interface_ipv4(name: str) -> str:
-    import fcntl
-
-    request = struct.pack("256s", name.encode()[:15])
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
-        try:
-            return socket.inet_ntoa(fcntl.ioctl(asking, _GET_IPV4, request)[20:24])
-        except OSError:
-            return ""
-
-
 def _interface_ipv6(name: str) -> str:
-    try:
-        lines = Path("/proc/net/if_inet6").read_text(encoding="ascii").splitlines()
-    except OSError:
-        return ""
+    lines = system.read_proc("net/if_inet6").splitlines()
     found = (line.split()[0] for line in lines if line.split()[-1] == name)
     address = next(found, "")
     return socket.inet_ntop(socket.AF_INET6, bytes.fromhex(address)) if address else ""
@@ -106,7 +91,7 @@ FUNCTIONS: Final[dict[str, Callable[..., Value]]] = {
     "lookupIP": _lookup_ip,
     "lookupIPV4": _lookup_ipv4,
     "lookupIPV6": _lookup_ipv6,
-    "lookupIfaceIPV4": _interface_ipv4,
+    "lookupIfaceIPV4": system.interface_ipv4,
     "lookupIfaceIPV6": _interface_ipv6,
     "lookupSRV": _lookup_srv,
 }

@@ -149,7 +149,8 @@ class Dial:
         while self._left:
             family, where = self._left.pop(0)
             try:
-                self._sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+                self._sock = socket.socket(family, socket.SOCK_STREAM)
+                self._sock.setblocking(False)
                 code = self._sock.connect_ex(where)
             except OSError as error:
                 code = error.errno or errno.EIO

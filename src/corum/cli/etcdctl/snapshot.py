@@ -7,6 +7,7 @@ import sys
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from corum import system
 from corum.cli.command import EXIT_INTERRUPTED, ExitError, bad_arguments
 from corum.cli.etcdctl.context import Context, log
 from corum.cli.etcdctl.streams import messages
@@ -55,7 +56,7 @@ def _download(context: Context, path: str, endpoint: str) -> str:
                 version = message.version or version
                 size += out.write(message.blob)
             out.flush()
-            os.fsync(out.fileno())
+            system.sync(out.fileno())
         _check(size)
         os.rename(part, path)
     except OSError as error:
