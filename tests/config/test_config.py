@@ -163,7 +163,6 @@ def test_mistakes_in_flags_end_with_usage_and_code_2(argv: list[str], text: str)
             "--enable-v2 and --v2-deprecation=gone are mutually exclusive",
         ),
         (["--auto-compaction-mode=x"], 'unknown auto-compaction-mode "x"'),
-        (["--auto-compaction-mode="], "undefined auto-compaction-mode"),
         (["--logger=foo"], 'unknown logger option "foo"'),
         (["--logger=capnslog"], "--logger=capnslog is removed in v3.5"),
         (["--log-outputs=default,stderr"], 'multi logoutput for "default" is not supported yet'),

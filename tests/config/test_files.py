@@ -226,3 +226,37 @@ def test_security_flags_beside_a_file_stop_the_start(file: Path) -> None:
     others = {"ETCD_CLIENT_CERT_AUTH": "false", "ETCD_HOST_WHITELIST": "*", "ETCD_MAX_WALS": "x"}
     assert read(file, "name: a", **others).name == "a"
     assert read(file, LINES, "--client-cert-auth", "--name=b").name == "node-1"
+
+
+def test_old_switches_and_feature_gates_add_up(file: Path) -> None:
+    lines = (
+        "experimental-initial-corrupt-check: true",
+        "feature-gates: LeaseCheckpoint=true",
+        "experimental-compact-hash-check-enabled: true",
+    )
+    features = read(file, "\n".join(lines)).features
+    assert all(map(features.get, ("InitialCorruptCheck", "LeaseCheckpoint", "CompactHashCheck")))
+
+
+@pytest.mark.parametrize(
+    "flag",
+    [
+        *("auto-compaction-mode", "auto-compaction-retention", "backend-bbolt-freelist-type"),
+        *("log-format", "log-level", "log-outputs", "logger", "metrics"),
+    ],
+)
+def test_an_empty_value_selects_the_default(file: Path, flag: str) -> None:
+    for found in (config.parse([f"--{flag}="], {}), read(file, f'{flag}: ""')):
+        assert getattr(found, flag.replace("-", "_")) == config.FLAGS[flag].default
+
+
+def test_rotation_allows_stderr_beside_one_file(file: Path) -> None:
+    text = "enable-log-rotation: true\nlog-outputs: [{}, etcd.log]"
+    assert read(file, text.format("stderr")).log_outputs == ("stderr", "etcd.log")
+    assert "single file path" in refused(file, text.format("other.log"))
+
+
+def test_a_feature_gate_without_effect_warns(file: Path) -> None:
+    notes = read(file, "feature-gates: PriorityRequest=true,CompactHashCheck=true").notes
+    warned = [fields for _, text, fields in notes if "no effect" in text]
+    assert warned == [{"feature-gate": "PriorityRequest"}]

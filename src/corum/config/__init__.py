@@ -4,7 +4,7 @@
 environment (etcd since 3.4 refuses both; we warn and start), either over the defaults; a
 configuration file replaces both.
 
-Reading order: `model` (the table), `kinds`, `commandline`, `yamlfile`, `strays`, `rules`.
+Reading order: `model` (the table), `kinds`, `commandline`, `yamlfile`, `unknown_settings`, `rules`.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from corum.config import commandline, rules, strays, urls, yamlfile
+from corum.config import commandline, rules, unknown_settings, urls, yamlfile
 from corum.config.aliases import ALIASES, GATE_ALIASES
 from corum.config.errors import ConfigError, HelpWanted, VersionWanted
-from corum.config.kinds import BadValue, resolve_gates
+from corum.config.kinds import GATES, IDLE_GATES, BadValue, resolve_gates
 from corum.config.model import FLAGS, PEER_URL, Config
 from corum.gotext import quote
 
@@ -26,6 +26,13 @@ Note = tuple[str, str, Mapping[str, object]]
 _PREFIX: Final = "ETCD_"
 _FOREIGN: Final = frozenset(("ETCD_UNSUPPORTED_ARCH", "ETCD_VERSION"))
 """Variables of that form that are not flags."""
+_NEVER_EMPTY: Final = frozenset(
+    (
+        *("auto-compaction-mode", "auto-compaction-retention"),
+        *("log-format", "log-level", "log-outputs", "logger"),
+    )
+)
+"""An empty value, which templates leave for an unset variable, selects the default."""
 
 
 def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
@@ -58,8 +65,8 @@ def _from_file(
     path: str, given: Mapping[str, Any], environ: Mapping[str, str], notes: list[Note]
 ) -> Config:
     found = yamlfile.read(path)
-    notes += strays.notes(path, found)
-    strays.refuse_lost_flags(path, given, environ, found.values)
+    notes += unknown_settings.notes(path, found)
+    unknown_settings.refuse_lost_flags(path, given, environ, found.values)
     try:
         return of(found.values, config_file=path, notes=notes)
     except ConfigError as error:
@@ -71,6 +78,7 @@ def of(values: Mapping[str, Any], *, config_file: str = "", notes: Sequence[Note
 
     Values have the fields' types. Raises ConfigError.
     """
+    values = {name: found for name, found in values.items() if found or name not in _NEVER_EMPTY}
     config = Config(**{name.replace("-", "_"): found for name, found in values.items()})
     config.config_file = config_file
     config.given = frozenset(values)
@@ -168,6 +176,11 @@ def _complete(config: Config, notes: list[Note]) -> None:
         text = "'data-dir' was empty; using default"
         notes.append(("warn", text, {"data-dir": config.data_dir}))
     config.features = resolve_gates(config.feature_gates)
+    notes += [
+        ("warn", "feature gate has no effect here", {"feature-gate": name})
+        for name in IDLE_GATES
+        if config.features[name] != GATES[name][0]
+    ]
     try:
         config.members = urls.parse_cluster(config.initial_cluster)
     except urls.BadUrl:

@@ -114,10 +114,11 @@ ENTRIES: Final = Kind("list of INDEX-CHECKSUM", _parse_entries, _joined)
 LEVELS: Final = ("debug", "info", "warn", "error", "dpanic", "panic", "fatal")
 
 
-def choice(*words: str) -> Kind:
-    """One of a few words, in any case."""
+def choice(*words: str, empty: str = "") -> Kind:
+    """One of a few words, in any case. An empty value stands for `empty`, if given."""
 
     def parse(text: str) -> str:
+        text = text or empty
         if text.lower() not in words:
             raise BadValue(f"invalid value {gotext.quote(text)}")
         return text.lower()
@@ -146,6 +147,11 @@ GATES: Final[dict[str, tuple[bool, str]]] = {
     "PriorityRequest": (False, "ALPHA"),
 }
 """Feature gate -> (default, stage)."""
+IDLE_GATES: Final = (
+    *("StopGRPCServiceOnDefrag", "TxnModeWriteWithSharedBuffer", "LeaseCheckpointPersist"),
+    *("FastLeaseKeepAlive", "PriorityRequest"),
+)
+"""Gates that are accepted but change nothing."""
 _GROUPS: Final = {"AllAlpha": "ALPHA", "AllBeta": "BETA"}
 
 

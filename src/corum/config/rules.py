@@ -69,7 +69,7 @@ def _rotation(config: Config) -> None:
     from corum.telemetry.log_sinks import RotationError, read_rotation
 
     files = [output for output in config.log_outputs if output not in _SINGLE_OUTPUTS]
-    if len(config.log_outputs) != 1 or len(files) != 1:
+    if len(files) != 1:
         raise ConfigError(
             "--log-outputs requires a single file path when --log-rotate-config-json is defined"
         )
@@ -145,10 +145,7 @@ def compaction_retention(config: Config) -> int:
     all."""
     mode, text = config.auto_compaction_mode, config.auto_compaction_retention
     if mode not in ("periodic", "revision"):
-        shown = gotext.quote(mode)
-        raise ConfigError(
-            f"unknown auto-compaction-mode {shown}" if mode else "undefined auto-compaction-mode"
-        )
+        raise ConfigError(f"unknown auto-compaction-mode {gotext.quote(mode)}")
     try:
         if mode == "revision":
             return max(0, gotext.parse_int(text))

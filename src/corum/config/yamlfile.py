@@ -1,7 +1,7 @@
 """The YAML configuration file: flag names as keys, some of them grouped in maps.
 
 Reads what etcd reads, and besides what people mean: numbers and booleans in quotes, files of
-Windows' editors. `strays` handles the keys that have no effect.
+Windows' editors. `unknown_settings` handles the keys that have no effect.
 """
 
 from __future__ import annotations
@@ -97,13 +97,16 @@ class FileSettings:
         self.values: dict[str, Any] = {}
         """Flag name -> value, of a flag's type."""
         self.lines: dict[str, int] = {}
-        self.strays: list[tuple[str, Entry]] = []
+        self.unknown: list[tuple[str, Entry]] = []
         """("client-transport-security" or "", a key in it that sets nothing)."""
         self.repeated: list[tuple[str, Any, int, int]] = []
         """(flag, a value without effect, its line, the line that counts)."""
 
     def take(self, flags: Mapping[str, Any], line: int) -> None:
         for name, found in flags.items():
+            if name == "feature-gates" and name in self.values:  # each old switch adds a gate
+                self.values[name] += found
+                continue
             if self.values.get(name, found) != found:
                 self.repeated.append((name, self.values[name], self.lines[name], line))
             self.values[name], self.lines[name] = found, line
@@ -155,7 +158,7 @@ def _take(found: FileSettings, entry: Entry) -> None:
 
     name = entry.key.lower()
     name = _SPELLINGS.get(name, name)
-    if entry.given is None:
+    if entry.given is None or (entry.given == "" and name in ALIASES):
         return
     if name in MAPS:
         if not isinstance(entry.given, list):
@@ -167,7 +170,7 @@ def _take(found: FileSettings, entry: Entry) -> None:
         alias = ALIASES[name]
         found.take(alias.sets(_convert(entry, alias.kind)), entry.line)
     else:
-        found.strays.append(("", entry))
+        found.unknown.append(("", entry))
 
 
 def _take_map(
@@ -181,7 +184,7 @@ def _take_map(
             inner = {key: flag for key, flag in keys.items() if key in _INNER[name]}
             _take_map(found, section, inner, entry.given)
         elif name not in keys:
-            found.strays.append((section, entry))
+            found.unknown.append((section, entry))
         else:
             _set(found, keys[name], entry)
 

@@ -1,8 +1,8 @@
 """Settings that would have no effect: named in a warning, or a reason not to start.
 
-A misspelt key in the configuration file costs a default. A lost security setting silently opens the
-member to strangers; so the start ends with a sentence that says where the setting belongs, unless
-it is switched off or in force anyway.
+A misspelt key in the configuration file leaves a default in place. For a security setting, that
+would open the member to unauthenticated clients. The start then fails with an error that says where
+the setting belongs, unless the setting is off or in force anyway.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _OFF: Final = ("", "false", "no", "off", "0", "*")
 
 def notes(path: str, found: FileSettings) -> list[Note]:
     """A warning for each key that has no effect. Raises ConfigError for lost security."""
-    noted = [_note(path, section, entry, found.values) for section, entry in found.strays]
+    noted = [_note(path, section, entry, found.values) for section, entry in found.unknown]
     for flag, earlier, *lines in found.repeated:
         if _protects(flag) and _is_lost(flag, earlier, found.values):
             where = f"{path}, line {lines[0]}"
