@@ -59,7 +59,7 @@ def serves(root: Path, heard: socket.socket, port: int, words: Sequence[str]) ->
 
 
 def test_the_debian_package(debian: Path, package: Path, service_manager: socket.socket) -> None:
-    """The service follows /etc/default/etcd; its data goes when the package is purged."""
+    """The service follows /etc/default/etcd; its data outlives the package."""
     shutil.copy(package, debian / "corum.deb")
     run_in(debian, "apt-get update; apt-get install --yes /corum.deb")
     port = free_port()
@@ -74,7 +74,7 @@ def test_the_debian_package(debian: Path, package: Path, service_manager: socket
     assert (debian / "var/lib/etcd/default/member").exists()
     assert not (debian / "usr/lib/corum").exists()
     run_in(debian, "apt-get purge --yes corum")
-    assert not (debian / "var/lib/etcd").exists()
+    assert (debian / "var/lib/etcd/default/member").exists()
 
 
 def test_the_containerfile(debian: Path, package: Path, service_manager: socket.socket) -> None:

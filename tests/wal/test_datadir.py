@@ -132,3 +132,17 @@ def test_zero_keeps_all(data: DataDir) -> None:
     """`--max-snapshots 0` and `--max-wals 0` mean unlimited."""
     with_segments(data, 4).close()
     assert data.purge(0, 0) == []
+
+
+def test_purge_neither_deletes_nor_counts_other_files(data: DataDir) -> None:
+    with_segments(data, 2).close()
+    others = [
+        data.snap / "0.snap",
+        data.snap / "z.snap",
+        data.snap / "z.snap.db",
+        data.wal / "z.wal",
+    ]
+    for path in others:
+        path.touch()
+    assert len(data.purge(1, 1)) == 3
+    assert all(path.exists() for path in others)

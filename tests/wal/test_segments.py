@@ -569,3 +569,12 @@ def test_first_content_larger_than_a_segment(directory: Path) -> None:
     save(wal, entries(91, 91))
     wal.close()
     assert read(directory).last_index == 91
+
+
+def test_creation_keeps_a_log_that_was_moved_to_the_temporary_name(directory: Path) -> None:
+    moved = directory.with_name("wal.tmp") / "0000000000000007-0000000000000100.wal"
+    moved.parent.mkdir(parents=True)
+    moved.write_bytes(b"entries")
+    with pytest.raises(OSError, match=r"not empty.*wal\.tmp"):
+        create(directory)
+    assert moved.read_bytes() == b"entries"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import json
 import os
+import re
 import shutil
 import socket
 import time
@@ -24,6 +25,7 @@ _PRIORITIES: Final = {
     "fatal": 0,
 }
 _DAY_S: Final = 86_400
+_TIMESTAMP: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{3}"
 
 
 class RotationError(ValueError):
@@ -49,14 +51,14 @@ def read_rotation(text: str) -> Rotation:
         raise RotationError(_go_words(text, error)) from None
     if not isinstance(loaded, dict):
         raise RotationError("json: cannot unmarshal it into a Go value of type embed.logRotation")
-    given = cast("dict[str, Any]", loaded)
+    given = {name.lower(): found for name, found in cast("dict[str, Any]", loaded).items()}  # as Go
     for name, kind in (("maxsize", int), ("maxage", int), ("maxbackups", int)):
         if not isinstance(given.get(name, 0), kind):
             raise RotationError(f"json: cannot unmarshal {name}: a number is needed")
     return Rotation(
         (given.get("maxsize", 0) or 100) * MIB,
-        given.get("maxage", 0),
-        given.get("maxbackups", 0),
+        max(0, given.get("maxage", 0)),
+        max(0, given.get("maxbackups", 0)),
         bool(given.get("localtime", False)),
         bool(given.get("compress", False)),
     )
@@ -72,12 +74,16 @@ def _go_words(text: str, error: ValueError) -> str:
     return f"invalid character '{text[at]}' {where}"
 
 
+def _open(path: str) -> int:
+    return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+
+
 class PlainFile(Sink):
     """A file that lines are appended to."""
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
+        self._fd = _open(path)
 
     def write(self, line: bytes, level: str) -> None:
         write_all(self._fd, line)
@@ -107,8 +113,14 @@ class RotatingFile(PlainFile):
     def _rotate(self) -> None:
         aside = self._backup_name()
         os.rename(self.path, aside)
-        os.close(self._fd)
-        self._fd = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
+        try:
+            new = _open(self.path)
+        except OSError:
+            os.rename(aside, self.path)
+            raise
+        # Other threads may be writing: a closed number could be reused for a data file.
+        os.dup2(new, self._fd, inheritable=False)
+        os.close(new)
         self._size_bytes = 0
         if self._rotation.compress:
             with open(aside, "rb") as full, gzip.open(aside + ".gz", "wb") as packed:
@@ -126,14 +138,8 @@ class RotatingFile(PlainFile):
     def _remove_old(self) -> None:
         stem, dot = os.path.splitext(os.path.basename(self.path))
         folder = os.path.dirname(self.path) or "."
-        backups = sorted(
-            (
-                name
-                for name in os.listdir(folder)
-                if name.startswith(f"{stem}-") and name.removesuffix(".gz").endswith(dot)
-            ),
-            reverse=True,  # newest first: the names hold the time
-        )
+        is_backup = re.compile(rf"{re.escape(stem)}-{_TIMESTAMP}{re.escape(dot)}(\.gz)?").fullmatch
+        backups = sorted(filter(is_backup, os.listdir(folder)), reverse=True)  # newest first
         kept = self._rotation.backups_max or len(backups)
         oldest_s = time.time() - self._rotation.age_days_max * _DAY_S
         for place, name in enumerate(backups):

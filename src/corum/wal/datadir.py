@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 from enum import Enum
 from pathlib import Path
 from typing import Final
@@ -113,7 +114,8 @@ def _purge(directory: Path, suffix: str, keep: int, *, spare_locked: bool) -> li
     """Names sort by age. Stops at the first locked file: those behind it are younger."""
     if keep == 0:
         return []
-    names = sorted(name for name in os.listdir(directory) if name.endswith(suffix))
+    is_own = re.compile("([0-9a-f]{16}-)?[0-9a-f]{16}" + re.escape(suffix)).fullmatch
+    names = sorted(filter(is_own, os.listdir(directory)))
     removed: list[Path] = []
     for name in names[:-keep]:
         path = directory / name

@@ -21,7 +21,6 @@ sync succeeds without them. The member calls `drop_unsynced` and stops.
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -107,7 +106,10 @@ class Wal:
         (its first configuration changes, a restored snapshot's record) is given here.
         """
         building = directory.with_name(directory.name + ".tmp")
-        shutil.rmtree(building, ignore_errors=True)
+        if building.exists():  # left by an interrupted creation; any other file in it is an error
+            if list(building.iterdir()) == [segment_path(building, 0, 0)]:
+                segment_path(building, 0, 0).unlink()
+            building.rmdir()
         building.mkdir(mode=0o700, parents=True)
         content = [
             (records.METADATA, metadata),
@@ -157,7 +159,7 @@ class Wal:
             for _, fd in held:
                 os.close(fd)
             raise
-        for leftover in directory.glob("*.tmp"):
+        for leftover in directory.glob("[01].tmp"):
             leftover.unlink()
         wal = cls(
             directory,

@@ -5,6 +5,7 @@ import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -144,3 +145,33 @@ def test_rotation_settings() -> None:
     ):
         with pytest.raises(RotationError, match=reason):
             read_rotation(text)
+
+
+@pytest.mark.parametrize("name", ["etcd.log", "etcd"])
+def test_rotation_deletes_only_its_own_backups(tmp_path: Path, name: str) -> None:
+    others = {"etcd-audit.log", "etcd-1.log", "etcd-2020.db", "etcd-a-2020-01-01T00-00-00.000.log"}
+    own = name.replace("etcd", "etcd-2020-01-01T00-00-00.000") + ".gz"
+    for file in (*others, own):
+        (tmp_path / file).touch()
+        os.utime(tmp_path / file, (0, 0))
+    sink = RotatingFile(str(tmp_path / name), Rotation(5, 1, 1, local_time=False, compress=False))
+    sink.write(b"first\n", "info")
+    sink.write(b"second\n", "info")
+    sink.close()
+    left = set(os.listdir(tmp_path))
+    assert others < left
+    (backup,) = left - others - {name}
+    assert (tmp_path / backup).read_bytes() == b"first\n"
+
+
+def test_a_failed_rotation_keeps_the_file_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path / "etcd.log"
+    sink = RotatingFile(str(path), Rotation(5, 0, 0, local_time=False, compress=False))
+    sink.write(b"first\n", "info")
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", Mock(side_effect=OSError("too many open files")))
+        sink.write(b"second\n", "info")
+    sink.close()
+    assert path.read_bytes() == b"first\nsecond\n"

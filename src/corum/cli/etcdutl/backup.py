@@ -76,8 +76,9 @@ def run(invocation: Invocation) -> int:
 
 
 def _check_empty(target: DataDir) -> None:
-    for directory in (target.snap, target.wal):
-        found = sorted(os.listdir(directory)) if directory.exists() else []
+    for directory in (target.snap, target.wal, target.member):
+        paths = directory.iterdir() if directory.exists() else ()
+        found = sorted(path.name for path in paths if path not in (target.snap, target.wal))
         if found:
             names = " ".join(json.dumps(name) for name in found)
             raise ExitError(EXIT_ERROR, f'expected "{directory}" to be empty, got [{names}]')

@@ -38,6 +38,7 @@ from corum.v2store import snapshot as v2_snapshot
 from corum.v2store.store import Store as V2Store
 from corum.values import MIB, value
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot, codec
+from corum.wal.errors import DataDirLocked
 
 TERM: Final = 1
 """Term of all entries in the new log."""
@@ -83,9 +84,12 @@ class Restore:
         )
         log.info("restoring snapshot")
         self._check_snapshot()
+        self._check_places(data)  # again: a member may have started during the long check
         is_new = not data.path.exists()
         try:
             self._write(data, first)
+        except DataDirLocked:
+            raise  # the files belong to the other process
         except BaseException:
             shutil.rmtree(data.path if is_new else data.member, ignore_errors=True)
             shutil.rmtree(data.wal, ignore_errors=True)
