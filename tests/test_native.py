@@ -1,6 +1,7 @@
 """The compiled form is used only while it is current, and the source stays fit for it."""
 
 import importlib
+import os
 import pkgutil
 import runpy
 import subprocess
@@ -101,3 +102,11 @@ found = Pair(record[TAIL])
 
 def test_a_call_that_mypyc_would_repeat_is_found():
     assert SPELLED_OUT["calls_in_slices"]("a[: len(b)]\nleft[os.write(fd, left) :]") == [2]
+
+
+@pytest.mark.parametrize("switch", ["", "0", "false", "No", "1", "yes"])
+def test_only_a_true_switch_selects_the_interpreted_form(switch: str) -> None:
+    program = "from corum import native as n; n.is_current = bool; print(n.is_used())"
+    environment = os.environ | {"CORUM_INTERPRETED": switch}
+    printed = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True)
+    assert printed.strip() == str(switch not in ("1", "yes"))

@@ -2,7 +2,7 @@
 
 `tools/compile_modules.py` writes it into a folder for each version of Python, with a manifest of
 the sources that it was made from. Compiled modules call each other directly, so either all of them
-are used or none: none if a source differs from the manifest, or if CORUM_INTERPRETED is set.
+are used or none: none if a source differs from the manifest, or with CORUM_INTERPRETED=1.
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ def is_current(folder: str) -> bool:
 @cache
 def is_used() -> bool:
     """Whether this process runs the compiled form."""
-    return not os.environ.get("CORUM_INTERPRETED") and is_current(FOLDER)
+    switch = os.environ.get("CORUM_INTERPRETED", "").strip().lower()
+    return switch in ("", "0", "false", "no", "off") and is_current(FOLDER)
 
 
 class Finder:

@@ -119,7 +119,7 @@ async def _serve(arguments: dict[str, Any], make: Callable[[AsyncClient], Daemon
                 running.result()
 
 
-class Address(click.ParamType[tuple[str, int]]):
+class Address(click.ParamType):  # pyright: ignore[reportMissingTypeArgument]  # click < 8.4
     """Parses "10.0.0.1:53" or "[::1]:53"; the port is optional."""
 
     name = "address"

@@ -118,6 +118,10 @@ class Unreachable(Unavailable, DeadlineExceeded):
 
     code = UNAVAILABLE
 
+    def go_text(self) -> str:
+        """Go's clients wait until their deadline, and scripts look for that text."""
+        return f"{DEADLINE_TEXT} ({self})"
+
 
 class DataLoss(ClientError):
     code = DATA_LOSS

@@ -238,7 +238,6 @@ def _status_fields(out: Printer, name: str, answer: rpc.StatusResponse, *, newer
     out.field("Leader", answer.leader)
     out.field("IsLearner", answer.isLearner)
     out.field("RaftIndex", answer.raftIndex)
-    out.field("RaftTerm", answer.raftTerm)
     out.field("RaftAppliedIndex", answer.raftAppliedIndex)
     out.line(f'"Errors" : [{" ".join(answer.errors)}]')
     out.field("Endpoint", name)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corum.cli.command import bad_arguments
-from corum.cli.etcdctl.context import Context
+from corum.cli.etcdctl.context import Context, log
 from corum.cli.etcdctl.role import show_role
 from corum.cli.secret import piped_secret, secret
 from corum.client import methods
@@ -47,7 +47,7 @@ def _ask_password(name: str, *, interactive: bool) -> str:
     if not interactive:
         password = piped_secret()
         if not password:
-            raise bad_arguments("empty password: there is none on standard input")
+            log("warn", "the password is empty; for a certificate user, prefer --no-password")
         return password
     first = secret(f"Password of {name}: ")
     if not first:
