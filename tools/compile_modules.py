@@ -32,6 +32,9 @@ native: Final = SimpleNamespace(**runpy.run_path(str(PACKAGE / "native.py")))
 
 MYPY: Final = ("--follow-imports=silent", "--ignore-missing-imports")
 C_FLAGS: Final = ("-fPIC", "-fwrapv", "-fvisibility=hidden", "-fno-plt", "-DNDEBUG", "-w")
+LINK_FLAGS: Final = (
+    ("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" else ("-shared",)
+)
 
 
 def listed() -> list[str]:
@@ -105,23 +108,28 @@ def _compile(cc: Sequence[str], libraries: Sequence[Any], out: Path) -> None:
                 print(f"{done} of {len(files)} files", end="\r", file=sys.stderr)
     for library in libraries:
         objects = [f"{file}.o" for file in library.sources]
-        subprocess.check_call([*cc, "-shared", *objects, "-o", out / f"{library.name}.so"])
+        subprocess.check_call([*cc, *LINK_FLAGS, *objects, "-o", out / f"{library.name}.so"])
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--out", type=Path, default=PACKAGE / "_compiled", help="another folder")
     parser.add_argument("--force", action="store_true", help="even if no source has changed")
+    parser.add_argument("--optional", action="store_true", help="only warn if compiling fails")
     given = parser.parse_args()
     out = given.out.resolve() / Path(native.FOLDER).name
     if native.is_current(out) and not given.force:
         return
-    cc = compiler()
-    if cc is None:
-        print("Corum runs interpreted. To compile it, install a C compiler and Python's headers.")
-        return
-    print(f"Compiling {len(listed())} modules, which takes a few minutes.", flush=True)
-    build(cc, out)
+    try:
+        cc = compiler()
+        if cc is None:
+            sys.exit("install a C compiler and Python's headers")
+        print(f"Compiling {len(listed())} modules, which takes a few minutes.", flush=True)
+        build(cc, out)
+    except (Exception, SystemExit) as error:  # mypyc reports its failures by exiting
+        if not given.optional:
+            raise
+        print(f"Compiling failed, so corum runs interpreted and slower: {error}", file=sys.stderr)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 Zig, a package of PyPI, links the wheels, so one machine builds for every target, and the wheels
 run on systems older than the one that built them. `--target` limits the targets.
 
-The glibc wheel for this machine also gets the compiled modules, for each Python that is installed.
+The glibc wheel for this machine also gets the compiled modules, for every supported Python.
 """
 
 from __future__ import annotations
@@ -49,6 +49,12 @@ def missing_tools(targets: Sequence[str]) -> list[str]:
         for target in targets
         if not _has_target(target)
     ]
+    if shutil.which("micromamba") is None:
+        missing += [
+            f"Python {version} is missing: install it with venv, or install micromamba to fetch it."
+            for version in debian_package.PYTHONS
+            if not _is_installed(version)
+        ]
     return missing
 
 
@@ -74,20 +80,24 @@ def compile_modules(target: str) -> None:
     cc = shlex.join([sys.executable, "-m", "ziglang", "cc", "-s", "-target", glibc])
     for version in debian_package.PYTHONS:
         with tempfile.TemporaryDirectory() as folder:
-            python = _python_with_mypyc(version, Path(folder))
-            if python is None:
-                print(f"  runs interpreted on Python {version}: install python{version} with venv")
-                continue
+            python = _python_with_mypyc(version, Path(folder, "environment"))
             command = [python, ROOT / "tools/compile_modules.py"]
             subprocess.run(command, env=os.environ | {"CC": cc}, check=True)
 
 
-def _python_with_mypyc(version: str, folder: Path) -> Path | None:
-    """Make a virtual environment in `folder`; None if this version of Python is not installed."""
-    try:
-        subprocess.run([f"python{version}", "-m", "venv", folder], capture_output=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
-        return None
+def _is_installed(version: str) -> bool:
+    check = [f"python{version}", "-c", "import ensurepip"]
+    is_found = shutil.which(check[0]) is not None
+    return is_found and not subprocess.run(check, capture_output=True, check=False).returncode
+
+
+def _python_with_mypyc(version: str, folder: Path) -> Path:
+    """Make an environment in `folder`, with the installed Python or else with conda-forge's."""
+    if _is_installed(version):
+        subprocess.run([f"python{version}", "-m", "venv", folder], check=True)
+    else:
+        create = ["micromamba", "create", "--quiet", "--yes", "--channel=conda-forge"]
+        subprocess.run([*create, "--prefix", folder, f"python={version}", "pip"], check=True)
     python = folder / "bin/python"
     needed = subprocess.check_output([python, ROOT / "tools/requirements.py", "native"], text=True)
     pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]

@@ -1,11 +1,28 @@
-"""Print the requirements of running, and those of the named dependency groups, one a line."""
+"""Print the requirements for running corum and those of the named dependency groups."""
 
-import sys
+import argparse
 import tomllib
+from collections.abc import Sequence
 from pathlib import Path
 
-settings = tomllib.loads((Path(__file__).parent.parent / "pyproject.toml").read_text())
-found = settings["build-system"]["requires"] + settings["project"]["dependencies"]
-for group in sys.argv[1:]:
-    found += settings["dependency-groups"][group]
-print("\n".join(found))
+SETTINGS = tomllib.loads((Path(__file__).parent.parent / "pyproject.toml").read_text())
+
+
+def requirements(groups: Sequence[str]) -> list[str]:
+    found = SETTINGS["build-system"]["requires"] + SETTINGS["project"]["dependencies"]
+    return found + [line for group in groups for line in SETTINGS["dependency-groups"][group]]
+
+
+def lowest() -> list[str]:
+    """Pin each dependency, optional ones included, to its declared lower bound."""
+    project = SETTINGS["project"]
+    lists = (project["dependencies"], *project["optional-dependencies"].values())
+    return [line.replace(">=", "==") for lines in lists for line in lines]
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("groups", nargs="*")
+    parser.add_argument("--lowest", action="store_true", help=lowest.__doc__)
+    given = parser.parse_args()
+    print("\n".join(lowest() if given.lowest else requirements(given.groups)))

@@ -70,3 +70,13 @@ def test_installed_by_pip(source: str, tmp_path: Path) -> None:
         [commands / "pip", "install", "--quiet", wanted, "pytest"], cwd=tmp_path, check=True
     )
     installations.check(commands, tmp_path / "work")
+    assert "-compiled" in installations.output((commands / "etcd", "--version"), tmp_path)
+
+
+@pytest.mark.process
+def test_without_a_compiler_only_an_optional_build_succeeds(tmp_path: Path) -> None:
+    command = [sys.executable, REPOSITORY / "tools/compile_modules.py", f"--out={tmp_path}"]
+    options = {"env": os.environ | {"CC": "no-such-cc"}, "capture_output": True, "text": True}
+    optional = subprocess.run([*command, "--optional"], check=True, **options)
+    assert "runs interpreted and slower: install a C compiler" in optional.stderr
+    assert subprocess.run(command, check=False, **options).returncode == 1

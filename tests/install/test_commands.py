@@ -1,0 +1,51 @@
+"""Every module imports and every command starts with the Python and packages at hand."""
+
+import importlib
+import pkgutil
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+from click.testing import CliRunner
+
+import corum
+from corum.cli.corum import program
+from support import installations
+from support.production import Production
+
+pytestmark = pytest.mark.process
+
+
+def subcommands(command: click.Command) -> Iterator[list[str]]:
+    yield []
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            yield from ([name, *rest] for rest in subcommands(command.get_command(context, name)))
+
+
+def test_every_module_imports_and_every_command_has_help() -> None:
+    for module in pkgutil.walk_packages(corum.__path__, "corum."):
+        if not module.name.endswith("__main__"):
+            importlib.import_module(module.name)
+    for words in subcommands(program):
+        assert "Usage:" in CliRunner().invoke(program, [*words, "--help"]).output, words
+
+
+def test_the_commands_work_on_a_production_cluster(production: Production) -> None:
+    via = [production.follower()]
+    for words in (
+        ("etcdctl", "put", "k", "v"),
+        ("etcdctl", "snapshot", "save", "copy.db"),
+        ("etcdutl", "snapshot", "restore", "copy.db"),
+        ("corum", "version"),
+    ):
+        done = production.run(*words, via=via, login="password")
+        assert done.returncode == 0, done.stderr
+
+
+def test_the_pytest_plugin_starts_a_member(tmp_path: Path) -> None:
+    (tmp_path / "test_plugin.py").write_text(installations.PLUGIN_TEST)
+    assert "1 passed" in installations.output((sys.executable, "-m", "pytest", "-q"), tmp_path)
