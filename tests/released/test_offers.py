@@ -15,7 +15,6 @@ from corum.cli import command, corum, etcd
 from corum.cli.etcdctl.commands import PROGRAM as ETCDCTL
 from corum.cli.etcdutl.commands import PROGRAM as ETCDUTL
 
-OFFERS = json.loads(Path(__file__).with_name("f8ca777-offers.json").read_text())
 MODULES = (
     *("corum.client.errors", "corum.client.options", "corum.client.requests"),
     *("corum.client.results", "corum.errors", "corum.recipes", "corum.v2", "corum.pytest_plugin"),
@@ -62,8 +61,8 @@ def calls(arguments: list[Argument]) -> Iterator[tuple[list[str], dict[str, str]
     )
 
 
-def complaints() -> Iterator[str]:
-    for path, arguments in OFFERS["names"].items():
+def complaints(offers: dict[str, Any]) -> Iterator[str]:
+    for path, arguments in offers["names"].items():
         try:
             thing = found(path)
         except AttributeError:
@@ -85,16 +84,21 @@ def complaints() -> Iterator[str]:
                     yield f"{path}{signature}: {given} has another place"
 
 
-def test_names_and_arguments() -> None:
-    assert list(complaints()) == []
+@pytest.fixture(params=["f8ca777", "758bc3a"])
+def offers(request: pytest.FixtureRequest) -> dict[str, Any]:
+    return json.loads(Path(__file__).with_name(f"{request.param}-offers.json").read_text())
 
 
-def test_commands_and_flags(capfd: pytest.CaptureFixture[str]) -> None:
+def test_names_and_arguments(offers: dict[str, Any]) -> None:
+    assert list(complaints(offers)) == []
+
+
+def test_commands_and_flags(offers: dict[str, Any], capfd: pytest.CaptureFixture[str]) -> None:
     def page(words: list[str]) -> str:
         PROGRAMS[words[0]]([*words[1:], "--help"])
         return "".join(capfd.readouterr())
 
-    for name, flags in OFFERS["flags"].items():
+    for name, flags in offers["flags"].items():
         words = name.split()
         text = page(words)
         if words[1:]:

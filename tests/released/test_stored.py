@@ -87,12 +87,13 @@ def lasting(found: Any) -> Any:
     return found
 
 
+@pytest.mark.parametrize("release", ["f8ca777", "758bc3a"])
 @pytest.mark.parametrize("end", ["killed", "stopped"])
 def test_clients_see_what_was_stored(
-    our_program: servers.Program, tmp_path: Path, end: str
+    our_program: servers.Program, tmp_path: Path, end: str, release: str
 ) -> None:
     server = servers.Server(our_program, tmp_path, name="m")
-    with tarfile.open(HERE / f"f8ca777-{end}.tar.gz") as archive:
+    with tarfile.open(HERE / f"{release}-{end}.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     (tmp_path / "m.etcd").rename(server.data_dir)
     try:
@@ -100,6 +101,6 @@ def test_clients_see_what_was_stored(
         found = seen(Caller(server))
     finally:
         server.kill()
-    wanted = json.loads((HERE / "f8ca777-seen.json").read_text())
+    wanted = json.loads((HERE / "seen.json").read_text())
     for name in wanted:
         assert found[name] == wanted[name], name
