@@ -23,7 +23,7 @@ CORES: Final = (
     *("backend/layers.py", "backend/layered.py"),
     *("recipes/balance.py", "recipes/range_state.py", "recipes/stm_sets.py"),
     *("api/http/gateway.py", "api/http/json_messages.py", "api/http/rules.py"),
-    *("browsers.py", "api/http/visitors.py"),
+    *("browsers.py", "api/http/origins.py"),
     *("api/http/status.py", "api/http/websocket.py"),
     *("apps/confd/gotemplate", "apps/confd/functions.py", "apps/confd/keys.py"),
     *("apps/confd/resources.py", "apps/confd/schedule.py"),

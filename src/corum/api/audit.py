@@ -1,6 +1,6 @@
 """The audit log: records each change and each refusal, with the user and the address.
 
-A call is noted when its handler gets it, and told when its answer is in the outbox. Keys and names
+A call is noted when it arrives, and logged when its answer is in the outbox. Keys and names
 are logged; values and passwords never are. Bounds: `OPEN_MAX` calls, `CHANGES_MAX` keys of a
 transaction, `TEXT_MAX` characters of a key.
 """
@@ -31,7 +31,7 @@ from corum.values import NS_PER_S
 OPEN_MAX: Final = 400_000
 CHANGES_MAX: Final = 100
 TEXT_MAX: Final = 1_000
-TELL_NS: Final = 10 * NS_PER_S
+WARN_NS: Final = 10 * NS_PER_S
 """Time between two warnings about lost lines."""
 
 TXN: Final = "/etcdserverpb.KV/Txn"
@@ -74,7 +74,7 @@ V2_READS: Final = ("GET", "HEAD", "OPTIONS")
 Handler = Callable[[int, bytes, Meta], None]
 
 
-class Asked:
+class OpenCall:
     """A call without an answer yet."""
 
     __slots__ = ("changes", "message", "meta", "method", "user")
@@ -94,9 +94,9 @@ class Audit:
     def __init__(self, node: Node, file: AuditFile) -> None:
         self._node = node
         self._file = file
-        self._open: dict[int, Asked] = {}
-        self._lost_told = 0
-        self._next_told_ns = 0
+        self._open: dict[int, OpenCall] = {}
+        self._lost_reported = 0
+        self._next_warning_ns = 0
         node.out.watcher = self._answered
 
     # ---- questions
@@ -107,7 +107,7 @@ class Audit:
 
         def handle(call: int, message: bytes, meta: Meta) -> None:
             user = self._user(meta) if changes else ""  # a change can end its own token
-            self._note(call, Asked(path, message, meta, user, changes))
+            self._note(call, OpenCall(path, message, meta, user, changes))
             handler(call, message, meta)
 
         return handle
@@ -121,23 +121,23 @@ class Audit:
         meta = (None, token, None, None, 0, peer, None)
         is_basic = header.partition(" ")[0].lower() == BASIC
         user = basic(header)[0] if is_basic else self._user(meta)
-        self._note(call, Asked(f"{verb} {path}", b"", meta, user, verb not in V2_READS))
+        self._note(call, OpenCall(f"{verb} {path}", b"", meta, user, verb not in V2_READS))
 
-    def _note(self, call: int, asked: Asked) -> None:
-        self._open[call] = asked
+    def _note(self, call: int, pending: OpenCall) -> None:
+        self._open[call] = pending
         if len(self._open) > OPEN_MAX:
             self.gone(next(iter(self._open)))
 
     def gone(self, call: int) -> None:
         """Its client waits no longer: a change may be made or not."""
-        asked = self._open.pop(call, None)
-        if asked is not None and asked.changes:
-            self._tell(asked, UNKNOWN)
+        pending = self._open.pop(call, None)
+        if pending is not None and pending.changes:
+            self._write(pending, UNKNOWN)
 
     def refused(self, path: str, meta: Meta, error: errors.EtcdError) -> None:
         """A call that no handler got."""
         if error.text in REFUSALS:
-            self._tell(Asked(path, b"", meta, "", changes=False), REFUSED)
+            self._write(OpenCall(path, b"", meta, "", changes=False), REFUSED)
 
     def _user(self, meta: Meta) -> str:
         try:
@@ -151,66 +151,69 @@ class Audit:
         """Record the answers in the outbox before it is flushed."""
         if self._open:
             for call, reply in out.replies:
-                asked = self._open.pop(call, None)
-                if asked is not None and asked.changes:
-                    self._tell(asked, DONE, reply)
+                pending = self._open.pop(call, None)
+                if pending is not None and pending.changes:
+                    self._write(pending, DONE, reply)
             for call, message in out.messages:
                 self._look_at_watch(call, message)
             for call, code, text in out.failures:
                 self._failed(call, code, text)
             for call, status, _, _ in out.pages:
                 self._paged(call, status)
-        if self._file.lost > self._lost_told and self._node.state.now_ns >= self._next_told_ns:
-            self._next_told_ns = self._node.state.now_ns + TELL_NS
-            lost, self._lost_told = self._file.lost - self._lost_told, self._file.lost
+        if (
+            self._file.lost > self._lost_reported
+            and self._node.state.now_ns >= self._next_warning_ns
+        ):
+            self._next_warning_ns = self._node.state.now_ns + WARN_NS
+            lost, self._lost_reported = self._file.lost - self._lost_reported, self._file.lost
             text = "lines of the audit log are lost: its disk is full or too slow"
             self._node.ports.logger("error", text, count=lost)
 
     def _failed(self, call: int, code: int, text: str) -> None:
-        asked = self._open.pop(call, None)
-        if asked is None:
+        pending = self._open.pop(call, None)
+        if pending is None:
             return
         if text in REFUSALS:
-            self._tell(asked, REFUSED)
-        elif asked.changes and code == GRPC_OK:
-            self._tell(asked, DONE)
-        elif asked.changes and code in UNSURE:
-            self._tell(asked, UNKNOWN)
+            self._write(pending, REFUSED)
+        elif pending.changes and code == GRPC_OK:
+            self._write(pending, DONE)
+        elif pending.changes and code in UNSURE:
+            self._write(pending, UNKNOWN)
 
     def _look_at_watch(self, call: int, message: bytes) -> None:
         """A watch is refused by a message of its stream, which goes on."""
         if b"rpc error: code = " not in message or call not in self._open:
             return
-        asked = self._open[call]
-        if asked.method.endswith("/Watch"):
+        pending = self._open[call]
+        if pending.method.endswith("/Watch"):
             reason = rpc.WatchResponse.FromString(message).cancel_reason
             if reason.partition(" desc = ")[2] in REFUSALS:
-                self._tell(asked, REFUSED)
+                self._write(pending, REFUSED)
 
     def _paged(self, call: int, status: int) -> None:
-        asked = self._open.pop(call, None)
-        if asked is None:
+        pending = self._open.pop(call, None)
+        if pending is None:
             return
         if status in (401, 403):
-            self._tell(asked, REFUSED)
-        elif asked.changes and status < 400:
-            self._tell(asked, DONE)
-        elif asked.changes and status >= 500:
-            self._tell(asked, UNKNOWN)
+            self._write(pending, REFUSED)
+        elif pending.changes and status < 400:
+            self._write(pending, DONE)
+        elif pending.changes and status >= 500:
+            self._write(pending, UNKNOWN)
 
     # ---- lines
 
-    def _tell(self, asked: Asked, result: str, reply: Message = b"") -> None:
-        peer = asked.meta[PEER]
-        method = asked.method
+    def _write(self, pending: OpenCall, result: str, reply: Message = b"") -> None:
+        peer = pending.meta[PEER]
+        method = pending.method
         record: dict[str, object] = {
             "time": datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
-            "user": asked.user or self._user(asked.meta),
+            "user": pending.user or self._user(pending.meta),
             "address": address_of(peer),
             "method": shown(method),
             "result": result,
         }
-        request = self._decoded(asked) if method in methods() else None
+        request = self._decoded(pending) if method in methods() else None
         if request is not None:
             kind = methods()[method].response_class()
             done = lenient.message(kind, whole(reply)) if reply else None
@@ -224,19 +227,19 @@ class Audit:
                     return  # the request only read
                 record["changes"] = made[:CHANGES_MAX]
                 record["more"] = len(made) > CHANGES_MAX
-            elif asked.message:
+            elif pending.message:
                 record["request"] = fields_of(request)
             if method == AUTHENTICATE:
                 record["user"] = shown(request.name)
         self._file.write(record)
 
-    def _decoded(self, asked: Asked) -> Any:
+    def _decoded(self, pending: OpenCall) -> Any:
         """The request; None if it is invalid, as one that was refused unread may be."""
         with suppress(DecodeError):
-            return methods()[asked.method].request_class().FromString(asked.message)
-        if asked.method == TXN:
+            return methods()[pending.method].request_class().FromString(pending.message)
+        if pending.method == TXN:
             with suppress(errors.EtcdError):
-                deep = read_deep(asked.message, self._node.config.txn_ops_max)
+                deep = read_deep(pending.message, self._node.config.txn_ops_max)
                 return None if deep is None else deep[0]
         return None
 

@@ -29,7 +29,7 @@ from corum.v2store import Event, Request, V2Error, Waiter
 from corum.values import NS_PER_MS
 
 SYNC_NS: Final = 500 * NS_PER_MS
-RIGHTS: Final = "/2"
+AUTH_PREFIX: Final = "/2"
 """Where users and roles of the v2 API are."""
 
 
@@ -56,14 +56,14 @@ class V2:
         self._clock = clock
         self._next_sync_ns = 0
         self.guard = Guard(state, members, storage, store, out, logger, clock, self.queue)
-        self.rights_moved = True
-        """Set by writes below `RIGHTS`; the reader resets it."""
+        self.permissions_changed = True
+        """Set by writes below `AUTH_PREFIX`; the reader resets it."""
 
     def recover(self, data: bytes) -> None:
         """Load the content of a `.snap` file. Content that is not a v2 store gives an empty one."""
         if len(data) > len(b"{}"):
             v2store.recover(self.store, data)
-        self.rights_moved = True
+        self.permissions_changed = True
 
     # ---- through the log
 
@@ -104,7 +104,7 @@ class V2:
         result = v2store.apply(self.store, request, self._clock.unix_time_ns())
         path = request.path
         if not path.startswith(v2store.KEYS_PREFIX):
-            self.rights_moved = self.rights_moved or path.startswith(RIGHTS)
+            self.permissions_changed = self.permissions_changed or path.startswith(AUTH_PREFIX)
             if path.startswith(v2store.CLUSTER_PREFIX + "/") and isinstance(result, Event):
                 self._info.told_by_v2(path, request.val, repeats=repeats)
         return b"" if result is None else result

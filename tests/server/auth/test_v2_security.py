@@ -12,16 +12,16 @@ from typing import Any
 import pytest
 
 import corum
-from corum.api.v2 import rights
+from corum.api.v2 import permissions
 from corum.api.v2.access import basic
-from corum.api.v2.rights import Refused, Rights
+from corum.api.v2.permissions import Permissions, Refused
 from support import servers
 
 V2 = "/v2/auth"
 FORM = "application/x-www-form-urlencoded"
 
 
-def role(name: str, *patterns: str) -> rights.Document:
+def role(name: str, *patterns: str) -> permissions.Document:
     """One that may read these."""
     return {"role": name, "permissions": {"kv": {"read": list(patterns), "write": []}}}
 
@@ -43,8 +43,8 @@ def role(name: str, *patterns: str) -> rights.Document:
 def test_patterns(pattern: str, key: str, recursive: bool, covered: bool) -> None:
     """A star at the end covers whatever begins so; only such a one covers recursion."""
     made = role("r", pattern)
-    assert rights.allows(made, key, write=False, recursive=recursive) == covered
-    assert not rights.allows(made, key, write=True, recursive=recursive)
+    assert permissions.allows(made, key, write=False, recursive=recursive) == covered
+    assert not permissions.allows(made, key, write=True, recursive=recursive)
 
 
 def test_any_role_of_a_user_will_do_and_guests_have_theirs() -> None:
@@ -53,7 +53,7 @@ def test_any_role_of_a_user_will_do_and_guests_have_theirs() -> None:
         "root": {"user": "root", "roles": None},
         "joe": {"user": "joe", "roles": ["gone", "a", "b"]},
     }
-    now = Rights(True, users, {"a": role("a", "/a"), "b": role("b", "/b")})
+    now = Permissions(True, users, {"a": role("a", "/a"), "b": role("b", "/b")})
     joe, root = now.user("joe"), now.user("root")
     assert now.may(joe, "/b", write=False, recursive=False)
     assert not now.may(joe, "/b", write=True, recursive=False)
@@ -73,7 +73,7 @@ def test_any_role_of_a_user_will_do_and_guests_have_theirs() -> None:
 def test_bodies_that_are_no_users(body: bytes) -> None:
     """Are refused in etcd's words."""
     with pytest.raises(Refused, match=re.escape("Invalid JSON in request body.")):
-        rights.parse_user(body)
+        permissions.parse_user(body)
 
 
 @pytest.mark.parametrize(

@@ -20,6 +20,7 @@ from corum.api.grpc.dispatch import Calls
 from corum.api.http import gateway, profiling, status
 from corum.api.http.bodies import check_json, check_size
 from corum.api.http.node_metrics import measure, refresh
+from corum.api.http.origins import OriginPolicy
 from corum.api.http.rules import (
     BAD_ESCAPE,
     TEXT,
@@ -34,11 +35,10 @@ from corum.api.http.rules import (
     text_answer,
     unescaped,
 )
-from corum.api.http.visitors import Visitors
 from corum.api.http.websocket import is_upgrade
 from corum.api.http.websocket import refusal as websocket_refusal
 from corum.api.http.websocket_streams import Sockets
-from corum.api.v2.access import Access, Right
+from corum.api.v2.access import Access, Privilege
 from corum.api.v2.admin import MEMBERS, Admin
 from corum.api.v2.forms import PREFIX as KEYS
 from corum.api.v2.keys import Keys
@@ -91,7 +91,7 @@ class Rules:
     when a version to emulate was asked for."""
 
 
-def _is_figures(path: str) -> bool:
+def _is_metrics(path: str) -> bool:
     """True for metrics and profiles."""
     return path in ("/metrics", "/debug/vars") or path.startswith("/debug/pprof")
 
@@ -118,7 +118,7 @@ class Front:
         self._streams: dict[int, _Call] = {}
         self._rules = rules
         self._metrics_listeners = metrics_listeners
-        self._visitors = Visitors(
+        self._origin_policy = OriginPolicy(
             rules.cors, rules.host_whitelist, self._client_urls, platform.node()
         )
         self._cors = canonical(cors_headers(rules.cors, None))
@@ -158,10 +158,10 @@ class Front:
 
     def _serves(self, listener: int, path: str) -> bool:
         if listener not in self._metrics_listeners:
-            return self._rules.metrics or not _is_figures(clean_path(unescaped(path_of(path))))
+            return self._rules.metrics or not _is_metrics(clean_path(unescaped(path_of(path))))
         if status.probe_named(path) is not None or path == "/metrics":
             return True
-        return not self._rules.metrics and _is_figures(path)
+        return not self._rules.metrics and _is_metrics(path)
 
     def _route(
         self, call: int, verb: str, target: str, headers: Headers, body: bytes, peer: Peer
@@ -171,7 +171,7 @@ class Front:
             path = path_of(path)
         if self._named_origins and "origin" in (found := dict(headers)):
             self._origins[call] = found["origin"]
-        refusal = self._visitors.refusal(headers, peer)
+        refusal = self._origin_policy.refusal(headers, peer)
         if refusal is not None:
             self.answer(call, refusal)
         elif verb == "OPTIONS":
@@ -244,9 +244,9 @@ class Front:
         peer: Peer,
     ) -> None:
         changes = path.startswith(MEMBERS) and verb not in ("GET", "HEAD")
-        right = Right.MEMBERS if changes else Right.LOOK
-        self._access.with_right(
-            call, right, headers, peer, lambda: self._v2_admin(call, verb, path, headers, body)
+        privilege = Privilege.MEMBERS if changes else Privilege.LOOK
+        self._access.with_privilege(
+            call, privilege, headers, peer, lambda: self._v2_admin(call, verb, path, headers, body)
         )
 
     def _v2_admin(
@@ -502,12 +502,12 @@ class _Probe:
 class _Call:
     """One gateway call, which receives its handler's answers."""
 
-    __slots__ = ("_front", "call", "method", "started", "streaming")
+    __slots__ = ("_http", "call", "method", "started", "streaming")
 
-    def __init__(self, call: int, method: Method, front: Front) -> None:
+    def __init__(self, call: int, method: Method, http: Front) -> None:
         self.call = call
         self.method = method
-        self._front = front
+        self._http = http
         self.streaming = False
         self.started = False
 
@@ -518,20 +518,20 @@ class _Call:
     def half_close(self) -> None:
         """The body has been read: streams whose client only asks (keep-alive) end, watches stay."""
         if self.method.name != "Watch":
-            self._front.end(self.call)
+            self._http.end(self.call)
 
     def reply(self, message: bytes) -> None:
         """See `outbox.Converter`."""
         if self.streaming:
-            self._front.send(self, message)
-            self._front.fail(self, 0, "")
+            self._http.send(self, message)
+            self._http.fail(self, 0, "")
         else:
-            self._front.reply(self, message)
+            self._http.reply(self, message)
 
     def fail(self, code: int, text: str) -> None:
         """See `outbox.Converter`."""
-        self._front.fail(self, code, text)
+        self._http.fail(self, code, text)
 
     def send(self, message: bytes) -> bool:
         """See `outbox.Converter`."""
-        return self._front.send(self, message)
+        return self._http.send(self, message)

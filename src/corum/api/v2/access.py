@@ -14,14 +14,14 @@ from urllib.parse import unquote
 
 from corum import errors
 from corum.api.http.rules import JSON, Answer
-from corum.api.v2 import rights
+from corum.api.v2 import permissions
 from corum.api.v2.callers import Caller, Results, basic, hash_of
-from corum.api.v2.rights import INSUFFICIENT, ROOT, Document, Refused, Rights
+from corum.api.v2.permissions import INSUFFICIENT, ROOT, Document, Permissions, Refused
 from corum.auth import CheckPasswords, decoy
 from corum.server.auth.authenticator import EarlyToken
 from corum.server.auth.logins import LoginAttempt, address_of
 from corum.server.node import Node
-from corum.server.v2 import RIGHTS
+from corum.server.v2 import AUTH_PREFIX
 from corum.v2store import NodeView, V2Error
 from corum.v2store import errors as v2_errors
 
@@ -39,8 +39,8 @@ class Answers(Protocol):
     def answer(self, call: int, answer: Answer) -> None: ...
 
 
-class Right(Enum):
-    """The right that a route needs, for routes other than keys."""
+class Privilege(Enum):
+    """The privilege that a route needs, for routes other than keys."""
 
     LOOK = auto()
     """See members and statistics: any user, once v3 authentication is on."""
@@ -54,63 +54,70 @@ Known: TypeAlias = Callable[[Caller], None]
 
 
 class Access:
-    """The rights of the v2 API as this member has them, and its callers."""
+    """The permissions of the v2 API as this member has them, and its callers."""
 
-    def __init__(self, node: Node, front: Answers, *, guests: bool = False) -> None:
+    def __init__(self, node: Node, http: Answers, *, guests: bool = False) -> None:
         """`guests`: requests without a login may use keys while v3 authentication is on."""
         self._node = node
-        self._front = front
+        self._http = http
         self._guests = guests
         self._cluster = ("x-etcd-cluster-id", f"{node.members.cluster:x}")
-        self._rights = Rights(False, {}, {})
+        self._permissions = Permissions(False, {}, {})
         self._results = Results(node.ports.secrets.getrandbits(256).to_bytes(32, "big"))
         self._open: set[int] = set()
         """Calls that wait for something; a client that leaves is taken out."""
 
     @property
-    def rights(self) -> Rights:
-        """The rights as this member has them now."""
+    def permissions(self) -> Permissions:
+        """The permissions as this member has them now."""
         v2 = self._node.v2
-        if v2.rights_moved:
-            v2.rights_moved = False
-            self._rights = self._load()
-        return self._rights
+        if v2.permissions_changed:
+            v2.permissions_changed = False
+            self._permissions = self._load()
+        return self._permissions
 
     @property
     def enabled(self) -> bool:
         """Whether requests need credentials."""
-        return self._node.auth.authorizer.enabled or self.rights.enabled
+        return self._node.auth.authorizer.enabled or self.permissions.enabled
 
-    def with_right(
-        self, call: int, right: Right, headers: dict[str, str], peer: Peer | None, then: Then
+    def with_privilege(
+        self,
+        call: int,
+        privilege: Privilege,
+        headers: dict[str, str],
+        peer: Peer | None,
+        then: Then,
     ) -> None:
-        """Call `then()` if the caller has the right or authentication is off; otherwise answer
+        """Call `then()` if the caller has the privilege or authentication is off; otherwise answer
         401."""
 
         def known(caller: Caller) -> None:
-            if self._has(caller, right):
+            if self._has(caller, privilege):
                 then()
             else:
                 self.error(call, Refused(401, INSUFFICIENT))
 
         def ask() -> None:
-            if self._node.auth.authorizer.enabled or (self.rights.enabled and right != Right.LOOK):
+            if self._node.auth.authorizer.enabled or (
+                self.permissions.enabled and privilege != Privilege.LOOK
+            ):
                 self._identify(call, headers, peer, known)
             else:
                 then()
 
-        if right == Right.LOOK:
+        if privilege == Privilege.LOOK:
             ask()
         else:
             self.when_caught_up(call, ask, lambda error: self.error(call, error))
 
-    def _has(self, caller: Caller, right: Right) -> bool:
+    def _has(self, caller: Caller, privilege: Privilege) -> bool:
         if caller.is_root:
             return True
-        if right == Right.LOOK:
+        if privilege == Privilege.LOOK:
             return bool(caller.user or caller.v2_user)
         return caller.is_v2_root and (
-            right == Right.USERS or not self._node.auth.authorizer.enabled
+            privilege == Privilege.USERS or not self._node.auth.authorizer.enabled
         )
 
     def with_key(
@@ -153,13 +160,13 @@ class Access:
         error = V2Error(v2_errors.UNAUTHORIZED, INSUFFICIENT)
         body = error.to_json("/1").encode("utf-8", "replace") + b"\n"
         headers = (JSON, self._cluster, ("x-etcd-index", "0"))
-        self._front.answer(call, Answer(401, headers, body))
+        self._http.answer(call, Answer(401, headers, body))
 
     def _may(self, caller: Caller, key: str, write: bool, recursive: bool) -> bool:
-        """Without `--enable-v2-guests`, guests have no rights while v3 authentication is on."""
+        """Without `--enable-v2-guests`, guests may do nothing while v3 authentication is on."""
         if caller.is_root:
             return True
-        now = self.rights
+        now = self.permissions
         if self._is_guest(caller):
             return not now.enabled or now.may(None, key, write=write, recursive=recursive)
         if not now.enabled or caller.is_wrong:
@@ -216,8 +223,8 @@ class Access:
     def _certified(self, peer: Peer | None) -> Document | None:
         """The v2 user that a client certificate names."""
         name = peer.common_name if self._node.config.client_cert_auth and peer else None
-        users = self.rights.users if self.rights.enabled else {}
-        return rights.with_root_role(users[name]) if name in users else None
+        users = self.permissions.users if self.permissions.enabled else {}
+        return permissions.with_root_role(users[name]) if name in users else None
 
     def _by_token(self, call: int, token: str, peer: Peer | None, known: Known) -> None:
         """Identify the caller as in v3: by token, or by certificate if there is none."""
@@ -246,8 +253,8 @@ class Access:
     ) -> None:
         """The password may be that of a user of the cluster, of the v2 API, or of both."""
         store = self._node.auth.store
-        users = self.rights.users if self.rights.enabled else {}
-        v2_user = rights.with_root_role(users[name]) if name in users else None
+        users = self.permissions.users if self.permissions.enabled else {}
+        v2_user = permissions.with_root_role(users[name]) if name in users else None
         usual = store.password_hash(ROOT)
         v3_hash = (store.password_hash(name) or decoy(usual)) if store.enabled else b""
         v2_hash = hash_of(v2_user) or decoy(usual or hash_of(users.get(ROOT)))
@@ -259,7 +266,7 @@ class Access:
             known(Caller(user, store.is_root(user), proven, is_wrong))
 
         if name:
-            hashes = tuple([v3_hash] * store.enabled + [v2_hash] * self.rights.enabled)
+            hashes = tuple([v3_hash] * store.enabled + [v2_hash] * self.permissions.enabled)
             self._check(call, LoginAttempt(name, address_of(peer)), password, hashes, checked)
         else:
             checked(frozenset())
@@ -311,13 +318,13 @@ class Access:
             except (Refused, errors.EtcdError) as error:
                 self.error(call, error)
 
-    # ---- the rights
+    # ---- the permissions
 
-    def _load(self) -> Rights:
+    def _load(self) -> Permissions:
         enabled = self._value("/enabled") == "true"
-        users = self._documents("/users", rights.parse_user)
-        roles = self._documents("/roles", rights.parse_role)
-        return Rights(enabled, users, roles)
+        users = self._documents("/users", permissions.parse_user)
+        roles = self._documents("/roles", permissions.parse_role)
+        return Permissions(enabled, users, roles)
 
     def _documents(self, path: str, parse: Callable[[str], Document]) -> dict[str, Document]:
         """Look up by name; an invalid document counts as missing."""
@@ -330,9 +337,11 @@ class Access:
         return found
 
     def get(self, path: str) -> NodeView | None:
-        """A node below `RIGHTS`; None when it is not there."""
+        """A node below `AUTH_PREFIX`; None when it is not there."""
         try:
-            event = self._node.v2.store.get(RIGHTS + path, recursive=False, ordered=False, now_ns=0)
+            event = self._node.v2.store.get(
+                AUTH_PREFIX + path, recursive=False, ordered=False, now_ns=0
+            )
         except V2Error:
             return None
         return event.node
@@ -350,7 +359,7 @@ class Access:
 
     def reply(self, call: int, status: int, text: str) -> None:
         """A JSON answer."""
-        self._front.answer(call, Answer(status, (JSON, self._cluster), text.encode()))
+        self._http.answer(call, Answer(status, (JSON, self._cluster), text.encode()))
 
     def failed(self, call: int, error: object) -> None:
         """A wait failed: answer the error, if the client is still there."""
@@ -362,9 +371,9 @@ class Access:
         status, text = 500, "Internal Server Error"
         if isinstance(error, Refused):
             status, text = error.status, error.text
-        body = rights.dumps({"message": text})
+        body = permissions.dumps({"message": text})
         headers = (JSON,) if status == 401 else (JSON, self._cluster)
-        self._front.answer(call, Answer(status, headers, body.encode()))
+        self._http.answer(call, Answer(status, headers, body.encode()))
 
 
 class Waiting:

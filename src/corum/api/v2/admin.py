@@ -38,9 +38,9 @@ class Answers(Protocol):
 class Admin:
     """Requests about the cluster and this member."""
 
-    def __init__(self, node: Node, front: Answers) -> None:
+    def __init__(self, node: Node, http: Answers) -> None:
         self._node = node
-        self._front = front
+        self._http = http
         self._cluster = ("x-etcd-cluster-id", f"{node.members.cluster:x}")
 
     def request(
@@ -53,16 +53,16 @@ class Admin:
         elif path in STATISTICS:
             self._stats(call, verb, path)
         elif path == "/v2/machines" and verb not in ("GET", "HEAD"):
-            self._front.answer(call, wrong_verb("GET", "HEAD"))
+            self._http.answer(call, wrong_verb("GET", "HEAD"))
         elif path == "/v2/machines":
             urls = sorted(url for member in self._node.members for url in member.client_urls)
-            self._front.answer(call, Answer(200, (TEXT,), ", ".join(urls).encode()))
+            self._http.answer(call, Answer(200, (TEXT,), ", ".join(urls).encode()))
         else:
             return False
         return True
 
     def _reply(self, call: int, status: int, text: str) -> None:
-        self._front.answer(call, Answer(status, (JSON, self._cluster), text.encode()))
+        self._http.answer(call, Answer(status, (JSON, self._cluster), text.encode()))
 
     def _error(self, call: int, status: int, message: str) -> None:
         self._reply(call, status, _dumps({"message": message}))
@@ -77,9 +77,9 @@ class Admin:
         elif verb == "POST":  # with any text after the path, as in etcd
             self._add(call, headers, body)
         elif verb not in ("PUT", "DELETE"):
-            self._front.answer(call, wrong_verb("GET", "POST", "DELETE", "PUT"))
+            self._http.answer(call, wrong_verb("GET", "POST", "DELETE", "PUT"))
         elif not rest:
-            self._front.answer(call, text_answer(405, "Method Not Allowed", self._cluster))
+            self._http.answer(call, text_answer(405, "Method Not Allowed", self._cluster))
         elif verb == "PUT":
             self._update(call, rest, headers, body)
         else:
@@ -143,7 +143,7 @@ class Admin:
             raftpb.ConfChangeUpdateNode,
             identity,
             member.to_json(),
-            lambda: self._front.answer(call, Answer(204, (self._cluster,), b"")),
+            lambda: self._http.answer(call, Answer(204, (self._cluster,), b"")),
         )
 
     def _remove(self, call: int, rest: str) -> None:
@@ -159,7 +159,7 @@ class Admin:
             raftpb.ConfChangeRemoveNode,
             identity,
             b"",
-            lambda: self._front.answer(call, Answer(204, (self._cluster,), b"")),
+            lambda: self._http.answer(call, Answer(204, (self._cluster,), b"")),
         )
 
     def _known(self, text: str) -> int:
@@ -205,7 +205,7 @@ class Admin:
 
     def _stats(self, call: int, verb: str, path: str) -> None:
         if verb != "GET":
-            self._front.answer(call, wrong_verb("GET"))
+            self._http.answer(call, wrong_verb("GET"))
         elif path.endswith("/self"):
             self._plain(call, 200, _dumps(self._self()))
         elif path.endswith("/store"):
@@ -214,7 +214,7 @@ class Admin:
             self._leader(call)
 
     def _plain(self, call: int, status: int, text: str) -> None:
-        self._front.answer(call, Answer(status, (JSON,), text.encode()))
+        self._http.answer(call, Answer(status, (JSON,), text.encode()))
 
     def _leader(self, call: int) -> None:
         node = self._node

@@ -6,7 +6,7 @@ import hashlib
 from base64 import b64decode
 from typing import Final
 
-from corum.api.v2.rights import ROOT, Document
+from corum.api.v2.permissions import ROOT, Document
 from corum.values import value
 
 REMEMBERED_MAX: Final = 10_000

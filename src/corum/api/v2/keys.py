@@ -46,10 +46,10 @@ class Answers(Protocol):
 class Keys:
     """Requests to the v2 key space."""
 
-    def __init__(self, node: Node, front: Answers, streams: Streams, access: Access) -> None:
+    def __init__(self, node: Node, http: Answers, streams: Streams, access: Access) -> None:
         self._node = node
         self._access = access
-        self._front = front
+        self._http = http
         self._streams = streams
         self._waiters: dict[Waiter, int] = {}
         self._calls: dict[int, Waiter] = {}
@@ -71,7 +71,7 @@ class Keys:
         """One request; `path` still has its escapes. A long body is parsed only after
         authentication."""
         if verb not in VERBS:
-            self._front.answer(call, wrong_verb(*VERBS))
+            self._http.answer(call, wrong_verb(*VERBS))
         elif len(body) > LIGHT_BYTES and self._node.auth.authorizer.enabled:
             self._access.with_user(
                 call,
@@ -162,7 +162,7 @@ class Keys:
             ordered=request.sorted,
             now_ns=self._node.ports.unix_time_ns(),
         )
-        self._tell(call, event, wanted.no_value)
+        self._reply(call, event, wanted.no_value)
 
     def _read_latest(self, pending: Pending, wanted: forms.Wanted) -> None:
         """This member has all that was committed when the request came."""
@@ -176,15 +176,15 @@ class Keys:
         if isinstance(result, V2Error):
             self._refuse(pending.call, result)
         else:
-            self._tell(pending.call, result, pending.no_value)
+            self._reply(pending.call, result, pending.no_value)
 
-    def _tell(self, call: int, event: Event, no_value: bool) -> None:
+    def _reply(self, call: int, event: Event, no_value: bool) -> None:
         body = event.to_json(KEYS_PREFIX, no_value=no_value).encode("utf-8", "replace") + b"\n"
         raft = self._node.raft.raft
         lines = b"%bX-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n" % (
             self._fixed, event.etcd_index, raft.log.committed, raft.term
         )  # fmt: skip
-        self._front.answer_with(call, 201 if event.created else 200, lines, body)
+        self._http.answer_with(call, 201 if event.created else 200, lines, body)
 
     def refuse(self, call: int, cause: str) -> None:
         """A request that the cluster could not decide in time."""
@@ -193,7 +193,7 @@ class Keys:
     def _refuse(self, call: int, error: V2Error) -> None:
         headers = (JSON, self._cluster, ("x-etcd-index", str(error.index)))
         body = error.to_json(KEYS_PREFIX).encode("utf-8", "replace") + b"\n"
-        self._front.answer(call, Answer(error.http_status, headers, body))
+        self._http.answer(call, Answer(error.http_status, headers, body))
 
     def _headers(self, index: int) -> tuple[tuple[str, str], ...]:
         node = self._node
@@ -216,7 +216,7 @@ class Keys:
         )
         self._waiters[waiter] = call
         self._calls[call] = waiter
-        headers = canonical(self._headers(waiter.start_index)) + self._front.cors(call)
+        headers = canonical(self._headers(waiter.start_index)) + self._http.cors(call)
         self._streams.http_start(call, 200, headers)
         self.tell()
 

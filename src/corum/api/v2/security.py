@@ -13,14 +13,14 @@ from urllib.parse import unquote
 
 from corum import errors
 from corum.api.http.rules import not_found, wrong_verb
-from corum.api.v2 import rights
-from corum.api.v2.access import Access, Answers, Right, Then
-from corum.api.v2.rights import ROOT, Document, Refused, Rights, wrong
+from corum.api.v2 import permissions
+from corum.api.v2.access import Access, Answers, Privilege, Then
+from corum.api.v2.permissions import ROOT, Document, Permissions, Refused, wrong
 from corum.auth import HashPassword
 from corum.auth.passwords import check_length
 from corum.server.auth.logins import LoginAttempt
 from corum.server.node import Node
-from corum.server.v2 import RIGHTS
+from corum.server.v2 import AUTH_PREFIX
 from corum.v2store import Event, Request, V2Error
 from corum.v2store import errors as v2_errors
 
@@ -37,9 +37,9 @@ Put: TypeAlias = tuple[Request, bool]
 class Security:
     """See the module's docstring."""
 
-    def __init__(self, node: Node, front: Answers, access: Access) -> None:
+    def __init__(self, node: Node, http: Answers, access: Access) -> None:
         self._node = node
-        self._front = front
+        self._http = http
         self._access = access
 
     def request(
@@ -56,20 +56,20 @@ class Security:
         kind = parts[0] if parts else ""
         if kind == "enable" and path == PREFIX + "/enable":
             handle = self._switch(verb)
-            right = Right.LOOK if verb == "GET" else Right.USERS
+            privilege = Privilege.LOOK if verb == "GET" else Privilege.USERS
         elif kind in ("users", "roles"):
             if len(parts) > 2:
                 self._access.error(call, Refused(400, "Invalid path"))
                 return
             name = parts[1] if len(parts) == 2 else ""
             handle = self._listed(kind) if not name else self._one(kind, name, verb, body)
-            right = Right.USERS
+            privilege = Privilege.USERS
         else:
-            self._front.answer(call, not_found())
+            self._http.answer(call, not_found())
             return
         allowed = _VERBS if kind == "enable" or len(parts) == 2 else ("GET",)
         if verb not in allowed:
-            self._front.answer(call, wrong_verb(*allowed))
+            self._http.answer(call, wrong_verb(*allowed))
             return
 
         def read() -> None:
@@ -85,59 +85,63 @@ class Security:
             except errors.EtcdError as error:
                 self._access.error(call, error)
 
-        self._access.with_right(call, right, headers, peer, begin)
+        self._access.with_privilege(call, privilege, headers, peer, begin)
 
     def _switch(self, verb: str) -> Callable[[int], None]:
         def handle(call: int) -> None:
-            enabled = self._access.rights.enabled
+            enabled = self._access.permissions.enabled
             if verb == "GET":
-                self._access.reply(call, 200, rights.dumps({"enabled": enabled}) + "\n")
+                self._access.reply(call, 200, permissions.dumps({"enabled": enabled}) + "\n")
             elif verb == "PUT":
                 self._enable(call)
             elif not enabled:
                 raise wrong(409, "already disabled")
             else:
-                change = Request("PUT", RIGHTS + "/enabled", "false", prev_exist=True)
+                change = Request("PUT", AUTH_PREFIX + "/enabled", "false", prev_exist=True)
                 self._change(call, [(change, False)], lambda: self._access.reply(call, 200, ""))
 
         return handle
 
     def _enable(self, call: int) -> None:
-        now = self._access.rights
+        now = self._access.permissions
         if now.enabled:
             raise wrong(409, "already enabled")
         if ROOT not in now.users:
             raise wrong(409, "No root user available, please create one")
         changes: list[Put] = []
-        if rights.GUEST not in now.roles:
-            changes += self._create("roles", rights.GUEST, rights.role_json(rights.GUEST_ROLE))
-        changes.append((Request("PUT", RIGHTS + "/enabled", "true", prev_exist=True), False))
+        if permissions.GUEST not in now.roles:
+            changes += self._create(
+                "roles", permissions.GUEST, permissions.role_json(permissions.GUEST_ROLE)
+            )
+        changes.append((Request("PUT", AUTH_PREFIX + "/enabled", "true", prev_exist=True), False))
         self._change(call, changes, lambda: self._access.reply(call, 200, ""))
 
     def _listed(self, kind: str) -> Callable[[int], None]:
         def handle(call: int) -> None:
-            now = self._access.rights
+            now = self._access.permissions
             if kind == "roles":
-                found: Any = [rights.role_document(now.role(name)) for name in now.role_names()]
+                found: Any = [
+                    permissions.role_document(now.role(name)) for name in now.role_names()
+                ]
             else:
                 found = [self._shown(now, now.user(name)) for name in sorted(now.users)] or None
-            self._access.reply(call, 200, rights.dumps({kind: found}) + "\n")
+            self._access.reply(call, 200, permissions.dumps({kind: found}) + "\n")
 
         return handle
 
-    def _shown(self, now: Rights, user: Document, *, strict: bool = False) -> Document:
+    def _shown(self, now: Permissions, user: Document, *, strict: bool = False) -> Document:
         """A user with the whole of their roles; those that are gone are left out, or an error."""
         names = [
             name for name in user.get("roles") or () if strict or name == ROOT or name in now.roles
         ]
-        roles = [rights.role_document(now.role(name)) for name in names]
+        roles = [permissions.role_document(now.role(name)) for name in names]
         return {"user": user["user"], "roles": roles} if roles else {"user": user["user"]}
 
     def _one(self, kind: str, name: str, verb: str, body: bytes) -> Callable[[int], None]:
         """Show or change one user or role."""
         handlers: dict[tuple[str, str], Callable[[int], None]] = {
             ("roles", "GET"): lambda call: self._access.reply(
-                call, 200, rights.role_json(self._access.rights.role(name)) + "\n"
+                call, 200, permissions.role_json(self._access.permissions.role(name)) + "\n"
             ),
             ("roles", "PUT"): lambda call: self._put_role(call, name, body),
             ("roles", "DELETE"): lambda call: self._delete_role(call, name),
@@ -150,35 +154,35 @@ class Security:
     # ---- roles
 
     def _put_role(self, call: int, name: str, body: bytes) -> None:
-        asked = rights.parse_role(body)
+        asked = permissions.parse_role(body)
         if asked.get("role", "") != name:
             raise Refused(400, "Role JSON name does not match the name in the URL")
-        creates = rights.is_empty(asked, "grant") and rights.is_empty(asked, "revoke")
-        if not creates and not rights.is_empty(asked, "permissions"):
+        creates = permissions.is_empty(asked, "grant") and permissions.is_empty(asked, "revoke")
+        if not creates and not permissions.is_empty(asked, "permissions"):
             raise Refused(400, "Role JSON contains both permissions and grant/revoke")
         self._not_root(name)
         if creates:
-            answer = rights.role_json(asked)
+            answer = permissions.role_json(asked)
             changes = self._create("roles", name, answer)
             exists = wrong(409, f"Role {name} already exists.")
             self._change(
                 call, changes, lambda: self._access.reply(call, 201, answer + "\n"), exists
             )
             return
-        old = self._access.rights.roles.get(name)
+        old = self._access.permissions.roles.get(name)
         if old is None:
             raise wrong(404, f"Role {name} does not exist.")
-        new = rights.merged_role(old, asked)
-        if rights.role_document(new) == rights.role_document(old):
+        new = permissions.merged_role(old, asked)
+        if permissions.role_document(new) == permissions.role_document(old):
             raise wrong(400, "Role not updated. Use grant/revoke to update the role.")
-        answer = rights.role_json(new)
-        change = Request("PUT", f"{RIGHTS}/roles/{name}", answer, prev_exist=True)
+        answer = permissions.role_json(new)
+        change = Request("PUT", f"{AUTH_PREFIX}/roles/{name}", answer, prev_exist=True)
         self._change(call, [(change, False)], lambda: self._access.reply(call, 200, answer + "\n"))
 
     def _delete_role(self, call: int, name: str) -> None:
         self._not_root(name)
         missing = wrong(404, f"Role {name} doesn't exist.")
-        change = Request("DELETE", f"{RIGHTS}/roles/{name}")
+        change = Request("DELETE", f"{AUTH_PREFIX}/roles/{name}")
         self._change(call, [(change, False)], lambda: self._access.reply(call, 200, ""), missing)
 
     def _not_root(self, name: str) -> None:
@@ -188,12 +192,12 @@ class Security:
     # ---- users
 
     def _get_user(self, call: int, name: str) -> None:
-        now = self._access.rights
+        now = self._access.permissions
         shown = self._shown(now, now.user(name), strict=True)
-        self._access.reply(call, 200, rights.dumps(shown) + "\n")
+        self._access.reply(call, 200, permissions.dumps(shown) + "\n")
 
     def _put_user(self, call: int, name: str, body: bytes) -> None:
-        asked = rights.parse_user(body)
+        asked = permissions.parse_user(body)
         if asked.get("user", "") != name:
             raise Refused(400, "User JSON name does not match the name in the URL")
         updates = bool(asked.get("grant") or asked.get("revoke"))
@@ -201,8 +205,8 @@ class Security:
             raise Refused(400, "User JSON contains both roles and grant/revoke")
         has_roles = bool(asked.get("roles"))
         if not has_roles:
-            updates = updates or name in self._access.rights.users
-        if updates and name not in self._access.rights.users:
+            updates = updates or name in self._access.permissions.users
+        if updates and name not in self._access.permissions.users:
             raise wrong(404, f"User {name} does not exist.")
         password = asked.get("password", "")
         if not password and not updates:
@@ -230,27 +234,29 @@ class Security:
         self._access.work(call, LoginAttempt(), job.run, hashed)
 
     def _create_user(self, call: int, name: str, asked: Document, status: int) -> None:
-        user = rights.with_root_role(asked)
-        changes = self._create("users", name, rights.user_json(user))
+        user = permissions.with_root_role(asked)
+        changes = self._create("users", name, permissions.user_json(user))
         exists = wrong(409, f"User {name} already exists.")
-        answer = rights.user_json({**user, "password": ""})
+        answer = permissions.user_json({**user, "password": ""})
         self._change(call, changes, lambda: self._access.reply(call, status, answer + "\n"), exists)
 
     def _update_user(self, call: int, name: str, asked: Document) -> None:
-        old = self._access.rights.user(name)
-        new = rights.merged_user(old, asked)
+        old = self._access.permissions.user(name)
+        new = permissions.merged_user(old, asked)
         if new == {**old, "password": old.get("password", "")}:
             text = "User not updated. Use grant/revoke/password to update the user."
             raise wrong(400, text)
-        change = Request("PUT", f"{RIGHTS}/users/{name}", rights.user_json(new), prev_exist=True)
-        answer = rights.user_json({**new, "password": ""})
+        change = Request(
+            "PUT", f"{AUTH_PREFIX}/users/{name}", permissions.user_json(new), prev_exist=True
+        )
+        answer = permissions.user_json({**new, "password": ""})
         self._change(call, [(change, False)], lambda: self._access.reply(call, 200, answer + "\n"))
 
     def _delete_user(self, call: int, name: str) -> None:
-        if self._access.rights.enabled and name == ROOT:
+        if self._access.permissions.enabled and name == ROOT:
             raise wrong(403, "Cannot delete root user while auth is enabled.")
         missing = wrong(404, f"User {name} does not exist")
-        change = Request("DELETE", f"{RIGHTS}/users/{name}")
+        change = Request("DELETE", f"{AUTH_PREFIX}/users/{name}")
         self._change(call, [(change, False)], lambda: self._access.reply(call, 200, ""), missing)
 
     # ---- the store
@@ -258,13 +264,15 @@ class Security:
     def _create(self, kind: str, name: str, text: str) -> list[Put]:
         """The changes that make a new document, and before the first one the places for all."""
         changes: list[Put] = [
-            (Request("PUT", RIGHTS + folder, dir=True, prev_exist=False), True)
+            (Request("PUT", AUTH_PREFIX + folder, dir=True, prev_exist=False), True)
             for folder in ("", "/users", "/roles")
             if self._access.get(folder) is None
         ]
         if self._access.get("/enabled") is None:
-            changes.append((Request("PUT", RIGHTS + "/enabled", "false", prev_exist=False), True))
-        request = Request("PUT", f"{RIGHTS}/{kind}/{name}", text, prev_exist=False)
+            changes.append(
+                (Request("PUT", AUTH_PREFIX + "/enabled", "false", prev_exist=False), True)
+            )
+        request = Request("PUT", f"{AUTH_PREFIX}/{kind}/{name}", text, prev_exist=False)
         return [*changes, (request, False)]
 
     def _change(

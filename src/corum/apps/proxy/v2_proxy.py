@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from corum import _transport, browsers
+from corum.api.http.origins import OriginPolicy
 from corum.api.http.rules import canonical
-from corum.api.http.visitors import Visitors
 from corum.config import Config
 from corum.config.urls import parse_cluster
 from corum.telemetry import handshakes, process_metrics
@@ -86,7 +86,7 @@ class ProxyRuntime:
         self._requests: dict[int, Forwarded] = {}
         self._by_client: dict[int, int] = {}
         self._asking: dict[int, tuple[str, list[bytes]]] = {}
-        self._visitors = Visitors(
+        self._origin_policy = OriginPolicy(
             config.cors, config.host_whitelist, lambda: self._endpoints, platform.node()
         )
         self._refresh_ns = 0
@@ -155,7 +155,7 @@ class ProxyRuntime:
 
     def _request(self, event: TransportEvent) -> None:
         _, call, _, verb, target, headers, body, peer = event
-        refused = self._visitors.refusal(headers, peer)
+        refused = self._origin_policy.refusal(headers, peer)
         if refused is not None:
             headers = canonical(refused.headers)
             self._transport.http_reply(call, refused.status, headers, refused.body)

@@ -10,7 +10,7 @@ import sys
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import data_dir, require, told
 from corum.cli.etcdutl.stopped import read_log, v2_requests, v2_store_of
-from corum.server.v2 import RIGHTS
+from corum.server.v2 import AUTH_PREFIX
 from corum.v2store import CLUSTER_PREFIX, KEYS_PREFIX
 from corum.v2store.store import Store
 from corum.v2store.tree import Node
@@ -47,7 +47,7 @@ def has_content(store: Store) -> bool:
             continue
         if f"/{name}" == KEYS_PREFIX and root.children:
             return True
-        if f"/{name}" == RIGHTS and _has_rights(root):
+        if f"/{name}" == AUTH_PREFIX and _has_rights(root):
             return True
     return False
 

@@ -1,7 +1,7 @@
-"""Authentication of a member: users and roles applied from the log, tokens, and the gate (rpc §9).
+"""Identifies callers, and applies changes of users and roles from the log (rpc §9).
 
 A committed change of users or roles moves the auth revision; enabling and disabling swap the node's
-gate. Tokens are this member's own: every member that applied an Authenticate entry knows its token.
+authorizer. Every member that applied an Authenticate entry knows its token.
 Bounds: `EARLY_MAX` calls that wait for their token; passwords at work: see `logins`.
 """
 
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from corum._transport import Peer
 
 EARLY_MAX: Final = 10_000
-STRANGE_MAX: Final = 1_000
+REJECTED_MAX: Final = 1_000
 NEVER: Final = 1 << 64
 """The index that calls wait for until the member has caught up."""
 
@@ -136,7 +136,7 @@ class Auth:
         """Called every tick with whether users, roles or the switch have changed since the last
         one."""
         self._followed = (self.store.enabled, self.store.revision)
-        self._strange: dict[str, None] = {}
+        self._rejected: dict[str, None] = {}
         """Web tokens of revisions that the cluster did not have."""
         self._index = 0
         self.early: list[tuple[int, int, Again]] = []
@@ -229,7 +229,7 @@ class Auth:
 
         Raises NewerToken, INVALID_AUTH_TOKEN.
         """
-        if token in self._strange:
+        if token in self._rejected:
             raise errors.INVALID_AUTH_TOKEN()
         raise NewerToken(token)
 
@@ -246,9 +246,9 @@ class Auth:
 
     def _ask_cluster(self, token: str, again: Again) -> None:
         def up_to_date() -> None:
-            if len(self._strange) >= STRANGE_MAX:
-                self._strange.clear()
-            self._strange[token] = None  # the token's index may still be ahead of this member
+            if len(self._rejected) >= REJECTED_MAX:
+                self._rejected.clear()
+            self._rejected[token] = None  # the token's index may still be ahead of this member
             again(None)
 
         def failed(error: BaseException) -> None:
@@ -302,7 +302,7 @@ class Auth:
     def authenticate(self, call: int, request: Any, address: str) -> None:
         """Answer an AuthenticateRequest: check the password, then have a token assigned by all.
 
-        If the rights change meanwhile, the password is checked anew.
+        If the permissions change meanwhile, the password is checked anew.
         """
         job = self.store.password_check(request.name, request.password)
 

@@ -1,11 +1,11 @@
 """Permission checks of the API, before anything is proposed or read (rpc §9).
 
-Each check raises if the caller lacks the right, and returns the bytes that the request's header
+Each check raises if the caller lacks a permission, and returns the bytes that the request's header
 carries about the user (empty while authentication is off). Replicated requests are checked again at
 apply, from the entry's own bytes, so that every member decides alike. Linearizable reads are asked
-about when they are served, by the rights as they are then.
+about when they are served, by the permissions as they are then.
 
-The node holds one of the two gates; turning authentication on or off swaps them.
+The node holds one of the two authorizers; turning authentication on or off swaps them.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class OpenAuthorizer:
         return b""
 
     def txn(self, meta: Meta, request: Any) -> bytes:
-        """Check the rights for each comparison and operation."""
+        """Check the permissions for each comparison and operation."""
         return b""
 
     def lease(self, meta: Meta, lease: int, *, write: bool = True) -> bytes:
@@ -78,7 +78,7 @@ class OpenAuthorizer:
 
 
 class Authorizer:
-    """Authentication is on. Asks the same as `OpenAuthorizer`, and means it."""
+    """Authentication is on. Checks each request against the permissions of its caller."""
 
     enabled = True
 
@@ -140,7 +140,7 @@ class Authorizer:
                 serve(call, request)
 
     def any_user(self, meta: Meta) -> bytes:
-        """See `OpenAuthorizer`; an old revision of the rights will do, where no right is needed."""
+        """See `OpenAuthorizer`; a token of an older auth revision is accepted."""
         return mark(self._somebody(meta))
 
     def admin(self, meta: Meta) -> bytes:
@@ -198,7 +198,7 @@ class Authorizer:
             raise errors.USER_EMPTY()
         return who
 
-    # ---- rights of an identity
+    # ---- permissions of an identity
 
     def _may_all(self, who: Identity, request: Any) -> None:
         self._store.check_admin(who)

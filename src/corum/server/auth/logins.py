@@ -54,18 +54,18 @@ class Logins:
     def __init__(self, clock: TurnClock, jobs: Jobs, logger: Logger) -> None:
         self._clock = clock
         self._jobs = jobs
-        self._tell = logger
+        self._logger = logger
         self._queue: list[tuple[int, int, int, Callable[[], object], LoginAttempt, Done]] = []
-        """(jobs of this visitor before it, of this address, number, ...)."""
+        """(jobs of this client before it, of this address, number, ...)."""
         self._number = 0
         self._running = 0
         self._open: dict[LoginAttempt, int] = {}
-        """Jobs and late answers, of visitors and (without a user) of addresses."""
+        """Jobs and late answers, of clients and (without a user) of addresses."""
         self._failures: dict[LoginAttempt, tuple[int, int]] = {}
         """(how many, when the last one was), likewise."""
         self._late: list[tuple[int, int, LoginAttempt, Done, object]] = []
         self._lines_since_ns = 0
-        self._lines = self._unsaid = 0
+        self._lines = self._suppressed = 0
         self.failed_total = 0
 
     def start(self, who: LoginAttempt, run: Callable[[], object], done: Done) -> None:
@@ -119,9 +119,9 @@ class Logins:
         while self._late and self._late[0][0] <= now_ns:
             _, _, who, done, result = heappop(self._late)
             self._answer(who, done, result)
-        if self._unsaid and now_ns >= self._lines_since_ns + LINES_NS:
-            self._logger("more failed logins than are logged", count=self._unsaid)
-            self._unsaid = 0
+        if self._suppressed and now_ns >= self._lines_since_ns + LINES_NS:
+            self._logger("warn", "more failed logins than are logged", count=self._suppressed)
+            self._suppressed = 0
 
     # ---- failures
 
@@ -150,14 +150,11 @@ class Logins:
         if now_ns >= self._lines_since_ns + LINES_NS:
             self._lines_since_ns, self._lines = now_ns, 0
         if self._lines >= LINES_MAX:
-            self._unsaid += 1
+            self._suppressed += 1
             return
         self._lines += 1
         name = who.user[:NAME_CHARACTERS]
-        self._logger("invalid authentication was requested", user=name, address=who.address)
-
-    def _logger(self, message: str, **fields: object) -> None:
-        self._tell("warn", message, **fields)
+        self._logger("warn", "invalid authentication was requested", user=name, address=who.address)
 
 
 ANYBODY: Final = LoginAttempt("", "*")

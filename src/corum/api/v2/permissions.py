@@ -45,7 +45,7 @@ class Refused(Exception):
 
 
 def wrong(status: int, text: str) -> Refused:
-    """An error of etcd's auth package, whose texts have its name in front."""
+    """An error of etcd's auth package, whose texts have its name in http."""
     return Refused(status, f"auth: {text}")
 
 
@@ -229,7 +229,7 @@ def merged_user(old: Document, asked: Document) -> Document:
 
 
 @value
-class Rights:
+class Permissions:
     """All users and roles at one moment."""
 
     enabled: bool

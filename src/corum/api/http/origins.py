@@ -21,7 +21,7 @@ ALL: Final = "*"
 Headers = Sequence[tuple[str, str]]
 
 
-class Visitors:
+class OriginPolicy:
     """Judges requests by their headers, most of them by a glance."""
 
     def __init__(
@@ -38,12 +38,12 @@ class Visitors:
         self._any_host = ALL in hosts
         self._own_urls = own_urls
         self._own_name = own_name.lower()
-        self._harmless: Headers | None = None
+        self._accepted: Headers | None = None
         """Headers of a program; requests of one connection share them."""
 
     def refusal(self, headers: Headers, peer: Peer) -> Answer | None:
         """Why a request is not served; None if it is."""
-        if headers is self._harmless:
+        if headers is self._accepted:
             return None
         found = dict(headers)
         if self._hosts and not peer.tls:
@@ -53,20 +53,22 @@ class Visitors:
         if browsers.is_browser(found):
             return self._browser(found, peer)
         if not self._hosts:
-            self._harmless = headers
+            self._accepted = headers
         return None
 
     def _browser(self, headers: dict[str, str], peer: Peer) -> Answer | None:
         allowed = self._cors or self._own_urls()
         host = headers.get("host", "")
-        if not (self._any_host or self._hosts or peer.tls) and self._is_strange(hostname(host)):
-            return _strange_name(host)
+        if not (self._any_host or self._hosts or peer.tls) and self._is_unknown_host(
+            hostname(host)
+        ):
+            return _host_refusal(host)
         if ALL in self._cors:
             return None
         origin = browsers.foreign_origin(headers, allowed)
-        return _strange_page(origin) if origin else None
+        return _origin_refusal(origin) if origin else None
 
-    def _is_strange(self, host: str) -> bool:
+    def _is_unknown_host(self, host: str) -> bool:
         """Is this a public name that is none of ours?"""
         if not browsers.is_public(host) or host.lower() == self._own_name:
             return False
@@ -74,7 +76,7 @@ class Visitors:
         return host.lower() not in known
 
 
-def _strange_page(origin: str) -> Answer:
+def _origin_refusal(origin: str) -> Answer:
     return text_answer(
         403,
         f'A page of "{origin}" may not ask this etcd.\n\n'
@@ -83,7 +85,7 @@ def _strange_page(origin: str) -> Answer:
     )
 
 
-def _strange_name(host: str) -> Answer:
+def _host_refusal(host: str) -> Answer:
     return text_answer(
         421,
         f'A browser asked for this etcd as "{host}", which is none of its names.\n\n'
