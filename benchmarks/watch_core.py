@@ -26,7 +26,7 @@ class History:
     def __init__(self, changes: Sequence[Change] = ()) -> None:
         self.changes = changes
         self.revision = changes[-1][0] if changes else 1
-        self.compacted = 0
+        self.compacted = self.retained = 0
 
     def changes_since(self, revision: int, limit: int) -> Sequence[Change]:
         return self.changes[revision - 2 : revision - 2 + limit]

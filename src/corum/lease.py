@@ -124,11 +124,6 @@ class Lessor:
         if before is not None:
             self._leases[before].keys.pop(key, None)
 
-    def detach_range(self, start: bytes, end: bytes | None) -> None:
-        """Detach all keys of [start, end). This looks at every key that has a lease."""
-        for key in [key for key in self._lease_of if start <= key and (end is None or key < end)]:
-            self.detach(key)
-
     def lease_of(self, key: bytes) -> LeaseId:
         """The lease `key` is attached to; 0 when there is none."""
         return self._lease_of.get(key, LeaseId(0))

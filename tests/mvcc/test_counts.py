@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from corum.mvcc import counts as counts_module
+from corum.backend.thresholds import Thresholds
 from corum.mvcc.counts import KeyCounts, OverBudget
 
 NUMBERS = st.integers(0, 60)
@@ -39,12 +39,7 @@ class Keys:
             counts.changed(changed, by)
 
 
-@pytest.fixture(autouse=True)
-def small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(counts_module, "SEGMENT", 4)
-    monkeypatch.setattr(counts_module, "_WALK_MAX", 8)
-    monkeypatch.setattr(counts_module, "_SPARE", 2)
-    monkeypatch.setattr(counts_module, "_JOURNAL_MAX", 40)
+LIMITS = Thresholds(segment_rows=4, spare_segments=2, journal_keys_max=40)
 
 
 def name(number: int) -> bytes:
@@ -63,7 +58,7 @@ STEPS = st.one_of(
 @given(st.lists(STEPS, max_size=30))
 def test_counts_are_exact(steps: list[tuple]) -> None:
     """Created, deleted, counted here and by a worker: each count is that of the keys there are."""
-    keys, counts = Keys(), KeyCounts()
+    keys, counts = Keys(), KeyCounts(LIMITS)
     lent: list[KeyCounts] = []
     for step, *args in steps:
         if step in ("create", "delete"):
@@ -84,27 +79,27 @@ def test_counts_are_exact(steps: list[tuple]) -> None:
 
 def test_a_count_walks_little() -> None:
     """After the first count any other looks at the rows of two segments only."""
-    keys, counts = Keys(*map(name, range(90))), KeyCounts()
+    keys, counts = Keys(*map(name, range(90))), KeyCounts(LIMITS)
     assert not counts
     assert keys.count(counts, b"05", b"85") == 80
     assert counts
     keys.walked = 0
     assert keys.count(counts, b"06", b"81") == 75
-    assert keys.walked <= 2 * counts_module._WALK_MAX
+    assert keys.walked <= 2 * 2 * LIMITS.segment_rows
 
 
 def test_a_budget_is_kept() -> None:
     """More rows than the budget: OverBudget, and nothing is half cut."""
-    keys, counts = Keys(*map(name, range(90))), KeyCounts()
+    keys, counts = Keys(*map(name, range(90))), KeyCounts(LIMITS)
     with pytest.raises(OverBudget):
         keys.count(counts, b"05", b"85", budget=20)
     assert not counts
-    assert keys.walked <= counts_module._WALK_MAX + 20 + 2 * counts_module.SEGMENT
+    assert keys.walked <= 2 * LIMITS.segment_rows + 20 + 2 * LIMITS.segment_rows
 
 
 def test_too_many_changes_drop_a_workers_cuts() -> None:
     """The journal of what changed since is bounded; without it the worker's numbers are void."""
-    keys, counts = Keys(*map(name, range(50))), KeyCounts()
+    keys, counts = Keys(*map(name, range(50))), KeyCounts(LIMITS)
     copy = counts.lend()
     assert keys.count(copy, b"01", b"45") == 44
     keys.change(counts, list(map(name, range(50, 95))), 1)

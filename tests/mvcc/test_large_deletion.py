@@ -12,7 +12,7 @@ from corum.backend import Backend, schema
 from corum.backend.copying import Copy, copy_of
 from corum.backend.lmdb_backend import LmdbBackend, LmdbView
 from corum.backend.memory_backend import MemoryBackend
-from corum.mvcc import write as write_module
+from corum.backend.thresholds import SMALL
 from corum.mvcc.reads import RangeOptions
 from corum.mvcc.store import Store
 
@@ -25,17 +25,13 @@ class Twins:
 
     def __init__(self, computing: Backend, writing: Backend, rng: Random) -> None:
         self.backends = computing, writing
-        self.stores = Store(computing), Store(writing)
+        self.stores = Store(computing, thresholds=SMALL), Store(writing)
         self.rng = rng
         self.index = 0
         self.batches: list | None = None
 
     def both(self, act) -> None:
-        answers = []
-        for store, limit in zip(self.stores, (1, 1 << 60), strict=True):
-            write_module.LARGE_DELETION = limit
-            answers.append(act(store))
-        assert answers[0] == answers[1]
+        assert act(self.stores[0]) == act(self.stores[1])
 
     def transact(self) -> None:
         """Puts, and deletions of ranges and of lists, in one transaction."""
@@ -137,12 +133,6 @@ def backends(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[B
         backend.close()
 
 
-@pytest.fixture(autouse=True)
-def limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Puts the limit back that `Twins` changes."""
-    monkeypatch.setattr(write_module, "LARGE_DELETION", write_module.LARGE_DELETION)
-
-
 @pytest.mark.parametrize("seed", range(8))
 def test_computed_rows_are_those_that_would_be_written(
     backends: tuple[Backend, Backend], seed: int
@@ -159,9 +149,8 @@ def test_computed_rows_are_those_that_would_be_written(
 
 def test_a_copy_of_the_backend_holds_a_large_deletion(tmp_path: Path) -> None:
     """What another member gets while the rows are computed."""
-    write_module.LARGE_DELETION = 1
     backend = LmdbBackend(tmp_path / "one")
-    store = Store(backend)
+    store = Store(backend, thresholds=SMALL)
     write = store.begin()
     for key in KEYS:
         write.put(key, key)
@@ -171,7 +160,7 @@ def test_a_copy_of_the_backend_holds_a_large_deletion(tmp_path: Path) -> None:
     assert batch.write() is None
     backend.committed(batch)
     write = store.begin()
-    assert write.delete_all(b"k10", b"k30") == 20
+    assert write.delete_all(b"k01", b"k30") == 30
     write.end()
     view = backend.view()
     assert isinstance(view, LmdbView)
@@ -188,18 +177,3 @@ def test_a_copy_of_the_backend_holds_a_large_deletion(tmp_path: Path) -> None:
         assert other.range(name) == backend.range(name)
     other.close()
     backend.close()
-
-
-def test_a_large_deletion_lists_one_change_unless_all_are_needed() -> None:
-    write_module.LARGE_DELETION = 1
-    store = Store(MemoryBackend())
-    write = store.begin()
-    for key in KEYS:
-        write.put(key, key)
-    write.end()
-    write = store.begin(needs_keys=lambda start, end: False)
-    assert write.delete_all(b"k10", b"k30") == 20
-    assert write.end() == [(3, b"k10", None)]
-    write = store.begin()
-    assert write.delete_all(b"k00", b"k40") == 21
-    assert len(write.end()) == 21

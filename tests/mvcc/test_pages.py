@@ -6,17 +6,16 @@ from random import Random
 
 import pytest
 
-from corum.backend.layers import LayeredReader
-from corum.backend.memory_backend import MemoryBackend
-from corum.mvcc import pages as pages_module
 from corum.mvcc.pages import PageCounts
 from corum.mvcc.reads import RangeOptions, RangeResult
 from corum.mvcc.revision import key_of
 from corum.mvcc.store import RangeJob, Store
 
+from .metered import MeteredBackend
+
 
 def store_of(number: int) -> Store:
-    store = Store(MemoryBackend())
+    store = Store(MeteredBackend())
     write = store.begin()
     for key in range(number):
         write.put(b"k%06d" % key, b"v")
@@ -42,55 +41,39 @@ def served(store: Store, start: bytes, options: RangeOptions) -> RangeResult:
     return plan
 
 
-@pytest.fixture
-def rows(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """How many rows each read of a bucket gave or counted."""
-    seen: list[int] = []
-    for name, size in (("range", len), ("values", lambda r: len(r[0])), ("count", lambda r: r[0])):
-        plain = getattr(LayeredReader, name)
-
-        def counting(self, *args, plain=plain, size=size, **words):
-            found = plain(self, *args, **words)
-            seen.append(size(found))
-            return found
-
-        monkeypatch.setattr(LayeredReader, name, counting)
-    return seen
-
-
 @pytest.mark.parametrize("keys_only", [False, True])
 @pytest.mark.parametrize("limit", [100, 1_500])
-def test_a_page_looks_at_its_own_keys_only(rows: list[int], limit: int, keys_only: bool) -> None:
+def test_a_page_looks_at_its_own_keys_only(limit: int, keys_only: bool) -> None:
     """At most twice the rows of a page at the newest revision, however many keys follow."""
     for number in (5_000, 20_000):
         store = store_of(number)
         newest = RangeOptions(limit=limit, keys_only=keys_only)
         served(store, b"k", newest)  # makes the counts
-        rows.clear()
+        store.backend.start_metering()
         page = served(store, b"k", newest)
-        at_newest, revision = sum(rows), store.revision
+        at_newest, revision = store.backend.rows, store.revision
         change(store)
         found = len(page.kvs)
         while page.more:
-            rows.clear()
+            store.backend.start_metering()
             past = RangeOptions(limit=limit, revision=revision, keys_only=keys_only)
             page = served(store, key_of(page.kvs[-1]) + b"\0", past)
-            assert sum(rows) <= 2 * at_newest
+            assert store.backend.rows <= 2 * at_newest
             assert page.count == number - found
             found += len(page.kvs)
         assert found == number
 
 
-def test_a_scan_that_starts_in_the_past_counts_once(rows: list[int]) -> None:
+def test_a_scan_that_starts_in_the_past_counts_once() -> None:
     """The first page may walk over all keys, the others only over their own."""
     store = store_of(10_000)
     revision = store.revision
     change(store)
     start, walked, counts = b"k", [], []
     while start:
-        rows.clear()
+        store.backend.start_metering()
         page = served(store, start, RangeOptions(limit=500, revision=revision))
-        walked.append(sum(rows))
+        walked.append(store.backend.rows)
         counts.append(page.count)
         start = key_of(page.kvs[-1]) + b"\0" if page.more else b""
     assert counts == list(range(10_000, 0, -500))
@@ -98,7 +81,7 @@ def test_a_scan_that_starts_in_the_past_counts_once(rows: list[int]) -> None:
 
 
 @pytest.mark.parametrize("compacts", [False, True])
-def test_a_recent_revision_is_counted_from_the_changes_since(rows, compacts) -> None:
+def test_a_recent_revision_is_counted_from_the_changes_since(compacts) -> None:
     store, random, alive = store_of(20_000), Random(1), {}
     for _ in range(200):
         write = store.begin()
@@ -110,15 +93,15 @@ def test_a_recent_revision_is_counted_from_the_changes_since(rows, compacts) -> 
         compaction = store.compact(50)
         assert any(compaction.step() for _ in range(100))
     for revision in range(50, store.revision):
-        rows.clear()
+        store.backend.start_metering()
         page = store.plan_range(b"k", b"l", RangeOptions(revision, limit=500))
         assert page.count == alive[revision]
-        assert sum(rows) < 1_500
+        assert store.backend.rows < 1_500
 
 
 def test_pages_that_other_members_served_are_walked_over() -> None:
     """From the nearest known key, before or behind; another range or revision tells nothing."""
-    pages, walks = PageCounts(), []
+    pages, walks = PageCounts(3), []
 
     def walk(start: bytes, end: bytes) -> int:
         walks.append((start, end))
@@ -134,10 +117,9 @@ def test_pages_that_other_members_served_are_walked_over() -> None:
     assert pages.count(6, b"50", b"90", walk) is pages.count(5, b"50", None, walk) is None
 
 
-def test_no_more_counts_are_kept_than_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_more_counts_are_kept_than_the_limit() -> None:
     """The oldest goes first."""
-    monkeypatch.setattr(pages_module, "MARKS_MAX", 3)
-    pages = PageCounts()
+    pages = PageCounts(3)
     for key in (b"4", b"1", b"3", b"2", b"2"):
         pages.remember(5, key, None, 9 - int(key))
     assert [mark[2] for mark in pages._marks] == [b"1", b"2", b"3"]
@@ -154,3 +136,14 @@ def test_a_page_in_a_transaction_is_not_remembered() -> None:
     write.end()
     change(store)
     assert served(store, b"k000010", RangeOptions(limit=5, revision=revision)).count == 30
+
+
+@pytest.mark.parametrize("starts", [(b"z", b"k"), (b"k", b"z")])
+def test_a_reversed_range_is_empty_and_changes_no_other_count(starts) -> None:
+    store = store_of(50)
+    for key in (b"m", b"later"):
+        write = store.begin()
+        write.put(key, b"")
+        write.end()
+    options = RangeOptions(revision=3, count_only=True)
+    assert {start: served(store, start, options).count for start in starts} == {b"k": 50, b"z": 0}

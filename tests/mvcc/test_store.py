@@ -8,15 +8,16 @@ import pytest
 
 from corum import errors
 from corum.backend import schema
-from corum.backend.layers import LayeredReader
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
-from corum.mvcc import store as store_module
+from corum.backend.thresholds import Thresholds
 from corum.mvcc.hashing import _crc32c_slow, crc32c
 from corum.mvcc.reads import RangeOptions
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.revision import key_of, stored_key
 from corum.mvcc.store import RangeJob, Store
+
+from .metered import MeteredBackend
 
 COUNT = RangeOptions(count_only=True)
 
@@ -52,11 +53,9 @@ def test_an_empty_store(store: Store) -> None:
     assert store.range(b"\0", b"\0").kvs == []
 
 
-def test_many_keys_are_deleted_in_one_revision(
-    store: Store, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_many_keys_are_deleted_in_one_revision() -> None:
     """In pieces, as a range or key by key; what is gone already gets no second tombstone."""
-    monkeypatch.setattr("corum.mvcc.write._CHUNK", 3)
+    store = Store(MemoryBackend(), thresholds=Thresholds(chunk_keys=3))
     long = b"k7" + bytes(600)
     keys = [b"k%d" % number for number in range(8)] + [long]
     for deleted in (lambda write: write.delete_range(b"k", b"l"), lambda w: w.delete_keys(keys)):
@@ -113,9 +112,9 @@ def test_refused_revisions(store: Store) -> None:
     assert store.kv_at(b"0", 2) is None
 
 
-def test_big_ranges_become_jobs(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_big_ranges_become_jobs() -> None:
     """At the limit the loop answers itself; one key more is a worker's work."""
-    monkeypatch.setattr(store_module, "INLINE_KEYS_MAX", 10)
+    store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=10))
     put(store, *[b"k%02d" % n for n in range(11)])
     small = store.plan_range(b"k", b"k10")
     assert not isinstance(small, RangeJob)
@@ -133,9 +132,9 @@ def test_big_ranges_become_jobs(store: Store, monkeypatch: pytest.MonkeyPatch) -
     assert store.backend.open_views == 0
 
 
-def test_a_big_count_is_kept_up_to_date(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_big_count_is_kept_up_to_date() -> None:
     """Counted once by a worker, then known, whatever is written meanwhile and afterwards."""
-    monkeypatch.setattr(store_module, "INLINE_KEYS_MAX", 1)
+    store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=1))
     put(store, *[b"k%04d" % n for n in range(2_000)], b"other")
     store.backend.flush_own()
     commit(store, 1)
@@ -156,10 +155,10 @@ def test_a_big_count_is_kept_up_to_date(store: Store, monkeypatch: pytest.Monkey
     assert (page.count, page.more) == (1_999, True)
 
 
-def test_one_worker_counts_for_all(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_worker_counts_for_all() -> None:
     """A range that needs a count in progress must ask again. A range that needs no count is
     served."""
-    monkeypatch.setattr(store_module, "INLINE_KEYS_MAX", 10)
+    store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=10))
     put(store, *[b"k%04d" % n for n in range(2_000)])
     page = RangeOptions(limit=5)
     job = store.plan_range(b"k", b"l", page)
@@ -175,9 +174,9 @@ def test_one_worker_counts_for_all(store: Store, monkeypatch: pytest.MonkeyPatch
     assert store.plan_range(b"k", b"l", page) == store.range(b"k", b"l", page)
 
 
-def test_a_failed_count_is_forgotten(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_count_is_forgotten() -> None:
     """A job that never ran leaves nothing behind; the next one counts anew."""
-    monkeypatch.setattr(store_module, "INLINE_KEYS_MAX", 1)
+    store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=1))
     put(store, *[b"k%04d" % n for n in range(2_000)])
     store.backend.flush_own()
     commit(store, 1)
@@ -210,29 +209,13 @@ def test_changes_are_bounded_in_bytes(store: Store) -> None:
     assert max(slices) <= 9
 
 
-def test_restart_reads_no_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Opening does not look at any key but the last, however many there are."""
-    backend = LmdbBackend(tmp_path / "db.lmdb")
-    store = Store(backend)
+def test_restart_reads_no_keys() -> None:
+    store = Store(MeteredBackend())
     put(store, *[b"%04d" % n for n in range(3_000)])
     delete(store, b"0000", b"1000")
-    backend.flush_own()
-    commit(store, 1)
-    backend.close()
-    rows = 0
-    plain = backend.bucket(schema.KEY).range.__func__
-
-    def counting(self: object, *args: object, **kw: object) -> list:
-        nonlocal rows
-        found = plain(self, *args, **kw)
-        rows += len(found)
-        return found
-
-    monkeypatch.setattr("corum.backend.layers.LayeredReader.range", counting)
-    again = LmdbBackend(tmp_path / "db.lmdb")
-    store = Store(again)
-    assert (store.revision, store.keys_total, rows) == (3, 2_000, 0)
-    again.close()
+    store.backend.start_metering()
+    again = Store(MeteredBackend(store.backend.disk))
+    assert (again.revision, again.keys_total, again.backend.rows) == (3, 2_000, 0)
 
 
 def test_index_rows_may_come_later(tmp_path: Path) -> None:
@@ -378,85 +361,57 @@ def test_crc32c() -> None:
         assert function(b"6789", function(b"12345", 0)) == 0xE3069283
 
 
-def values_read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The sizes of what is read from the store in one go."""
-    sizes: list[int] = []
-    for name in ("range", "get_some"):
-        plain = getattr(LayeredReader, name)
-
-        def measured(self, *args, plain=plain, name=name):
-            found = plain(self, *args)
-            sizes.append(sum(len(one if name == "get_some" else one[1]) for one in found if one))
-            return found
-
-        monkeypatch.setattr(LayeredReader, name, measured)
-    return sizes
-
-
-def test_large_values_behind_small_ones_come_in_small_steps(
-    store: Store, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_large_values_behind_small_ones_come_in_small_steps() -> None:
     """A watch that catches up reads by bytes: 1,000 small values say nothing of the next ones."""
+    store = Store(backend := MeteredBackend())
     for number in range(990):
         put(store, b"%03d" % number)
-    for number in range(200):
+    for number in range(20):
         put(store, b"%03d" % number, value=bytes(1 << 20))
-    sizes = values_read(monkeypatch)
-    slices, revision = [], 2
+    backend.start_metering()
+    revision = 2
     while changes := store.changes_since(revision, 1_000):
-        slices.append(sum(len(kv or b"") for _, _, kv in changes))
+        assert 0 < backend.fetched_bytes < 2 << 20
+        backend.start_metering()
         revision = changes[-1][0] + 1
     assert revision == store.revision + 1
-    assert max(sizes) < 2 << 20
-    assert max(slices) < 2 << 20
 
 
-@pytest.mark.parametrize("options", [RangeOptions(), RangeOptions(limit=150), RangeOptions(2)])
-def test_few_keys_with_large_values_are_a_workers_job(
-    store: Store, monkeypatch: pytest.MonkeyPatch, options: RangeOptions
-) -> None:
+@pytest.mark.parametrize("options", [RangeOptions(), RangeOptions(limit=15), RangeOptions(2)])
+def test_few_keys_with_large_values_are_a_workers_job(options: RangeOptions) -> None:
     """The loop reads one step of them at most, and the worker copies a few at a time."""
-    put(store, *[b"k%03d" % n for n in range(200)], value=bytes(1 << 20))
+    store = Store(backend := MeteredBackend())
+    put(store, *[b"k%03d" % n for n in range(20)], value=bytes(1 << 20))
     put(store, b"other")
-    sizes = values_read(monkeypatch)
+    backend.start_metering()
     job = store.plan_range(b"k", b"l", options)
     assert isinstance(job, RangeJob)
-    assert sum(sizes) < 2 << 20
+    assert backend.fetched_bytes < 2 << 20
     pieces = [sum(map(len, kvs)) for kvs in job.stream()]
     assert max(pieces) < 2 << 20
-    assert sum(pieces) > (options.limit or 200) << 20
-    assert store.finish(job).count == 200
+    assert sum(pieces) > (options.limit or 20) << 20
+    assert store.finish(job).count == 20
 
 
-def test_the_keys_of_a_lease_are_looked_up_together(
-    store: Store, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """One look for a thousand keys, and in between others may send what cannot wait."""
-    keys = [b"k%04d" % number for number in range(3_000)]
-    put(store, *keys)
-    looks: list[int] = []
-    plain = LayeredReader.get_many
-    monkeypatch.setattr(
-        LayeredReader, "get_many", lambda self, many: looks.append(len(many)) or plain(self, many)
-    )
-    monkeypatch.setattr(LayeredReader, "get", None)
-    pauses: list[None] = []
-    monkeypatch.setattr(store, "between", lambda: pauses.append(None))
-    write = store.begin()
-    write.delete_keys(keys)
-    write.end()
-    assert (looks, len(pauses), store.keys_total) == ([1_000] * 3, 2, 0)
+@pytest.mark.parametrize("large_deletion_keys", [1, 100])
+def test_heartbeats_go_out_between_the_chunks_of_a_deletion(large_deletion_keys: int) -> None:
+    keys, beats = [b"k%02d" % number for number in range(30)], []
+    limits = Thresholds(chunk_keys=3, large_deletion_keys=large_deletion_keys)
+    store = Store(MemoryBackend(), lambda: beats.append(None), limits)
+    for deleted in (lambda write: write.delete_all(b"k", b"l"), lambda w: w.delete_keys(keys)):
+        put(store, *keys)
+        beats.clear()
+        write = store.begin()
+        deleted(write)
+        assert len(write.end()) == 30
+        assert len(beats) >= 9
 
 
-def test_a_start_after_a_crash_reads_few_large_values(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_start_after_a_crash_reads_few_large_values() -> None:
     disk = MemoryDisk()
-    store = Store(MemoryBackend(disk))
+    store = Store(MemoryBackend(disk, thresholds=Thresholds(unindexed_bytes_max=64_000)))
     for number in range(1, 141):
-        put(store, b"%d" % number, value=bytes(1 << 20))
-        batch = store.backend.seal(number, 1)
-        assert batch.write() is None
-        store.backend.committed(batch)
-    sizes = values_read(monkeypatch)
-    assert Store(MemoryBackend(disk)).keys_total == 140
-    assert 0 < sum(sizes) < 64 << 20
-    assert max(sizes) < 2 << 20
+        put(store, b"%d" % number, value=bytes(1_000))
+        commit(store, number)
+    assert Store(backend := MeteredBackend(disk)).keys_total == 140
+    assert 1_000 < backend.fetched_bytes < 64_000

@@ -14,8 +14,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from corum.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
-from corum.mvcc import counts as counts_module
-from corum.mvcc import write as write_module
+from corum.backend.thresholds import SMALL
 from corum.mvcc.reads import RangeOptions
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import decode_kv, from_stored_key, key_of, stored_key
@@ -32,19 +31,6 @@ OPS = st.one_of(
     st.tuples(st.just("put"), KEYS, VALUES, LEASES),
     st.tuples(st.sampled_from(["delete", "delete all"]), KEYS, ENDS),
 )
-
-
-@pytest.fixture(autouse=True)
-def small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
-    """So that these few keys make several segments of `KeyCounts`."""
-    monkeypatch.setattr(counts_module, "SEGMENT", 1)
-    monkeypatch.setattr(counts_module, "_WALK_MAX", 2)
-
-
-@pytest.fixture(autouse=True)
-def small_deletions(monkeypatch: pytest.MonkeyPatch) -> None:
-    """So that one key is enough for a `LargeDeletion`."""
-    monkeypatch.setattr(write_module, "LARGE_DELETION", 1)
 
 
 class StoreMachine(RuleBasedStateMachine):
@@ -71,7 +57,7 @@ class StoreMachine(RuleBasedStateMachine):
         self.durable = (0, copy.deepcopy(self.model))
         self.sealed = self.durable
         self.backend = self.open_backend()
-        self.store = Store(self.backend)
+        self.store = Store(self.backend, thresholds=SMALL)
 
     @rule(ops=st.lists(OPS, min_size=1, max_size=4))
     def transact(self, ops: list) -> None:
@@ -102,31 +88,39 @@ class StoreMachine(RuleBasedStateMachine):
         assert write.end() == expected
         self.model.revision += wrote
 
+    def served(self, key: bytes, end: bytes, options: RangeOptions):
+        """Read as the server does, which also fills the caches of counts."""
+        plan = self.store.plan_range(key, end, options)
+        if not isinstance(plan, RangeJob):
+            return plan
+        plan.run()
+        return self.store.finish(plan)
+
     @rule(key=KEYS, end=ENDS, back=st.integers(0, 6), limit=st.integers(0, 3))
     def read(self, key: bytes, end: bytes, back: int, limit: int) -> None:
         """Any kept revision reads as it was; count does not depend on the limit."""
         revision = max(self.model.revision - back, self.model.compacted, 1)
         options = RangeOptions(revision=revision, limit=limit)
-        result = self.store.range(key, end, options)
+        result = self.served(key, end, options)
         all_kvs = [encoded(kv) for kv in self.model.range(key, end, revision)]
         assert result.kvs == (all_kvs[:limit] if limit else all_kvs)
         assert result.count == len(all_kvs)
         assert result.more == (0 < limit < len(all_kvs))
         assert result.revision == self.model.revision
-        counted = self.store.range(key, end, RangeOptions(revision=revision, count_only=True))
+        counted = self.served(key, end, RangeOptions(revision=revision, count_only=True))
         assert (counted.count, counted.kvs) == (len(all_kvs), [])
-        names = self.store.range(key, end, RangeOptions(revision=revision, keys_only=True))
+        names = self.served(key, end, RangeOptions(revision=revision, keys_only=True))
         assert [decode_kv(kv).value for kv in names.kvs] == [b""] * len(all_kvs)
         for kv in self.model.range(key, end, revision):
             assert self.store.kv_at(kv.key, revision) == encoded(kv)
 
-    @rule(back=st.integers(0, 3), finish=st.booleans())
-    def compact(self, back: int, finish: bool) -> None:
+    @rule(back=st.integers(0, 3), finish=st.booleans(), retains=st.booleans())
+    def compact(self, back: int, finish: bool, retains: bool) -> None:
         revision = self.model.revision - back
         if revision <= self.model.compacted:
             return
         self.index += 1
-        self.store.compact(revision)
+        self.store.compact(revision, retains=retains)
         self.model.compacted = revision
         while finish and self.store.compaction is not None:
             self.store.compaction.step(2)
@@ -171,7 +165,7 @@ class StoreMachine(RuleBasedStateMachine):
         self.model = copy.deepcopy(model)
         self.sealed = self.durable
         self.backend = self.open_backend()
-        self.store = Store(self.backend)
+        self.store = Store(self.backend, thresholds=SMALL)
         assert self.store.revision == self.model.revision
 
     @rule()
@@ -202,7 +196,7 @@ class StoreMachine(RuleBasedStateMachine):
         assert sorted(self.store.leased_keys()) == sorted(
             (kv.lease, kv.key) for kv in live if kv.lease
         )
-        since = max(self.model.compacted + 1, 1)
+        since = max(self.store.retained + 1, 1)
         assert set(self.store.changes_since(since, 1_000)) == self.model.changes(since)
         if self.store.compaction is None:
             rows = self.backend.range("key")
@@ -222,7 +216,7 @@ class MemoryMachine(StoreMachine):
 
     def open_backend(self) -> Backend:
         self.disk = self.disk or MemoryDisk()
-        return MemoryBackend(self.disk, own_pending_max=40)
+        return MemoryBackend(self.disk, thresholds=SMALL)
 
 
 class LmdbMachine(StoreMachine):
@@ -233,7 +227,7 @@ class LmdbMachine(StoreMachine):
     def open_backend(self) -> Backend:
         self.directory = self.directory or tempfile.TemporaryDirectory()
         return LmdbBackend(
-            Path(self.directory.name) / "db.lmdb", map_bytes=1 << 30, own_pending_max=40
+            Path(self.directory.name) / "db.lmdb", map_bytes=1 << 30, thresholds=SMALL
         )
 
     def teardown(self) -> None:
@@ -257,7 +251,7 @@ class LmdbMachine(StoreMachine):
         counts = {name: len(view.bucket(name).range()) for name in own}
         view.close()
         rebuild_index(self.backend)
-        self.store = Store(self.backend)
+        self.store = Store(self.backend, thresholds=SMALL)
         self.seal()
         if self.batch is not None:
             self.write_batch()

@@ -3,10 +3,9 @@
 import pytest
 
 from corum import errors
-from corum.mvcc import store as store_module
+from corum.backend.thresholds import Thresholds
 from corum.mvcc.txn import plan_of
 from corum.pb import rpc
-from corum.server.reads import ranges as ranges_module
 from corum.server.reads.large_answers import CHUNK_BYTES
 from corum.server.reads.ranges import JOBS_MAX
 from corum.server.upkeep.maintenance import DOWNLOADS_MAX, VIEWS_MAX, check_views
@@ -17,10 +16,9 @@ KEYS = 2_000
 
 
 @pytest.fixture
-def lone(monkeypatch: pytest.MonkeyPatch) -> Lone:
+def lone() -> Lone:
     """A node with keys, of which its loop looks at 100 at most."""
-    monkeypatch.setattr(store_module, "INLINE_KEYS_MAX", 100)
-    lone = Lone()
+    lone = Lone(thresholds=Thresholds(inline_keys_max=100))
     for first in range(0, KEYS, 100):
         request = rpc.TxnRequest()
         for n in range(first, first + 100):
@@ -63,9 +61,7 @@ def test_who_comes_late_waits_without_a_view(lone: Lone) -> None:
     assert backend.open_views == 0
 
 
-def test_a_transaction_that_reads_many_keys_is_a_workers(
-    lone: Lone, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_transaction_that_reads_many_keys_is_a_workers(lone: Lone) -> None:
     """Its answer is the one that the loop would have given, at the moment it was asked for."""
     request = rpc.TxnRequest()
     compare = request.compare.add(key=b"k", range_end=b"l")
@@ -75,8 +71,7 @@ def test_a_transaction_that_reads_many_keys_is_a_workers(
         rpc.RangeRequest(key=b"k", range_end=b"l", limit=2)
     )
     ranges = lone.node.ranges
-    ranges.read_txn(1_000, plan_of(request))  # the limit of this module is 1,000 keys
-    monkeypatch.setattr(ranges_module, "INLINE_KEYS_MAX", 100)
+    ranges.read_txn(1_000, plan_of(request))
     ranges.read_txn(1_001, plan_of(request))
     assert len(lone.jobs.queue) == 2
     lone.propose(op.PUT, rpc.PutRequest(key=b"k0000", value=b"later"))

@@ -6,11 +6,11 @@ from collections.abc import Callable
 import pytest
 
 from corum import v2store
+from corum.backend.thresholds import Thresholds
 from corum.daemon.memory_log import MemoryLog
 from corum.pb import rpc
 from corum.raft import Snapshot
 from corum.raft.messages import payload_bytes
-from corum.server.upkeep import log_snapshots
 from corum.server.upkeep.log_snapshots import ENTRY_PAYS_BYTES, FREE_BYTES
 from corum.server.writes import operations as op
 from support.lone_node import Lone
@@ -90,11 +90,10 @@ def test_every_count_entries(lone: Lone, keeper: Keeper) -> None:
     assert [snapshot.index for snapshot in keeper.saved] == [COUNT + 1, 2 * COUNT + 2]
 
 
-def test_large_entries_leave_memory_sooner(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_entries_leave_memory_sooner() -> None:
     """The number of entries between two snapshots, and after one, also depends on their size."""
-    monkeypatch.setattr(log_snapshots, "LOG_BYTES_MAX", 20_000)
-    monkeypatch.setattr(log_snapshots, "CATCH_UP_BYTES_MAX", 10_000)
-    lone = Lone(log=Keeper())
+    limits = Thresholds(log_bytes_max=20_000, catch_up_bytes_max=10_000)
+    lone = Lone(log=Keeper(), thresholds=limits)
     storage, request = lone.node.raft_storage, rpc.PutRequest(key=b"k", value=b"v" * 1_000)
     most = 0
     for _ in range(200):

@@ -137,6 +137,14 @@ def free(member: Lone, turns: int = 40) -> None:
         member.turn(200)
 
 
+def test_a_transaction_that_only_deletes_succeeds_in_a_full_database() -> None:
+    member = full_member()
+    deletion = {"success": [{"request_delete_range": {"key": b"0"}}]}
+    for request in (deletion, {"success": [{"request_txn": deletion}]}):
+        assert member.propose(op.TXN, rpc.TxnRequest(**request)) in member.transport.replies
+    assert member.node.store.get(b"0") is None
+
+
 def test_the_alarm_ends_when_compaction_has_freed_enough() -> None:
     member = full_member()
     for _ in range(20):

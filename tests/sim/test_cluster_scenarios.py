@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
+from corum.backend.thresholds import Thresholds
 from corum.pb import rpc
-from corum.server.upkeep import log_snapshots
 from corum.sim.environment.machines import Machine, Mangling
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Client, Operation
@@ -257,12 +257,10 @@ def test_a_member_that_works_long_on_a_snapshot_is_sent_it_once() -> None:
 
 @pytest.mark.parametrize("is_there", [True, False])
 def test_large_entries_are_kept_for_a_member_that_is_slow_not_for_one_that_is_gone(
-    monkeypatch: pytest.MonkeyPatch, is_there: bool
+    is_there: bool,
 ) -> None:
     """While writes go on, a snapshot would be old when it arrives, and the next one as well."""
-    monkeypatch.setattr(log_snapshots, "LOG_BYTES_MAX", 5_000)
-    monkeypatch.setattr(log_snapshots, "CATCH_UP_BYTES_MAX", 5_000)
-    scene = ClusterScene()
+    scene = ClusterScene(thresholds=Thresholds(log_bytes_max=5_000, catch_up_bytes_max=5_000))
     leader, slow = scene.leader, scene.followers[0]
     begun: list[int] = []
     leader.node.peer_durations.snapshot_sent = lambda *what: begun.append(what[0])

@@ -76,7 +76,9 @@ class Wire:
 class Lone:
     """The ports of a node, and the node."""
 
-    def __init__(self, *, elect: bool = True, log: Any = None, **options: Any) -> None:
+    def __init__(
+        self, *, elect: bool = True, log: Any = None, backend: Any = None, **options: Any
+    ) -> None:
         self.transport = Wire()
         self.jobs = HandJobs()
         self.log = log or MemoryLog()
@@ -96,7 +98,7 @@ class Lone:
             Config(id=first.local, rng=self.rng, async_storage_writes=True), booted.storage
         )
         config = NodeConfig(**{"client_urls": ("http://127.0.0.1:2379",), **options})
-        self.backend = MemoryBackend(self.disk)
+        self.backend = backend or MemoryBackend(self.disk, thresholds=config.thresholds)
         self.metrics = Metrics()
         self.peers: Peering = NoPeers()
         self.node = Node(

@@ -33,6 +33,10 @@ class FakeStore:
         self.history: list[tuple[int, bytes, bytes | None]] = []
         self._live: dict[bytes, tuple[int, int]] = {}
 
+    @property
+    def retained(self) -> int:
+        return self.compacted
+
     def transact(self, *writes: tuple[bytes, bytes | None]) -> list:
         """One revision; deletes of absent keys are nothing, as in etcd."""
         main = self.revision + 1

@@ -137,14 +137,6 @@ class DefragmentJob(Protocol):
         ...
 
 
-class Unfinished(Protocol):
-    """A write that counts as applied, but is still being made in steps."""
-
-    def covers(self, start: bytes, end: bytes | None) -> bool: ...
-    def step(self) -> None: ...
-    def finish(self) -> None: ...
-
-
 class Backend(Protocol):
     """See the module's docstring. One per member."""
 
@@ -154,12 +146,9 @@ class Backend(Protocol):
     copies_as: str
     """The form of its copies (`copying`), for members that name the same one; "": it has none."""
 
-    unfinished: Unfinished | None
-    """`seal` and `view` finish it first."""
-
     defer_own: bool
     """Whether `seal` may leave our own buckets (`schema.OWN_BUCKETS`) pending until they hold
-    `OWN_PENDING_MAX` entries. Only set it if the rows that a crash then loses can be rebuilt."""
+    `own_pending_max` entries. Only set it if the rows that a crash then loses can be rebuilt."""
 
     def bucket(self, name: str, /) -> Bucket:
         """The bucket `name` of `schema.BUCKETS`."""

@@ -10,17 +10,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from corum.backend import schema
-from corum.backend.backend import Batch, DefragmentJob, Row, Unfinished
+from corum.backend.backend import Batch, DefragmentJob, Row
 from corum.backend.layers import Base, Data, LayeredBucket, Overlay, overlaid, pending_rows
-
-OWN_PENDING_MAX: Final = 50_000
-"""Entries of our own buckets that may wait in memory (about 15 MB). The index is written all over
-its trees, a page for each entry: in batches of 2,000 puts on 1,000,000 keys that is 45 kB written
-per put, competing with the log's syncs; the more entries go at once, the more share a page."""
-
-UNINDEXED_BYTES_MAX: Final = 64 << 20
-"""Bytes of KeyValues that may be committed without their index rows. A start after a crash reads
-them all."""
+from corum.backend.thresholds import Thresholds
 
 OVERLAYS_MAX: Final = 4
 """Overlays that may wait to be written, or be on their way to the disk: each slows reads down."""
@@ -33,13 +25,12 @@ class LayeredBackend(ABC):
     buckets: dict[str, LayeredBucket]
     _views: set[Any]
 
-    def __init__(self, own_pending_max: int) -> None:
+    def __init__(self, thresholds: Thresholds) -> None:
         self.commit_ns = 0
         self.defer_own = False
-        self.unfinished: Unfinished | None = None
         self._own_due = False
         self._unindexed_bytes = 0
-        self._own_pending_max = own_pending_max
+        self._thresholds = thresholds
         self._in_flight: Batch | None = None
         self._overlays: list[Overlay] = []
         self._sealed_overlays: list[Overlay] = []
@@ -90,20 +81,15 @@ class LayeredBackend(ABC):
     def own_pending(self) -> int:
         return pending_rows(self.buckets, schema.OWN_BUCKETS)
 
-    def _finish_write(self) -> None:
-        if self.unfinished is not None:
-            self.unfinished.finish()
-
     def seal(self, consistent_index: int, term: int) -> Batch | None:
         if self._is_busy:
             return None
-        self._finish_write()
         index = (consistent_index, term)
         own_pending = self.own_pending
         values = self.buckets[schema.KEY].pending.values()
         self._unindexed_bytes += sum(map(len, filter(None, values)))
-        self._own_due |= self._unindexed_bytes >= UNINDEXED_BYTES_MAX
-        due = self._own_due or not self.defer_own or own_pending >= self._own_pending_max
+        self._own_due |= self._unindexed_bytes >= self._thresholds.unindexed_bytes_max
+        due = self._own_due or not self.defer_own or own_pending >= self._thresholds.own_pending_max
         own = due and (own_pending > 0 or bool(self._overlays))
         if index == self._committed_index and not (own or self.pending_operations):
             return None

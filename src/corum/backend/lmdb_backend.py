@@ -28,7 +28,7 @@ from corum.backend.backend import (
     DefragmentJob,
     View,
 )
-from corum.backend.layered import OWN_PENDING_MAX, LayeredBackend, operations
+from corum.backend.layered import LayeredBackend, operations
 from corum.backend.layers import (
     Data,
     LayeredBucket,
@@ -39,6 +39,7 @@ from corum.backend.layers import (
 )
 from corum.backend.lmdb_errors import as_error, is_broken
 from corum.backend.lmdb_rows import CommittedRows, write_rows
+from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.values import GIB, MIB
 
 if TYPE_CHECKING:
@@ -214,12 +215,12 @@ class LmdbBackend(LayeredBackend):
         path: str | os.PathLike[str],
         *,
         map_bytes: int = MAP_BYTES,
-        own_pending_max: int = OWN_PENDING_MAX,
+        thresholds: Thresholds = DEFAULT,
         durable: bool = True,
     ) -> None:
         """`durable` False: commits are synced all together by `close`, for a file that counts
         only when it is whole."""
-        super().__init__(own_pending_max)
+        super().__init__(thresholds)
         self.path: Final = Path(path)
         self.databases: dict[str, Any] = {}
         self.buckets = {}
@@ -248,7 +249,6 @@ class LmdbBackend(LayeredBackend):
     # ---- views, sizes, maintenance
 
     def view(self) -> View:
-        self._finish_write()
         return LmdbView(self, self._views)
 
     @property

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Final
 
 from corum.backend import schema
 from corum.backend.backend import Backend, BackendError, Batch, DefragmentJob, Row, View
-from corum.backend.layered import OWN_PENDING_MAX, LayeredBackend, operations
+from corum.backend.layered import LayeredBackend, operations
 from corum.backend.layers import Base, Data, LayeredBucket, LayeredReader, Overlay, rows_of
+from corum.backend.thresholds import DEFAULT, Thresholds
 
 _PAGE: Final = 4_096
 _PAGES_EMPTY: Final = 5  # pages of a new file, so that sizes resemble those of a disk
@@ -159,13 +160,11 @@ class _DefragmentJob:
 class MemoryBackend(LayeredBackend):
     """`Backend` on a `MemoryDisk`."""
 
-    def __init__(
-        self, disk: MemoryDisk | None = None, *, own_pending_max: int = OWN_PENDING_MAX
-    ) -> None:
-        super().__init__(own_pending_max)
+    def __init__(self, disk: MemoryDisk | None = None, *, thresholds: Thresholds = DEFAULT) -> None:
+        super().__init__(thresholds)
         self.disk: Final = disk or MemoryDisk()
         self.disk.merge(in_place=False)
-        self.buckets = {name: LayeredBucket(base, {}, {}) for name, base in self.disk.bases.items()}
+        self.buckets = {name: LayeredBucket(self.base(name), {}, {}) for name in schema.BUCKETS}
         self._views: set[_View] = set()
         self.reread()
 
@@ -189,7 +188,6 @@ class MemoryBackend(LayeredBackend):
         self._size = max(self._size, self.size_in_use)
 
     def view(self) -> View:
-        self._finish_write()
         return _View(self, self._views)
 
     @property

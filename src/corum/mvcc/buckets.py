@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from corum.backend import Backend, Bucket, schema
+from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.mvcc.counts import KeyCounts
 from corum.mvcc.index import (
     BIRTH,
@@ -50,7 +51,7 @@ class Buckets:
         "meta",
     )
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: Backend, thresholds: Thresholds = DEFAULT) -> None:
         self.key: Bucket = backend.bucket(schema.KEY)
         self.meta: Bucket = backend.bucket(schema.META)
         self.current: Bucket = backend.bucket(schema.CURRENT)
@@ -59,7 +60,7 @@ class Buckets:
         self.leased: Bucket = backend.bucket(schema.LEASED)
         self.index_meta: Bucket = backend.bucket(schema.INDEX_META)
         self.long_rows: Bucket = backend.bucket(schema.LONG)
-        self.counts: Final = KeyCounts()
+        self.counts: Final = KeyCounts(thresholds)
         self.long: LongKeys = load_long_keys(self.long_rows)
 
     def put_record(self, key: bytes, record: bytes) -> None:

@@ -12,8 +12,6 @@ from corum.backend import Reader
 from corum.mvcc.revision import MAIN, Change, key_of, main_of, stored_key
 
 STEP_BYTES: Final = 1 << 20
-LONG_REVISION: Final = 2_000
-"""A revision with this many changes beyond a step is read in parts."""
 
 
 class LongRevision(Exception):
@@ -24,10 +22,11 @@ class LongRevision(Exception):
         self.revision = revision
 
 
-def changes_since(bucket: Reader, revision: int, limit: int) -> list[Change]:
+def changes_since(bucket: Reader, revision: int, limit: int, excess_max: int) -> list[Change]:
     """Return whole revisions from `revision` on, with about `limit` changes or `STEP_BYTES`.
 
-    The list is empty only at the end of the history. Raises LongRevision.
+    The list is empty only at the end of the history. Raises LongRevision if the first revision has
+    `excess_max` changes beyond that.
     """
     keys = _keys(bucket, stored_key(revision, 0), None, limit)
     if not keys:
@@ -36,8 +35,8 @@ def changes_since(bucket: Reader, revision: int, limit: int) -> list[Change]:
     changes = _changes(zip(keys, kvs, strict=False))
     last = keys[len(kvs) - 1]
     main = main_of(last)
-    rest = _keys(bucket, last + b"\0", stored_key(main + 1, 0), LONG_REVISION)
-    if len(rest) < LONG_REVISION:
+    rest = _keys(bucket, last + b"\0", stored_key(main + 1, 0), excess_max)
+    if len(rest) < excess_max:
         return changes + _read(bucket, rest)
     if changes[0][0] == main:
         raise LongRevision(main)

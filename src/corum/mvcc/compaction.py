@@ -60,6 +60,7 @@ class Compaction:
             # The index on disk may be older than the revisions there. Write it before deleting any
             # revision: if a tombstone were deleted first, a crash would bring its key back to life.
             self._store.backend.flush_own()
+            self._store.reads.retained = max(self._store.reads.retained, self.revision)
             last = self._phases[self._phase](limit)
             if last is not None:
                 self._at = last + b"\0"

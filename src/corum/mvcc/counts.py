@@ -5,7 +5,7 @@ prefix, or count it, ask again and again. So the key space is cut into segments 
 rows with the number of live keys in each: a count is a sum over segments, and a walk over the parts
 of the two at its ends. Counting is lazy: at first the whole key space is one segment, and a segment
 is cut when a count that ends in it would walk too far. Writes keep the numbers up to date. Memory
-is about 100 bytes a segment, and there are no more segments than rows would fill (`_SPARE`).
+is about 100 bytes a segment, and there are no more segments than rows would fill.
 
 Owned by the loop. A worker that counts is lent a copy, and what it has cut is kept (`take_back`).
 """
@@ -15,14 +15,8 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from itertools import chain
-from typing import Final
 
-SEGMENT: Final = 128
-"""Index rows (of living and of dead keys) of a segment when it is cut."""
-_WALK_MAX: Final = 2 * SEGMENT  # a segment with more rows is divided
-_SPARE: Final = 64  # number of segments that is always allowed, even with few rows
-# in keys; with more changes during a worker's count, its result is discarded
-_JOURNAL_MAX: Final = 100_000
+from corum.backend.thresholds import Thresholds
 
 Walk = Callable[[bytes, bytes | None, int], tuple[int, bytes | None]]
 """(start, end, rows): live keys among about the next `rows` index rows, and where to go on."""
@@ -39,9 +33,10 @@ class Uncounted(OverBudget):
 class KeyCounts:
     """See the module's docstring."""
 
-    __slots__ = ("_fences", "_has_cut", "_journal", "_journaled", "_lent", "_live")
+    __slots__ = ("_fences", "_has_cut", "_journal", "_journaled", "_lent", "_live", "_thresholds")
 
-    def __init__(self) -> None:
+    def __init__(self, thresholds: Thresholds) -> None:
+        self._thresholds = thresholds
         self._fences: list[bytes] = [b""]  # where each segment begins
         self._live: list[int] = [0]  # not updated while there is only one segment
         self._has_cut = False
@@ -58,7 +53,7 @@ class KeyCounts:
         if self._lent is not None:
             self._journal.append((keys, by))
             self._journaled += len(keys)
-            if self._journaled > _JOURNAL_MAX:
+            if self._journaled > self._thresholds.journal_keys_max:
                 self._lent, self._journal, self._journaled = None, [], 0
         fences, live = self._fences, self._live
         at = 0
@@ -79,7 +74,9 @@ class KeyCounts:
             return 0
         if len(self._fences) == 1:
             self._live[0] = live
-        segments_max = _SPARE + 4 * (live + dead) // SEGMENT
+        segments_max = (
+            self._thresholds.spare_segments + 4 * (live + dead) // self._thresholds.segment_rows
+        )
         while True:
             number, too_big = self._sum(start, end, walk, segments_max)
             if too_big is None:
@@ -96,8 +93,9 @@ class KeyCounts:
         low = bisect_right(fences, start) - 1
         high = len(fences) if end is None else bisect_left(fences, end)
         number = sum(live[low:high])
+        rows_max = 2 * self._thresholds.segment_rows  # a segment with more rows is divided
         if high - low > 1 and fences[low] != start:
-            found, rest = walk(start, fences[low + 1], _WALK_MAX)
+            found, rest = walk(start, fences[low + 1], rows_max)
             if rest is not None:
                 return 0, fences[low]
             number += found - live[low]
@@ -105,7 +103,7 @@ class KeyCounts:
         begins = fences[last]
         ends = high == len(fences) if end is None else fences[high : high + 1] == [end]
         if start > begins or not ends:
-            found, rest = walk(max(start, begins), end, _WALK_MAX)
+            found, rest = walk(max(start, begins), end, rows_max)
             if rest is not None:
                 return 0, begins
             number += found - live[last]
@@ -123,10 +121,10 @@ class KeyCounts:
         fences: list[bytes] = []
         live: list[int] = []
         while at is not None:
-            if budget and len(fences) * SEGMENT > budget:
+            if budget and len(fences) * self._thresholds.segment_rows > budget:
                 raise Uncounted
             fences.append(at)
-            found, at = walk(at, end, SEGMENT)
+            found, at = walk(at, end, self._thresholds.segment_rows)
             live.append(found)
         known = self._live[segment]
         assert sum(live) == known, f"{sum(live)} live keys from {fences[0]!r} on, not {known}"
@@ -138,7 +136,7 @@ class KeyCounts:
         """Merge neighbouring segments that deletions have left nearly empty."""
         fences, live = self._fences[:1], self._live[:1]
         for fence, number in zip(self._fences[1:], self._live[1:], strict=True):
-            if live[-1] + number < SEGMENT // 2:
+            if live[-1] + number < self._thresholds.segment_rows // 2:
                 live[-1] += number
             else:
                 fences.append(fence)
@@ -154,7 +152,7 @@ class KeyCounts:
 
     def lend(self) -> KeyCounts:
         """A copy for a worker, on a view made now; to be brought to `take_back`."""
-        copy = KeyCounts()
+        copy = KeyCounts(self._thresholds)
         copy._fences, copy._live = self._fences.copy(), self._live.copy()
         if self._lent is None:
             self._lent = copy

@@ -119,7 +119,7 @@ def holds(reads: ReadView, checks: list[Check], seen: dict[bytes, bytes | None])
     The records that were looked up go into `seen`: the put is often of one of these keys.
     """
     for key, field, compare, operand in checks:
-        seen[key] = record = reads.record(key)
+        seen[key] = record = reads.index.get(key)
         if record is None or record[DEAD]:
             if field == _OF_VALUE or not compare(0, operand):
                 return False

@@ -12,10 +12,6 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable
-from typing import Final
-
-MARKS_MAX: Final = 1_000
-"""Counts that are remembered, of all ranges together."""
 
 Mark = tuple[int, bytes, bytes, int]
 """(revision, end of the range or b"" for the last key, key, how many keys are alive from it on)"""
@@ -24,25 +20,28 @@ Mark = tuple[int, bytes, bytes, int]
 class PageCounts:
     """See the module's docstring."""
 
-    __slots__ = ("_marks", "_oldest")
+    __slots__ = ("_marks", "_marks_max", "_oldest")
 
-    def __init__(self, marks: list[Mark] | None = None) -> None:
+    def __init__(self, marks_max: int, marks: list[Mark] | None = None) -> None:
+        self._marks_max = marks_max
         self._marks: list[Mark] = marks or []  # sorted
         self._oldest: deque[Mark] = deque()
 
     def copy(self) -> PageCounts:
         """Return a copy for a worker."""
-        return PageCounts(self._marks.copy())
+        return PageCounts(self._marks_max, self._marks.copy())
 
     def remember(self, revision: int, start: bytes, end: bytes | None, count: int) -> None:
         """`count` keys of [start, end) are alive at `revision`, which is complete."""
+        if end is not None and end <= start:
+            return  # `count` subtracts from a mark, which is only right for keys before the end
         mark = (revision, end or b"", start, count)
         at = bisect_left(self._marks, mark)
         if self._marks[at : at + 1] == [mark]:
             return
         self._marks.insert(at, mark)
         self._oldest.append(mark)
-        if len(self._oldest) > MARKS_MAX:
+        if len(self._oldest) > self._marks_max:
             del self._marks[bisect_left(self._marks, self._oldest.popleft())]
 
     def count(
@@ -53,6 +52,8 @@ class PageCounts:
         `walk(start, end)` counts the keys between `start` and the nearest remembered key: none for
         the next page, a few pages when other members have served those in between.
         """
+        if end is not None and end <= start:
+            return 0
         marks, last = self._marks, end or b""
         at = bisect_left(marks, (revision, last, start))
         after = marks[at] if at < len(marks) and marks[at][:2] == (revision, last) else None

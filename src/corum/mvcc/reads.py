@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 
 from corum import errors
 from corum.backend import Reader, schema
-from corum.backend.backend import Unfinished
+from corum.backend.thresholds import Thresholds
 from corum.mvcc.changes import LongRevision, changes_since
 from corum.mvcc.counts import KeyCounts, OverBudget
 from corum.mvcc.index import (
@@ -56,7 +56,6 @@ _FIELDS: Final[dict[int, Callable[[bytes], bytes]]] = {
     BY_MOD: itemgetter(MOD),
 }
 _STEP_MIN: Final = 16
-_CHUNK: Final = 1_000  # keys looked at in one go
 _COUNT_DISCOUNT: Final = 8  # counting keys costs so much less than fetching them
 PIECE_BYTES: Final = 1 << 20
 """Bytes of KeyValues that a worker copies at once, or that a read with a budget fetches."""
@@ -127,8 +126,9 @@ class ReadView:
         "key",
         "live",
         "pages",
+        "retained",
         "revision",
-        "unfinished",
+        "thresholds",
     )
 
     def __init__(
@@ -138,28 +138,20 @@ class ReadView:
         counts: KeyCounts,
         live: int,
         dead: int,
+        thresholds: Thresholds,
     ) -> None:
+        self.thresholds = thresholds
         self.index = Index(bucket, long)
         self.key = bucket(schema.KEY)
         self.counts = counts
-        self.pages = PageCounts()
+        self.pages = PageCounts(thresholds.page_counts_max)
         self.live = live
         self.dead = dead
         self.revision = 1
         self.compacted = -1
-        self.unfinished: Unfinished | None = None
-        """A large deletion, see `deletion_steps`."""
-
-    def settle(self, key: bytes = b"", end: bytes = b"\0") -> None:
-        """Finish a deletion that covers this key or range; call it before using their rows."""
-        if self.unfinished is not None and self.unfinished.covers(*bounds(key, end)):
-            self.unfinished.finish()
-
-    def record(self, key: bytes) -> bytes | None:
-        """The newest record of `key`, dead or alive."""
-        if self.unfinished is not None:
-            self.settle(key, b"")
-        return self.index.get(key)
+        self.retained = -1
+        """The history is complete from this revision on. It is below `compacted` while a
+        compaction waits for watchers."""
 
     def count_deleted(self, keys: list[bytes]) -> None:
         """Update the counts: these sorted keys were alive and are deleted."""
@@ -170,24 +162,24 @@ class ReadView:
 
     def get(self, key: bytes) -> bytes | None:
         """KeyValue of `key` now."""
-        record = self.record(key)
+        record = self.index.get(key)
         if record is None or record[DEAD]:
             return None
         return self.key.get(record[STORED])
 
     def describe(self, key: bytes) -> KeyValue:
         """The numbers of `key` now, without its value, from the index alone; zeros when absent."""
-        record = self.record(key)
+        record = self.index.get(key)
         if record is None or record[DEAD]:
             return KeyValue(key)
         main, _, _, _, create, version, lease, _, _ = RECORD.unpack(record)
         return KeyValue(key, create, main, version, b"", lease)
 
     def kv_at(self, key: bytes, revision: int) -> bytes | None:
-        """KeyValue of `key` as of `revision`; None when absent then, or compacted."""
-        if revision < self.compacted:
+        """KeyValue of `key` as of `revision`; None when absent then, or not retained."""
+        if revision < self.retained:
             return None
-        record = self.record(key)
+        record = self.index.get(key)
         if record is None:
             return None
         stored = self.index.at(record, revision)
@@ -214,7 +206,6 @@ class ReadView:
 
         With `budget`, raises OverBudget rather than look at more than about that many keys.
         """
-        self.settle(key, end)
         current = self.revision
         at = self._checked(options.revision)
         if not end and not (options.filtered or options.count_only or options.keys_only):
@@ -340,7 +331,7 @@ class ReadView:
 
         With `budget` there is but one chunk, or OverBudget before anything was fetched."""
         rest: bytes | None = start
-        step = budget + 1 if budget else _CHUNK
+        step = budget + 1 if budget else self.thresholds.chunk_keys
         while rest is not None:
             if options.keys_only:
                 rows, rest = self._alive(rest, end, at, step)
@@ -372,7 +363,7 @@ class ReadView:
         rest: bytes | None = start
         while rest is not None and not (limit and len(found) >= limit):
             # Some of the keys may be deleted, so never continue in very small steps.
-            step = max(limit - len(found), _STEP_MIN) if limit else _CHUNK
+            step = max(limit - len(found), _STEP_MIN) if limit else self.thresholds.chunk_keys
             if budget:
                 if looked > budget:
                     raise OverBudget
@@ -429,11 +420,14 @@ class ReadView:
             return None
         changed: set[bytes] = set()
         revision = at
+        chunk, excess_max = self.thresholds.chunk_keys, self.thresholds.long_revision_changes
         try:
-            while changes := changes_since(self.key, revision + 1, min(left + 1, _CHUNK)):
+            while changes := changes_since(
+                self.key, revision + 1, min(left + 1, chunk), excess_max
+            ):
                 revision = changes[-1][0]
                 # a step of a few large values costs as much as a full one
-                left -= len(changes) if revision >= self.revision else _CHUNK
+                left -= len(changes) if revision >= self.revision else chunk
                 if left < 0 or (left == 0 and revision < self.revision):
                     return None
                 changed.update([key for _, key, _ in changes])
@@ -453,9 +447,9 @@ class ReadView:
         while rest is not None:
             if budget and looked > budget:
                 raise OverBudget
-            records, rest = self.index.records(rest, end, _CHUNK)
+            records, rest = self.index.records(rest, end, self.thresholds.chunk_keys)
             number += sum([self._was_alive(record, at, after) for record in records])
-            looked += _CHUNK
+            looked += self.thresholds.chunk_keys
         return number
 
     def _was_alive(self, record: bytes, at: int, after: bytes) -> bool:
@@ -509,8 +503,9 @@ class ReadView:
 
     def pieces(self, records: list[bytes]) -> Iterator[list[bytes]]:
         """Like `fetch`, in lists that end after `PIECE_BYTES`."""
-        for at in range(0, len(records), _CHUNK):
-            keys = [record[STORED] for record in records[at : at + _CHUNK]]
+        chunk = self.thresholds.chunk_keys
+        for at in range(0, len(records), chunk):
+            keys = [record[STORED] for record in records[at : at + chunk]]
             while keys:
                 kvs = self.key.get_some(keys, PIECE_BYTES)
                 done = len(kvs)

@@ -12,6 +12,7 @@ from typing import Final
 
 from corum import errors
 from corum.backend import Backend, Bucket, View, schema
+from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.mvcc.buckets import Buckets
 from corum.mvcc.changes import changes_of, changes_since
 from corum.mvcc.compaction import Compaction
@@ -27,11 +28,8 @@ from corum.mvcc.reads import (
     in_pieces,
 )
 from corum.mvcc.revision import MAIN, Change, key_of, main_of, stored_key
-from corum.mvcc.write import NeedsKeys, Write, always
+from corum.mvcc.write import Write
 
-INLINE_KEYS_MAX: Final = 1_000
-"""Keys that a read may look at on the loop (about 3 ms); more go to a worker, and so do values that
-are more than `reads.PIECE_BYTES` together."""
 VIEW_PENDING_MAX: Final = 20_000
 """Index rows that views may copy again and again (0.4 ms) before they are committed."""
 
@@ -91,25 +89,32 @@ class Store:
     `rebuild.rebuild_index`.
     """
 
-    def __init__(self, backend: Backend, between: Callable[[], None] = _nothing) -> None:
-        """`between()` is called every 1,000 keys of a long write, for urgent work such as
+    def __init__(
+        self,
+        backend: Backend,
+        between: Callable[[], None] = _nothing,
+        thresholds: Thresholds = DEFAULT,
+    ) -> None:
+        """`between()` is called between chunks of a long write, for urgent work such as
         heartbeats. It must not use the store."""
         self.backend: Final = backend
         self.between: Final = between
+        self.thresholds: Final = thresholds
         self.open()
 
     def open(self) -> None:
         """Load the state from the backend; call it again after the content was replaced."""
         backend = self.backend
-        assert backend.unfinished is None, "the content was replaced under a deletion"
         assert backend.pending_operations == 0, "a store opens on what is committed"
-        self.buckets = Buckets(backend)
+        self.buckets = Buckets(backend, self.thresholds)
         self.compaction: Compaction | None = None
         """The compaction whose deletions are not finished; the driver calls its `step`."""
         buckets = self.buckets
         dead = buckets.dead.entries()
         live = buckets.current.entries() + len(buckets.long.keys) - dead
-        self.reads = ReadView(backend.bucket, buckets.long, buckets.counts, live, dead)
+        self.reads = ReadView(
+            backend.bucket, buckets.long, buckets.counts, live, dead, self.thresholds
+        )
         self._restore()
 
     # ---- revisions
@@ -123,6 +128,11 @@ class Store:
     def compacted(self) -> int:
         """Reads below this revision are refused; -1 before the first compaction (as etcd)."""
         return self.reads.compacted
+
+    @property
+    def retained(self) -> int:
+        """The oldest revision whose rows are all still stored; at most `compacted`."""
+        return self.reads.retained
 
     @property
     def keys_total(self) -> int:
@@ -142,7 +152,7 @@ class Store:
         # Compaction may have taken the newest revisions, if they were tombstones.
         newest = 0 if last is None else main_of(last[0])
         self.reads.revision = max(1, newest, finished, scheduled)
-        self.reads.compacted = max(finished, scheduled)
+        self.reads.compacted = self.reads.retained = max(finished, scheduled)
         self._make_up()
         if scheduled > finished:
             self.compaction = Compaction(self, scheduled)
@@ -197,7 +207,7 @@ class Store:
             return self.reads.range(key, end, options)
         counts = self.buckets.counts
         try:
-            result = self.reads.range(key, end, options, budget=INLINE_KEYS_MAX)
+            result = self.reads.range(key, end, options, budget=self.thresholds.inline_keys_max)
         except OverBudget as over:
             if crowded or (isinstance(over, Uncounted) and counts.lent):
                 return None
@@ -248,8 +258,7 @@ class Store:
 
     def changes_since(self, revision: int, limit: int) -> list[Change]:
         """See `changes.changes_since`."""
-        self.reads.settle()
-        return changes_since(self.reads.key, revision, limit)
+        return changes_since(self.reads.key, revision, limit, self.thresholds.long_revision_changes)
 
     def changes_of(self, revision: int, position: bytes, limit: int) -> tuple[list[Change], bytes]:
         """See `changes.changes_of`."""
@@ -263,20 +272,20 @@ class Store:
 
     # ---- writes and compaction
 
-    def begin(
-        self, *, listed: bool = True, needs_keys: NeedsKeys = always, defers: bool = False
-    ) -> Write:
+    def begin(self, *, listed: bool = True) -> Write:
         """Begin a write transaction; with `listed`, its `end` returns the changes."""
-        return Write(self, listed=listed, needs_keys=needs_keys, defers=defers)
+        return Write(self, listed=listed)
 
-    def compact(self, revision: int) -> Compaction:
+    def compact(self, revision: int, *, retains: bool = False) -> Compaction:
         """Refuse reads below `revision` from now on. Each `step` deletes superseded rows.
 
+        With `retains`, watchers can read the history until the first step.
         Raises COMPACTED, FUTURE_REV.
         """
         self._check_compaction(revision)
-        self.reads.settle()
         self.reads.compacted = revision
+        if not retains:
+            self.reads.retained = revision
         self.buckets.meta.put(schema.SCHEDULED_COMPACT, stored_key(revision, 0))
         self.compaction = Compaction(self, revision)
         return self.compaction
@@ -314,11 +323,11 @@ class Store:
 
     def _reads_of(self, view: View, counts: KeyCounts | None = None) -> ReadView:
         """A reader of `view`, which was just made, for another thread."""
-        counts = KeyCounts() if counts is None else counts
+        counts = KeyCounts(self.thresholds) if counts is None else counts
         live, dead = self.reads.live, self.reads.dead
-        reads = ReadView(view.bucket, self.buckets.long.copy(), counts, live, dead)
+        reads = ReadView(view.bucket, self.buckets.long.copy(), counts, live, dead, self.thresholds)
         reads.revision = self.revision
-        reads.compacted = self.compacted
+        reads.compacted = reads.retained = self.compacted
         return reads
 
 

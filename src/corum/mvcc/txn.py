@@ -482,23 +482,19 @@ def read(reads: ReadView, plan: Plan, budget: int = 0) -> TxnResult:
     return TxnResult(path[0], [*results])
 
 
-def execute(
-    write: Write, plan: Plan, path: Iterator[bool], *, is_nested: bool = False
-) -> TxnResult:
+def execute(write: Write, plan: Plan, path: Iterator[bool]) -> TxnResult:
     """The operations of the branches that `path` names, in order, on one revision."""
     succeeded = next(path)
     responses: list[RangeResult | PutResult | DeleteResult | TxnResult | None] = []
-    steps = plan.success if succeeded else plan.failure
-    for kind, asked in steps:
+    for kind, asked in plan.success if succeeded else plan.failure:
         if kind == PUT:
             responses.append(execute_put(write, asked))
         elif kind == RANGE:
             responses.append(write.range(asked.key, asked.range_end, range_options(asked)))
         elif kind == DELETE:
-            is_last = not is_nested and len(responses) == len(steps) - 1
-            responses.append(execute_delete(write, asked, is_last=is_last))
+            responses.append(execute_delete(write, asked))
         elif kind == TXN:
-            responses.append(execute(write, asked, path, is_nested=True))
+            responses.append(execute(write, asked, path))
         else:
             responses.append(None)
     return TxnResult(succeeded, responses)
@@ -531,13 +527,13 @@ def execute_put(write: Write, request: PutLike) -> PutResult:
     return PutResult(kv, write.revision)
 
 
-def execute_delete(write: Write, request: DeleteLike, *, is_last: bool = True) -> DeleteResult:
+def execute_delete(write: Write, request: DeleteLike) -> DeleteResult:
     """A delete; cannot fail."""
     if not request.prev_kv:
-        number = write.delete_all(request.key, request.range_end, is_last=is_last)
+        number = write.delete_all(request.key, request.range_end)
         return DeleteResult(number, [], write.revision)
     deleted = write.delete_range(request.key, request.range_end)
-    return DeleteResult(len(deleted), write.reads.fetch(deleted), write.revision)
+    return DeleteResult(len(deleted), write.kvs(deleted), write.revision)
 
 
 def range_options(request: RangeLike) -> RangeOptions:

@@ -26,6 +26,7 @@ from collections.abc import Callable, Iterable, Sequence
 from heapq import heapify, heappop, heappush
 from typing import Final, Protocol
 
+from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.mvcc import watch_wire as wire
 from corum.mvcc.changes import LongRevision
 from corum.mvcc.revision import Change
@@ -48,12 +49,6 @@ from corum.mvcc.watch_streams import (
 Output = list[tuple[int, bytes]]
 """Encoded WatchResponses in sending order, each with the stream it belongs to."""
 
-SLICE_WATCHERS_MAX: Final = 512  # in one catch-up step (as etcd)
-SLICE_CHANGES: Final = 1_000  # read from the store in one step (as etcd's watchBatchMaxRevs)
-SLICE_STREAM_BYTES: Final = 1024 * 1024  # then the stream waits for the next step
-SLICE_BYTES: Final = 8 * 1024 * 1024  # then all streams wait for the next step
-NOTIFY_BYTES: Final = 64 * 1024 * 1024  # in one notify; further watchers catch up in slices
-
 DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
@@ -70,6 +65,11 @@ class History(Protocol):
     @property
     def compacted(self) -> int:
         """Last compacted revision; 0 or less when there was none."""
+        ...
+
+    @property
+    def retained(self) -> int:
+        """The oldest revision that can still be read here; at most `compacted`."""
         ...
 
     def changes_since(self, revision: int, limit: int, /) -> Sequence[Change]:
@@ -91,6 +91,10 @@ class History(Protocol):
         ...
 
 
+def _nothing() -> None:
+    """The default of `between`."""
+
+
 class WatchHub:
     """All watch streams of one member."""
 
@@ -100,11 +104,13 @@ class WatchHub:
         header: Callable[[int], bytes],
         *,
         fragment_bytes: int = 2 * 1024 * 1024,
+        thresholds: Thresholds = DEFAULT,
+        between: Callable[[], None] = _nothing,
     ) -> None:
         """`header(revision)` is the whole field 1 of a response: tag, length and ResponseHeader.
 
         `fragment_bytes`: maximum request size + 512 KiB; larger answers are cut for watchers that
-        asked for fragments.
+        asked for fragments. `between()` is called during a long `notify`, to send heartbeats.
         """
         self.revision = store.revision
         """Everything up to here has been handed out to the synced watchers."""
@@ -112,6 +118,8 @@ class WatchHub:
         """Events handed out so far, counted once per watcher."""
         self._store = store
         self._header = header
+        self._thresholds = thresholds
+        self._between = between
         self._fragment_bytes = fragment_bytes
         self._streams: dict[int, Stream] = {}
         self._index = RangeIndex()  # synced watchers only
@@ -291,24 +299,27 @@ class WatchHub:
             changes = [change for change in changes if change[0] > self.revision]
         if changes and len(self._index):
             assert changes[-1][0] <= revision, f"change {changes[-1][0]} > revision {revision}"
-            matched = self._index.match(changes)
+            matched = self._index.match_in_chunks(
+                changes, self._thresholds.chunk_keys, self._between
+            )
             if matched:
-                self._bytes_left = NOTIFY_BYTES
+                self._bytes_left = self._thresholds.notify_bytes
                 self._tell(matched, self._batch(changes, revision), out)
         self.revision = max(revision, self.revision)
         if len(self._future):
             self._wake_future()
         return out
 
-    def leave_behind(self, start: bytes, end: bytes | None) -> None:
-        """Let the watchers of [start, end) read the coming changes from the store.
-
-        Call it for a deletion that does not list all its keys; `notify` must follow before the next
-        `sync_slice`.
-        """
-        for group in self._index.overlapping(start, end):
-            for watcher in (*group.plain, *(group.special or ())):
-                self._fall_behind(watcher, self.revision + 1)
+    def needs_history(self, revision: int) -> bool:
+        """Whether a watcher that was synced has yet to read changes up to `revision`."""
+        return any(
+            watcher.was_synced
+            and watcher.state in (UNSYNCED, PARKED, GATHERING)
+            and self._store.retained <= watcher.next <= revision
+            for stream in self._streams.values()
+            if stream.behind
+            for watcher in stream.watchers.values()
+        )
 
     def sync_slice(self) -> Output:
         """One bounded step of catching up for the watchers that are furthest behind."""
@@ -324,7 +335,7 @@ class WatchHub:
         if first is None:
             return out
         try:
-            changes = self._store.changes_since(first.next, SLICE_CHANGES)
+            changes = self._store.changes_since(first.next, self._thresholds.slice_changes)
         except LongRevision as long:
             if long.revision <= self.revision:
                 self._begin_long(long.revision, out)
@@ -335,7 +346,11 @@ class WatchHub:
             high = self.revision
             changes = [change for change in changes if change[0] <= high]
         chosen: list[Watcher] = []
-        while first is not None and first.next <= high and len(chosen) < SLICE_WATCHERS_MAX:
+        while (
+            first is not None
+            and first.next <= high
+            and len(chosen) < self._thresholds.slice_watchers_max
+        ):
             chosen.append(self._unsynced.pop())
             first = self._next_unsynced(out)
         self._catch_up(chosen, changes, high, out)
@@ -422,6 +437,7 @@ class WatchHub:
         assert watcher.state == SYNCED
         self._leave_group(watcher)
         watcher.next = since
+        watcher.was_synced = True
         watcher.stream.behind += 1
         self._unsynced.push(watcher)
 
@@ -472,27 +488,30 @@ class WatchHub:
             self._fall_behind(watcher, self.revision + 1)
 
     def _shed_excess(self, watchers: list[Watcher], bodies: list[bytes]) -> None:
-        """Let the watchers that do not fit into the byte limit of this notify catch up later."""
+        """Once this notify has reached its byte limit, let the other watchers catch up later."""
         size = sum(map(len, bodies)) + 1
-        fitting = self._bytes_left // size
+        fitting = -(-self._bytes_left // size) if self._bytes_left > 0 else 0
+        self._bytes_left -= size * min(fitting, len(watchers))
         for watcher in watchers[fitting:]:
             self._fall_behind(watcher, self.revision + 1)
-        self._bytes_left -= size * min(fitting, len(watchers))
 
     def _batch(self, changes: Sequence[Change], revision: int) -> wire.EventBatch:
         head = self._header(revision)
-        return wire.EventBatch(changes, head, self._store.kv_at, self._fragment_bytes)
+        return wire.EventBatch(
+            changes, head, self._store.kv_at, self._fragment_bytes, self._thresholds, self._between
+        )
 
     # -- catching up --------------------------------------------------------------------------
 
     def _next_unsynced(self, out: Output) -> Watcher | None:
         """The watcher furthest behind that may be sent to; settles those that may not or cannot."""
         while (watcher := self._unsynced.first()) is not None:
+            oldest = self._store.retained if watcher.was_synced else self._store.compacted
             if watcher.stream.blocked:
                 self._unsynced.pop()
                 watcher.state = PARKED
                 watcher.stream.parked[watcher] = None
-            elif watcher.next < self._store.compacted:
+            elif watcher.next < oldest:
                 self._cancel_compacted(watcher, out)
             else:
                 return watcher
@@ -522,7 +541,10 @@ class WatchHub:
             stream = watcher.stream
             hits = matched.get(group)
             if hits and changes[hits[-1]][0] >= watcher.next:
-                if total >= SLICE_BYTES or sent.get(stream, 0) >= SLICE_STREAM_BYTES:
+                if (
+                    total >= self._thresholds.slice_bytes
+                    or sent.get(stream, 0) >= self._thresholds.slice_stream_bytes
+                ):
                     self._unsynced.push(watcher)
                     continue
                 start = bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
@@ -555,12 +577,14 @@ class WatchHub:
 
     def _step_long(self, long: RevisionInParts, out: Output) -> None:
         """Read the next part of a long revision, or send all of it to the next watchers."""
-        if not long.is_read and long.revision >= self._store.compacted:
-            changes, position = self._store.changes_of(long.revision, long.position, SLICE_CHANGES)
+        if not long.is_read and long.revision >= self._store.retained:
+            changes, position = self._store.changes_of(
+                long.revision, long.position, self._thresholds.slice_changes
+            )
             long.add(changes, self._batch(changes, self.revision), position)
             return
         batch, total = self._batch((), self.revision), 0
-        for _ in range(min(len(long.waiting), SLICE_WATCHERS_MAX)):
+        for _ in range(min(len(long.waiting), self._thresholds.slice_watchers_max)):
             watcher, events = long.waiting.pop()
             if watcher.state != GATHERING:
                 continue
@@ -573,7 +597,7 @@ class WatchHub:
                 self.events_total += events.count
             self._advance(watcher, long.revision, out)
             total += sum(map(len, bodies))
-            if total >= SLICE_BYTES:
+            if total >= self._thresholds.slice_bytes:
                 break
         if not long.waiting:
             self._long = None

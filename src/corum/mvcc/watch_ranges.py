@@ -8,7 +8,7 @@ prefixes of three lengths cost three accesses), and a logarithmic search for oth
 from __future__ import annotations
 
 from bisect import bisect_right, insort
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from corum.mvcc.revision import Change
@@ -86,12 +86,18 @@ class RangeIndex:
             del self._spans[key, end]
             self._intervals.remove(group)
 
-    def overlapping(self, start: bytes, end: bytes | None) -> list[Group]:
-        """Return the groups that share a key with [start, end); `end` None: to the last key."""
-        groups = [group for key, group in self._exact.items() if start <= key]
-        for table in (self._prefix, self._from, self._spans):
-            groups += [group for group in table.values() if not group.end or start < group.end]
-        return [group for group in groups if end is None or group.key < end]
+    def match_in_chunks(
+        self, changes: Sequence[Change], size: int, between: Callable[[], None]
+    ) -> dict[Group, list[int]]:
+        """Like `match`, and calls `between()` after every `size` of very many changes."""
+        if len(changes) <= size:
+            return self.match(changes)
+        matched: dict[Group, list[int]] = {}
+        for first in range(0, len(changes), size):
+            for group, hits in self.match(changes[first : first + size]).items():
+                matched.setdefault(group, []).extend([first + at for at in hits])
+            between()
+        return matched
 
     def match(self, changes: Sequence[Change]) -> dict[Group, list[int]]:
         """Return the ascending positions in `changes` for each affected group."""

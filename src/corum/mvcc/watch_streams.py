@@ -35,6 +35,7 @@ class Watcher:
         "quiet",
         "state",
         "stream",
+        "was_synced",
     )
 
     def __init__(self, stream: Stream, watch_id: int, key: bytes, end: bytes | None, bits: int):
@@ -46,6 +47,7 @@ class Watcher:
         self.bits = bits
         self.next = 0
         self.state = GONE
+        self.was_synced = False  # it fell behind, rather than starting in the past
         self.quiet = True  # no events since the last progress notification
         self.group: Group | None = None
         self.place = 0

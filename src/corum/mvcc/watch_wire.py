@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from corum.backend.thresholds import Thresholds
 from corum.mvcc.revision import Change
 from corum.pb.varints import varint
 
@@ -25,9 +26,6 @@ PROGRESS: Final = 16  # wants periodic progress notifications; does not change t
 FORM: Final = NO_PUT | NO_DELETE | PREV_KV | FRAGMENT
 
 INVALID_ID: Final = -1
-
-RESPONSE_BYTES: Final = 1024 * 1024
-"""Events of several revisions share a response up to about this size (clients often take 4 MiB)."""
 
 ID_FIELD_MAX: Final = 11
 _FRAGMENT_FIELD: Final = b"\x38\x01"
@@ -87,7 +85,16 @@ def is_creation(change: Change) -> bool:
 class EventBatch:
     """The events of one notify or one catch-up step, each encoded at most once per kind."""
 
-    __slots__ = ("_changes", "_fragment_bytes", "_plain", "_previous", "_with_previous", "head")
+    __slots__ = (
+        "_between",
+        "_changes",
+        "_fragment_bytes",
+        "_plain",
+        "_previous",
+        "_thresholds",
+        "_with_previous",
+        "head",
+    )
 
     def __init__(
         self,
@@ -95,12 +102,17 @@ class EventBatch:
         head: bytes,
         previous: Callable[[bytes, int], bytes | None],
         fragment_bytes: int,
+        thresholds: Thresholds,
+        between: Callable[[], None],
     ) -> None:
         """`previous(key, revision)`: the stored KeyValue as of that revision.
 
         `fragment_bytes`: longest response for watchers that asked for fragments.
+        `between()` is called between chunks of very many events.
         """
         self.head = head
+        self._thresholds = thresholds
+        self._between = between
         self._changes = changes
         self._previous = previous
         self._fragment_bytes = fragment_bytes - len(head) - ID_FIELD_MAX - len(_FRAGMENT_FIELD)
@@ -113,9 +125,14 @@ class EventBatch:
         encode = self._encode_with_previous if form & PREV_KV else self._encode
         if len(hits) == 1:
             return [encode(hits[0])]
-        events = [encode(at) for at in hits]
+        events: list[bytes] = []
+        chunk = self._thresholds.chunk_keys
+        for first in range(0, len(hits), chunk):
+            if first:
+                self._between()
+            events += [encode(at) for at in hits[first : first + chunk]]
         size = sum(map(len, events))
-        if size <= RESPONSE_BYTES:
+        if size <= self._thresholds.response_bytes:
             if size == 0:
                 return []
             if not form & FRAGMENT or size < self._fragment_bytes:
@@ -169,7 +186,7 @@ class EventBatch:
         revision = -1
         for at, event in zip(hits, events, strict=True):
             main = self._changes[at][0]
-            if main != revision and size >= RESPONSE_BYTES:
+            if main != revision and size >= self._thresholds.response_bytes:
                 runs.append(run)
                 run = []
                 size = 0

@@ -6,13 +6,14 @@ rollback, so callers check a request before they write: see `txn.check_apply`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import repeat
 from operator import add
-from typing import Final
+from typing import Final, Protocol
 
-from corum.backend import schema
-from corum.mvcc.deletion_steps import Deletion, LeaseChange, Written
+from corum.backend import Backend, schema
+from corum.backend.layers import Row
+from corum.mvcc.buckets import Buckets
 from corum.mvcc.index import (
     DEAD,
     HISTORY,
@@ -24,28 +25,36 @@ from corum.mvcc.index import (
     RECORD,
     STORED,
 )
-from corum.mvcc.reads import EVERYTHING, RangeOptions, RangeResult, bounds
+from corum.mvcc.large_deletion import LargeDeletion
+from corum.mvcc.reads import EVERYTHING, RangeOptions, RangeResult, ReadView, bounds
 from corum.mvcc.revision import (
     MAIN,
     Change,
     encode_kv,
     encode_tombstones,
     stored_key,
+    stored_tombstone,
     stored_tombstones,
 )
 
 NOTHING_KNOWN: Final[Mapping[bytes, bytes | None]] = {}
-NeedsKeys = Callable[[bytes, bytes | None], bool]
-"""Whether a large deletion of [start, end) must list all its keys."""
 
-_CHUNK: Final = 1_000  # keys read or deleted at a time: what they need stays in the caches
-LARGE_DELETION: Final = 5_000
-"""Keys from which on their tombstones are not written by the loop (25 ms)."""
+LeaseChange = tuple[bytes, int, int]
+"""(key, lease it was attached to, lease it is attached to now); 0 = none. They differ."""
 
 
-def always(start: bytes, end: bytes | None) -> bool:
-    """The `NeedsKeys` of a caller that wants all changes."""
-    return True
+class Written(Protocol):
+    """The store, as far as a transaction writes to it."""
+
+    @property
+    def backend(self) -> Backend: ...
+    @property
+    def reads(self) -> ReadView: ...
+    @property
+    def buckets(self) -> Buckets: ...
+    @property
+    def between(self) -> Callable[[], None]: ...
+    def advance(self, revision: int) -> None: ...
 
 
 class Write:
@@ -54,31 +63,18 @@ class Write:
     __slots__ = (
         "_buckets",
         "_changes",
-        "_defers",
         "_listed",
         "_main",
-        "_needs_keys",
         "_store",
         "_sub",
-        "deferred",
         "lease_changes",
         "reads",
-        "unlisted",
     )
 
-    def __init__(
-        self, store: Written, *, listed: bool, needs_keys: NeedsKeys = always, defers: bool = False
-    ) -> None:
-        """`listed`: whether `end` has to list the changes. Unless the caller `needs_keys`, a large
-        deletion lists only its first key, to report the revision."""
+    def __init__(self, store: Written, *, listed: bool) -> None:
+        """`listed`: whether `end` has to list the changes."""
         self._store = store
         self._listed = listed
-        self._needs_keys = needs_keys
-        self.unlisted: tuple[Deletion, ...] = ()
-        """The deletions that listed only their first key."""
-        self._defers = defers
-        self.deferred: Deletion | None = None
-        """A deletion that the caller must step and detach from its leases; needs `defers`."""
         self.reads = store.reads
         self._buckets = store.buckets
         self._main = store.reads.revision + 1
@@ -102,6 +98,15 @@ class Write:
         assert kv is not None, f"no revision {record[STORED].hex()}"
         return kv
 
+    def kvs(self, records: list[bytes]) -> list[bytes]:
+        """Like `kv`, for any number of records."""
+        kvs: list[bytes] = []
+        for piece in self.reads.pieces(records):
+            if kvs:
+                self._store.between()
+            kvs += piece
+        return kvs
+
     def range(
         self, key: bytes, end: bytes = b"", options: RangeOptions = EVERYTHING
     ) -> RangeResult:
@@ -123,7 +128,7 @@ class Write:
         self._sub = sub + 1
         stored = stored_key(main, sub)
         short = len(key) <= schema.KEY_SIZE_MAX
-        old = self.reads.record(key)
+        old = self.reads.index.get(key)
         prev = None
         if old is None:
             create, version, old_lease = main, 1, 0
@@ -133,7 +138,7 @@ class Write:
                 buckets.counts.changed((key,), 1)
         elif old[DEAD]:
             create, version, old_lease = main, 1, 0
-            birth_main, birth_sub = buckets.supersede_tombstone(old, main, self.reads.compacted)
+            birth_main, birth_sub = buckets.supersede_tombstone(old, main, self.reads.retained)
             self.reads.dead -= 1
             self.reads.live += 1
             if buckets.counts:
@@ -168,93 +173,95 @@ class Write:
         Returns the records, for `kv`, of the keys that were deleted, in key order. All tombstones
         share the main revision.
         """
-        self.reads.settle(key, end)
         if not end:
             record = self.reads.index.get(key)
             if record is None or record[DEAD]:
                 return []
             self._bury([key], [record])
             return [record]
-        keys, records = self._alive(*bounds(key, end))
-        for at in range(0, len(keys), _CHUNK):
-            if at:
-                self._store.between()
-            self._bury(keys[at : at + _CHUNK], records[at : at + _CHUNK])
-        return records
+        start, stop = bounds(key, end)
+        return self._delete_rows(self._live_rows(start, stop))
 
-    def delete_all(self, key: bytes, end: bytes = b"", *, is_last: bool = False) -> int:
-        """Like `delete_range`, but returns only the number of keys, and is faster for very many.
-
-        The transaction's last operation may become `deferred`, which then has the number.
-        """
-        if end:
+    def delete_all(self, key: bytes, end: bytes = b"") -> int:
+        """Like `delete_range`, but returns only the number of keys, and is faster for very many."""
+        if end and self._store.backend.takes_overlay:
             start, stop = bounds(key, end)
-            _, rest = self._buckets.current.keys(start, stop, LARGE_DELETION)
-            if rest is not None and self._takes_large_deletion():
-                deletion = Deletion(self._store, self._main, self._sub, start, stop)
-                return self._delete_many(deletion, is_last)
+            many = self.reads.thresholds.large_deletion_keys
+            if self._buckets.current.keys(start, stop, many)[1] is not None:
+                return self._delete_by_overlay(self._live_rows(start, stop))
         return len(self.delete_range(key, end))
 
-    def delete_keys(self, keys: list[bytes], *, is_last: bool = False) -> None:
+    def delete_keys(self, keys: list[bytes]) -> None:
         """Delete the sorted keys of a revoked lease; `lease_changes` does not list them."""
-        if len(keys) >= LARGE_DELETION and self._takes_large_deletion():
-            end = keys[-1] + b"\0"
-            self._delete_many(
-                Deletion(self._store, self._main, self._sub, keys[0], end, keys), is_last
-            )
-            return
-        if self.reads.unfinished is not None:
-            for key in keys:
-                self.reads.settle(key, b"")
         changes = len(self.lease_changes)
-        for at in range(0, len(keys), _CHUNK):
-            if at:
-                self._store.between()
-            chunk = keys[at : at + _CHUNK]
-            rows = zip(chunk, self.reads.index.get_many(chunk), strict=True)
-            alive = {key: record for key, record in rows if record and not record[DEAD]}
-            if alive:
-                self._bury(list(alive), list(alive.values()))
+        is_large = len(keys) >= self.reads.thresholds.large_deletion_keys
+        if is_large and self._store.backend.takes_overlay:
+            self._delete_by_overlay(self._live_rows_of(keys))
+        else:
+            self._delete_rows(self._live_rows_of(keys))
         del self.lease_changes[changes:]
 
-    def _takes_large_deletion(self) -> bool:
-        self.reads.settle()  # overlays must be in the order of their revisions
-        return self._store.backend.takes_overlay
-
-    def _delete_many(self, deletion: Deletion, is_last: bool) -> int:
-        """Finish the deletion, or defer it once it is sure to delete a key."""
-        keys = deletion.keys
-        lists_all = self._listed and self._needs_keys(deletion.start, deletion.end)
-        defers = self._defers and is_last and not lists_all
-        while not (deletion.is_done or (defers and keys)):
-            deletion.step()
-            self._store.between()
-        if deletion.is_done:
-            self.lease_changes += deletion.lease_changes
-        else:
-            self.deferred = deletion
-            deletion.lists_leases = False
-        self._sub += len(keys)
-        if self._listed and keys:
-            self._changes += zip(repeat(self._main), keys if lists_all else keys[:1], repeat(None))
-            if not lists_all:
-                self.unlisted += (deletion,)
-        return len(keys)
-
-    def _alive(self, start: bytes, end: bytes | None) -> tuple[list[bytes], list[bytes]]:
-        """Return the live keys of a range and their records. Deleting while reading would sort the
-        pending rows again for each piece."""
-        keys: list[bytes] = []
-        records: list[bytes] = []
+    def _live_rows(self, start: bytes, end: bytes | None) -> Iterator[list[Row]]:
+        """Yield the live keys of a range with their records, in chunks."""
+        size = self.reads.thresholds.chunk_keys
         while True:
-            rows = self.reads.index.range(start, end, _CHUNK)
-            alive = [row for row in rows if not row[1][DEAD]] if self.reads.dead else rows
-            keys += [key for key, _ in alive]
-            records += [record for _, record in alive]
-            if len(rows) < _CHUNK:
-                return keys, records
+            rows = self.reads.index.range(start, end, size)
+            yield [row for row in rows if not row[1][DEAD]] if self.reads.dead else rows
+            if len(rows) < size:
+                return
             start = rows[-1][0] + b"\0"
             self._store.between()
+
+    def _live_rows_of(self, keys: list[bytes]) -> Iterator[list[Row]]:
+        """Like `_live_rows`, for a list of keys."""
+        size = self.reads.thresholds.chunk_keys
+        for at in range(0, len(keys), size):
+            if at:
+                self._store.between()
+            chunk = keys[at : at + size]
+            rows = zip(chunk, self.reads.index.get_many(chunk), strict=True)
+            yield [(key, record) for key, record in rows if record and not record[DEAD]]
+
+    def _delete_rows(self, chunks: Iterator[list[Row]]) -> list[bytes]:
+        """Write the tombstones of live keys, and return their former records."""
+        # Read all first: deleting while reading would sort the pending rows again for each chunk.
+        columns = [([row[0] for row in rows], [row[1] for row in rows]) for rows in chunks if rows]
+        deleted: list[bytes] = []
+        for keys, records in columns:
+            if deleted:
+                self._store.between()
+            self._bury(keys, records)
+            deleted += records
+        return deleted
+
+    def _delete_by_overlay(self, chunks: Iterator[list[Row]]) -> int:
+        """Delete live keys with a `LargeDeletion`, and return their number."""
+        main, buckets = self._main, self._buckets
+        sealed, pending = buckets.current.layers
+        keys: list[bytes] = []
+        uncommitted: list[Row] = []  # these records lie above the overlay
+        for rows in chunks:
+            for key, record in rows:
+                if key in pending or key in sealed or len(key) > schema.KEY_SIZE_MAX:
+                    stone = stored_tombstone(main, self._sub + len(keys))
+                    uncommitted.append((key, stone + record))
+                self._end_lease(key, record)
+                if self._listed:
+                    self._changes.append((main, key, None))
+                keys.append(key)
+        if keys:
+            for key, record in uncommitted:
+                buckets.put_record(key, record)
+            self._store.backend.overlay(LargeDeletion(main, self._sub, keys))
+            self.reads.count_deleted(keys)
+            self._sub += len(keys)
+        return len(keys)
+
+    def _end_lease(self, key: bytes, record: bytes) -> None:
+        """Detach a deleted key from its lease, if it has one."""
+        if record[LEASE_ID] != NO_LEASE:
+            self._buckets.leased.pending[record[STORED]] = None
+            self.lease_changes.append((key, LEASE.unpack(record[LEASE_ID])[0], 0))
 
     def _bury(self, keys: list[bytes], olds: list[bytes]) -> None:
         """Put tombstones on keys that are alive in these records. It works column by column for
@@ -272,9 +279,7 @@ class Write:
         buckets.key.pending.update(tombstones)
         buckets.dead.pending.update(tombstones)
         for key, old in zip(keys, olds, strict=True):
-            if old[LEASE_ID] != NO_LEASE:
-                buckets.leased.pending[old[STORED]] = None
-                self.lease_changes.append((key, LEASE.unpack(old[LEASE_ID])[0], 0))
+            self._end_lease(key, old)
         self.reads.count_deleted(keys)
         if self._listed:
             self._changes += zip(repeat(main), keys, repeat(None))
@@ -299,8 +304,6 @@ def put_alone(
     main = reads.revision + 1
     stored = stored_key(main, 0)
     short = len(key) <= schema.KEY_SIZE_MAX
-    if reads.unfinished is not None:
-        reads.settle(key, b"")
     old = known[key] if key in known else buckets.current.get(key) if short else None
     # a long key, or a deleted one, needs the general path
     if not short or (old is not None and old[DEAD]):

@@ -114,12 +114,14 @@ class Node:
         config, members, backend = self.config, self.members, self.backend
         heartbeats = Heartbeats(self.state, self.raft, self.ports, self.ports.send, config.tick_ns)
         self.headers = Headers(members.cluster, members.local)
-        self.store = Store(backend, heartbeats.keep_up)
+        self.store = Store(backend, heartbeats.keep_up, config.thresholds)
         self.lessor = Lessor(config.lease_ttl_min_s)
         self.watch = WatchHub(
             self.store,
             self.headers.at,
             fragment_bytes=config.request_bytes_max + FRAGMENT_MARGIN_BYTES,
+            thresholds=config.thresholds,
+            between=heartbeats.keep_up,
         )
         self.tokens = config.tokens()
         self.auth_store = AuthStore(backend, self.tokens)
@@ -311,6 +313,7 @@ class Node:
             config,
             state,
             self.store,
+            self.watch,
             backend,
             self.commits,
             self.proposals,

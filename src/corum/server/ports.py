@@ -12,6 +12,7 @@ from typing import Protocol, TypeAlias
 
 from corum.auth import JwtTokens, SimpleTokens
 from corum.auth.passwords import COST_DEFAULT
+from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.raft import Entry, HardState, Message, Snapshot
 from corum.server.cluster.peering import Peering
 from corum.server.outbox import Answers
@@ -72,6 +73,7 @@ class NodeConfig:
     client_cert_auth: bool = False
     """The CN of a client's certificate names the user of calls without a token."""
 
+    thresholds: Thresholds = DEFAULT
     skip_entries: tuple[str, ...] = ()
     """Names of entries that no member can apply, see `SkippedEntries`."""
 

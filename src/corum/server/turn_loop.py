@@ -108,7 +108,6 @@ class TurnLoop:
         if reads:
             self.ranges.timed(self.auth.authorizer.serve, reads)
         self.upkeep.step(now_ns)
-        self.ranges.resume()
         for call in self.out.flush(self.transport):
             self.streams.blocked(call)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from corum.mvcc import watch, watch_wire
+from corum.backend.thresholds import SMALL, Thresholds
 from corum.mvcc.watch import WatchHub
 from support.watch_fakes import FakeStore, decode, header
 
@@ -284,13 +284,11 @@ def test_equal_answers_are_the_same_object(hub: WatchHub, store: FakeStore) -> N
     assert len({id(data) for _, data in output}) == 1
 
 
-def test_a_notify_hands_out_a_bounded_number_of_bytes(
-    hub: WatchHub, store: FakeStore, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_notify_hands_out_a_bounded_number_of_bytes(store: FakeStore) -> None:
     """Further events wait for the next slices, which are limited, too. In the end every watcher has
     all events."""
-    monkeypatch.setattr(watch, "NOTIFY_BYTES", 10_000)
-    monkeypatch.setattr(watch, "SLICE_BYTES", 3_000)
+    hub = WatchHub(store, header, thresholds=Thresholds(notify_bytes=10_000, slice_bytes=3_000))
+    hub.open(1, 0, MINUTE)
     for _ in range(30):
         hub.create(1, b"a")
     output = put(hub, store, b"a", b"x" * 1_000)
@@ -306,11 +304,10 @@ def test_a_notify_hands_out_a_bounded_number_of_bytes(
     assert told == set(range(30))
 
 
-def test_long_batches_are_cut_between_revisions(
-    hub: WatchHub, store: FakeStore, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_long_batches_are_cut_between_revisions(store: FakeStore) -> None:
     """Many revisions share a response up to the limit, never half a revision."""
-    monkeypatch.setattr(watch_wire, "RESPONSE_BYTES", 500)
+    hub = WatchHub(store, header, thresholds=Thresholds(response_bytes=500))
+    hub.open(1, 0, MINUTE)
     hub.create(1, b"a", b"b")
     changes = []
     for _ in range(6):
@@ -364,3 +361,13 @@ def test_recreation_in_one_transaction_is_a_creation(hub: WatchHub, store: FakeS
         (True, False),
         (False, True),
     ]
+
+
+def test_heartbeats_go_out_while_many_events_are_matched_and_encoded(store: FakeStore) -> None:
+    beats = []
+    hub = WatchHub(store, header, thresholds=SMALL, between=lambda: beats.append(None))
+    hub.open(1, 0, MINUTE)
+    hub.create(1, b"k", b"l")
+    changes = store.transact(*[(b"k%d" % number, b"v") for number in range(20)])
+    (reply,) = answers(hub.notify(store.revision, changes))
+    assert (len(reply.events), len(beats)) == (20, 19)

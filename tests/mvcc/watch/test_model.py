@@ -14,7 +14,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from corum.mvcc import watch, watch_wire
+from corum.backend.thresholds import DEFAULT, SMALL, Thresholds
 from corum.mvcc.watch import WatchHub
 from support.watch_fakes import FakeStore, decode, header
 
@@ -61,10 +61,14 @@ class Expected:
 
 
 class Watching(RuleBasedStateMachine):
+    def __init__(self, thresholds: Thresholds) -> None:
+        super().__init__()
+        self.thresholds = thresholds
+
     @initialize()
     def begin(self) -> None:
         self.store = FakeStore()
-        self.hub = WatchHub(self.store, header, fragment_bytes=120)
+        self.hub = WatchHub(self.store, header, fragment_bytes=120, thresholds=self.thresholds)
         self.now = 0
         self.blocked: set[int] = set()
         self.watchers: dict[tuple[int, int], Expected] = {}
@@ -137,13 +141,12 @@ class Watching(RuleBasedStateMachine):
         first=st.sampled_from(KEYS), end=st.none() | st.sampled_from(KEYS), steps=st.integers(0, 9)
     )
     def delete_many(self, first, end, steps) -> None:
-        """A large deletion lists its first key only, and is read in parts."""
+        """Watchers that are behind read a large deletion in parts."""
         keys = sorted(key for key in KEYS if first <= key and (end is None or key < end))
         changes = self.store.transact(*[(key, b"v") for key in keys])
-        changes += self.store.transact(*[(key, None) for key in keys])[:1]
+        changes += self.store.transact(*[(key, None) for key in keys])
         if keys and not self.hub.idle:
             self.store.long.add(self.store.revision)
-            self.hub.leave_behind(first, end)
             self.take(self.hub.notify(self.store.revision, changes))
         for _ in range(steps):
             self.catch_up()
@@ -249,22 +252,10 @@ class Watching(RuleBasedStateMachine):
             assert not watcher.fragmenting
 
 
-@pytest.mark.parametrize("limits", ["small", "real"])
-def test_every_watcher_sees_its_events_once_in_order_whole_and_all(
-    limits: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("limits", [SMALL, DEFAULT], ids=["small", "real"])
+def test_every_watcher_sees_its_events_once_in_order_whole_and_all(limits: Thresholds) -> None:
     """Ordered, unique, reliable, atomic per revision, with limits that bite and with real ones."""
-    if limits == "small":
-        for name, size in {
-            "SLICE_WATCHERS_MAX": 2,
-            "SLICE_CHANGES": 3,
-            "SLICE_STREAM_BYTES": 40,
-            "SLICE_BYTES": 80,
-            "NOTIFY_BYTES": 150,
-        }.items():
-            monkeypatch.setattr(watch, name, size)
-        monkeypatch.setattr(watch_wire, "RESPONSE_BYTES", 60)
     run_state_machine_as_test(
-        Watching,
+        lambda: Watching(limits),
         settings=settings(max_examples=60, stateful_step_count=50, deadline=None, derandomize=True),
     )

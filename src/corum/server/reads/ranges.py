@@ -9,9 +9,9 @@ from typing import Any, Final, TypeAlias
 
 from corum import errors
 from corum.mvcc.counts import OverBudget
-from corum.mvcc.reads import RangeResult, bounds
-from corum.mvcc.store import INLINE_KEYS_MAX, RangeJob, Store
-from corum.mvcc.txn import range_options, read, steps_of
+from corum.mvcc.reads import RangeResult
+from corum.mvcc.store import RangeJob, Store
+from corum.mvcc.txn import range_options, read
 from corum.pb.varints import varint
 from corum.server.headers import Headers
 from corum.server.outbox import Outbox
@@ -44,9 +44,8 @@ class Ranges:
         self._out = out
         self._jobs = jobs
         self._later: dict[int, tuple[ForCall, Any]] = {}
-        """Calls that wait for a free worker, for a worker's count, or for the end of a large
-        deletion. The limit on calls bounds them."""
-        self._awaits_deletion = False
+        """Calls that wait for a free worker or for a worker's count. The limit on calls bounds
+        them."""
         self._jobs_out = 0
         self._reading = Lock()
         self.ranges_total = 0
@@ -90,9 +89,6 @@ class Ranges:
     def serve_key(self, call: int, key: bytes) -> None:
         """Answer a RangeRequest for one key and nothing else, the commonest read."""
         store = self._store
-        if store.reads.unfinished is not None and self._is_being_deleted(key, b""):
-            self._wait(call, self.serve_key, key)
-            return
         self.ranges_total += 1
         kv = store.get(key)
         body = b"" if kv is None else b"\x12" + varint(len(kv)) + kv + b"\x20\x01"
@@ -141,19 +137,14 @@ class Ranges:
         """Answer a transaction without writes."""
         store, counts = self._store, self._store.buckets.counts
         header = self._headers.at(store.revision)
-        if store.reads.unfinished is not None:
-            parts = [*request.compares, *[asked for _, asked in steps_of(request)]]
-            if any(self._is_being_deleted(part.key, part.range_end) for part in parts):
-                self._wait(call, self.read_txn, request)
-                return
         try:
-            result = read(store.reads, request, budget=INLINE_KEYS_MAX)
+            result = read(store.reads, request, budget=store.thresholds.inline_keys_max)
         except errors.EtcdError as error:
             self._out.error(call, error)
             return
         except OverBudget:
             if self._crowded:
-                self._wait(call, self.read_txn, request)
+                self._later[call] = self.read_txn, request
                 return
         else:
             self._out.answer(call, header + txn_body(result))
@@ -173,20 +164,6 @@ class Ranges:
         """The result at once, for a range that is known to be small."""
         return self._store.range(request.key, request.range_end, range_options(request))
 
-    def resume(self) -> None:
-        """Once per turn: serve the calls that waited for a large deletion, if it has ended."""
-        if self._awaits_deletion and self._store.reads.unfinished is None:
-            self._awaits_deletion = False
-            self._wake()
-
-    def _is_being_deleted(self, key: bytes, end: bytes) -> bool:
-        unfinished = self._store.reads.unfinished
-        return unfinished is not None and unfinished.covers(*bounds(key, end))
-
-    def _wait(self, call: int, again: ForCall, request: object) -> None:
-        self._later[call] = again, request
-        self._awaits_deletion |= self._store.reads.unfinished is not None
-
     def _wake(self) -> None:
         """Plan the waiting calls again."""
         for call in tuple(self._later):
@@ -201,15 +178,12 @@ class Ranges:
 
     @property
     def _crowded(self) -> bool:
-        """Whether a job must wait. Its view would make the loop finish a deletion at once."""
-        return self._jobs_out >= JOBS_MAX or self._store.reads.unfinished is not None
+        """Whether a job must wait."""
+        return self._jobs_out >= JOBS_MAX
 
     def _planned(self, call: int, request: Any, again: ForCall) -> RangeResult | RangeJob | None:
         """How to serve `request`; None when the call was refused, or has to wait: `again` is then
         called with it later."""
-        if self._is_being_deleted(request.key, request.range_end):
-            self._wait(call, again, request)
-            return None
         try:
             plan = self._store.plan_range(
                 request.key, request.range_end, range_options(request), crowded=self._crowded
@@ -218,5 +192,5 @@ class Ranges:
             self._out.error(call, error)
             return None
         if plan is None:
-            self._wait(call, again, request)
+            self._later[call] = again, request
         return plan

@@ -8,6 +8,7 @@ from typing import Any
 from corum.backend.backend import Backend
 from corum.mvcc.compaction import Compaction
 from corum.mvcc.store import Store
+from corum.mvcc.watch import WatchHub
 from corum.pb import rpc
 from corum.server.outbox import Outbox
 from corum.server.ports import Clock, NodeConfig
@@ -29,6 +30,7 @@ class Compactions:
         config: NodeConfig,
         state: NodeState,
         store: Store,
+        watch: WatchHub,
         backend: Backend,
         commits: Commits,
         proposals: Proposals,
@@ -39,6 +41,9 @@ class Compactions:
     ) -> None:
         self._state = state
         self._store = store
+        self._watch = watch
+        self._delay_ns = config.thresholds.compaction_delay_ns
+        self._delay_end_ns = 0
         self._backend = backend
         self._commits = commits
         self._proposals = proposals
@@ -79,6 +84,9 @@ class Compactions:
         assert compaction is not None
         if compaction is not self._seen:
             self._seen, self._began_ns = compaction, now_ns
+        if self._waits_for_watchers(now_ns):
+            self.next_ns = now_ns + max(self._pause_ns, NS_PER_MS)
+            return
         removed = compaction.removed
         began_ns = self._clock.clock_ns()
         done = compaction.step(self._rows)
@@ -86,6 +94,7 @@ class Compactions:
         self._metrics.db_compaction_pause_duration_milliseconds.observe(paused_ms)
         self._metrics.db_compaction_keys_total.add(compaction.removed - removed)
         if done:
+            self._delay_end_ns = 0
             revision = compaction.revision
             took_ms = (now_ns - self._began_ns) / NS_PER_MS
             self._metrics.db_compaction_total_duration_milliseconds.observe(took_ms)
@@ -94,6 +103,18 @@ class Compactions:
             self._logger("info", "finished scheduled compaction", **fields)
             self._commits.when_durable(lambda: self.finished(revision))
         self.next_ns = now_ns + self._pause_ns
+
+    def _waits_for_watchers(self, now_ns: int) -> bool:
+        """Whether the first slice is delayed for watchers that a large write has left behind.
+
+        etcd queues their events in memory; here they read them from the store. Compactions that
+        replace an unfinished one share its delay, so that rows are deleted in the end.
+        """
+        store = self._store
+        if store.retained == store.compacted:
+            return False
+        self._delay_end_ns = self._delay_end_ns or now_ns + self._delay_ns
+        return now_ns < self._delay_end_ns and self._watch.needs_history(store.compacted)
 
     def answer(self, call: Any, result: Any) -> None:
         """A physical compaction is answered when its rows are gone from the disk."""

@@ -34,9 +34,6 @@ class Upkeep:
 
     def step(self, now_ns: int) -> None:
         """Run the parts that are due."""
-        reads = self.store.reads
-        if reads.unfinished is not None:
-            reads.unfinished.step()
         self.snapshotting.step()
         if self.defragmentation.active:
             self.defragmentation.step()
@@ -46,7 +43,7 @@ class Upkeep:
             self.commits.run(*self.state.backend_position, now_ns)
         if self.applier.watchers_due:
             self.applier.tell_watchers()
-        if self.watch.has_work and reads.unfinished is None:
+        if self.watch.has_work:
             self.out.messages += self.watch.sync_slice()
         if self.store.compaction is not None:
             self.compactions.step(now_ns)
@@ -57,7 +54,7 @@ class Upkeep:
 
     def next_ns(self, now_ns: int, latest_ns: int) -> int:
         """When `step` has something to do again, if nothing else happens; at most `latest_ns`."""
-        if self.watch.has_work or self.store.reads.unfinished is not None:
+        if self.watch.has_work:
             return now_ns
         if self.applier.has_untold:
             latest_ns = min(latest_ns, self.applier.tell_at_ns)

@@ -18,7 +18,7 @@ from corum.server.ports import Jobs, Log, NodeConfig, SnapshotStore
 from corum.server.state import NodeState
 from corum.server.writes.backend_commits import Commits
 from corum.telemetry.logger import Logger
-from corum.values import MIB, NS_PER_S
+from corum.values import NS_PER_S
 
 RETRY_NS: Final = NS_PER_S
 """Pause after a snapshot could not be saved; the log grows in the meantime."""
@@ -29,12 +29,6 @@ ENTRY_PAYS_BYTES: Final = 500
 its size divided by this (decisions/0008)."""
 FREE_BYTES: Final = 1 << 20
 """The v2 store's history is in each, however small the tree."""
-LOG_BYTES_MAX: Final = 64 * MIB
-"""Entries between two snapshots, unless a snapshot is larger: a segment of the log."""
-CATCH_UP_BYTES_MAX: Final = 128 * MIB
-"""Entries kept behind a snapshot for followers that are not there. One that is there is waited for,
-up to `--snapshot-catchup-entries`: while writes go on, a snapshot might never bring it up to date.
-"""
 
 
 class Snapshotting:
@@ -83,7 +77,9 @@ class Snapshotting:
         later when it will be large."""
         paid = (len(newest.data) - FREE_BYTES) // ENTRY_PAYS_BYTES
         next_index = newest.index + max(self._config.snapshot_count, paid) + 1
-        return next_index, appended_bytes + max(LOG_BYTES_MAX, len(newest.data))
+        return next_index, appended_bytes + max(
+            self._config.thresholds.log_bytes_max, len(newest.data)
+        )
 
     @property
     def _is_due(self) -> bool:
@@ -151,7 +147,7 @@ class Snapshotting:
 
     def _keep_from(self, index: int) -> int:
         """Return the last entry that can be dropped; `index` is the snapshot's."""
-        light = self._storage.first_within(CATCH_UP_BYTES_MAX, index) - 1
+        light = self._storage.first_within(self._config.thresholds.catch_up_bytes_max, index) - 1
         followed = [
             progress.match
             for member, progress in self._driver.raft.status().progress.items()

@@ -174,6 +174,6 @@ class Space:
         return operations | {one: guard(one) for one in (op.PUT, op.TXN, op.LEASE_GRANT)}
 
     def exceeded(self, cost_bytes: int) -> bool:
-        """Would the store be over its quota?"""
+        """Would the store be over its quota? A request without cost always fits."""
         quota = self.quota_bytes
-        return quota > 0 and self.used_bytes + cost_bytes >= quota
+        return quota > 0 and cost_bytes > 0 and self.used_bytes + cost_bytes >= quota

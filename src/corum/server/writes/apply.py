@@ -13,7 +13,6 @@ from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.lease import Lessor
-from corum.mvcc.deletion_steps import Deletion
 from corum.mvcc.guarded import GuardedPut, holds
 from corum.mvcc.reads import RangeResult
 from corum.mvcc.revision import Change
@@ -43,7 +42,7 @@ from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.space import Alarms, alarm_bytes
 from corum.server.writes import operations as op
 from corum.telemetry.prometheus import Histogram
-from corum.values import NS_PER_MS, LeaseId, value
+from corum.values import NS_PER_MS, LeaseId
 
 MANY_MESSAGES: Final = 200
 """Notifications with fewer messages are not followed by a pause."""
@@ -53,29 +52,7 @@ machine)."""
 TELL_PAUSE_MAX_NS: Final = 20 * NS_PER_MS
 
 Result = object
-"""Response bytes, an EtcdError, or a `Deferred`."""
-
-
-@value
-class Deferred:
-    """The result of a request whose deletion is still being made in steps."""
-
-    deletion: Deletion
-    header: bytes
-    result: DeleteResult | TxnResult | None
-    """Its number of deleted keys is not final. None: the response is a header alone."""
-
-    def response(self) -> bytes:
-        """Return the response, once the deletion is done."""
-        result, number = self.result, len(self.deletion.keys)
-        if result is None:
-            return self.header
-        if isinstance(result, DeleteResult):
-            return self.header + delete_body(DeleteResult(number, [], result.revision))
-        last = result.responses[-1]
-        assert isinstance(last, DeleteResult), "only the last operation is deferred"
-        result.responses[-1] = DeleteResult(number, [], last.revision)
-        return self.header + txn_body(result)
+"""Response bytes or an EtcdError."""
 
 
 class Applier:
@@ -172,8 +149,6 @@ class Applier:
         write = self._begin()
         result = execute_delete(write, request)
         self._finish(write)
-        if write.deferred is not None:
-            return self._defer_range(write.deferred, result)
         return self.headers.at(self.store.revision) + delete_body(result)
 
     def txn(self, request: Any) -> Result:
@@ -209,32 +184,20 @@ class Applier:
         except errors.EtcdError as error:
             return error
         self._finish(write)
-        if write.deferred is not None:
-            return self._defer_range(write.deferred, result)
         return self.headers.at(self.store.revision) + txn_body(result)
-
-    def _defer_range(self, deletion: Deletion, result: DeleteResult | TxnResult) -> Deferred:
-        # Leases lose their keys at once, since the next entry may revoke one.
-        self.lessor.detach_range(deletion.start, deletion.end)
-        return Deferred(deletion, self.headers.at(self.store.revision), result)
 
     def _lease_exists(self, lease: int) -> bool:
         return LeaseId(lease) in self.lessor
 
     def _begin(self) -> Write:
-        return self.store.begin(listed=self._watched, needs_keys=self._needs_keys, defers=True)
-
-    def _needs_keys(self, start: bytes, end: bytes | None) -> bool:
-        """Locks and elections need each deleted key. Watchers can read them from the store."""
-        return self.listeners.waiting
+        return self.store.begin(listed=self._watched)
 
     def _finish(self, write: Write) -> None:
         """Update leases and watchers after a transaction's writes."""
         self._changes += write.end()
-        for deletion in write.unlisted:
-            self.watch.leave_behind(deletion.start, deletion.end)
-            self.tell_at_ns = 0  # a watcher that caught up during a pause would miss the keys
-        for key, _, lease in write.lease_changes:
+        for done, (key, _, lease) in enumerate(write.lease_changes):
+            if done and done % self.store.thresholds.chunk_keys == 0:
+                self.store.between()
             if lease:
                 self.lessor.attach(LeaseId(lease), key)
             else:
@@ -294,7 +257,7 @@ class Applier:
         self.tell_watchers()
         self._hashes.take(request.revision)
         try:
-            self.store.compact(request.revision)
+            self.store.compact(request.revision, retains=self.watch.needs_history(request.revision))
         except errors.EtcdError as error:
             return error
         return self.headers.at(self.store.revision)
@@ -330,10 +293,8 @@ class Applier:
         self.backend.delete(schema.LEASE, key)
         if keys:
             write = self._begin()
-            write.delete_keys(keys, is_last=True)
+            write.delete_keys(keys)
             self._finish(write)
-            if write.deferred is not None:
-                return Deferred(write.deferred, self.headers.at(self.store.revision), None)
         return self.headers.at(self.store.revision)
 
     def lease_checkpoint(self, request: Any) -> Result:

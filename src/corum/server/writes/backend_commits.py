@@ -60,12 +60,11 @@ class Commits:
         """Whether proposals should wait, because too many writes are pending behind the running
         commit."""
         pending_max = BACKLOG_BATCHES * self._operations_max
-        is_held = self.in_flight or self._backend.unfinished is not None
-        return is_held and self._backend.pending_operations > pending_max
+        return self.in_flight and self._backend.pending_operations > pending_max
 
     def due(self, now_ns: int) -> bool:
         """Is it time for the next batch?"""
-        if self.in_flight or self.paused or self._backend.unfinished is not None:
+        if self.in_flight or self.paused:
             return False
         if self._stuck is not None:
             return now_ns >= self._next_ns

@@ -15,10 +15,10 @@ from corum.server.state import NodeState
 from corum.server.upkeep.slowness import Slowness
 from corum.server.upkeep.space import PUT_COST, Space
 from corum.server.v2 import V2
-from corum.server.writes.apply import Applier, Deferred
+from corum.server.writes.apply import Applier
 from corum.server.writes.durations import ApplyDurations
 from corum.server.writes.entries import decode
-from corum.server.writes.proposals import Proposals, Waiter, nobody_waits
+from corum.server.writes.proposals import Proposals, Waiter
 from corum.server.writes.skipped_entries import SkippedEntries, failure_fields
 from corum.telemetry.logger import Logger
 
@@ -97,20 +97,10 @@ class CommittedEntries:
         self.state.applied(entries[-1].index, entries[-1].term)
 
     def _answer(self, waiter: Waiter, result: object) -> None:
-        if isinstance(result, Deferred):
-            self._answer_later(waiter, result)
-        elif waiter.answer is not None:
+        if waiter.answer is not None:
             waiter.answer(waiter.call, result)
         else:
             self.out.answer(waiter.call, result)
-
-    def _answer_later(self, waiter: Waiter, result: Deferred) -> None:
-        if isinstance(waiter.call, int) and waiter.answer is None:
-            result.deletion.when_done(lambda: self.out.answer(waiter.call, result.response()))
-        elif waiter.answer is not nobody_waits:
-            # Code of this process may use the store at once.
-            result.deletion.finish()
-            self._answer(waiter, result.response())
 
     def _measure(self, entries: int, start_ns: int, oldest: object) -> None:
         """`oldest`: the request of the first entry, if it came to this member."""

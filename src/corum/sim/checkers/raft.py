@@ -147,8 +147,6 @@ class Invariants:
         index = node.state.applied_index
         if node.state.replaying or index < node.state.consistent_index:
             return  # the backend is ahead of what is replayed
-        if node.backend.unfinished is not None:
-            return  # its keys are not counted yet
         store, members = node.store, node.members
         here = (
             store.revision,

@@ -1,0 +1,95 @@
+"""The sizes at which storage code changes its method, such as handing a read to a worker.
+
+No threshold changes the result of applying an entry, so members may differ in them. Tests and the
+simulator pass small values to reach the rare paths with little data. All must be at least 1.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from corum.values import MIB, NS_PER_S, value
+
+
+@value
+class Thresholds:
+    """Passed to the backend, the store, the watch hub and the node."""
+
+    # ---- the backend
+    own_pending_max: int = 50_000
+    """Index rows that may wait in memory (about 15 MB). Each dirties a page of its own, so the
+    more are committed together, the fewer bytes compete with the log's syncs."""
+    unindexed_bytes_max: int = 64 * MIB
+    """KeyValues that may be committed without their index rows; a start after a crash reads all."""
+    views_max: int = 256
+    """Views that may be open at once."""
+    view_idle_ns: int = 600 * NS_PER_S
+    """A view expires when its remote reader has taken nothing for this long."""
+    view_idle_short_ns: int = 10 * NS_PER_S
+    """The same while views make a nearly full file grow."""
+
+    # ---- the store
+    inline_keys_max: int = 1_000
+    """Keys that a read may look at on the loop (about 3 ms); more go to a worker."""
+    chunk_keys: int = 1_000
+    """Keys that are read, deleted or encoded at a time. Heartbeats go out between chunks."""
+    large_deletion_keys: int = 5_000
+    """From this many keys on, a worker writes a deletion's rows."""
+    segment_rows: int = 128
+    """Index rows in a new segment of `KeyCounts`."""
+    spare_segments: int = 64
+    """Segments that are allowed however few rows there are."""
+    journal_keys_max: int = 100_000
+    """A worker's count is discarded when more keys changed while it ran."""
+    page_counts_max: int = 1_000
+    """Counts at past revisions that are cached, of all ranges together."""
+    long_revision_changes: int = 2_000
+    """A revision with this many changes beyond a catch-up step is read in parts."""
+
+    # ---- watch
+    slice_watchers_max: int = 512
+    """Watchers in one catch-up step (as in etcd)."""
+    slice_changes: int = 1_000
+    """Changes read in one catch-up step (etcd's watchBatchMaxRevs)."""
+    slice_stream_bytes: int = MIB
+    """Sent to one stream in one catch-up step."""
+    slice_bytes: int = 8 * MIB
+    """Sent to all streams in one catch-up step."""
+    notify_bytes: int = 64 * MIB
+    """Sent in one notification; the remaining watchers catch up in steps."""
+    response_bytes: int = MIB
+    """Several revisions share a response up to about this size (clients often accept 4 MiB)."""
+    compaction_delay_ns: int = 3 * NS_PER_S
+    """How long a compaction keeps its rows for watchers that have just fallen behind."""
+
+    # ---- the log
+    log_bytes_max: int = 64 * MIB
+    """Entries between two snapshots, unless a snapshot is larger."""
+    catch_up_bytes_max: int = 128 * MIB
+    """Entries kept before a snapshot for disconnected followers. Connected ones are waited for up
+    to `--snapshot-catchup-entries`: under load, a snapshot might never bring them up to date."""
+
+
+DEFAULT: Final = Thresholds()
+
+SMALL: Final = Thresholds(
+    own_pending_max=40,
+    unindexed_bytes_max=2_000,
+    inline_keys_max=3,
+    chunk_keys=2,
+    large_deletion_keys=1,
+    segment_rows=1,
+    spare_segments=2,
+    journal_keys_max=4,
+    page_counts_max=5,
+    long_revision_changes=1,
+    slice_watchers_max=2,
+    slice_changes=3,
+    slice_stream_bytes=40,
+    slice_bytes=80,
+    notify_bytes=150,
+    response_bytes=60,
+    log_bytes_max=5_000,
+    catch_up_bytes_max=5_000,
+)
+"""Values that a dozen keys reach."""
