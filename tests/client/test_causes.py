@@ -116,7 +116,7 @@ def test_a_cluster_that_was_reached_is_waited_for() -> None:
         client.put("k", "v")
         begin = time.monotonic()
         client.session._endpoints[0] = "https://127.0.0.1:1"
-        client.session._channels[0] = client.session._way = None
+        client.session._channels[0] = client.session._current = None
         client.session.options.tls = Tls(ca_file="none.pem")
         with pytest.raises(DeadlineExceeded, match=r"none\.pem") as told:
             client.get("k")

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 import corum
-from corum.apps.confd import functions, world
+from corum.apps.confd import functions, host_functions
 from corum.apps.confd.gotemplate.builtins import BUILTINS
 from corum.apps.confd.keys import Keys
 from corum.cli.corum import program
@@ -44,7 +44,13 @@ def test_functions_and_flags() -> None:
     """Each function is named, and nothing that does not exist."""
     section = PAGE.split("## Functions")[1].split("These are confd's")[0]
     named = set(re.findall(r"[A-Za-z]\w*", " ".join(re.findall(r"`([^`]*)`", section))))
-    known = {*functions.FUNCTIONS, *world.FUNCTIONS, *Keys({}).functions(), *BUILTINS, "include"}
+    known = {
+        *functions.FUNCTIONS,
+        *host_functions.FUNCTIONS,
+        *Keys({}).functions(),
+        *BUILTINS,
+        "include",
+    }
     assert named == known
     shown = CliRunner().invoke(program, ["confd", "--help"]).output
     for flag in re.findall(r"`(--[a-z-]+)", PAGE):

@@ -29,18 +29,18 @@ _log = logs.get()
 
 
 class Follower:
-    """Tells `tell` every change below `prefix`, all keys at first. `run` it as a task."""
+    """Tells `notify` every change below `prefix`, all keys at first. `run` it as a task."""
 
     def __init__(
-        self, client: AsyncClient, prefix: str, tell: Callable[[Sequence[Change]], None]
+        self, client: AsyncClient, prefix: str, notify: Callable[[Sequence[Change]], None]
     ) -> None:
         self.prefix = prefix
         self.revision = 0
         self.loaded = asyncio.Event()
         """Set once all existing keys were delivered."""
         self._client = client
-        self._tell = tell
-        self._told: Mapping[bytes, KeyValue] = {}
+        self._notify = notify
+        self._known: Mapping[bytes, KeyValue] = {}
         self._lost_at: float | None = monotonic()
         self._complaint = ""
 
@@ -63,7 +63,7 @@ class Follower:
         """Until the mirror fails, or the cluster's revision is behind it."""
         changes = mirror.changes()
         fresh = RangeState()
-        fresh.kvs = dict(self._told)
+        fresh.kvs = dict(self._known)
         self._take(mirror, fresh.load(mirror.snapshot().values(), mirror.revision))
         self._found()
         self.loaded.set()
@@ -79,12 +79,12 @@ class Follower:
                         return
         finally:
             self._take(mirror, changes.unseen.take())
-            self._told = mirror.snapshot()
+            self._known = mirror.snapshot()
 
     def _take(self, mirror: AsyncMirror, changes: Sequence[Change]) -> None:
         self.revision = mirror.revision
         if changes:
-            self._tell(changes)
+            self._notify(changes)
 
     async def _is_current(self, mirror: AsyncMirror) -> bool:
         """Ask the cluster whether it is there; False when it has gone back in time."""

@@ -147,7 +147,7 @@ def confd(
 
 def _run(settings: Settings, onetime: bool, detailed_exitcode: bool, diff: bool) -> int:
     from corum.apps.confd.agent import Agent
-    from corum.apps.confd.keeper import Behaviour, Keeper
+    from corum.apps.confd.reconciler import Behaviour, Reconciler
     from corum.apps.confd.rendering import Renderer
     from corum.apps.confd.settings import SettingsError, load_resources, log, open_source
 
@@ -157,11 +157,11 @@ def _run(settings: Settings, onetime: bool, detailed_exitcode: bool, diff: bool)
         sync_only=settings.sync_only,
         keep_stage_file=settings.keep_stage_file,
     )
-    keeper = Keeper(Renderer(Path(settings.confdir) / "templates"), behaviour)
+    reconciler = Reconciler(Renderer(Path(settings.confdir) / "templates"), behaviour)
     source = open_source(settings)
     try:
         resources, unusable = load_resources(settings)
-        agent = Agent(resources, source, keeper)
+        agent = Agent(resources, source, reconciler)
         if onetime:
             changed, failed = agent.once()
             if failed or unusable:

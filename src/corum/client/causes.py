@@ -41,13 +41,13 @@ def explained(text: str) -> tuple[str, bool]:
     wrapped = _WRAPPED.fullmatch(text)
     if wrapped is None:
         return text, False
-    said = wrapped[1].replace('\\"', '"')
-    plain = _DIALING.sub("", said).removeprefix(_HANDSHAKE).partition(" (os error")[0]
+    reported = wrapped[1].replace('\\"', '"')
+    plain = _DIALING.sub("", reported).removeprefix(_HANDSHAKE).partition(" (os error")[0]
     for found, words, advice in _LASTING:
-        if found in said:
+        if found in reported:
             cause = plain
             if words:
-                cause = words + (said.rpartition(found)[2] if words.endswith(": ") else "")
+                cause = words + (reported.rpartition(found)[2] if words.endswith(": ") else "")
             return f"{cause} ({advice})" if advice else cause, True
     if plain == CLOSED:
         return f"{plain} (does it want https://?)", False

@@ -1,7 +1,7 @@
 """Forked processes. A child has its parent's objects, but none of its threads and connections.
 
-Objects registered with `tell` reset themselves in the child before anything else runs, and a `Lock`
-is free there: no call of a child waits for a thread that it does not have.
+Objects registered with `register` reset themselves in the child before anything else runs, and a
+`Lock` is free there: no call of a child waits for a thread that it does not have.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Lock:
 
     def __init__(self) -> None:
         self._made: dict[None, LockType] = {}
-        tell(self)
+        register(self)
 
     def forked(self) -> None:
         self._made = {}
@@ -62,17 +62,17 @@ class Lock:
         __exit__ = property(lambda self: self._lock().__exit__)
 
 
-_told: dict[int, ref[Forkable]] = {}
+_registered: dict[int, ref[Forkable]] = {}
 
 
-def tell(one: Forkable) -> None:
+def register(one: Forkable) -> None:
     """Call `one.forked()` in every child forked from now on, as long as the object lives."""
     key = id(one)
-    _told[key] = ref(one, lambda _: _told.pop(key, None))
+    _registered[key] = ref(one, lambda _: _registered.pop(key, None))
 
 
 def _forked() -> None:
-    for known in list(_told.values()):
+    for known in list(_registered.values()):
         one = known()
         if one is not None:
             one.forked()

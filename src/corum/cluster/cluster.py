@@ -23,7 +23,7 @@ from typing import Final
 from corum.cluster.network import Network
 from corum.cluster.owners import can_tell
 from corum.cluster.process import ClusterError, Json, LocalMember, free_listener, own_etcd, port_of
-from corum.cluster.warden import Warden
+from corum.cluster.reaper import Reaper
 from corum.values import JsonObject
 
 READY_TIMEOUT_S: Final = 60.0
@@ -74,9 +74,9 @@ class LocalCluster:
         self._flags, self._member_flags = list(flags), dict(member_flags or {})
         members_now = self.members  # not `self`: a cluster that nobody holds any more shall go
         self._network = Network(lambda: _processes(members_now)) if relayed else None
-        self._warden = Warden(self.directory if self._is_temporary else None)
+        self._reaper = Reaper(self.directory if self._is_temporary else None)
         self._finalizer = weakref.finalize(
-            self, _leave_nothing, os.getpid(), self.members, self._network, self._warden
+            self, _leave_nothing, os.getpid(), self.members, self._network, self._reaper
         )
         try:
             known = self._known_ports(names)
@@ -127,7 +127,7 @@ class LocalCluster:
                 peer_port=port_of(peer),
                 listen_port=port_of(peer if self._network is None else own),
                 log=self._log,
-                begun=self._warden.watch,
+                begun=self._reaper.watch,
             )
         if self._network is not None:
             self._network.open(name, peer, member.listen_port)
@@ -386,7 +386,7 @@ def _processes(members: dict[str, LocalMember]) -> dict[int, str]:
 
 
 def _leave_nothing(
-    owner: int, members: dict[str, LocalMember], network: Network | None, warden: Warden
+    owner: int, members: dict[str, LocalMember], network: Network | None, reaper: Reaper
 ) -> None:
     """Stop all members and delete temporary files. `close` does this, or the end of the process."""
     if os.getpid() != owner:
@@ -395,4 +395,4 @@ def _leave_nothing(
         member.kill()
     if network is not None:
         network.close()
-    warden.close()
+    reaper.close()

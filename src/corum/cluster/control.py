@@ -101,8 +101,8 @@ def ask(directory: Path, words: Sequence[str]) -> str:
                 stream.flush()
                 line = stream.readline()
         except OSError as error:
-            told = error.strerror or error
-            raise ClusterError(f"no cluster runs in {directory}: {told}") from None
+            reason = error.strerror or error
+            raise ClusterError(f"no cluster runs in {directory}: {reason}") from None
     if not line:
         raise ClusterError("the cluster ended before it answered")
     is_done, text = json.loads(line)

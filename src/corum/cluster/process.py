@@ -187,9 +187,9 @@ class LocalMember:
             self._begun(self._process.pid)
         if self._log is not None:
             name = f"corum-log-{self.name}"
-            threading.Thread(target=self._tell, args=(self._process,), name=name).start()
+            threading.Thread(target=self._forward_output, args=(self._process,), name=name).start()
 
-    def _tell(self, process: subprocess.Popen[bytes]) -> None:
+    def _forward_output(self, process: subprocess.Popen[bytes]) -> None:
         """Copy each output line to the file and the listener, until the process ends."""
         assert process.stdout is not None
         assert self._log is not None

@@ -5,7 +5,7 @@ In: a client or a session, a name. Out: objects that lock, elect, queue, follow.
 what it guarantees and what it does not. The same names with `Async` in front are for asyncio; both
 are one source (`_async`, from which `tools/unasync.py` writes `_sync`).
 
-Reading order: `session`, `line` (standing in line), `locks`, `election`; `mirror` (a range kept
+Reading order: `session`, `wait_queue`, `locks`, `election`; `mirror` (a range kept
 current) and what follows from it: `config`, `discovery`, `liveness`; `standing`, `queues`, `tasks`,
 `signals`, `barriers`, `counter`, `stm`. Pure parts are here: `balance`, `stm_sets`, `range_state`.
 """

@@ -26,9 +26,9 @@ class Instance:
 def instance_of(kv: KeyValue) -> Instance | None:
     """The instance that a service's key describes; None if it describes none."""
     try:
-        told = json.loads(kv.value)
-        metadata = told.get("Metadata")
-        return Instance(kv.key, str(told["Addr"]), metadata, _load(metadata))
+        document = json.loads(kv.value)
+        metadata = document.get("Metadata")
+        return Instance(kv.key, str(document["Addr"]), metadata, _load(metadata))
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None
 

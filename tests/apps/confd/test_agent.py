@@ -12,10 +12,18 @@ import pytest
 import corum
 from corum.apps.confd import schedule
 from corum.apps.confd.agent import Agent
-from corum.apps.confd.keeper import Behaviour, Keeper
+from corum.apps.confd.reconciler import Behaviour, Reconciler
 from corum.apps.confd.rendering import Renderer
 from corum.apps.confd.resources import Resource, parse_resource
-from corum.apps.confd.sources import Change, Snapshot, Source, SourceError, Tell, V2Source, V3Source
+from corum.apps.confd.sources import (
+    Change,
+    Notify,
+    Snapshot,
+    Source,
+    SourceError,
+    V2Source,
+    V3Source,
+)
 from corum.client.requests import put
 from support import servers
 from support.waiting import until
@@ -29,7 +37,7 @@ class Files:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.resources = [self._resource(name) for name in ("a", "b")]
-        self.keeper = Keeper(Renderer(folder), Behaviour())
+        self.reconciler = Reconciler(Renderer(folder), Behaviour())
 
     def _resource(self, name: str) -> Resource:
         text = f'{{{{getv "/{name}/x" "-"}}}} {{{{getv "/common" "-"}}}}\n'
@@ -52,7 +60,7 @@ class Files:
 
     @contextlib.contextmanager
     def watched(self, source: Source) -> Iterator[Agent]:
-        agent = Agent(self.resources, source, self.keeper)
+        agent = Agent(self.resources, source, self.reconciler)
         thread = threading.Thread(target=agent.watch)
         thread.start()
         try:
@@ -119,7 +127,7 @@ class Scripted:
     def __init__(self, *answers: Snapshot | SourceError) -> None:
         self._answers = list(answers)
         self.watched_from: list[int] = []
-        self.tell: Tell = lambda change: None
+        self.notify: Notify = lambda change: None
 
     def read(self, roots: Sequence[str]) -> Snapshot:
         answer = self._answers.pop(0)
@@ -127,9 +135,9 @@ class Scripted:
             raise answer
         return answer
 
-    def watch(self, roots: Sequence[str], revision: int, tell: Tell) -> None:
+    def watch(self, roots: Sequence[str], revision: int, notify: Notify) -> None:
         assert list(roots) == ["/a", "/b", "/common"]
-        self.tell = tell
+        self.notify = notify
         self.watched_from.append(revision)
 
     def stop(self) -> None: ...
@@ -148,7 +156,7 @@ def test_a_lost_history_is_made_up_for(files: Files, monkeypatch: pytest.MonkeyP
     with files.watched(source):
         until(lambda: files.newest("a") == "old -")
         until(lambda: source.watched_from == [5])
-        old = source.tell
+        old = source.notify
         old(Change((), 0, "the required revision has been compacted"))
         old(Change((), 0, "told of by another watcher, too"))
         until(lambda: files.newest("a") == "new -")
@@ -159,7 +167,7 @@ def test_without_a_watch_it_looks_now_and_then(files: Files) -> None:
     """And conf.d is to be read again in between."""
     one, two = Snapshot(5, {"/a/x": "1"}), Snapshot(6, {"/a/x": "2"})
     source = Scripted(one, SourceError("away"), two, two)
-    agent = Agent(files.resources, source, files.keeper)
+    agent = Agent(files.resources, source, files.reconciler)
     assert [agent.poll(0.001) for _ in range(3)] == ["reload"] * 3
     assert files.history("a") == ["1 -", "2 -"]
     agent.ask("end")

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from corum.apps.confd import functions, world
+from corum.apps.confd import functions, host_functions
 from corum.apps.confd.gotemplate import Template, TemplateError
 from corum.apps.confd.gotemplate.times import Time
 from corum.apps.confd.gotemplate.values import CallError, Strings, Struct, Value, of_python
@@ -102,7 +102,7 @@ def test_the_language_is_gos() -> None:
 def test_the_functions_are_confds() -> None:
     """The store's functions and all others, with confd's own results."""
     found, *lines = read("confd.jsonl")
-    known = {**functions.FUNCTIONS, **world.FUNCTIONS, **Keys(found).functions()}
+    known = {**functions.FUNCTIONS, **host_functions.FUNCTIONS, **Keys(found).functions()}
     assert len(lines) > 250
     assert wrong(lines, known, None) == []
 

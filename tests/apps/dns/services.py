@@ -1,4 +1,4 @@
-"""Services in a book, and questions about them, without a socket."""
+"""Services in a record set, and questions about them, without a socket."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -8,7 +8,7 @@ import dns.name
 import dns.rdatatype
 
 from corum.apps.dns.answers import Answer, Question, Record, answer
-from corum.apps.dns.records import Book, path_of
+from corum.apps.dns.records import RecordSet, path_of
 from corum.client.results import KeyValue
 from corum.recipes import Change
 
@@ -23,14 +23,14 @@ def change(key: str, told: Any, lease: int = 0) -> Change:
     return Change(key.encode(), None, new)
 
 
-def book_of(services: Mapping[str, Any]) -> Book:
+def record_set_of(services: Mapping[str, Any]) -> RecordSet:
     """Services by their names."""
-    book = Book(ROOT)
+    record_set = RecordSet(ROOT)
     changes = [
         change(path_of(dns.name.from_text(name), ROOT), told) for name, told in services.items()
     ]
-    assert book.apply(changes) == []
-    return book
+    assert record_set.apply(changes) == []
+    return record_set
 
 
 def zones() -> tuple[dns.name.Name, ...]:
@@ -38,13 +38,13 @@ def zones() -> tuple[dns.name.Name, ...]:
 
 
 def ask(
-    book: Book,
+    record_set: RecordSet,
     name: str,
     rdtype: str,
     elsewhere: Mapping[Question, Sequence[Record] | None] | None = None,
 ) -> Answer:
     question = Question(dns.name.from_text(name), dns.rdatatype.from_text(rdtype))
-    return answer(question, book, zones(), 7, elsewhere or {})
+    return answer(question, record_set, zones(), 7, elsewhere or {})
 
 
 def lines(records: Sequence[Record]) -> list[str]:

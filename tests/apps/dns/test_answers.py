@@ -11,16 +11,16 @@ from dns.rdtypes.IN.A import A as Ipv4
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from apps.dns.services import ROOT, ask, book_of, change, lines
+from apps.dns.services import ROOT, ask, change, lines, record_set_of
 from corum.apps.dns.answers import Question, Record
 from corum.apps.dns.messages import reply
-from corum.apps.dns.records import Book
+from corum.apps.dns.records import RecordSet
 
 SOA = "skydns.local. 30 SOA ns.dns.skydns.local. hostmaster.skydns.local. 7 7200 1800 86400 30"
 
 
 def test_a_name_has_all_that_lies_below_it() -> None:
-    book = book_of(
+    record_set = record_set_of(
         {
             "a.web.skydns.local": {"host": "10.0.0.1"},
             "b.eu.web.skydns.local": {"host": "10.0.0.2", "ttl": 60},
@@ -28,17 +28,17 @@ def test_a_name_has_all_that_lies_below_it() -> None:
             "webber.skydns.local": {"host": "10.0.0.9"},
         }
     )
-    assert lines(ask(book, "web.skydns.local", "A").answer) == [
+    assert lines(ask(record_set, "web.skydns.local", "A").answer) == [
         "web.skydns.local. 300 A 10.0.0.1",
         "web.skydns.local. 60 A 10.0.0.2",
     ]
-    assert lines(ask(book, "web.skydns.local", "AAAA").answer) == [
+    assert lines(ask(record_set, "web.skydns.local", "AAAA").answer) == [
         "web.skydns.local. 300 AAAA fd00::1"
     ]
 
 
 def test_nothing_there_is_not_the_same_as_nothing_of_that_type() -> None:
-    book = book_of({"a.web.skydns.local": {"host": "10.0.0.1"}})
+    record_set = record_set_of({"a.web.skydns.local": {"host": "10.0.0.1"}})
     for name, rdtype, rcode in (
         ("web.skydns.local", "AAAA", NOERROR),
         ("web.skydns.local", "CNAME", NOERROR),
@@ -47,12 +47,12 @@ def test_nothing_there_is_not_the_same_as_nothing_of_that_type() -> None:
         ("a.a.web.skydns.local", "A", NXDOMAIN),
         ("nowhere.skydns.local", "SRV", NXDOMAIN),
     ):
-        found = ask(book, name, rdtype)
+        found = ask(record_set, name, rdtype)
         assert (found.rcode, found.answer, lines(found.authority)) == (rcode, (), [SOA]), name
 
 
 def test_an_alias_is_followed_inside_the_zones() -> None:
-    book = book_of(
+    record_set = record_set_of(
         {
             "www.skydns.local": {"host": "web.skydns.local"},
             "web.skydns.local": {"host": "real.other.test", "ttl": 5},
@@ -60,21 +60,21 @@ def test_an_alias_is_followed_inside_the_zones() -> None:
             "dead.skydns.local": {"host": "nowhere.skydns.local"},
         }
     )
-    assert lines(ask(book, "www.skydns.local", "A").answer) == [
+    assert lines(ask(record_set, "www.skydns.local", "A").answer) == [
         "www.skydns.local. 300 CNAME web.skydns.local.",
         "web.skydns.local. 5 CNAME real.other.test.",
         "real.other.test. 300 A 10.0.0.1",
     ]
-    assert lines(ask(book, "www.skydns.local", "CNAME").answer) == [
+    assert lines(ask(record_set, "www.skydns.local", "CNAME").answer) == [
         "www.skydns.local. 300 CNAME web.skydns.local."
     ]
-    dead = ask(book, "dead.skydns.local", "A")
+    dead = ask(record_set, "dead.skydns.local", "A")
     assert (dead.rcode, dead.answer) == (NOERROR, ())
 
 
 def test_aliases_in_a_circle_end() -> None:
     circle = {f"n{n}.skydns.local": {"host": f"n{(n + 1) % 3}.skydns.local"} for n in range(3)}
-    assert ask(book_of(circle), "n0.skydns.local", "A").answer == ()
+    assert ask(record_set_of(circle), "n0.skydns.local", "A").answer == ()
 
 
 def test_aliases_that_fan_out_are_given_up_in_time() -> None:
@@ -84,21 +84,21 @@ def test_aliases_that_fan_out_are_given_up_in_time() -> None:
         for n in range(20)
         for i in range(20)
     }
-    assert ask(book_of(web), "n0.skydns.local", "A").answer == ()
+    assert ask(record_set_of(web), "n0.skydns.local", "A").answer == ()
 
 
 def test_names_outside_are_wanted_once_and_then_used() -> None:
-    book = book_of(
+    record_set = record_set_of(
         {
             "a.web.skydns.local": {"host": "web.example", "port": 80},
             "b.web.skydns.local": {"host": "web.example", "port": 81},
         }
     )
     web = dns.name.from_text("web.example")
-    first = ask(book, "web.skydns.local", "SRV")
+    first = ask(record_set, "web.skydns.local", "SRV")
     assert list(first.wanted) == [Question(web, A), Question(web, AAAA)]
     told = {Question(web, A): [Record(web, 9, Ipv4("IN", "A", "192.0.2.1"))], first.wanted[1]: ()}
-    then = ask(book, "web.skydns.local", "SRV", told)
+    then = ask(record_set, "web.skydns.local", "SRV", told)
     assert (len(then.answer), lines(then.additional)) == (2, ["web.example. 9 A 192.0.2.1"])
     assert not then.wanted
 
@@ -106,19 +106,19 @@ def test_names_outside_are_wanted_once_and_then_used() -> None:
 def test_an_alias_that_nobody_can_follow_is_a_failure() -> None:
     """The alias alone would say that there is no address. With one more service it is enough."""
     gone = {Question(dns.name.from_text("gone.example"), A): None}
-    book = book_of({"a.web.skydns.local": {"host": "gone.example"}})
-    found = ask(book, "web.skydns.local", "A", gone)
+    record_set = record_set_of({"a.web.skydns.local": {"host": "gone.example"}})
+    found = ask(record_set, "web.skydns.local", "A", gone)
     assert (found.rcode, lines(found.answer)) == (
         SERVFAIL,
         ["web.skydns.local. 300 CNAME gone.example."],
     )
-    book.apply([change(f"{ROOT}/local/skydns/web/b", {"host": "10.0.0.1"})])
-    assert ask(book, "web.skydns.local", "A", gone).rcode == NOERROR
+    record_set.apply([change(f"{ROOT}/local/skydns/web/b", {"host": "10.0.0.1"})])
+    assert ask(record_set, "web.skydns.local", "A", gone).rcode == NOERROR
 
 
 def test_stored_wildcards_have_the_names_that_do_not_exist() -> None:
     """external-dns writes such records. The nearest existing name above decides."""
-    book = book_of(
+    record_set = record_set_of(
         {
             "6381a3bb.*.apps.skydns.local": {"host": "10.0.0.1", "port": 80, "targetstrip": 1},
             "x.shop.apps.skydns.local": {"host": "10.0.0.2"},
@@ -127,20 +127,20 @@ def test_stored_wildcards_have_the_names_that_do_not_exist() -> None:
     )
 
     def addresses(name: str) -> list[str]:
-        return [str(one.data) for one in ask(book, f"{name}.skydns.local", "A").answer]
+        return [str(one.data) for one in ask(record_set, f"{name}.skydns.local", "A").answer]
 
     assert addresses("new.apps") == addresses("deep.new.apps") == ["10.0.0.1"]
     assert addresses("*.apps") == ["10.0.0.1", "10.0.0.2"]
     assert addresses("shop.apps") == ["10.0.0.2"]
-    assert ask(book, "y.shop.apps.skydns.local", "A").rcode == NXDOMAIN
-    assert ask(book, "new.apps.skydns.local", "AAAA").rcode == NOERROR
-    assert ask(book, "apps2.skydns.local", "A").rcode == NXDOMAIN
-    service = ask(book, "new.apps.skydns.local", "SRV")
+    assert ask(record_set, "y.shop.apps.skydns.local", "A").rcode == NXDOMAIN
+    assert ask(record_set, "new.apps.skydns.local", "AAAA").rcode == NOERROR
+    assert ask(record_set, "apps2.skydns.local", "A").rcode == NXDOMAIN
+    service = ask(record_set, "new.apps.skydns.local", "SRV")
     assert lines(service.answer) == [
         "new.apps.skydns.local. 300 SRV 10 100 80 new.apps.skydns.local."
     ]
     assert lines(service.additional) == ["new.apps.skydns.local. 300 A 10.0.0.1"]
-    assert lines(ask(book, "me.alias.skydns.local", "A").answer) == [
+    assert lines(ask(record_set, "me.alias.skydns.local", "A").answer) == [
         "me.alias.skydns.local. 300 CNAME new.apps.skydns.local.",
         "new.apps.skydns.local. 300 A 10.0.0.1",
     ]
@@ -149,14 +149,14 @@ def test_stored_wildcards_have_the_names_that_do_not_exist() -> None:
 
 def test_a_wildcard_of_the_zone_is_not_the_zones_own() -> None:
     """Neither its addresses nor its name servers."""
-    book = book_of({"*.skydns.local": {"host": "10.0.0.1"}})
-    assert ask(book, "skydns.local", "NS").answer == ()
-    assert len(ask(book, "a.b.skydns.local", "A").answer) == 1
+    record_set = record_set_of({"*.skydns.local": {"host": "10.0.0.1"}})
+    assert ask(record_set, "skydns.local", "NS").answer == ()
+    assert len(ask(record_set, "a.b.skydns.local", "A").answer) == 1
 
 
 def test_srv_shares_weights_and_names_what_is_an_address() -> None:
     """A hundred for each priority, in the ratio of the weights, 100 where there is none."""
-    book = book_of(
+    record_set = record_set_of(
         {
             "1._http._tcp.skydns.local": {"host": "10.0.0.1", "port": 80},
             "2._http._tcp.skydns.local": {"host": "fd00::2", "port": 80, "weight": 300},
@@ -164,7 +164,7 @@ def test_srv_shares_weights_and_names_what_is_an_address() -> None:
             "big.skydns.local": {"host": "10.0.0.3"},
         }
     )
-    found = ask(book, "_http._tcp.skydns.local", "SRV")
+    found = ask(record_set, "_http._tcp.skydns.local", "SRV")
     assert lines(found.answer) == [
         "_http._tcp.skydns.local. 300 SRV 10 25 80 1._http._tcp.skydns.local.",
         "_http._tcp.skydns.local. 300 SRV 10 75 80 2._http._tcp.skydns.local.",
@@ -178,20 +178,20 @@ def test_srv_shares_weights_and_names_what_is_an_address() -> None:
 
 
 def test_target_strip_takes_labels_off_the_name_that_is_made() -> None:
-    book = book_of(
+    record_set = record_set_of(
         {
             "x1.bar.skydns.local": {"host": "10.0.0.1", "port": 80, "targetstrip": 1},
             "y.skydns.local": {"host": "10.0.0.1", "port": 80, "targetstrip": 9},
         }
     )
-    found = ask(book, "bar.skydns.local", "SRV")
+    found = ask(record_set, "bar.skydns.local", "SRV")
     assert lines(found.answer) == ["bar.skydns.local. 300 SRV 10 100 80 bar.skydns.local."]
     assert lines(found.additional) == ["bar.skydns.local. 300 A 10.0.0.1"]
-    assert str(ask(book, "y.skydns.local", "SRV").answer[0].data).endswith(" y.skydns.local.")
+    assert str(ask(record_set, "y.skydns.local", "SRV").answer[0].data).endswith(" y.skydns.local.")
 
 
 def test_mail_text_and_name_servers() -> None:
-    book = book_of(
+    record_set = record_set_of(
         {
             "a.mail.skydns.local": {"host": "mx.skydns.local", "priority": 5, "mail": True},
             "b.mail.skydns.local": {"host": "10.0.0.2"},
@@ -200,37 +200,39 @@ def test_mail_text_and_name_servers() -> None:
             "n1.ns.dns.skydns.local": {"host": "10.0.0.53"},
         }
     )
-    mail = ask(book, "mail.skydns.local", "MX")
+    mail = ask(record_set, "mail.skydns.local", "MX")
     assert lines(mail.answer) == ["mail.skydns.local. 300 MX 5 mx.skydns.local."]
     assert lines(mail.additional) == ["mx.skydns.local. 300 A 10.0.0.1"]
-    assert lines(ask(book, "mx.skydns.local", "TXT").answer) == ['mx.skydns.local. 300 TXT "v=1"']
-    (text,) = ask(book, "long.skydns.local", "TXT").answer
+    assert lines(ask(record_set, "mx.skydns.local", "TXT").answer) == [
+        'mx.skydns.local. 300 TXT "v=1"'
+    ]
+    (text,) = ask(record_set, "long.skydns.local", "TXT").answer
     assert text.data.rdtype == TXT
     assert [len(part) for part in text.data.strings] == [255, 45]
-    servers = ask(book, "skydns.local", "NS")
+    servers = ask(record_set, "skydns.local", "NS")
     assert lines(servers.answer) == ["skydns.local. 300 NS n1.ns.dns.skydns.local."]
     assert lines(servers.additional) == ["n1.ns.dns.skydns.local. 300 A 10.0.0.53"]
-    assert lines(ask(book, "skydns.local", "SOA").answer) == [SOA]
+    assert lines(ask(record_set, "skydns.local", "SOA").answer) == [SOA]
 
 
 def test_reverse_zones_have_pointers() -> None:
-    book = book_of({"1.0.0.10.in-addr.arpa": {"host": "web.skydns.local"}})
-    assert lines(ask(book, "1.0.0.10.in-addr.arpa", "PTR").answer) == [
+    record_set = record_set_of({"1.0.0.10.in-addr.arpa": {"host": "web.skydns.local"}})
+    assert lines(ask(record_set, "1.0.0.10.in-addr.arpa", "PTR").answer) == [
         "1.0.0.10.in-addr.arpa. 300 PTR web.skydns.local."
     ]
 
 
 def test_the_zone_itself_has_the_addresses_of_its_apex() -> None:
     services = {"web.skydns.local": {"host": "10.0.0.1"}}
-    assert len(ask(book_of(services), "skydns.local", "A").answer) == 1
+    assert len(ask(record_set_of(services), "skydns.local", "A").answer) == 1
     services["x.apex.dns.skydns.local"] = {"host": "10.0.0.9"}
-    assert lines(ask(book_of(services), "skydns.local", "A").answer) == [
+    assert lines(ask(record_set_of(services), "skydns.local", "A").answer) == [
         "skydns.local. 300 A 10.0.0.9"
     ]
 
 
 def test_wildcards_stand_for_one_label_each() -> None:
-    book = book_of(
+    record_set = record_set_of(
         {
             "1.web.eu.skydns.local": {"host": "10.0.0.1"},
             "1.web.us.skydns.local": {"host": "10.0.0.2"},
@@ -238,7 +240,7 @@ def test_wildcards_stand_for_one_label_each() -> None:
         }
     )
     for name, found in (("web.*", 2), ("*.us", 2), ("any.any", 3), ("db.any", 1), ("x.*", 0)):
-        assert len(ask(book, f"{name}.skydns.local", "A").answer) == found, name
+        assert len(ask(record_set, f"{name}.skydns.local", "A").answer) == found, name
 
 
 JSON = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text()
@@ -252,12 +254,14 @@ FIELDS = ("host", "port", "priority", "weight", "text", "mail", "ttl", "targetst
 )
 def test_no_value_breaks_an_answer(told: list[dict[str, Any]], host: str) -> None:
     """Any stored value is either refused when it is read, or can be sent in an answer."""
-    book = Book(ROOT)
+    record_set = RecordSet(ROOT)
     services = [{"host": host, **fields} for fields in told]
-    book.apply([change(f"{ROOT}/local/skydns/web/{n}", one) for n, one in enumerate(services)])
+    record_set.apply(
+        [change(f"{ROOT}/local/skydns/web/{n}", one) for n, one in enumerate(services)]
+    )
     query = dns.message.make_query("web.skydns.local", "A")
     for rdtype in ("A", "AAAA", "SRV", "MX", "TXT", "CNAME"):
-        found = ask(book, "web.skydns.local", rdtype)
+        found = ask(record_set, "web.skydns.local", rdtype)
         assert reply(query, found, recursive=False, tcp=True, rng=Random(1))
 
 
@@ -269,9 +273,9 @@ def test_groups_keep_services_apart() -> None:
             "a.dom.skydns.local": {**one, "group": first},
             "b.sub.dom.skydns.local": {**two, "group": second},
         }
-        assert len(ask(book_of(services), "dom.skydns.local", "A").answer) == found
+        assert len(ask(record_set_of(services), "dom.skydns.local", "A").answer) == found
     equals = {
         "a.dom.skydns.local": {**one, "group": "g1"},
         "b.dom.skydns.local": {**two, "group": "g2"},
     }
-    assert len(ask(book_of(equals), "dom.skydns.local", "A").answer) == 2
+    assert len(ask(record_set_of(equals), "dom.skydns.local", "A").answer) == 2

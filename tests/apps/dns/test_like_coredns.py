@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from apps.dns.services import ask, book_of, lines
+from apps.dns.services import ask, lines, record_set_of
 
 RECORDED = Path(__file__).with_name("coredns.json")
 WORLDS = json.loads(RECORDED.read_text())
@@ -15,10 +15,10 @@ WORLDS = json.loads(RECORDED.read_text())
 @pytest.mark.parametrize("world", WORLDS, ids=range(len(WORLDS)))
 def test_the_same_answers(world: dict[str, Any]) -> None:
     """Each name and type: rcode, records with their TTLs, additional addresses."""
-    book = book_of(world["services"])
+    record_set = record_set_of(world["services"])
     for question, (rcode, answer, additional) in world["answers"].items():
         name, rdtype = question.split()
-        found = ask(book, name, rdtype)
+        found = ask(record_set, name, rdtype)
         if rdtype == "SOA":
             assert bool(found.answer) == name.startswith(("skydns.", "other.")), question
         elif not answer and rcode == "NXDOMAIN" and found.rcode.name == "NOERROR":

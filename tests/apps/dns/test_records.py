@@ -1,4 +1,4 @@
-"""Keys and values as services, and the book of them all."""
+"""Keys and values as services, and the record set of them all."""
 
 import pytest
 from hypothesis import given, settings
@@ -6,7 +6,14 @@ from hypothesis import strategies as st
 
 from apps.dns.services import ROOT, change, zones
 from corum.apps.dns.discovery import as_services
-from corum.apps.dns.records import SORT_AT_ONCE, BadService, Book, address_of, key_for, read_service
+from corum.apps.dns.records import (
+    SORT_AT_ONCE,
+    BadService,
+    RecordSet,
+    address_of,
+    key_for,
+    read_service,
+)
 
 
 @pytest.mark.parametrize(
@@ -38,12 +45,12 @@ def test_a_key_that_is_no_name_is_refused() -> None:
 def test_a_bad_value_is_told_and_the_rest_taken() -> None:
     """A bad value also removes the key's earlier service, because the key no longer contains
     that."""
-    book = Book(ROOT)
+    record_set = RecordSet(ROOT)
     good, bad = change("/skydns/a", {"host": "10.0.0.1"}), change("/skydns/b", b"oops")
-    assert book.apply([good, bad]) == [("/skydns/b", "the value is no JSON")]
-    assert len(book) == 1
-    book.apply([change("/skydns/a", b"oops")])
-    assert (len(book), book.below("/skydns")) == (0, [])
+    assert record_set.apply([good, bad]) == [("/skydns/b", "the value is no JSON")]
+    assert len(record_set) == 1
+    record_set.apply([change("/skydns/a", b"oops")])
+    assert (len(record_set), record_set.below("/skydns")) == (0, [])
 
 
 def test_addresses() -> None:
@@ -70,8 +77,8 @@ def test_where_services_are_written() -> None:
 
 
 def test_the_ttl_is_the_shorter_one_within_bounds() -> None:
-    book = Book(ROOT)
-    book.apply(
+    record_set = RecordSet(ROOT)
+    record_set.apply(
         [
             change("/skydns/a", {"host": "10.0.0.1"}, lease=1),
             change("/skydns/b", {"host": "10.0.0.1", "ttl": 40}, lease=1),
@@ -81,8 +88,8 @@ def test_the_ttl_is_the_shorter_one_within_bounds() -> None:
     )
     for leased_s, ttls in ((None, [30, 30]), (5, [30, 30]), (60, [60, 40]), (10**6, [86_400, 40])):
         if leased_s is not None:
-            book.lease_ttl_s[1] = leased_s
-        assert [book.ttl_s(one) for one in book.below("/skydns")] == [*ttls, 400, 300]
+            record_set.lease_ttl_s[1] = leased_s
+        assert [record_set.ttl_s(one) for one in record_set.below("/skydns")] == [*ttls, 400, 300]
 
 
 @settings(max_examples=40)
@@ -97,11 +104,11 @@ def test_the_ttl_is_the_shorter_one_within_bounds() -> None:
         max_size=8,
     )
 )
-def test_the_book_is_what_was_written(batches: list[dict[str, bool]]) -> None:
-    """After any changes, the book has the same keys as a dict, in etcd's order."""
-    book, model = Book(ROOT), set[str]()
+def test_the_record_set_matches_the_keys(batches: list[dict[str, bool]]) -> None:
+    """After any changes, the record set has the same keys as a dict, in etcd's order."""
+    record_set, model = RecordSet(ROOT), set[str]()
     for batch in batches:
-        book.apply(
+        record_set.apply(
             [change(f"/skydns/{key}", {} if is_put else None) for key, is_put in batch.items()]
         )
         for key, is_put in batch.items():
@@ -109,14 +116,14 @@ def test_the_book_is_what_was_written(batches: list[dict[str, bool]]) -> None:
         for path in ("/skydns", "/skydns/a", "/skydns/b/a"):
             below = sorted(key for key in model if key.startswith(f"{path}/"))
             expected = below or sorted(model & {path})
-            assert [service.key for service in book.below(path)] == expected
+            assert [service.key for service in record_set.below(path)] == expected
 
 
 def test_many_at_once() -> None:
-    book = Book(ROOT)
+    record_set = RecordSet(ROOT)
     keys = [f"/skydns/{n}" for n in range(SORT_AT_ONCE + 5)]
-    book.apply([change(key, {}) for key in keys])
-    assert [service.key for service in book.below(ROOT)] == sorted(keys)
+    record_set.apply([change(key, {}) for key in keys])
+    assert [service.key for service in record_set.below(ROOT)] == sorted(keys)
 
 
 def test_instances_of_the_discovery_recipe_are_services() -> None:

@@ -8,7 +8,7 @@ import dns.message
 import dns.rcode
 import pytest
 
-from apps.dns.services import ROOT, book_of, change, zones
+from apps.dns.services import ROOT, change, record_set_of, zones
 from corum.apps.dns import replies as replies_module
 from corum.apps.dns import upstream
 from corum.apps.dns.messages import EDNS_BYTES, is_answer_to
@@ -21,7 +21,7 @@ WEB = {"a.web.skydns.local": {"host": "10.0.0.1"}, "b.web.skydns.local": {"host"
 
 @pytest.fixture
 def replies() -> Replies:
-    made = Replies(book_of(MANY | WEB), zones(), Upstream(()))
+    made = Replies(record_set_of(MANY | WEB), zones(), Upstream(()))
     made.is_ready = True
     return made
 
@@ -79,14 +79,14 @@ def test_neighbours_take_turns(replies: Replies) -> None:
 
 
 def test_changes_are_answered_at_once() -> None:
-    book = book_of(WEB)
-    replies = Replies(book, zones(), Upstream(()))
+    record_set = record_set_of(WEB)
+    replies = Replies(record_set, zones(), Upstream(()))
     asked = query("web.skydns.local", "SRV")
     assert told(replies, asked).rcode() == dns.rcode.SERVFAIL  # nothing is known yet
     replies.is_ready = True
     for _ in range(ORDERS + 1):
         assert len(told(replies, asked).answer[0]) == 2
-    book.apply([change(f"{ROOT}/local/skydns/web/a", None)])
+    record_set.apply([change(f"{ROOT}/local/skydns/web/a", None)])
     replies.changed(8)
     assert len(told(replies, asked).answer[0]) == 1
 
@@ -153,7 +153,7 @@ def test_only_an_answer_to_the_question_counts() -> None:
 
 
 def test_without_an_answer_from_others_there_is_a_failure() -> None:
-    replies = Replies(book_of({}), zones(), Upstream([("127.0.0.1", 1)]))
+    replies = Replies(record_set_of({}), zones(), Upstream([("127.0.0.1", 1)]))
     asked = query("example.org")
     assert replies.at_once(asked, tcp=False) is None
     answer = dns.message.from_wire(asyncio.run(replies.later(asked, tcp=True)))

@@ -10,17 +10,17 @@ from hypothesis import strategies as st
 from corum.apps.metadata.edits import BadRequest, PathRule, check_mapping, keys_of, read_json
 from corum.apps.metadata.formats import best_type
 from corum.apps.metadata.tree import DEPTH_MAX, Node, flat, parts_of, view_of
-from corum.apps.metadata.views import World
+from corum.apps.metadata.views import Trees
 
 PATHS = st.lists(st.sampled_from("abc"), min_size=1, max_size=3).map("/".join)
 
 
-def world_of(data: dict[str, str], rules: list[tuple[str, int]]) -> World:
-    world = World()
+def world_of(data: dict[str, str], rules: list[tuple[str, int]]) -> Trees:
+    trees = Trees()
     for path, text in data.items():
-        world.data.put(parts_of(path), text)
-    world.rules["host"] = [PathRule(*rule) for rule in rules]
-    return world
+        trees.data.put(parts_of(path), text)
+    trees.rules["host"] = [PathRule(*rule) for rule in rules]
+    return trees
 
 
 @settings(max_examples=60)
@@ -53,9 +53,9 @@ def test_the_rules_of_the_guide() -> None:
 
 def test_a_way_to_what_is_allowed_is_not_allowed_itself() -> None:
     """Metad shows the value of /a here, because of the rule for what might lie below it."""
-    world = world_of({"/a": "secret", "/b": "x"}, [("/", 0), ("/a/b", 1)])
-    assert world.root("host", ()) == {}
-    assert world.root("host", ["a"]) is None
+    trees = world_of({"/a": "secret", "/b": "x"}, [("/", 0), ("/a/b", 1)])
+    assert trees.root("host", ()) == {}
+    assert trees.root("host", ["a"]) is None
 
 
 @pytest.mark.parametrize(

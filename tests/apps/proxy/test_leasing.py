@@ -64,7 +64,7 @@ def write(leasing: Leasing) -> Plan:
 
 def wanted_back(leasing: Leasing) -> list[bytes]:
     marked = kv.Event(kv=kv.KeyValue(key=b"L/k", value=REVOKE, lease=OURS, mod_revision=20))
-    return leasing.heard([marked], 0)
+    return leasing.received([marked], 0)
 
 
 def test_a_key_of_ours_is_known_until_we_write(leasing: Leasing) -> None:

@@ -25,7 +25,7 @@ class World:
         self.members: list[socket.socket] = []
         self.retry_ns = retry_ns
         self.said: list[str] = []
-        self.heard = threading.Condition()
+        self.received = threading.Condition()
 
     def member(self, *, is_up: bool = True) -> socket.socket:
         """A listener; one that is down keeps its port to itself until it listens."""
@@ -38,13 +38,13 @@ class World:
         return member
 
     def logger(self, level: str, message: str, **fields: object) -> None:
-        with self.heard:
+        with self.received:
             self.said.append(message)
-            self.heard.notify_all()
+            self.received.notify_all()
 
     def wait_for(self, message: str) -> None:
-        with self.heard:
-            assert self.heard.wait_for(lambda: message in self.said, WAIT_S), self.said
+        with self.received:
+            assert self.received.wait_for(lambda: message in self.said, WAIT_S), self.said
 
     @contextlib.contextmanager
     def running(self) -> Iterator[int]:

@@ -32,7 +32,7 @@ class World:
         self.hub = WatchHub(self.store, header)
         self.hub.open(FEED, 0, 1 << 60)
         self.sharing = Sharing()
-        self.lines: dict[int, object] = {}
+        self.broadcasts: dict[int, object] = {}
         self.got: dict[int, list] = {}
         self.opened = 0
         self.late: list[bytes] = []
@@ -67,38 +67,38 @@ class World:
         late, self.late = self.late, []
         for data in late:
             response = rpc.WatchResponse.FromString(data)
-            line = self.lines.get(response.watch_id)
-            if line is not None:
-                self.sharing.heard(line, response, data)
+            broadcast = self.broadcasts.get(response.watch_id)
+            if broadcast is not None:
+                self.sharing.received(broadcast, response, data)
 
     def settle(self) -> None:
         """Until nobody wants anything."""
         sharing = self.sharing
         while sharing.wanted or sharing.unwanted or self.hub.has_work:
             wanted, sharing.wanted = sharing.wanted, []
-            for line in wanted:
-                self.lines[line.id] = line
+            for broadcast in wanted:
+                self.broadcasts[broadcast.id] = broadcast
                 self.opened += 1
-                asked = rpc.WatchCreateRequest.FromString(line.spec.options)
+                asked = rpc.WatchCreateRequest.FromString(broadcast.spec.options)
                 self.hear(
                     self.hub.create(
                         FEED,
-                        line.spec.key,
-                        line.spec.end,
-                        start_revision=line.next,
-                        watch_id=line.id,
+                        broadcast.spec.key,
+                        broadcast.spec.end,
+                        start_revision=broadcast.next,
+                        watch_id=broadcast.id,
                         prev_kv=asked.prev_kv,
                         no_put=rpc.WatchCreateRequest.NOPUT in asked.filters,
                     )
                 )
             unwanted, sharing.unwanted = sharing.unwanted, []
-            for line in unwanted:
-                del self.lines[line.id]
-                self.hear(self.hub.cancel(FEED, line.id))
+            for broadcast in unwanted:
+                del self.broadcasts[broadcast.id]
+                self.hear(self.hub.cancel(FEED, broadcast.id))
             self.hear(self.hub.sync_slice())
-        for call, data in sharing.told:
+        for call, data in sharing.responses:
             self.got[call].append(decode(data))
-        sharing.told = []
+        sharing.responses = []
 
     def events(self, call: int, number: int = 0) -> list[tuple[int, bytes]]:
         found = [each for each in self.got[call] if each.watch_id == number]
@@ -128,7 +128,7 @@ def test_equal_answers_are_one_object(world: World) -> None:
         world.create(call, b"a")
     changes = world.store.transact((b"a", b"1"))
     world.hear(world.hub.notify(world.store.revision, changes))
-    assert len({id(data) for _, data in world.sharing.told}) == 1
+    assert len({id(data) for _, data in world.sharing.responses}) == 1
 
 
 def test_who_begins_in_the_past_gets_a_line_until_it_has_arrived(world: World) -> None:
@@ -137,7 +137,7 @@ def test_who_begins_in_the_past_gets_a_line_until_it_has_arrived(world: World) -
         world.write((b"a", b"%d" % n))
     world.create(11, b"a", start_revision=3)
     assert world.events(11) == [(3, b"a"), (4, b"a")]
-    assert (world.opened, world.sharing.lines_total) == (2, 1)
+    assert (world.opened, world.sharing.broadcasts_total) == (2, 1)
     world.write((b"a", b"x"))
     assert world.events(11) == [(3, b"a"), (4, b"a"), (5, b"a")]
 
@@ -172,9 +172,9 @@ def test_much_history_comes_in_pieces_between_revisions(
     for _ in range(6):
         world.write((b"a", b"1"), (b"ab", b"1"), (b"b", b"1"))
     world.create(10, b"a", b"c", start_revision=2)
-    told = [{event.mod for event in each.events} for each in world.got[10] if each.events]
-    assert len(told) > 1
-    assert sum(map(len, told)) == len(set().union(*told)) == 6
+    responses = [{event.mod for event in each.events} for each in world.got[10] if each.events]
+    assert len(responses) > 1
+    assert sum(map(len, responses)) == len(set().union(*responses)) == 6
 
 
 def test_a_slow_client_holds_nothing_and_misses_nothing(world: World) -> None:
@@ -206,8 +206,8 @@ def test_refusals_are_etcds(world: World) -> None:
     world.create(10, b"a", start_revision=-1)
     world.create(10, b"a", watch_id=5)
     world.create(10, b"a", watch_id=5)
-    told = [(each.watch_id, each.cancel_reason) for each in world.got[10]]
-    assert told == [(-1, EMPTY_RANGE), (-1, COMPACTED), (5, ""), (-1, DUPLICATE_ID)]
+    responses = [(each.watch_id, each.cancel_reason) for each in world.got[10]]
+    assert responses == [(-1, EMPTY_RANGE), (-1, COMPACTED), (5, ""), (-1, DUPLICATE_ID)]
 
 
 def test_requests_are_answered_in_their_order(world: World) -> None:
@@ -218,12 +218,12 @@ def test_requests_are_answered_in_their_order(world: World) -> None:
     cancel = rpc.WatchRequest(cancel_request=rpc.WatchCancelRequest(watch_id=1))
     sharing.request(10, cancel)
     sharing.checked(second, header(1), 1)
-    assert not sharing.told
+    assert not sharing.responses
     sharing.checked(first, b"", 0, "etcdserver: permission denied")
-    assert sharing.told[0][1].startswith(header(1))
+    assert sharing.responses[0][1].startswith(header(1))
     world.settle()
-    told = [(each.watch_id, each.created, each.canceled) for each in world.got[10]]
-    assert told == [(-1, True, True), (0, True, False)]
+    responses = [(each.watch_id, each.created, each.canceled) for each in world.got[10]]
+    assert responses == [(-1, True, True), (0, True, False)]
 
 
 def test_a_line_is_asked_for_again_as_somebody_else(world: World) -> None:
@@ -232,10 +232,10 @@ def test_a_line_is_asked_for_again_as_somebody_else(world: World) -> None:
     world.open(21, "new")
     world.create(20, b"a")
     world.create(21, b"a")
-    (line,) = world.lines.values()
-    assert line.token == "old"
+    (broadcast,) = world.broadcasts.values()
+    assert broadcast.token == "old"
     refusal = rpc.WatchResponse(canceled=True, cancel_reason="etcdserver: invalid auth token")
-    world.sharing.refused(line, refusal, refusal.SerializeToString())
+    world.sharing.refused(broadcast, refusal, refusal.SerializeToString())
     world.settle()
     world.write((b"a", b"1"))
     assert world.got[20][-1].cancel_reason == "etcdserver: invalid auth token"

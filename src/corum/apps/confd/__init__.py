@@ -5,5 +5,6 @@ it, files go out whole. It uses etcd's clients and nothing of the server.
 
 Pure: `gotemplate` (Go's text/template), `functions` and `keys` (what templates may ask),
 `resources` (conf.d), `schedule` (when to render what). Their shell: `settings`, `sources` (etcd),
-`rendering`, `files`, `commands`, `keeper` (one resource), and `agent`, the loop; read that first.
+`rendering`, `files`, `commands`, `reconciler` (one resource), and `agent`, the loop; read that
+first.
 """

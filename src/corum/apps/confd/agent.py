@@ -8,7 +8,7 @@ from queue import Empty, SimpleQueue
 from random import Random
 from typing import Literal
 
-from corum.apps.confd.keeper import Keeper, log
+from corum.apps.confd.reconciler import Reconciler, log
 from corum.apps.confd.resources import Resource, roots
 from corum.apps.confd.schedule import Schedule, retry_ns
 from corum.apps.confd.sources import Change, Refused, Snapshot, Source, SourceError
@@ -23,11 +23,13 @@ class Agent:
     what is under way, and is what they return.
     """
 
-    def __init__(self, resources: Sequence[Resource], source: Source, keeper: Keeper) -> None:
+    def __init__(
+        self, resources: Sequence[Resource], source: Source, reconciler: Reconciler
+    ) -> None:
         self.adopt(resources)
         self._source = source
-        self._keeper = keeper
-        self._heard: SimpleQueue[tuple[int, Change] | Ending] = SimpleQueue()
+        self._reconciler = reconciler
+        self._inbox: SimpleQueue[tuple[int, Change] | Ending] = SimpleQueue()
         self._rng = Random()
         self._watching: int | None = None  # the number of the present watch
         self._watches = 0
@@ -39,7 +41,7 @@ class Agent:
         self._resources = {resource.name: resource for resource in resources}
 
     def ask(self, ending: Ending) -> None:
-        self._heard.put(ending)
+        self._inbox.put(ending)
 
     def once(self) -> tuple[int, int]:
         """Everything once; how many resources changed something, and how many failed.
@@ -48,7 +50,7 @@ class Agent:
         """
         snapshot, refused = self._read(self._resources)
         wanted = [one for name, one in self._resources.items() if name not in refused]
-        results = list(self._keeper.keep_all(wanted, snapshot).values())
+        results = list(self._reconciler.reconcile_all(wanted, snapshot).values())
         return results.count(True), results.count(None) + len(refused)
 
     def poll(self, interval_s: float) -> Ending:
@@ -58,11 +60,11 @@ class Agent:
         except SourceError as error:
             log.error("%s; trying again in %g s", error, interval_s)
         try:
-            heard = self._heard.get(timeout=interval_s)
+            item = self._inbox.get(timeout=interval_s)
         except Empty:
             return "reload"
-        assert isinstance(heard, str), "nothing is watched"
-        return heard
+        assert isinstance(item, str), "nothing is watched"
+        return item
 
     def watch(self, resync_s: float | None = None) -> Ending:
         """Render everything, then follow changes; `resync_s` is the interval of full renders."""
@@ -80,15 +82,15 @@ class Agent:
                 due_ns = next_ns if due_ns is None else min(due_ns, next_ns)
             timeout_s = None if due_ns is None else max(due_ns - _now(), 0) / 1e9
             try:
-                heard = self._heard.get(timeout=timeout_s)
+                item = self._inbox.get(timeout=timeout_s)
             except Empty:
                 continue
-            if isinstance(heard, str):
+            if isinstance(item, str):
                 self._stop()
-                return heard
-            number, change = heard
+                return item
+            number, change = item
             if number == self._watching:
-                self._hear(schedule, change)
+                self._handle(schedule, change)
 
     def _bring_up_to_date(self, schedule: Schedule) -> None:
         names = schedule.due(_now())
@@ -106,7 +108,7 @@ class Agent:
         if self._watching is None:
             self._watch_from(snapshot.revision, refused)
         wanted = [self._resources[name] for name in names if name not in refused]
-        results = self._keeper.keep_all(wanted, snapshot)
+        results = self._reconciler.reconcile_all(wanted, snapshot)
         for name in names:
             if results.get(name) is not None:
                 schedule.done(name, snapshot.revision, _now())
@@ -122,10 +124,10 @@ class Agent:
         self._source.watch(
             self._roots(self._resources.keys() - refused.keys()),
             revision,
-            lambda change: self._heard.put((number, change)),
+            lambda change: self._inbox.put((number, change)),
         )
 
-    def _hear(self, schedule: Schedule, change: Change) -> None:
+    def _handle(self, schedule: Schedule, change: Change) -> None:
         if change.error:
             self._begin_anew(schedule, change.error)
         else:

@@ -1,4 +1,4 @@
-"""confd's functions for templates, without those that ask the world (`world`) or the keys (`keys`).
+"""confd's pure template functions. The others are in `host_functions` and `keys`.
 
 Arguments are checked by their annotations, see `gotemplate.functions`.
 """

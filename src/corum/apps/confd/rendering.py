@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from corum import textfiles
-from corum.apps.confd import functions, world
+from corum.apps.confd import functions, host_functions
 from corum.apps.confd.gotemplate import Template, TemplateError
 from corum.apps.confd.gotemplate.values import CallError, Value, raw, text_of
 from corum.apps.confd.keys import Keys
@@ -45,7 +45,7 @@ class Renderer:
     def render(self, resource: Resource, found: Mapping[str, str]) -> list[Output]:
         """All files of a resource from the keys that it may see."""
         keys = Keys(found, resource.prefix, resource.keys)
-        known = {**functions.FUNCTIONS, **world.FUNCTIONS, **keys.functions()}
+        known = {**functions.FUNCTIONS, **host_functions.FUNCTIONS, **keys.functions()}
         render = self._jinja if resource.src.endswith(JINJA) else self._go
         template = render(resource.src, known)
         dots: list[Value] = list(keys.ls(resource.each)) if resource.each else [None]

@@ -66,14 +66,14 @@ class Change(NamedTuple):
     error: str = ""
 
 
-Tell = Callable[[Change], None]
+Notify = Callable[[Change], None]
 
 
 class Source(Protocol):
     """`watch` tells changes from other threads, until `stop`; after an error begin anew."""
 
     def read(self, roots: Sequence[str]) -> Snapshot: ...
-    def watch(self, roots: Sequence[str], revision: int, tell: Tell) -> None: ...
+    def watch(self, roots: Sequence[str], revision: int, notify: Notify) -> None: ...
     def stop(self) -> None: ...
     def close(self) -> None: ...
 
@@ -102,19 +102,19 @@ class V3Source:
                 values |= {key: text_of(value) for key, value in pairs if is_below(key, root)}
         return Snapshot(revision, values)
 
-    def watch(self, roots: Sequence[str], revision: int, tell: Tell) -> None:
+    def watch(self, roots: Sequence[str], revision: int, notify: Notify) -> None:
         """One watcher for each root, all in one stream."""
         for root in roots:
             watch = self._client.watch(*_range(root), revision=revision + 1)
             self._watches.append(watch)
-            _in_thread(self._follow, watch, root, tell)
+            _in_thread(self._follow, watch, root, notify)
 
-    def _follow(self, watch: Watch, root: str, tell: Tell) -> None:
+    def _follow(self, watch: Watch, root: str, notify: Notify) -> None:
         try:
             while events := watch.receive():
-                tell(Change([text_of(event.key) for event in events], events[-1].kv.mod_revision))
+                notify(Change([text_of(event.key) for event in events], events[-1].kv.mod_revision))
         except ClientError as error:
-            tell(Change((), 0, _advice(error, [root])))
+            notify(Change((), 0, _advice(error, [root])))
 
     def stop(self) -> None:
         for watch in self._watches:
@@ -173,13 +173,13 @@ class V2Source:
             values |= dict(_leaves(found))
         return Snapshot(min(indexes, default=0), values)
 
-    def watch(self, roots: Sequence[str], revision: int, tell: Tell) -> None:
+    def watch(self, roots: Sequence[str], revision: int, notify: Notify) -> None:
         self._watching = threading.Event()
         self._watching.set()
         for root in roots:
-            _in_thread(self._follow, self._watching, root, revision + 1, tell)
+            _in_thread(self._follow, self._watching, root, revision + 1, notify)
 
-    def _follow(self, watching: threading.Event, root: str, index: int, tell: Tell) -> None:
+    def _follow(self, watching: threading.Event, root: str, index: int, notify: Notify) -> None:
         """A wait cannot be broken off: one that was stopped ends with a change, or by itself."""
         while watching.is_set():
             try:
@@ -192,10 +192,10 @@ class V2Source:
             ) as error:  # a thousand changes elsewhere: perhaps here, too
                 change = Change([root], int(error.payload.get("index", index)))
             except EtcdException as error:
-                tell(Change((), 0, _v2_advice(error)))
+                notify(Change((), 0, _v2_advice(error)))
                 return
             index = change.revision + 1
-            tell(change)
+            notify(change)
 
     def stop(self) -> None:
         self._watching.clear()

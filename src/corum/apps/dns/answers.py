@@ -29,7 +29,7 @@ from dns.rdtypes.IN.A import A as Ipv4
 from dns.rdtypes.IN.AAAA import AAAA as Ipv6
 from dns.rdtypes.IN.SRV import SRV as Srv
 
-from corum.apps.dns.records import Book, Service, path_of
+from corum.apps.dns.records import RecordSet, Service, path_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -82,7 +82,7 @@ def zone_of(name: dns.name.Name, zones: Iterable[dns.name.Name]) -> dns.name.Nam
 
 def answer(
     question: Question,
-    book: Book,
+    record_set: RecordSet,
     zones: Sequence[dns.name.Name],
     serial: int,
     elsewhere: Mapping[Question, Sequence[Record] | None],
@@ -93,7 +93,7 @@ def answer(
     """
     zone = zone_of(question.name, zones)
     assert zone is not None, f"{question.name} is in none of our zones"
-    looked = _Look(book, zones, elsewhere)
+    looked = _Look(record_set, zones, elsewhere)
     name, rdtype = question
     records: list[Record] = []
     if rdtype in (A, AAAA, TXT):
@@ -123,11 +123,11 @@ def _soa(zone: dns.name.Name, serial: int) -> Record:
 
 
 class _Look:
-    """One question's way through the book; `additional` are addresses of hosts that it named."""
+    """The lookup of one question; `additional` are addresses of hosts that it named."""
 
     def __init__(
         self,
-        book: Book,
+        record_set: RecordSet,
         zones: Sequence[dns.name.Name],
         elsewhere: Mapping[Question, Sequence[Record] | None],
     ) -> None:
@@ -136,7 +136,7 @@ class _Look:
         self.wanted: list[Question] = []
         self.additional: list[Record] = []
         self._named: set[dns.name.Name] = set()
-        self._book = book
+        self._record_set = record_set
         self._zones = zones
         self._elsewhere = elsewhere
         self._aliases_left = ALIASES_MAX
@@ -146,8 +146,10 @@ class _Look:
     def exists(self, name: dns.name.Name) -> bool:
         """Whether a record exists at or below a name, or below the part before its first
         wildcard."""
-        path = path_of(name, self._book.root)
-        return self._book.has(_before_wildcard(path)) or self._above_wildcard(name) is not None
+        path = path_of(name, self._record_set.root)
+        return (
+            self._record_set.has(_before_wildcard(path)) or self._above_wildcard(name) is not None
+        )
 
     def _above_wildcard(self, name: dns.name.Name) -> dns.name.Name | None:
         """The parent of the wildcard that covers a name; None if the name exists, or if no wildcard
@@ -158,13 +160,17 @@ class _Look:
         zone = zone_of(name, self._zones)
         above = name
         while above != zone and zone is not None:
-            if self._book.has(path_of(above, self._book.root)):
+            if self._record_set.has(path_of(above, self._record_set.root)):
                 return None if above == name else self._with_wildcard(above)
             above = above.parent()
         return None if name == zone else self._with_wildcard(above)
 
     def _with_wildcard(self, name: dns.name.Name) -> dns.name.Name | None:
-        return name if self._book.has(f"{path_of(name, self._book.root)}/{STORED}") else None
+        return (
+            name
+            if self._record_set.has(f"{path_of(name, self._record_set.root)}/{STORED}")
+            else None
+        )
 
     def _covered(self, name: dns.name.Name) -> list[Service]:
         """The services of a wildcard, under the name that was asked for in its place."""
@@ -174,15 +180,15 @@ class _Look:
         wildcard = dns.name.Name((STORED.encode(), *above.labels))
         *inner, _ = name.relativize(above).labels
         place = dns.name.Name((*inner, *wildcard.labels))
-        found = self._book.below(path_of(place, self._book.root))
-        found = found or self._book.below(path_of(wildcard, self._book.root))
+        found = self._record_set.below(path_of(place, self._record_set.root))
+        found = found or self._record_set.below(path_of(wildcard, self._record_set.root))
         covered = dns.name.Name(name.labels[len(inner) :])
         return [_moved(service, len(wildcard), covered) for service in found]
 
     def _found(self, name: dns.name.Name) -> list[Service]:
-        path = path_of(name, self._book.root)
+        path = path_of(name, self._record_set.root)
         before = _before_wildcard(path)
-        found = self._book.below(before)
+        found = self._record_set.below(before)
         if before == path:
             return found
         parts = path.split("/")
@@ -203,7 +209,7 @@ class _Look:
         """Addresses or texts of a name, with the CNAMEs that lead to them."""
         records: list[Record] = []
         for service in self._services(name, rdtype):
-            ttl_s = self._book.ttl_s(service)
+            ttl_s = self._record_set.ttl_s(service)
             if rdtype == TXT and service.text:
                 records.append(Record(name, ttl_s, Txt(IN, TXT, _strings(service.text))))
             elif service.address:
@@ -232,21 +238,21 @@ class _Look:
     def _outside(self, question: Question) -> Sequence[Record]:
         if question not in self._elsewhere and question not in self.wanted:
             self.wanted.append(question)
-        told = self._elsewhere.get(question, ())
-        self.has_failed |= told is None
-        return told or ()
+        content = self._elsewhere.get(question, ())
+        self.has_failed |= content is None
+        return content or ()
 
     def pointers(self, name: dns.name.Name, rdtype: RdataType) -> list[Record]:
         """CNAME (only one there can be) or PTR: a name in the service of just this key."""
-        path = path_of(name, self._book.root)
-        service = self._book.at(path)
-        if service is None and not self._book.has(path):
+        path = path_of(name, self._record_set.root)
+        service = self._record_set.at(path)
+        if service is None and not self._record_set.has(path):
             covered = self._covered(name)
             service = covered[0] if len(covered) == 1 else None
         if service is None or not service.host or service.address:
             return []
         data = (Cname if rdtype == CNAME else Ptr)(IN, rdtype, service.target)
-        return [Record(name, self._book.ttl_s(service), data)]
+        return [Record(name, self._record_set.ttl_s(service), data)]
 
     def services(self, name: dns.name.Name, rdtype: RdataType) -> list[Record]:
         """SRV or MX records."""
@@ -265,13 +271,13 @@ class _Look:
                 share = 100.0 / (totals[service.priority] or 1) * (service.weight or WEIGHT)
                 weight = max(int(share), 1) & 0xFFFF
                 data = Srv(IN, SRV, priority, weight, service.port & 0xFFFF, target)
-            records.append(Record(name, self._book.ttl_s(service), data))
+            records.append(Record(name, self._record_set.ttl_s(service), data))
         return records
 
     def name_servers(self, zone: dns.name.Name) -> list[Record]:
         """Return the records below ns.dns.<zone>."""
         return [
-            Record(zone, self._book.ttl_s(service), Ns(IN, NS, self._target(service)))
+            Record(zone, self._record_set.ttl_s(service), Ns(IN, NS, self._target(service)))
             for service in grouped(self._found(dns.name.from_text("ns.dns", zone)))
             if service.host
         ]
@@ -282,7 +288,7 @@ class _Look:
         if 0 < service.target_strip < len(target) - 1:
             target = dns.name.Name(target.labels[service.target_strip :])
         if service.address:
-            ttl_s = self._book.ttl_s(service)
+            ttl_s = self._record_set.ttl_s(service)
             self.additional.append(Record(target, ttl_s, _address(service.address)))
         elif target not in self._named:
             self._named.add(target)
@@ -350,5 +356,5 @@ def _address(address: str) -> Ipv4 | Ipv6:
 
 def _strings(text: str) -> list[bytes]:
     """A text in pieces of at most 255 bytes."""
-    told = text.encode("utf-8", "replace")
-    return [told[at : at + 255] for at in range(0, len(told), 255)]
+    content = text.encode("utf-8", "replace")
+    return [content[at : at + 255] for at in range(0, len(content), 255)]

@@ -7,7 +7,7 @@ import json
 from typing import TYPE_CHECKING, Final
 
 from corum.apps.dns.discovery import as_services
-from corum.apps.dns.records import Book
+from corum.apps.dns.records import RecordSet
 from corum.apps.dns.replies import Replies
 from corum.apps.dns.server import DnsServer
 from corum.apps.dns.upstream import Upstream
@@ -51,8 +51,8 @@ class DnsDaemon:
         """The bound address, with the port that was free if 0 was asked for."""
         self._client = client
         self._settings = settings
-        self._book = Book(settings.path)
-        self._replies = Replies(self._book, settings.zones, Upstream(settings.forward))
+        self._record_set = RecordSet(settings.path)
+        self._replies = Replies(self._record_set, settings.zones, Upstream(settings.forward))
         self._metrics = Registry()
         self._server = DnsServer(self._replies, self._metrics)
         self._http: HttpPort | None = None
@@ -72,7 +72,7 @@ class DnsDaemon:
         _log.info("serving DNS", addresses=settings.listen, zones=settings.zones)
         if settings.http:
             self._http = HttpPort()
-            self.http_address = self._http.listen(settings.http, self._tell)
+            self.http_address = self._http.listen(settings.http, self._serve_http)
             _log.info("serving health and metrics", address=self.http_address)
 
     async def run(self) -> None:
@@ -83,7 +83,7 @@ class DnsDaemon:
             tasks.create_task(self._ask_leases())
             await asyncio.gather(*(follower.loaded.wait() for follower in self._followers))
             self._replies.is_ready = True
-            _log.info("ready", services=len(self._book))
+            _log.info("ready", services=len(self._record_set))
 
     def close(self) -> None:
         """Listen no more."""
@@ -94,10 +94,10 @@ class DnsDaemon:
     # Records ---------------------------------------------------------------------------------
 
     def _take(self, changes: Sequence[Change]) -> None:
-        for key, problem in self._book.apply(changes):
+        for key, problem in self._record_set.apply(changes):
             _log.warn("ignored a key whose value is not a service", key=key, problem=problem)
         leases = {change.new.lease for change in changes if change.new is not None} - {0}
-        new = leases - self._book.lease_ttl_s.keys()
+        new = leases - self._record_set.lease_ttl_s.keys()
         if new:
             self._new_leases.update(dict.fromkeys(new))
             self._lease_came.set()
@@ -115,7 +115,7 @@ class DnsDaemon:
         while True:
             await self._lease_came.wait()
             self._lease_came.clear()
-            known = self._book.lease_ttl_s
+            known = self._record_set.lease_ttl_s
             while self._new_leases:
                 lease = next(iter(self._new_leases))
                 try:
@@ -126,7 +126,7 @@ class DnsDaemon:
                 except ClientError:  # not for us to know: the shortest TTL will do
                     known[lease] = 0
                 del self._new_leases[lease]
-            for lease in known.keys() - self._book.leases():
+            for lease in known.keys() - self._record_set.leases():
                 del known[lease]
             self._changed()
 
@@ -138,7 +138,7 @@ class DnsDaemon:
 
     def _declare(self) -> None:
         gauge = self._metrics.gauge
-        gauge("corum_dns_services", "Services known.").source = lambda: len(self._book)
+        gauge("corum_dns_services", "Services known.").source = lambda: len(self._record_set)
         silent = gauge(
             "corum_dns_etcd_silent_seconds", "How long etcd has not answered; 0: it does."
         )
@@ -147,16 +147,16 @@ class DnsDaemon:
         revision.source = lambda: max(follower.revision for follower in self._followers)
         self._metrics.collect(process_metrics.lines)
 
-    async def _tell(self, request: Request) -> Reply:
+    async def _serve_http(self, request: Request) -> Reply:
         """/health is 200 as long as there are answers, even if they are old; it says which."""
         if request.path == "/metrics":
             return Reply(self._metrics.text().encode(), CONTENT_TYPE)
         if request.path != "/health":
             return NOT_FOUND
         ready = self._replies.is_ready
-        told = {
+        document = {
             "health": "true" if ready else "false",
-            "services": len(self._book),
+            "services": len(self._record_set),
             "etcd_silent_s": round(self._silent_s, 1),
         }
-        return Reply(json.dumps(told).encode(), JSON, 200 if ready else 503)
+        return Reply(json.dumps(document).encode(), JSON, 200 if ready else 503)

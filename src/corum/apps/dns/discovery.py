@@ -40,9 +40,9 @@ def _translated(kv: KeyValue) -> KeyValue:
     if instance is None:
         return kv
     host, _, port = instance.address.rpartition(":")
-    told = (
+    document = (
         {"host": host.strip("[]"), "port": int(port)}
         if port.isdecimal()
         else {"host": instance.address}
     )
-    return kv._replace(value=json.dumps(told).encode())
+    return kv._replace(value=json.dumps(document).encode())

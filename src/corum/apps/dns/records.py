@@ -60,10 +60,10 @@ class Service:
     lease: int
 
 
-def read_service(key: str, told: bytes, lease: int, root: str) -> Service:
+def read_service(key: str, content: bytes, lease: int, root: str) -> Service:
     """The service that a key below `root` describes. Raises BadService."""
     try:
-        found = json.loads(told)
+        found = json.loads(content)
     except (ValueError, RecursionError):
         raise BadService("the value is no JSON") from None
     if not isinstance(found, dict):
@@ -147,7 +147,7 @@ def label_of(address: str) -> str:
     return "".join(letter if letter.isalnum() else "-" for letter in address).strip("-").lower()
 
 
-class Book:
+class RecordSet:
     """Every service below `root` ("/skydns"); other values are left out."""
 
     def __init__(self, root: str) -> None:

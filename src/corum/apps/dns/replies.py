@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from dns.name import Name
 
     from corum.apps.dns.answers import Answer
-    from corum.apps.dns.records import Book
+    from corum.apps.dns.records import RecordSet
     from corum.apps.dns.upstream import Upstream
 
 KEPT_MAX: Final = 4_096
@@ -41,12 +41,13 @@ ROUNDS_MAX: Final = 3
 
 
 class Replies:
-    """Answers about `zones` from `book`; about all else from `upstream`, if there is one."""
+    """Answers about `zones` from `record_set`; about all else from `upstream`, if there is one."""
 
-    def __init__(self, book: Book, zones: Sequence[Name], upstream: Upstream) -> None:
+    def __init__(self, record_set: RecordSet, zones: Sequence[Name], upstream: Upstream) -> None:
         self.is_ready = False
-        """Until the book has been read, questions about it fail, so that clients ask others."""
-        self._book = book
+        """Until the record set has been read, questions about it fail, so that clients ask
+        others."""
+        self._record_set = record_set
         self._zones = zones
         self._upstream = upstream
         self._serial = 0
@@ -55,7 +56,7 @@ class Replies:
         self._kept: dict[bytes, list[tuple[bytes, bytes]]] = {}
 
     def changed(self, serial: int) -> None:
-        """The book is another one, and this the new serial number of its zones."""
+        """The record set is another one, and this the new serial number of its zones."""
         self._serial = serial
         self._kept.clear()
 
@@ -77,25 +78,25 @@ class Replies:
             return None if self._upstream else failure(query, REFUSED)
         if not self.is_ready:
             return failure(query, SERVFAIL)
-        found = answer(question, self._book, self._zones, self._serial, {})
+        found = answer(question, self._record_set, self._zones, self._serial, {})
         if found.wanted and self._upstream:
             return None
-        told = self._written(query, found, tcp=tcp)
+        response = self._written(query, found, tcp=tcp)
         if gist is not None:
-            self._keep(gist[0], (told[2:HEADER_BYTES], told[gist[1] :]), len(found.answer))
-        return told
+            self._keep(gist[0], (response[2:HEADER_BYTES], response[gist[1] :]), len(found.answer))
+        return response
 
     def _written(self, query: Message, found: Answer, *, tcp: bool) -> bytes:
         return reply(query, found, recursive=bool(self._upstream), tcp=tcp, rng=self._rng)
 
-    def _keep(self, gist: bytes, told: tuple[bytes, bytes], records: int) -> None:
+    def _keep(self, gist: bytes, response: tuple[bytes, bytes], records: int) -> None:
         """Cache the parts around the question, whose spelling differs between clients."""
         if len(self._kept) >= KEPT_MAX:
             self._kept.clear()
         if records > 1:
-            self._kept.setdefault(gist, []).append(told)
+            self._kept.setdefault(gist, []).append(response)
         else:
-            self._kept[gist] = [told] * ORDERS
+            self._kept[gist] = [response] * ORDERS
 
     async def later(self, data: bytes, *, tcp: bool) -> bytes:
         """Ask upstream servers for the answer that `at_once` could not give."""
@@ -104,11 +105,11 @@ class Replies:
         if zone_of(question.name, self._zones) is None:
             return await self._upstream.relay(data, tcp=tcp) or failure(query)
         elsewhere: dict[Question, Sequence[Record] | None] = {}
-        found = answer(question, self._book, self._zones, self._serial, elsewhere)
+        found = answer(question, self._record_set, self._zones, self._serial, elsewhere)
         for _ in range(ROUNDS_MAX):
             if not found.wanted:
                 break
-            told = await asyncio.gather(*map(self._upstream.records, found.wanted))
-            elsewhere.update(zip(found.wanted, told, strict=True))
-            found = answer(question, self._book, self._zones, self._serial, elsewhere)
+            response = await asyncio.gather(*map(self._upstream.records, found.wanted))
+            elsewhere.update(zip(found.wanted, response, strict=True))
+            found = answer(question, self._record_set, self._zones, self._serial, elsewhere)
         return self._written(query, found, tcp=tcp)

@@ -83,15 +83,15 @@ class DnsServer:
             except OSError:  # nothing more there, or what became of an earlier answer
                 return
             begin_ns = perf_counter_ns()
-            told = self._replies.at_once(data, tcp=False)
-            if told is None and len(self._waiting) >= WAITING_MAX:
-                told = failure(read_query(data), SERVFAIL)
-            if told is None:
+            response = self._replies.at_once(data, tcp=False)
+            if response is None and len(self._waiting) >= WAITING_MAX:
+                response = failure(read_query(data), SERVFAIL)
+            if response is None:
                 task = asyncio.ensure_future(self._answer_later(link, data, client))
                 self._waiting.add(task)
                 task.add_done_callback(self._waiting.discard)
                 continue
-            self._send(link, told, client)
+            self._send(link, response, client)
             self._took.observe_ns(perf_counter_ns() - begin_ns)
 
     async def _answer_later(
@@ -99,14 +99,14 @@ class DnsServer:
     ) -> None:
         self._send(link, await self._replies.later(data, tcp=False), client)
 
-    def _send(self, link: socket.socket, told: bytes, client: tuple[str, int]) -> None:
-        if told:
-            self._count("udp", told)
+    def _send(self, link: socket.socket, response: bytes, client: tuple[str, int]) -> None:
+        if response:
+            self._count("udp", response)
             with contextlib.suppress(OSError):  # as lost as any datagram: the client asks again
-                link.sendto(told, client)
+                link.sendto(response, client)
 
-    def _count(self, proto: str, told: bytes) -> None:
-        self._answered.labels(proto, rcode_text(Rcode(told[3] & 0xF))).add()
+    def _count(self, proto: str, response: bytes) -> None:
+        self._answered.labels(proto, rcode_text(Rcode(response[3] & 0xF))).add()
 
     async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self._connections >= CONNECTIONS_MAX:
@@ -118,13 +118,13 @@ class DnsServer:
                 async with asyncio.timeout(IDLE_S):
                     (size,) = struct.unpack("!H", await reader.readexactly(2))
                     data = await reader.readexactly(size)
-                told = self._replies.at_once(data, tcp=True)
-                if told is None:
-                    told = await self._replies.later(data, tcp=True)
-                if not told:
+                response = self._replies.at_once(data, tcp=True)
+                if response is None:
+                    response = await self._replies.later(data, tcp=True)
+                if not response:
                     break
-                self._count("tcp", told)
-                writer.write(struct.pack("!H", len(told)) + told)
+                self._count("tcp", response)
+                writer.write(struct.pack("!H", len(response)) + response)
                 async with asyncio.timeout(IDLE_S):
                     await writer.drain()
         except (OSError, EOFError):  # gone, or silent for too long

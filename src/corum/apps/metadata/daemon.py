@@ -61,7 +61,7 @@ class MetadataDaemon:
     async def open(self) -> None:
         """Listen. Raises OSError, ValueError."""
         settings = self._settings
-        self.address = self._http.listen(settings.listen, self._tell)
+        self.address = self._http.listen(settings.listen, self._serve_http)
         if settings.manage:
             self.manage_address = self._http.listen(settings.manage, self._manage, private=True)
         _log.info("serving metadata", address=self.address, manage_address=self.manage_address)
@@ -82,7 +82,7 @@ class MetadataDaemon:
 
     # Machines --------------------------------------------------------------------------------
 
-    async def _tell(self, request: Request) -> Reply:
+    async def _serve_http(self, request: Request) -> Reply:
         """The data at a path that the host may see, at once or when it has changed."""
         content_type = best_type(request.headers.get("accept", ""))
         parts = parts_of(request.path)
@@ -110,8 +110,8 @@ class MetadataDaemon:
         return forwarded.rpartition(",")[2].strip() or request.host
 
     def _found(self, host: str, parts: list[str]) -> Found | None:
-        world = self._state.world
-        return world.own(host, parts[1:]) if parts[:1] == [SELF] else world.root(host, parts)
+        trees = self._state.trees
+        return trees.own(host, parts[1:]) if parts[:1] == [SELF] else trees.root(host, parts)
 
     async def _change(self, request: Request, host: str, parts: list[str]) -> None:
         """Return when the client has not seen the newest version, or there is a newer one."""
@@ -120,7 +120,7 @@ class MetadataDaemon:
             return
         places = ["/".join(["data", *parts])]
         if parts[:1] == [SELF]:
-            mapped = self._state.world.places(host, parts[1:])
+            mapped = self._state.trees.places(host, parts[1:])
             if not mapped:
                 return
             places = ["/".join(["data", *parts_of(path)]) for path in mapped]

@@ -34,19 +34,19 @@ def read_json(body: bytes | str) -> Any:
         raise BadRequest(f"invalid json format, error:{error}") from None
 
 
-def keys_of(told: Any, path: str = "") -> dict[str, str]:
+def keys_of(document: Any, path: str = "") -> dict[str, str]:
     """JSON as values by their paths: "/a/b"; items of a list have their numbers as names.
 
     Raises BadRequest when it is too deep to be shown.
     """
     if path.count("/") > DEPTH_MAX:
         raise BadRequest(f"more than {DEPTH_MAX} levels")
-    if isinstance(told, dict):
-        items = [(str(name), inside) for name, inside in cast("dict[Any, Any]", told).items()]
-    elif isinstance(told, list):
-        items = [(str(at), inside) for at, inside in enumerate(cast("list[Any]", told))]
+    if isinstance(document, dict):
+        items = [(str(name), inside) for name, inside in cast("dict[Any, Any]", document).items()]
+    elif isinstance(document, list):
+        items = [(str(at), inside) for at, inside in enumerate(cast("list[Any]", document))]
     else:
-        return {path: _text(told)}
+        return {path: _text(document)}
     found: dict[str, str] = {}
     for name, inside in items:
         if name.strip("/"):  # what has no name has no key
@@ -66,38 +66,38 @@ def _text(scalar: Any) -> str:
             return str(scalar)
 
 
-def check_mapping(told: Any, parts: list[str]) -> None:
+def check_mapping(document: Any, parts: list[str]) -> None:
     """Is this a mapping to be written at a path: hosts, then names, then paths of the data?
 
     Raises BadRequest.
     """
     if not parts:
-        for host, inside in _object(told).items():
+        for host, inside in _object(document).items():
             check_mapping(inside, [host])
         return
     try:
         ip_address(parts[0])
     except ValueError:
         raise BadRequest("mapping's first level key should be ip .") from None
-    if len(parts) == 1 or isinstance(told, dict):
-        for name, inside in _object(told).items():
+    if len(parts) == 1 or isinstance(document, dict):
+        for name, inside in _object(document).items():
             if "/" in name:
                 raise BadRequest("mapping key should not be path.")
             check_mapping(inside, [parts[0], name])
-    elif not isinstance(told, str) or not told.startswith("/"):
+    elif not isinstance(document, str) or not document.startswith("/"):
         raise BadRequest("mapping's value should be path .")
 
 
-def _object(told: Any) -> JsonObject:
-    if not isinstance(told, dict):
+def _object(document: Any) -> JsonObject:
+    if not isinstance(document, dict):
         raise BadRequest("mapping data should be json object.")
-    return cast("JsonObject", told)
+    return cast("JsonObject", document)
 
 
-def rules_of(told: Any) -> list[PathRule]:
+def rules_of(document: Any) -> list[PathRule]:
     """The rules of one host. Raises BadRequest."""
     try:
-        rules = [PathRule(str(one["path"]), int(one.get("mode", FORBIDDEN))) for one in told]
+        rules = [PathRule(str(one["path"]), int(one.get("mode", FORBIDDEN))) for one in document]
     except (TypeError, KeyError, ValueError, AttributeError):
         raise BadRequest('rules are a list of {"path": "/...", "mode": 0 or 1}') from None
     for rule in rules:

@@ -53,12 +53,12 @@ class Management:
         return done(request, content_type)
 
     def _shown(self, request: Request, what: str, parts: list[str]) -> Any:
-        world = self._state.world
+        trees = self._state.trees
         if what == "rule":
-            hosts = subs_of(request.parameters.get("hosts", "")) or sorted(world.rules)
-            known = {host: world.rules[host] for host in hosts if host in world.rules}
+            hosts = subs_of(request.parameters.get("hosts", "")) or sorted(trees.rules)
+            known = {host: trees.rules[host] for host in hosts if host in trees.rules}
             return {host: [rule._asdict() for rule in rules] for host, rules in known.items()}
-        view = view_of(world.data if what == "data" else world.mapping).enter(parts)
+        view = view_of(trees.data if what == "data" else trees.mapping).enter(parts)
         return view and view.read()
 
     async def _edit(self, request: Request, what: str, parts: list[str]) -> None:
@@ -71,17 +71,19 @@ class Management:
             for sub in subs:
                 await self._writer.delete(what, [*parts, sub])
             return
-        told = read_json(request.body)
+        document = read_json(request.body)
         if what == "rule":
-            if not isinstance(told, dict):
+            if not isinstance(document, dict):
                 raise BadRequest("rules are an object of hosts")
-            await self._writer.put_rules({host: rules_of(rules) for host, rules in told.items()})  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
+            await self._writer.put_rules(
+                {host: rules_of(rules) for host, rules in document.items()}
+            )  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
             return
         if what == "mapping":
-            check_mapping(told, parts)
-        elif not parts and not isinstance(told, dict | list):
+            check_mapping(document, parts)
+        elif not parts and not isinstance(document, dict | list):
             raise BadRequest("a value needs a path")
-        await self._writer.put(what, parts, told, replace=request.verb == "POST")
+        await self._writer.put(what, parts, document, replace=request.verb == "POST")
 
 
 def _is_json(request: Request) -> bool:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from corum.apps.key_follower import Follower
 from corum.apps.metadata.edits import BadRequest, read_json, rules_of
 from corum.apps.metadata.tree import DEPTH_MAX, parts_of
-from corum.apps.metadata.views import World
+from corum.apps.metadata.views import Trees
 from corum.telemetry import logs
 
 if TYPE_CHECKING:
@@ -26,10 +26,10 @@ _log = logs.get()
 
 
 class State:
-    """Three ranges of etcd as a `World`. Places to wait for are "data/..." and "mapping/..."."""
+    """Three ranges of etcd as a `Trees`. Places to wait for are "data/..." and "mapping/..."."""
 
     def __init__(self, client: AsyncClient, prefix: str, group: str) -> None:
-        self.world = World()
+        self.trees = Trees()
         self.version = 0
         """Revision of the newest change of the data."""
         self.roots = {
@@ -67,10 +67,10 @@ class State:
         ours = [change for change in changes if not change.key.startswith(OWN.encode())]
         if ours:
             self.version = self.followers["data"].revision
-            self._take("data", self.world.data, ours)
+            self._take("data", self.trees.data, ours)
 
     def _take_mapping(self, changes: Sequence[Change]) -> None:
-        self._take("mapping", self.world.mapping, changes)
+        self._take("mapping", self.trees.mapping, changes)
 
     def _take(self, what: str, node: Node, changes: Iterable[Change]) -> None:
         places: list[str] = []
@@ -90,16 +90,16 @@ class State:
     def _take_rules(self, changes: Sequence[Change]) -> None:
         for change in changes:
             host = change.key.decode("utf-8", "replace").rpartition("/")[2]
-            self.world.rules.pop(host, None)
+            self.trees.rules.pop(host, None)
             if change.new is None:
                 continue
             try:
-                self.world.rules[host] = rules_of(read_json(change.new.value))
+                self.trees.rules[host] = rules_of(read_json(change.new.value))
             except BadRequest as error:
                 _log.warn(
                     "cannot read the rules: every request is refused", host=host, problem=str(error)
                 )
-                self.world.rules[host] = []
+                self.trees.rules[host] = []
         self._wake(["rule"])
 
     def _wake(self, changed: list[str]) -> None:

@@ -38,14 +38,16 @@ class Node:
 
     def remove(self, parts: list[str]) -> None:
         """Forget a value, and the directories that are empty without it."""
-        way: list[Node] = [self]
+        ancestors: list[Node] = [self]
         for part in parts:
-            node = way[-1].children.get(part)
+            node = ancestors[-1].children.get(part)
             if node is None:
                 return
-            way.append(node)
-        way[-1].text = None
-        for part, parent, node in zip(reversed(parts), way[-2::-1], way[:0:-1], strict=True):
+            ancestors.append(node)
+        ancestors[-1].text = None
+        for part, parent, node in zip(
+            reversed(parts), ancestors[-2::-1], ancestors[:0:-1], strict=True
+        ):
             if node.children or node.text is not None:
                 return
             del parent.children[part]

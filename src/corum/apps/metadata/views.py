@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 SELF: Final = "self"
 
 
-class World:
+class Trees:
     """The three trees of a group: data, the mapping of hosts, and access rules."""
 
     def __init__(self) -> None:

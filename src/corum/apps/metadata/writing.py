@@ -33,10 +33,10 @@ class Writer:
         self._client = client
         self._state = state
 
-    async def put(self, what: str, parts: Sequence[str], told: Any, *, replace: bool) -> None:
+    async def put(self, what: str, parts: Sequence[str], document: Any, *, replace: bool) -> None:
         """Merge JSON into a path of the data or the mapping, or replace the value there."""
         path = "/".join([self._state.roots[what], *parts])
-        values = {key.encode(): text for key, text in keys_of(told, path).items() if key}
+        values = {key.encode(): text for key, text in keys_of(document, path).items() if key}
         gone: list[bytes] = []
         if replace:
             there = [kv.key async for kv in self._client.scan(f"{path}/", prefix=True)]
@@ -57,8 +57,8 @@ class Writer:
     async def put_rules(self, rules: Mapping[str, Sequence[PathRule]]) -> None:
         """All rules of each host."""
         root = self._state.roots["rule"]
-        told = {host: json.dumps([rule._asdict() for rule in rules[host]]) for host in rules}
-        await self._write("rule", [put(f"{root}/{host}", text) for host, text in told.items()])
+        document = {host: json.dumps([rule._asdict() for rule in rules[host]]) for host in rules}
+        await self._write("rule", [put(f"{root}/{host}", text) for host, text in document.items()])
 
     async def _write(self, what: str, operations: Sequence[Operation]) -> None:
         revision = 0

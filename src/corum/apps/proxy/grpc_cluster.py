@@ -53,8 +53,8 @@ class Neighbours:
         if code == 0:
             for kv in rpc.RangeResponse.FromString(self._translated(answer)).kvs:
                 try:
-                    told = json.loads(kv.value)
-                    found[str(told["Addr"])] = str(json.loads(told["Metadata"])["name"])
+                    document = json.loads(kv.value)
+                    found[str(document["Addr"])] = str(json.loads(document["Metadata"])["name"])
                 except (ValueError, KeyError, TypeError):
                     self._parts.logger("warn", "entry of a proxy cannot be read", key=str(kv.key))
         self._parts.answer(call, method, self._members(found))

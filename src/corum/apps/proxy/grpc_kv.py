@@ -9,11 +9,11 @@ from typing import Any, Final
 
 from corum import errors
 from corum.api.grpc.methods import METHODS
-from corum.apps.proxy.grpc_leasing import Keeper
+from corum.apps.proxy.grpc_leasing import LeasingKV
 from corum.apps.proxy.grpc_parts import DEADLINE, Parts, decoded, token_of
 from corum.apps.proxy.leasing import Plan
 from corum.apps.proxy.range_cache import Question, RangeCache, end_of
-from corum.apps.proxy.upstream import Ask
+from corum.apps.proxy.upstream import UnaryCall
 from corum.pb import rpc
 from corum.server.callers import Meta
 from corum.values import NS_PER_S
@@ -35,12 +35,12 @@ _KV: Final = "/etcdserverpb.KV/"
 class KeyValues:
     """Handlers `(call, method, message, meta)` by path."""
 
-    def __init__(self, parts: Parts, *, ordered: bool, keeper: Keeper | None) -> None:
+    def __init__(self, parts: Parts, *, ordered: bool, leasing: LeasingKV | None) -> None:
         """`ordered`: no answer is older than one that was given before, so none is kept.
 
-        `keeper`: knows what some linearizable ranges are answered with, and guards writes.
+        `leasing`: knows what some linearizable ranges are answered with, and guards writes.
         """
-        self.keeper = keeper
+        self.leasing = leasing
         self.cache = RangeCache()
         self.handlers = {
             f"{_KV}Range": self._range,
@@ -53,7 +53,7 @@ class KeyValues:
         self._ordered = ordered
         self.newest = 0  # revision of any answer, when `ordered`
         self._is_used = False
-        self._unnoticed: list[Ask] = []  # of before it was used: writes may be among them
+        self._unnoticed: list[UnaryCall] = []  # of before it was used: writes may be among them
         gauges = parts.metrics.grpc_proxy
         self._hits, self._misses = gauges.cache_hits_total, gauges.cache_misses_total
         gauges.cache_keys_total.source = lambda: len(self.cache)
@@ -61,11 +61,11 @@ class KeyValues:
     def _range(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         question = None
         may_keep = not self._ordered and (self._is_used or SERIALIZABLE in message)
-        if self.keeper is not None or may_keep:
+        if self.leasing is not None or may_keep:
             request = decoded(rpc.RangeRequest, message)
             question = _question(request, token_of(meta))
-            if self.keeper is not None and not request.serializable:
-                answer = self.keeper.known(question)
+            if self.leasing is not None and not request.serializable:
+                answer = self.leasing.known(question)
                 if answer is not None:
                     self.parts.answer(call, method, answer)
                     return
@@ -96,7 +96,7 @@ class KeyValues:
     ) -> None:
         """Forward a call to a member; the answer is decoded only if needed."""
         parts = self.parts
-        looked_at = self._is_used or self._ordered or self.keeper is not None
+        looked_at = self._is_used or self._ordered or self.leasing is not None
         if looked_at or parts.namespace is not None:
             _Passing(self, call, method, message, meta, question).send()
         else:
@@ -184,10 +184,10 @@ class _Passing:
 
     def send(self) -> None:
         """To the next member."""
-        parts, keeper, message = self._kv.parts, self._kv.keeper, self.message
+        parts, leasing, message = self._kv.parts, self._kv.leasing, self.message
         self._path = METHODS[self.method][0]
-        if keeper is not None and not (self._is_plain or self._path in PLAIN):
-            self._plan = keeper.plan(self._path, message, self.question)
+        if leasing is not None and not (self._is_plain or self._path in PLAIN):
+            self._plan = leasing.plan(self._path, message, self.question)
             self._path, message = self._plan.path, self._plan.message
         if parts.namespace is not None and self._path in parts.namespace.requests:
             message = parts.namespace.requests[self._path](message)
@@ -206,19 +206,19 @@ class _Passing:
         """The call ended with this code, text or answer. A write that failed may have been carried
         out nevertheless."""
         revision = revision_of(answer) if code == 0 else 0
-        namespace, keeper = self._kv.parts.namespace, self._kv.keeper
+        namespace, leasing = self._kv.parts.namespace, self._kv.leasing
         if code == 0 and namespace is not None and self._path in namespace.answers:
             answer = namespace.answers[self._path](answer)
-        if keeper is not None and self._plan is not None:
+        if leasing is not None and self._plan is not None:
             plan, self._plan = self._plan, None
             if code:
-                keeper.failed(plan)
+                leasing.failed(plan)
                 if plan.kind == "acquire" and code == errors.UNAVAILABLE:
                     self._is_plain = True
                     self.send()  # as the range it is, which finds another member
                     return
             else:
-                found = keeper.answered(plan, answer, revision, self._try_again)
+                found = leasing.answered(plan, answer, revision, self._try_again)
                 if found is None:
                     return
                 answer = found

@@ -25,7 +25,7 @@ GIVE_UP_NS: Final = 5 * NS_PER_S
 _BROKEN: Final = ("error reading from server", "transport is closing", "the connection is draining")
 
 
-WayKey = tuple[str | None, bool]
+StreamKey = tuple[str | None, bool]
 """The caller's token, and whether it demands a leader."""
 
 
@@ -36,17 +36,17 @@ class Renewals:
         """`method`: LeaseKeepAlive's index, for the metrics."""
         self._parts = parts
         self._method = method
-        self._keys: dict[int, WayKey] = {}  # which way a client's renewals go
-        self._users: Counter[WayKey] = Counter()
+        self._keys: dict[int, StreamKey] = {}  # which stream a client's renewals go
+        self._users: Counter[StreamKey] = Counter()
         self._unanswered: dict[int, int] = {}  # by client; those that send no more are in `_ending`
         self._ending: set[int] = set()
-        self._ways: dict[WayKey, Way] = {}
+        self._streams: dict[StreamKey, RenewalStream] = {}
 
     def open(self, call: int, meta: Meta) -> None:
         """A client's stream began."""
         key = (token_of(meta), needs_leader(meta))
-        if key not in self._ways:
-            self._ways[key] = Way(self, self._parts, self._parts.metadata(meta))
+        if key not in self._streams:
+            self._streams[key] = RenewalStream(self, self._parts, self._parts.metadata(meta))
         self._keys[call] = key
         self._users[key] += 1
         self._unanswered[call] = 0
@@ -56,7 +56,7 @@ class Renewals:
         key = self._keys.get(call)
         if key is not None:  # else it was ended by us a moment ago
             self._unanswered[call] += 1
-            self._ways[key].send(call, message)
+            self._streams[key].send(call, message)
 
     def half_closed(self, call: int) -> None:
         """The client sends no more: its stream ends with its last answer."""
@@ -78,7 +78,7 @@ class Renewals:
         self._users[key] -= 1
         if not self._users[key]:
             del self._users[key]
-            self._ways.pop(key).close()
+            self._streams.pop(key).close()
         return True
 
     def answered(self, call: int, message: bytes) -> None:
@@ -100,17 +100,20 @@ class Renewals:
     @property
     def due_ns(self) -> int | None:
         """When `tick` has something to do."""
-        return min((way.reopen_ns for way in self._ways.values() if way.reopen_ns), default=None)
+        return min(
+            (stream.reopen_ns for stream in self._streams.values() if stream.reopen_ns),
+            default=None,
+        )
 
     def tick(self) -> None:
         """Reopen interrupted streams."""
         now_ns = self._parts.upstream.now_ns
-        for way in self._ways.values():
-            if way.reopen_ns and way.reopen_ns <= now_ns:
-                way.resume()
+        for stream in self._streams.values():
+            if stream.reopen_ns and stream.reopen_ns <= now_ns:
+                stream.resume()
 
 
-class Way:
+class RenewalStream:
     """One stream to a member, and the calls that wait for its answers."""
 
     __slots__ = (
@@ -153,7 +156,7 @@ class Way:
             self._parts.streams.pop(self.call, None)
             self._parts.transport.cancel(self.call)
 
-    def heard(self, message: bytes) -> None:
+    def received(self, message: bytes) -> None:
         """A LeaseKeepAliveResponse."""
         self._silent_ns = 0
         self._parts.upstream.served(self._index)

@@ -21,7 +21,7 @@ _WATCH: Final = "/etcdserverpb.Watch/Watch"
 _REVOKE: Final = "/etcdserverpb.Lease/LeaseRevoke"
 
 
-class Keeper:
+class LeasingKV:
     """Reads and writes by way of `Leasing`."""
 
     def __init__(self, parts: Parts, prefix: bytes) -> None:
@@ -96,18 +96,18 @@ class Keeper:
         message = rpc.WatchRequest(create_request=wanted).SerializeToString()
         self._parts.transport.stream_send(self._watch, message)
 
-    def heard(self, message: bytes) -> None:
+    def received(self, message: bytes) -> None:
         """News of entries."""
-        told: Any = rpc.WatchResponse.FromString(message)
-        if told.canceled:
+        response: Any = rpc.WatchResponse.FromString(message)
+        if response.canceled:
             self._parts.transport.cancel(self._watch)
-            self.ended(0, told.cancel_reason)
-        elif told.created:
+            self.ended(0, response.cancel_reason)
+        elif response.created:
             self._leasing.begin(self._lease)
         else:
             if self._parts.namespace is not None:
-                self._parts.namespace.strip_events(told.events)
-            self._send(self._leasing.heard(told.events, self._parts.upstream.now_ns))
+                self._parts.namespace.strip_events(response.events)
+            self._send(self._leasing.received(response.events, self._parts.upstream.now_ns))
 
     def ended(self, code: int, text: str) -> None:
         """We may have missed something: give all back."""

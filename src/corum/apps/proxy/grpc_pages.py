@@ -58,9 +58,9 @@ class Pages:
             if verb != "GET":
                 self._answer(call, wrong_verb("GET"))
             elif path == "/health":
-                self._read(lambda reason: self._tell_health(call, reason))
+                self._read(lambda reason: self._reply_health(call, reason))
             else:
-                SelfCheck(self._parts, self._itself, lambda why: self._tell_health(call, why))
+                SelfCheck(self._parts, self._itself, lambda why: self._reply_health(call, why))
         elif self._profile and path.startswith("/debug/pprof"):
             self._answer(call, profiling.answer(path))
         else:
@@ -70,9 +70,9 @@ class Pages:
         headers = canonical(answer.headers)
         self._parts.transport.http_reply(call, answer.status, headers, answer.body)
 
-    def _tell_health(self, call: int, reason: str) -> None:
-        told = {"health": "false" if reason else "true", "reason": reason}
-        text = json.dumps(told, separators=(",", ":"))
+    def _reply_health(self, call: int, reason: str) -> None:
+        document = {"health": "false" if reason else "true", "reason": reason}
+        text = json.dumps(document, separators=(",", ":"))
         metrics = self._parts.metrics.server
         (metrics.health_failures if reason else metrics.health_success).add()
         good = Answer(200, (TEXT,), text.encode())
@@ -132,7 +132,7 @@ class SelfCheck:
         if path == _RANGE:
             self._parts.transport.half_close(self._call)
 
-    def heard(self, message: bytes) -> None:
+    def received(self, message: bytes) -> None:
         """An answer; of a watch, that it was created."""
         if self._is_watching:
             self._parts.streams.pop(self._call, None)

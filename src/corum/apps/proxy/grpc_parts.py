@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 from corum import _transport, errors
 from corum.api.grpc.methods import METHODS
 from corum.apps.proxy.namespace import Namespace
-from corum.apps.proxy.upstream import Ask, Ended, Metadata, Upstream
+from corum.apps.proxy.upstream import Ended, Metadata, UnaryCall, Upstream
 from corum.pb.methods import methods
 from corum.server.callers import Meta
 from corum.server.outbox import Outbox
@@ -38,7 +38,7 @@ def needs_leader(meta: Meta) -> bool:
 class Stream(Protocol):
     """Receives the messages of a member's stream."""
 
-    def heard(self, message: bytes, /) -> None: ...
+    def received(self, message: bytes, /) -> None: ...
     def ended(self, code: int, text: str, /) -> None: ...
 
 
@@ -66,7 +66,7 @@ class Parts:
         self.grpc = self.metrics.serve_grpc(METHODS)
         self.streams: dict[int, Stream] = {}
         """Streams by their call to the member."""
-        self.clients: dict[int, Ask] = {}
+        self.clients: dict[int, UnaryCall] = {}
         """Unary calls under way, by the client's call."""
         self.open: dict[int, int] = {}
         """Clients' bidirectional streams: their methods."""
@@ -96,7 +96,7 @@ class Parts:
 
         `path`: another method than the client's.
         """
-        ask = Ask(
+        ask = UnaryCall(
             path or METHODS[method][0],
             message,
             self.metadata(meta),
@@ -118,7 +118,9 @@ class Parts:
     ) -> None:
         """A call of the proxy itself, or with `metadata` in a client's name."""
         deadline_ns = self.upstream.now_ns + timeout_ns
-        self.upstream.ask(Ask(path, message, metadata or [], deadline_ns=deadline_ns, ended=ended))
+        self.upstream.ask(
+            UnaryCall(path, message, metadata or [], deadline_ns=deadline_ns, ended=ended)
+        )
 
     def answer(self, call: int, method: int, message: bytes) -> None:
         """To a client, whose call is over."""

@@ -22,7 +22,7 @@ from corum.apps.proxy.grpc_cluster import LIST, Neighbours
 from corum.apps.proxy.grpc_kv import KeyValues
 from corum.apps.proxy.grpc_lease import PATH as KEEP_ALIVE
 from corum.apps.proxy.grpc_lease import Renewals
-from corum.apps.proxy.grpc_leasing import Keeper
+from corum.apps.proxy.grpc_leasing import LeasingKV
 from corum.apps.proxy.grpc_pages import Pages
 from corum.apps.proxy.grpc_parts import DEADLINE, Parts
 from corum.apps.proxy.grpc_watch import PATH as WATCH
@@ -63,7 +63,7 @@ class ProxySettings:
     logs_calls: bool
 
 
-class Passage:
+class ServerStream:
     """A server's stream (a snapshot, an election observed) on its way to a client."""
 
     __slots__ = ("_is_held", "_namespaced", "_parts", "call", "client", "index", "method")
@@ -77,7 +77,7 @@ class Passage:
         namespace = parts.namespace
         self._namespaced = namespace and namespace.answers.get(METHODS[method][0])
 
-    def heard(self, message: bytes) -> None:
+    def received(self, message: bytes) -> None:
         """A message of the member. A slower client makes it wait."""
         if self._namespaced is not None:
             message = self._namespaced(message)
@@ -86,7 +86,7 @@ class Passage:
             self._is_held = True
             self._parts.transport.hold(self.call, True)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Resume, since the client has read its queue."""
         self._is_held = False
         self._parts.transport.hold(self.call, False)
@@ -110,16 +110,18 @@ class GrpcProxy:
         self._pages = pages
         index = {path: number for number, (path, _) in enumerate(METHODS)}
         self._watch, self._keep_alive = index[WATCH], index[KEEP_ALIVE]
-        self._keeper = Keeper(parts, settings.leasing_prefix) if settings.leasing_prefix else None
-        self._kv = KeyValues(parts, ordered=settings.ordered, keeper=self._keeper)
+        self._leasing = (
+            LeasingKV(parts, settings.leasing_prefix) if settings.leasing_prefix else None
+        )
+        self._kv = KeyValues(parts, ordered=settings.ordered, leasing=self._leasing)
         self._watches = Watches(parts, self._watch)
         self._renewals = Renewals(parts, self._keep_alive)
         self._neighbours = Neighbours(
             parts, settings.advertised, settings.resolver_prefix, settings.resolver_ttl_s
         )
-        timed = (self._watches, self._renewals, self._neighbours, self._keeper)
+        timed = (self._watches, self._renewals, self._neighbours, self._leasing)
         self._timed = [part for part in timed if part is not None]
-        self._passages: dict[int, Passage] = {}
+        self._server_streams: dict[int, ServerStream] = {}
         special: dict[str, Handler] = {**self._kv.handlers, LIST: self._neighbours.list}
         self._handlers: list[Handler] = [
             special.get(path) or self._handler_of(path, kind) for path, kind in METHODS
@@ -179,15 +181,15 @@ class GrpcProxy:
         parts, path = self._parts, METHODS[method][0]
         if parts.namespace is not None and path in parts.namespace.requests:
             message = parts.namespace.requests[path](message)
-        passage = Passage(parts, call, method)
+        relayed = ServerStream(parts, call, method)
         timeout_ms = 0
         if meta[DEADLINE] is not None:
             timeout_ms = max(1, (meta[DEADLINE] - parts.upstream.now_ns) // NS_PER_MS)
-        passage.call, passage.index = parts.upstream.open(path, parts.metadata(meta), timeout_ms)
-        self._passages[call] = passage
-        parts.streams[passage.call] = passage
-        self._transport.stream_send(passage.call, message)
-        self._transport.half_close(passage.call)
+        relayed.call, relayed.index = parts.upstream.open(path, parts.metadata(meta), timeout_ms)
+        self._server_streams[call] = relayed
+        parts.streams[relayed.call] = relayed
+        self._transport.stream_send(relayed.call, message)
+        self._transport.half_close(relayed.call)
 
     # ---- members' answers
 
@@ -211,7 +213,7 @@ class GrpcProxy:
     def _heard(self, event: TransportEvent) -> None:
         stream = self._parts.streams.get(event[1])
         if stream is not None:
-            stream.heard(event[2])
+            stream.received(event[2])
 
     def _ended(self, event: TransportEvent) -> None:
         _, call, code, text, _ = event
@@ -229,8 +231,8 @@ class GrpcProxy:
         if stream is None:
             self._pages.ended(call, code)
             return
-        if isinstance(stream, Passage):
-            self._passages.pop(stream.client, None)
+        if isinstance(stream, ServerStream):
+            self._server_streams.pop(stream.client, None)
         stream.ended(code, text)
 
     # ---- clients
@@ -289,20 +291,20 @@ class GrpcProxy:
     def _cancelled(self, event: TransportEvent) -> None:
         call = event[1]
         ask = self._parts.clients.pop(call, None)
-        passage = self._passages.pop(call, None)
+        relayed = self._server_streams.pop(call, None)
         if ask is not None:
             if ask.ended is None:  # else it goes on: a write would be noticed too late
                 self._parts.upstream.give_up(ask)
-        elif passage is not None:
-            self._parts.streams.pop(passage.call, None)
-            self._transport.cancel(passage.call)
+        elif relayed is not None:
+            self._parts.streams.pop(relayed.call, None)
+            self._transport.cancel(relayed.call)
         else:
             self._close(call)
 
     def _writable(self, event: TransportEvent) -> None:
-        passage = self._passages.get(event[1])
-        if passage is not None:
-            passage.go_on()
+        relayed = self._server_streams.get(event[1])
+        if relayed is not None:
+            relayed.resume()
         else:
             self._watches.writable(event[1])
 

@@ -71,12 +71,12 @@ class Session:
         self.due_ns = 0
         self._begun(self._lease)
 
-    def heard(self, message: bytes) -> None:
+    def received(self, message: bytes) -> None:
         """A renewal's answer."""
         self._is_asked = False
-        told = rpc.LeaseKeepAliveResponse.FromString(message)
-        if told.TTL > 0:
-            self.alive_until_ns = self._sent_ns + told.TTL * NS_PER_S
+        response = rpc.LeaseKeepAliveResponse.FromString(message)
+        if response.TTL > 0:
+            self.alive_until_ns = self._sent_ns + response.TTL * NS_PER_S
         else:
             self.give_up("the lease has expired")
 

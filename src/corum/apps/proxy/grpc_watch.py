@@ -1,10 +1,10 @@
 """The Watch service of the gRPC proxy: `watch_sharing` decides, this module speaks.
 
-    clients' streams ─▶ Sharing ─▶ lines ─▶ feeds ─▶ etcd's Watch
+    clients' streams ─▶ Sharing ─▶ broadcasts ─▶ feeds ─▶ etcd's Watch
 
-A *feed* is a Watch call to a member that carries lines. There is one for each token in whose name
-lines were asked for, and for clients that demand a leader. When its member goes away it is opened
-anew at another one, and its lines go on where they were: clients notice nothing.
+A *feed* is a Watch call to a member that carries broadcasts. There is one for each token in whose
+name broadcasts were asked for, and for clients that demand a leader. When its member goes away it
+is opened anew at another one, and its broadcasts go on where they were: clients notice nothing.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from corum import errors
 from corum.apps.proxy.grpc_parts import Parts, decoded, needs_leader, token_of
-from corum.apps.proxy.watch_sharing import QUEUE_MAX, Line, Request, Sharing, parts
+from corum.apps.proxy.watch_sharing import QUEUE_MAX, Broadcast, Request, Sharing, parts
 from corum.apps.proxy.watch_sharing import Stream as Client
 from corum.client.retry import may_need_token
 from corum.pb import rpc
@@ -30,23 +30,23 @@ REOPEN_NS: Final = 100 * NS_PER_MS
 FeedKey = tuple[str | None, bool]
 
 
-class Feed:
-    """One Watch call to a member. `asked`: lines whose creation it has not confirmed yet."""
+class UpstreamStream:
+    """One Watch call to a member. `asked`: broadcasts whose creation it has not confirmed yet."""
 
-    __slots__ = ("_watches", "asked", "call", "index", "key", "lines", "progress")
+    __slots__ = ("_watches", "asked", "broadcasts", "call", "index", "key", "progress")
 
     def __init__(self, watches: Watches, key: FeedKey) -> None:
         self._watches = watches
         self.key = key
         self.call = 0  # 0: to be opened
         self.index = 0
-        self.lines: dict[int, Line] = {}
-        self.asked: deque[Line] = deque()
+        self.broadcasts: dict[int, Broadcast] = {}
+        self.asked: deque[Broadcast] = deque()
         self.progress: list[Progress] = []
 
-    def heard(self, message: bytes) -> None:
+    def received(self, message: bytes) -> None:
         """A WatchResponse."""
-        self._watches.heard(self, message)
+        self._watches.received(self, message)
 
     def ended(self, code: int, text: str) -> None:
         """The call is over."""
@@ -73,13 +73,13 @@ class Watches:
         self._parts = parts
         self._method = method
         self._sharing = Sharing()
-        self._feeds: dict[FeedKey, Feed] = {}
-        self._reopen: dict[Feed, int] = {}  # when
+        self._feeds: dict[FeedKey, UpstreamStream] = {}
+        self._reopen: dict[UpstreamStream, int] = {}  # when
         self._meta: dict[int, Meta] = {}  # of clients' calls
         gauges = parts.metrics.grpc_proxy
         sharing = self._sharing
         gauges.watchers_coalescing_total.source = lambda: (
-            sharing.watchers_total - sharing.lines_total
+            sharing.watchers_total - sharing.broadcasts_total
         )
         gauges.events_coalescing_total.source = lambda: sharing.events_shared
 
@@ -119,8 +119,8 @@ class Watches:
         if code in (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED):
             self._end(request.stream.call, errors.UNAVAILABLE, text)  # the client tries again
         elif code:
-            told = f"rpc error: code = {errors.code_name(code)} desc = {text}"
-            self._sharing.checked(request, b"", 0, told)
+            reason = f"rpc error: code = {errors.code_name(code)} desc = {text}"
+            self._sharing.checked(request, b"", 0, reason)
         else:
             head, _ = parts(answer)
             revision = rpc.RangeResponse.FromString(answer).header.revision
@@ -147,33 +147,33 @@ class Watches:
 
     # ---- members
 
-    def heard(self, feed: Feed, message: bytes) -> None:
+    def received(self, feed: UpstreamStream, message: bytes) -> None:
         """A member's WatchResponse."""
         response = rpc.WatchResponse.FromString(message)
         self._parts.upstream.served(feed.index)
         if response.created:
-            line = feed.asked.popleft()
+            broadcast = feed.asked.popleft()
         elif response.watch_id == -1:
             self._progressed(feed, response.header.revision, message)
             return
         else:
-            found = feed.lines.get(response.watch_id)
+            found = feed.broadcasts.get(response.watch_id)
             if found is None:
                 return  # it was cancelled a moment ago
-            line = found
+            broadcast = found
         if self._parts.namespace is not None and response.events:
             self._parts.namespace.strip_events(response.events)
             message = response.SerializeToString()
         if response.canceled:
-            feed.lines.pop(line.id, None)
+            feed.broadcasts.pop(broadcast.id, None)
             if response.compact_revision:  # or the member keeps it, and tells the feed no progress
-                self._cancel(feed, line)
+                self._cancel(feed, broadcast)
             if may_need_token(response.cancel_reason):
-                self._sharing.refused(line, response, message)
+                self._sharing.refused(broadcast, response, message)
                 return
-        self._sharing.heard(line, response, message)
+        self._sharing.received(broadcast, response, message)
 
-    def lost(self, feed: Feed, code: int, text: str) -> None:
+    def lost(self, feed: UpstreamStream, code: int, text: str) -> None:
         """A feed has ended: open it anew, unless its clients want to know that."""
         upstream = self._parts.upstream
         upstream.failed(feed.index)
@@ -183,7 +183,11 @@ class Watches:
             progress.waits = -1
         feed.progress.clear()
         if feed.key[1] and text == errors.NO_LEADER().text:
-            clients = {each.stream.call for line in feed.lines.values() for each in line.watchers}
+            clients = {
+                each.stream.call
+                for broadcast in feed.broadcasts.values()
+                for each in broadcast.watchers
+            }
             for call in sorted(clients):
                 self._end(call, code, text)
         self._reopen[feed] = upstream.now_ns + REOPEN_NS
@@ -195,20 +199,20 @@ class Watches:
         sharing = self._sharing
         while sharing.wanted or sharing.unwanted:
             wanted, sharing.wanted = sharing.wanted, []
-            for line in wanted:
-                self._feed_of(line).lines[line.id] = line
-                self._ask(self._feed_of(line), line)
+            for broadcast in wanted:
+                self._feed_of(broadcast).broadcasts[broadcast.id] = broadcast
+                self._ask(self._feed_of(broadcast), broadcast)
             unwanted, sharing.unwanted = sharing.unwanted, []
-            for line in unwanted:
-                self._leave(line)
+            for broadcast in unwanted:
+                self._leave(broadcast)
         if sharing.progress_asked:
             asked, sharing.progress_asked = sharing.progress_asked, []
             for client in asked:
                 self._ask_progress(client)
-        if sharing.told:
-            self._parts.out.messages += sharing.told
-            self._parts.grpc.sent[self._method] += len(sharing.told)
-            sharing.told = []
+        if sharing.responses:
+            self._parts.out.messages += sharing.responses
+            self._parts.grpc.sent[self._method] += len(sharing.responses)
+            sharing.responses = []
 
     @property
     def due_ns(self) -> int | None:
@@ -220,20 +224,20 @@ class Watches:
         now_ns = self._parts.upstream.now_ns
         for feed in [feed for feed, due_ns in self._reopen.items() if due_ns <= now_ns]:
             del self._reopen[feed]
-            for line in feed.lines.values():
-                self._ask(feed, line)
+            for broadcast in feed.broadcasts.values():
+                self._ask(feed, broadcast)
 
     # ---- inside
 
-    def _feed_of(self, line: Line) -> Feed:
-        key = (line.token, line.spec.needs_leader)
+    def _feed_of(self, broadcast: Broadcast) -> UpstreamStream:
+        key = (broadcast.token, broadcast.spec.needs_leader)
         found = self._feeds.get(key)
         if found is None:
-            found = self._feeds[key] = Feed(self, key)
+            found = self._feeds[key] = UpstreamStream(self, key)
         return found
 
-    def _ask(self, feed: Feed, line: Line) -> None:
-        """Have a line created, from where it is."""
+    def _ask(self, feed: UpstreamStream, broadcast: Broadcast) -> None:
+        """Have a broadcast created, from where it is."""
         if feed in self._reopen:
             return  # with all the others
         upstream = self._parts.upstream
@@ -243,33 +247,34 @@ class Watches:
             metadata += [("hasleader", "true")] if leader else []
             feed.call, feed.index = upstream.open(PATH, metadata)
             self._parts.streams[feed.call] = feed
-        feed.asked.append(line)
-        spec = line.spec
+        feed.asked.append(broadcast)
+        spec = broadcast.spec
         key, end = self._mapped(spec.key, spec.end)
         wanted = rpc.WatchCreateRequest.FromString(spec.options)
         wanted.key, wanted.range_end = key, end
-        wanted.start_revision, wanted.watch_id = line.next, line.id
+        wanted.start_revision, wanted.watch_id = broadcast.next, broadcast.id
         wanted.progress_notify = True
         self._send(feed, rpc.WatchRequest(create_request=wanted))
 
-    def _leave(self, line: Line) -> None:
-        """Have a line cancelled, unless it was etcd that did it; the last one ends its feed."""
-        feed = self._feed_of(line)
-        is_there = feed.lines.pop(line.id, None) is not None
-        if not feed.lines:
+    def _leave(self, broadcast: Broadcast) -> None:
+        """Have a broadcast cancelled, unless it was etcd that did it; the last one ends its
+        feed."""
+        feed = self._feed_of(broadcast)
+        is_there = feed.broadcasts.pop(broadcast.id, None) is not None
+        if not feed.broadcasts:
             del self._feeds[feed.key]
             self._reopen.pop(feed, None)
             if feed.call:
                 self._parts.streams.pop(feed.call, None)
                 self._parts.transport.cancel(feed.call)
         elif feed.call and is_there:
-            self._cancel(feed, line)
+            self._cancel(feed, broadcast)
 
-    def _cancel(self, feed: Feed, line: Line) -> None:
-        cancel = rpc.WatchCancelRequest(watch_id=line.id)
+    def _cancel(self, feed: UpstreamStream, broadcast: Broadcast) -> None:
+        cancel = rpc.WatchCancelRequest(watch_id=broadcast.id)
         self._send(feed, rpc.WatchRequest(cancel_request=cancel))
 
-    def _send(self, feed: Feed, request: Any) -> None:
+    def _send(self, feed: UpstreamStream, request: Any) -> None:
         self._parts.transport.stream_send(feed.call, request.SerializeToString())
 
     def _mapped(self, key: bytes, end: bytes) -> tuple[bytes, bytes]:
@@ -278,21 +283,23 @@ class Watches:
 
     def _ask_progress(self, client: Client) -> None:
         """How far are all watchers of a client? Those that are parked do not know."""
-        lines = [watcher.line for watcher in client.watchers.values()]
-        feeds = dict.fromkeys(self._feed_of(line) for line in lines if line is not None)
-        if None in lines or any(not feed.call for feed in feeds):
+        broadcasts = [watcher.broadcast for watcher in client.watchers.values()]
+        feeds = dict.fromkeys(
+            self._feed_of(broadcast) for broadcast in broadcasts if broadcast is not None
+        )
+        if None in broadcasts or any(not feed.call for feed in feeds):
             return  # clients ask again
         progress = Progress(client, len(feeds))
         for feed in feeds:
             feed.progress.append(progress)
             self._send(feed, rpc.WatchRequest(progress_request=rpc.WatchProgressRequest()))
 
-    def _progressed(self, feed: Feed, revision: int, message: bytes) -> None:
-        """All lines of a feed are at `revision`."""
+    def _progressed(self, feed: UpstreamStream, revision: int, message: bytes) -> None:
+        """All broadcasts of a feed are at `revision`."""
         asked, feed.progress = feed.progress, []
         for progress in asked:
             if not progress.revision or revision < progress.revision:
                 progress.revision, progress.head = revision, message
             progress.waits -= 1
             if progress.waits == 0 and progress.client.call in self._sharing.streams:
-                self._sharing.told.append((progress.client.call, progress.head))
+                self._sharing.responses.append((progress.client.call, progress.head))

@@ -182,18 +182,18 @@ class Leasing:
             if plan.question is not None:
                 self._keep(plan.question, answer, revision)
             return answer, []
-        told = rpc.TxnResponse.FromString(answer)
+        response = rpc.TxnResponse.FromString(answer)
         if plan.kind == "acquire":
-            return self._acquired(plan, told), []
+            return self._acquired(plan, response), []
         self._end(plan)
-        if told.succeeded:
+        if response.succeeded:
             self._outdate(plan.written, revision)
             if plan.writes_ranges:
                 self._all_since = max(revision, self._all_since)
-            inner = getattr(told.responses[0], f"response_{plan.kind}")
-            inner.header.CopyFrom(told.header)
+            inner = getattr(response.responses[0], f"response_{plan.kind}")
+            inner.header.CopyFrom(response.header)
             return inner.SerializeToString(), []
-        return None, self._revocations(plan, told)
+        return None, self._revocations(plan, response)
 
     def _outdate(self, keys: Iterable[bytes], revision: int) -> None:
         """Answers from before `revision` are not kept."""
@@ -212,18 +212,18 @@ class Leasing:
             self._owned.clear()
             self._all_shunned_ns = now_ns + AFTER_FAILURE_NS
 
-    def _acquired(self, plan: Plan, told: Any) -> bytes:
+    def _acquired(self, plan: Plan, response: Any) -> bytes:
         assert plan.question is not None, "only reads acquire"
         owner = plan.lease
-        if not told.succeeded:
-            found = told.responses[1].response_range.kvs
+        if not response.succeeded:
+            found = response.responses[1].response_range.kvs
             owner = found[0].lease if found else 0
-        inner = told.responses[0].response_range
-        inner.header.CopyFrom(told.header)
+        inner = response.responses[0].response_range
+        inner.header.CopyFrom(response.header)
         answer = inner.SerializeToString()
         if owner and owner == self.lease:
-            self._own(plan.question.key, told.header.revision)
-            self._keep(plan.question, answer, told.header.revision)
+            self._own(plan.question.key, response.header.revision)
+            self._keep(plan.question, answer, response.header.revision)
         return answer
 
     def _own(self, key: bytes, revision: int) -> None:
@@ -232,7 +232,7 @@ class Leasing:
             self._owned[key] = {}
             self._outdate((key,), revision)
 
-    def _revocations(self, plan: Plan, told: Any) -> list[bytes]:
+    def _revocations(self, plan: Plan, response: Any) -> list[bytes]:
         """The requests that make other owners let go of their keys. At this point our own keys are
         known for certain."""
         orders: list[bytes] = []
@@ -240,10 +240,10 @@ class Leasing:
             self._owned.pop(key, None)
         if plan.writes_ranges:
             self._owned.clear()
-        for one in told.responses:
+        for one in response.responses:
             for kv in one.response_range.kvs:
                 if kv.lease == self.lease:
-                    self._own(kv.key[len(self.entries.prefix) :], told.header.revision)
+                    self._own(kv.key[len(self.entries.prefix) :], response.header.revision)
                 elif kv.value != REVOKE:
                     same = rpc.Compare(
                         key=kv.key, target=rpc.Compare.CREATE, create_revision=kv.create_revision
@@ -257,7 +257,7 @@ class Leasing:
 
     # ---- news of the entries
 
-    def heard(self, events: Iterable[Any], now_ns: int) -> list[bytes]:
+    def received(self, events: Iterable[Any], now_ns: int) -> list[bytes]:
         """Handle watch events, and return transactions that release keys wanted by others."""
         orders: list[bytes] = []
         for event in events:

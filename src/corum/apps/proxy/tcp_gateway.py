@@ -209,7 +209,7 @@ class TcpGateway:
         self._names = ThreadPoolExecutor(1, "corum-names")
         self._dials: dict[Dial, None] = {}  # the oldest first
         self._is_full = False  # no descriptors left: nobody is accepted until the next tick
-        self._bell, self._button = socket.socketpair()
+        self._wakeup_reader, self._wakeup_writer = socket.socketpair()
         self._is_stopped = False
         self.ends: set[End] = set()
         """Ends of open connections, two for each."""
@@ -324,7 +324,7 @@ class TcpGateway:
         endpoints = [target.address for target in self._picker.targets]
         self._logger("info", "ready to proxy client requests", endpoints=endpoints)
         self.watch(self._listener, 0, READ, self._accept)
-        self.watch(self._bell, 0, READ, lambda _: None)
+        self.watch(self._wakeup_reader, 0, READ, lambda _: None)
         now_ns = time.monotonic_ns()
         retry_ns, tick_ns = now_ns + self._retry_ns, now_ns
         select = self._selector.select
@@ -344,7 +344,7 @@ class TcpGateway:
     def stop(self) -> None:
         """Close all connections and end `run`; safe from any thread."""
         self._is_stopped = True
-        self._button.send(b"\0")
+        self._wakeup_writer.send(b"\0")
 
     def _close(self) -> None:
         for dial in self._dials:
@@ -354,7 +354,7 @@ class TcpGateway:
         while self.ends:
             next(iter(self.ends)).close()
         self._selector.close()
-        for sock in (self._listener, self._bell, self._button):
+        for sock in (self._listener, self._wakeup_reader, self._wakeup_writer):
             sock.close()
         self._names.shutdown(wait=False)
 

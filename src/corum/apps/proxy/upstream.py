@@ -1,6 +1,6 @@
-"""The gRPC proxy's way to the cluster: members take turns, failed ones rest, calls find another.
+"""The gRPC proxy's connections to the members: round robin, with backoff and failover.
 
-A unary call is an `Ask`. Requests that are safe to repeat are retried elsewhere, by the rules of
+Requests that are safe to repeat are retried elsewhere, by the rules of
 the client library (`client.retry`); streams belong to the callers that opened them.
 """
 
@@ -29,7 +29,7 @@ Ended = Callable[[int, str, bytes], None]
 """(code, text, message): the end of a call, with its answer when the code is 0."""
 
 
-class Ask:
+class UnaryCall:
     """One unary call. `client`: whom the answer is for, as it is, unless there is an `ended`."""
 
     __slots__ = (
@@ -73,14 +73,14 @@ class Upstream:
     ) -> None:
         """`secure`: endpoints without a scheme are spoken to with TLS."""
         self.now_ns = 0
-        self.asks: dict[int, Ask] = {}
+        self.asks: dict[int, UnaryCall] = {}
         """Requests by their current call."""
         self._transport = transport
         self._settings = settings
         self._secure = secure
         self._channels: dict[str, _transport.Channel] = {}
-        self._gathered: list[Ask] = []
-        self._waiting: list[Ask] = []
+        self._gathered: list[UnaryCall] = []
+        self._waiting: list[UnaryCall] = []
         self._wait_until_ns = 0
         self.endpoints: tuple[str, ...] = ()
         self.use(endpoints)
@@ -105,11 +105,11 @@ class Upstream:
             self.ask(ask)
 
     def channel(self, index: int) -> _transport.Channel:
-        """The way to `endpoints[index]`."""
+        """The channel to `endpoints[index]`."""
         return self._channels[self.endpoints[index]]
 
     def next_channel(self) -> _transport.Channel:
-        """The way to whose turn it is."""
+        """The channel to the next member in turn."""
         return self.channel(self._pick()[0])
 
     # ---- whose turn it is
@@ -141,7 +141,7 @@ class Upstream:
 
     # ---- unary calls
 
-    def ask(self, ask: Ask) -> None:
+    def ask(self, ask: UnaryCall) -> None:
         """Send a call on its way, with all others of this turn."""
         index, wait_ns = self._pick()
         if wait_ns:
@@ -165,20 +165,20 @@ class Upstream:
                 ask.call = call
                 self.asks[call] = ask
 
-    def under_way(self) -> list[Ask]:
+    def under_way(self) -> list[UnaryCall]:
         """All that is not answered yet."""
         return [*self.asks.values(), *self._gathered, *self._waiting]
 
-    def is_over(self, ask: Ask) -> bool:
+    def is_over(self, ask: UnaryCall) -> bool:
         """Has it been answered, or given up while it was under way?"""
         return ask.call > 0 and ask.call not in self.asks
 
-    def _left_ms(self, ask: Ask) -> int:
+    def _left_ms(self, ask: UnaryCall) -> int:
         if ask.deadline_ns is None:
             return 0
         return max(1, (ask.deadline_ns - self.now_ns) // NS_PER_MS)
 
-    def give_up(self, ask: Ask) -> None:
+    def give_up(self, ask: UnaryCall) -> None:
         """Cancel a request whose caller is gone."""
         if ask.call:
             self._transport.cancel(ask.call)
@@ -188,7 +188,7 @@ class Upstream:
             if ask in asks:
                 asks.remove(ask)
 
-    def refused(self, ask: Ask, code: int, text: str) -> bool:
+    def refused(self, ask: UnaryCall, code: int, text: str) -> bool:
         """A call has failed; False: it is asked again elsewhere."""
         choice = retry.decide(code, text, repeatable=ask.path in _REPEATABLE, renewable=False)
         if choice != retry.ELSEWHERE:

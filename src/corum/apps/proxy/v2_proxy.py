@@ -134,7 +134,7 @@ class ProxyRuntime:
             call = self._channel(url).http_request("GET", "/members", [], b"", ASK_MS)
             self._asking[call] = (url, [])
 
-    def _told(self, parts: Sequence[bytes]) -> None:
+    def _update_members(self, parts: Sequence[bytes]) -> None:
         try:
             members: Any = json.loads(b"".join(parts))
             clients = sorted(url for one in members for url in one.get("clientURLs") or ())
@@ -255,7 +255,7 @@ class ProxyRuntime:
         asked = self._asking.pop(call, None)
         if asked is not None:
             if code == 0:
-                self._told(asked[1])
+                self._update_members(asked[1])
             return
         request = self._requests.pop(call, None)
         if request is None:

@@ -1,20 +1,21 @@
 """Maps the watchers of many clients to few watches of etcd. Pure.
 
-A *stream* is a client's Watch call, with *watchers*. A *line* is one watch at etcd; watchers of the
-same `Spec` share it. Each spec has one *main* line, which is up to date, and may have *late* lines,
-which read history for watchers that start in the past. A late line that has caught up is merged
-into the main line.
+A *stream* is a client's Watch call, with *watchers*. A *broadcast* is one watch at etcd; watchers
+of the same `Spec` share it. Each spec has one *main* broadcast, which is up to date, and may have
+*late* broadcasts, which read history for watchers that start in the past. A late broadcast that has
+caught up is merged into the main broadcast.
 
-    create ──(permission and revision known: `checked`)──▶ on a line ◀───────────┐
+    create ──(permission and revision known: `checked`)──▶ on a broadcast ◀──────┐
                                                             │ (stream blocked)   │
                                                             ▼                    │
                                                           parked ──(unblocked)───┘
 
-A watcher knows the next revision it needs. One that is ahead of its line gets events from there
-on only; the line's other watchers get etcd's bytes as they came, but for the watcher's id. Nothing
-is queued for a slow client: its watchers leave their lines and begin again where they were.
+A watcher knows the next revision it needs. One that is ahead of its broadcast gets events from
+there on only; the broadcast's other watchers get etcd's bytes as they came, but for the watcher's
+id. Nothing is queued for a slow client: its watchers leave their broadcasts and begin again where
+they were.
 
-Effects gather in `told`, `wanted` and `unwanted`; the shell takes them after each batch.
+Effects gather in `responses`, `wanted` and `unwanted`; the shell takes them after each batch.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class Spec:
     needs_leader: bool
 
 
-class Line:
+class Broadcast:
     """One watch at etcd. `next`: the revision that it tells next; `token`: as whom it was asked."""
 
     __slots__ = ("ahead", "id", "level", "next", "spec", "target", "token")
@@ -63,7 +64,9 @@ class Line:
         self.spec = spec
         self.token = token
         self.next = start
-        self.target = target  # etcd's revision when the line began: beyond it, it is up to date
+        self.target = (
+            target  # etcd's revision when the broadcast began: beyond it, it is up to date
+        )
         self.level: dict[Watcher, None] = {}  # want all that comes
         self.ahead: dict[Watcher, None] = {}  # know some of what comes
 
@@ -73,13 +76,13 @@ class Line:
 
 
 class Group:
-    """The lines of one spec."""
+    """The broadcasts of one spec."""
 
     __slots__ = ("late", "main")
 
     def __init__(self) -> None:
-        self.main: Line | None = None
-        self.late: list[Line] = []
+        self.main: Broadcast | None = None
+        self.late: list[Broadcast] = []
 
 
 class Stream:
@@ -98,9 +101,9 @@ class Stream:
 
 
 class Watcher:
-    """A client's watcher, by its id. `line` is None while it is parked."""
+    """A client's watcher, by its id. `broadcast` is None while it is parked."""
 
-    __slots__ = ("field", "id", "line", "next", "spec", "stream", "wants_progress")
+    __slots__ = ("broadcast", "field", "id", "next", "spec", "stream", "wants_progress")
 
     def __init__(self, stream: Stream, number: int, spec: Spec, wants_progress: bool) -> None:
         self.stream = stream
@@ -109,7 +112,7 @@ class Watcher:
         self.spec = spec
         self.wants_progress = wants_progress
         self.next = 0
-        self.line: Line | None = None
+        self.broadcast: Broadcast | None = None
 
 
 class Request:
@@ -132,15 +135,15 @@ class Sharing:
 
     def __init__(self) -> None:
         self.streams: dict[int, Stream] = {}
-        self.told: list[tuple[int, bytes]] = []
+        self.responses: list[tuple[int, bytes]] = []
         """(call, WatchResponse) for clients, in order."""
-        self.wanted: list[Line] = []
-        """Lines to open at etcd."""
-        self.unwanted: list[Line] = []
-        """Lines that have no clients left."""
+        self.wanted: list[Broadcast] = []
+        """Broadcasts to open at etcd."""
+        self.unwanted: list[Broadcast] = []
+        """Broadcasts that have no clients left."""
         self.progress_asked: list[Stream] = []
         """Clients that want to know the revision that all of their watchers have reached."""
-        self.lines_total = 0  # open ones
+        self.broadcasts_total = 0  # open ones
         self.watchers_total = 0  # on them
         self.events_shared = 0
         self._groups: dict[Spec, Group] = {}
@@ -185,7 +188,7 @@ class Sharing:
         self._take_turns(request.stream)
 
     def blocked(self, call: int) -> None:
-        """The client does not keep up: its watchers leave their lines at the next event."""
+        """The client does not keep up: its watchers leave their broadcasts at the next event."""
         stream = self.streams.get(call)
         if stream is not None and not stream.is_blocked:
             stream.is_blocked = True
@@ -199,37 +202,38 @@ class Sharing:
         stream.is_blocked = False
         self._blocked -= 1
         for watcher in stream.watchers.values():
-            if watcher.line is None:
+            if watcher.broadcast is None:
                 self._place(watcher)
 
     # ---- etcd
 
-    def heard(self, line: Line, response: Any, data: bytes) -> None:
-        """A WatchResponse for `line`; `data` are its bytes."""
+    def received(self, broadcast: Broadcast, response: Any, data: bytes) -> None:
+        """A WatchResponse for `broadcast`; `data` are its bytes."""
         head, body = parts(data)
         if response.header.revision >= self._revision:
             self._revision, self._head = response.header.revision, head
         if response.canceled:
-            self._ended(line, head, body, response.compact_revision)
+            self._ended(broadcast, head, body, response.compact_revision)
         elif response.events:
             if self._blocked:
-                self._shed(line)
-            self._tell(line, response, head, body)
-            self._arrive(line)
+                self._shed(broadcast)
+            self._send_events(broadcast, response, head, body)
+            self._arrive(broadcast)
         elif not response.created:
-            line.next = max(response.header.revision + 1, line.next)
-            for watcher in line.level:
+            broadcast.next = max(response.header.revision + 1, broadcast.next)
+            for watcher in broadcast.level:
                 if watcher.wants_progress and not watcher.stream.is_blocked:
-                    self.told.append((watcher.stream.call, head + watcher.field))
-            self._arrive(line)
+                    self.responses.append((watcher.stream.call, head + watcher.field))
+            self._arrive(broadcast)
 
-    def refused(self, line: Line, response: Any, data: bytes) -> None:
-        """Retry with another client's token, if there is one, after etcd refused `line.token`."""
+    def refused(self, broadcast: Broadcast, response: Any, data: bytes) -> None:
+        """Retry with another client's token, if there is one, after etcd refused
+        `broadcast.token`."""
         head, body = parts(data)
-        others = [each for each in line.watchers if each.stream.token != line.token]
+        others = [each for each in broadcast.watchers if each.stream.token != broadcast.token]
         for watcher in others:
             self._leave(watcher)
-        self._ended(line, head, body, response.compact_revision)
+        self._ended(broadcast, head, body, response.compact_revision)
         for watcher in others:
             self._place(watcher)
 
@@ -261,7 +265,7 @@ class Sharing:
             error = DUPLICATE_ID
         if error:
             refusal = self._head + id_field(INVALID_ID) + created_body(error)
-            self.told.append((stream.call, refusal))
+            self.responses.append((stream.call, refusal))
             return
         if not number:
             while stream.next_id in stream.watchers:
@@ -272,7 +276,7 @@ class Sharing:
         watcher = Watcher(stream, number, spec, wanted.progress_notify)
         stream.watchers[number] = watcher
         watcher.next = wanted.start_revision or self._revision + 1
-        self.told.append((stream.call, self._head + watcher.field + created_body()))
+        self.responses.append((stream.call, self._head + watcher.field + created_body()))
         if not stream.is_blocked:
             self._place(watcher)
 
@@ -280,117 +284,119 @@ class Sharing:
         watcher = stream.watchers.pop(number, None)
         if watcher is not None:
             self._leave(watcher)
-            self.told.append((stream.call, self._head + watcher.field + canceled_body()))
+            self.responses.append((stream.call, self._head + watcher.field + canceled_body()))
 
-    # ---- lines
+    # ---- broadcasts
 
     def _place(self, watcher: Watcher) -> None:
-        """Onto a line that misses nothing the watcher needs; a new one if there is none."""
+        """Onto a broadcast that misses nothing the watcher needs; a new one if there is none."""
         group = self._groups.setdefault(watcher.spec, Group())
-        line = group.main
-        if line is None or line.next > watcher.next:
+        broadcast = group.main
+        if broadcast is None or broadcast.next > watcher.next:
             fits = (late for late in group.late if late.next <= watcher.next)
-            line = next(fits, None) if watcher.next <= self._revision else None
-        if line is None:
+            broadcast = next(fits, None) if watcher.next <= self._revision else None
+        if broadcast is None:
             self._numbers += 1
             token = watcher.stream.token
-            line = Line(self._numbers, watcher.spec, token, watcher.next, self._revision)
+            broadcast = Broadcast(self._numbers, watcher.spec, token, watcher.next, self._revision)
             if watcher.next == self._revision + 1 and group.main is None:
-                group.main = line
+                group.main = broadcast
             else:
-                group.late.append(line)
-            self.lines_total += 1
-            self.wanted.append(line)
-        self._join(watcher, line)
+                group.late.append(broadcast)
+            self.broadcasts_total += 1
+            self.wanted.append(broadcast)
+        self._join(watcher, broadcast)
 
-    def _join(self, watcher: Watcher, line: Line) -> None:
-        assert line.next <= watcher.next, f"line at {line.next}, watcher at {watcher.next}"
-        watcher.line = line
+    def _join(self, watcher: Watcher, broadcast: Broadcast) -> None:
+        assert broadcast.next <= watcher.next, (
+            f"broadcast at {broadcast.next}, watcher at {watcher.next}"
+        )
+        watcher.broadcast = broadcast
         self.watchers_total += 1
-        (line.level if line.next == watcher.next else line.ahead)[watcher] = None
+        (broadcast.level if broadcast.next == watcher.next else broadcast.ahead)[watcher] = None
 
     def _leave(self, watcher: Watcher) -> None:
-        """Off its line, which ends when it was the last."""
-        line = watcher.line
-        if line is None:
+        """Off its broadcast, which ends when it was the last."""
+        broadcast = watcher.broadcast
+        if broadcast is None:
             return
-        watcher.line = None
+        watcher.broadcast = None
         self.watchers_total -= 1
-        if watcher in line.level:
-            watcher.next = line.next
-            del line.level[watcher]
+        if watcher in broadcast.level:
+            watcher.next = broadcast.next
+            del broadcast.level[watcher]
         else:
-            del line.ahead[watcher]
-        if not line.level and not line.ahead:
-            self._drop(line)
-            self.unwanted.append(line)
+            del broadcast.ahead[watcher]
+        if not broadcast.level and not broadcast.ahead:
+            self._drop(broadcast)
+            self.unwanted.append(broadcast)
 
-    def _drop(self, line: Line) -> None:
-        self.lines_total -= 1
-        group = self._groups[line.spec]
-        if group.main is line:
+    def _drop(self, broadcast: Broadcast) -> None:
+        self.broadcasts_total -= 1
+        group = self._groups[broadcast.spec]
+        if group.main is broadcast:
             group.main = None
         else:
-            group.late.remove(line)
+            group.late.remove(broadcast)
         if group.main is None and not group.late:
-            del self._groups[line.spec]
+            del self._groups[broadcast.spec]
 
-    def _shed(self, line: Line) -> None:
+    def _shed(self, broadcast: Broadcast) -> None:
         """Park the watchers of clients that do not keep up."""
-        for watcher in [each for each in line.watchers if each.stream.is_blocked]:
+        for watcher in [each for each in broadcast.watchers if each.stream.is_blocked]:
             self._leave(watcher)
 
-    def _arrive(self, line: Line) -> None:
-        """A late line that is up to date becomes the main one, or joins it."""
-        group = self._groups.get(line.spec)
-        if group is None or line not in group.late or line.next <= line.target:
+    def _arrive(self, broadcast: Broadcast) -> None:
+        """A late broadcast that is up to date becomes the main one, or joins it."""
+        group = self._groups.get(broadcast.spec)
+        if group is None or broadcast not in group.late or broadcast.next <= broadcast.target:
             return
         main = group.main
         if main is None:
-            group.late.remove(line)
-            group.main = line
-        elif main.next <= line.next:
-            for watcher in line.watchers:
+            group.late.remove(broadcast)
+            group.main = broadcast
+        elif main.next <= broadcast.next:
+            for watcher in broadcast.watchers:
                 self._leave(watcher)
                 self._join(watcher, main)
 
     # ---- telling
 
-    def _tell(self, line: Line, response: Any, head: bytes, body: bytes) -> None:
-        """Send events to all watchers on the line. Watchers with equal ids share the whole
+    def _send_events(self, broadcast: Broadcast, response: Any, head: bytes, body: bytes) -> None:
+        """Send events to all watchers on the broadcast. Watchers with equal ids share the whole
         response."""
         last = response.events[-1].kv.mod_revision
-        append = self.told.append
+        append = self.responses.append
         for part in (body,) if len(body) <= RESPONSE_BYTES else _cut(response.events):
             made: dict[bytes, bytes] = {}
-            for watcher in line.level:
+            for watcher in broadcast.level:
                 field = watcher.field
                 whole = made.get(field)
                 if whole is None:
                     whole = made[field] = head + field + part
                 append((watcher.stream.call, whole))
-        self.events_shared += max(0, len(line.level) - 1)
-        line.next = max(last + 1, line.next)
-        for watcher in list(line.ahead):
+        self.events_shared += max(0, len(broadcast.level) - 1)
+        broadcast.next = max(last + 1, broadcast.next)
+        for watcher in list(broadcast.ahead):
             if watcher.next <= last:
                 events = [each for each in response.events if each.kv.mod_revision >= watcher.next]
                 for part in _cut(events):
                     append((watcher.stream.call, head + watcher.field + part))
-            if watcher.next <= line.next:
-                del line.ahead[watcher]
-                line.level[watcher] = None
+            if watcher.next <= broadcast.next:
+                del broadcast.ahead[watcher]
+                broadcast.level[watcher] = None
 
-    def _ended(self, line: Line, head: bytes, body: bytes, compacted: int) -> None:
-        """Handle a watch that etcd ended: end the clients that cannot move to another line."""
-        if not line.level and not line.ahead:
+    def _ended(self, broadcast: Broadcast, head: bytes, body: bytes, compacted: int) -> None:
+        """Handle a watch that etcd ended: end the clients that cannot move to another broadcast."""
+        if not broadcast.level and not broadcast.ahead:
             return  # nobody needs it any more, which etcd has just heard
-        for watcher in line.watchers:
+        for watcher in broadcast.watchers:
             self._leave(watcher)
             if compacted and watcher.next >= compacted:
                 self._place(watcher)
                 continue
             del watcher.stream.watchers[watcher.id]
-            self.told.append((watcher.stream.call, head + watcher.field + body))
+            self.responses.append((watcher.stream.call, head + watcher.field + body))
 
 
 def _cut(events: Iterable[Any]) -> list[bytes]:

@@ -435,8 +435,8 @@ class Client:
         except RpcError as error:
             raise self.session.download_failure(stream, error) from None
         except TimeoutError:
-            told = f"no more of the snapshot came within {timeout_s:g} s"
-            raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=told) from None
+            message = f"no more of the snapshot came within {timeout_s:g} s"
+            raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=message) from None
         finally:
             self.session.end_download(stream)
         return size

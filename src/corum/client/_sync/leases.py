@@ -41,7 +41,7 @@ class Lease:
         self._session = session
         self._life = session.life
         self._when_lost: Work | None = None
-        self._telling: Background | None = None
+        self._callback: Background | None = None
         self._gone = False
 
     @property
@@ -72,7 +72,7 @@ class Lease:
         """
         self._life = self._session.life
         self._when_lost = when_lost or self._when_lost
-        self._session.part(Keeper).keep(self)
+        self._session.part(LeaseRenewer).keep(self)
 
     def renew(self, timeout_s: float | None = DEFAULT) -> int:
         """Renew the lease once, and return its remaining seconds. Raises NotFound if it is gone."""
@@ -105,16 +105,16 @@ class Lease:
 
     def release(self) -> None:
         """Stop renewing the lease, so that it ends after its TTL."""
-        self._session.part(Keeper).let_go(self)
+        self._session.part(LeaseRenewer).release(self)
 
-    def told_lost(self) -> None:
+    def mark_lost(self) -> None:
         """Called by the background renewal when the lease is lost."""
         self._gone = True
         if self._when_lost is not None:
-            self._telling = Background(self._when_lost)
+            self._callback = Background(self._when_lost)
 
 
-class Keeper:
+class LeaseRenewer:
     """The leases of one session that are to be kept, and the background that does it."""
 
     def __init__(self, session: Session) -> None:
@@ -136,7 +136,7 @@ class Keeper:
                 self._background = Background(self._run)
         self._mailbox.put(None)
 
-    def let_go(self, lease: Lease) -> None:
+    def release(self, lease: Lease) -> None:
         with self._guard:
             known = self._leases.pop(lease.lease_id, None)
             self._plan.remove(lease.lease_id)
@@ -206,7 +206,7 @@ class Keeper:
             renew, lost, overdue = self._plan.due(monotonic_ns())
             gone = [self._leases.pop(lease_id) for lease_id in lost if lease_id in self._leases]
         for lease in gone:
-            lease.told_lost()
+            lease.mark_lost()
         return renew, overdue
 
     def _renewed(self, message: bytes) -> None:
@@ -215,7 +215,7 @@ class Keeper:
             kept = self._plan.renewed(response.ID, response.TTL)
             lease = None if kept else self._leases.pop(response.ID, None)
         if lease is not None:
-            lease.told_lost()
+            lease.mark_lost()
 
     def _refused(self) -> None:
         """The server wants no such stream: perhaps the token's fault, or not for long."""

@@ -58,7 +58,7 @@ class Session:
         self._endpoints: list[str | None] = list(options.endpoints)  # None: forgotten
         self.life = 0  # how often this process has come out of a fork since
         self._begin()
-        forks.tell(self)
+        forks.register(self)
 
     def forked(self) -> None:
         self.life += 1
@@ -71,7 +71,7 @@ class Session:
         self._channels: list[Channel | None] = [None] * len(self._endpoints)
         self._balancer = Balancer(len(self._endpoints))
         # The endpoint that answered last. Calls use it directly until one fails.
-        self._way: tuple[int, Channel] | None = None
+        self._current: tuple[int, Channel] | None = None
         self._token = options.token
         self._metadata = _metadata(options.token)
         self._needs_token = options.user is not None and options.token is None
@@ -111,17 +111,17 @@ class Session:
         """Like `call`, with encoded messages."""
         if timeout_s == DEFAULT:
             timeout_s = self.options.timeout_s
-        way = self._way
+        current = self._current
         begin_ns = monotonic_ns()
-        if way is None or begin_ns > self._look_ns:
+        if current is None or begin_ns > self._look_ns:
             return self._persist(method, request, _end_ns(timeout_s))
         metadata = self._metadata
         try:
-            return self._network.unary(way[1], method.path, request, metadata, timeout_s)
+            return self._network.unary(current[1], method.path, request, metadata, timeout_s)
         except RpcError as error:
             failed = error
         end_ns = 1 << 62 if timeout_s is None else begin_ns + int(timeout_s * NS_PER_S)
-        return self._persist(method, request, end_ns, (way[0], metadata, failed))
+        return self._persist(method, request, end_ns, (current[0], metadata, failed))
 
     def _persist(
         self,
@@ -159,7 +159,7 @@ class Session:
                 failed = index, metadata, error
             else:
                 self.works(index)
-                self._way = index, channel
+                self._current = index, channel
                 return answer
 
     def call_stream(
@@ -255,7 +255,7 @@ class Session:
         request = rpc.StatusRequest().SerializeToString()
         if self.options.prefer_leader:
             self._look_ns = monotonic_ns() + LOOK_AGAIN_NS
-        first = self._way[0] if self._way else 0
+        first = self._current[0] if self._current else 0
         for index in sorted(range(len(self._endpoints)), key=lambda index: index != first):
             if self._endpoints[index] is None:
                 continue
@@ -269,7 +269,7 @@ class Session:
             if status.leader == status.header.member_id:
                 self._balancer.prefer(index)
                 if index != first:
-                    self._way = None
+                    self._current = None
                 return True
         if self.options.prefer_leader:
             self._look_ns = monotonic_ns() + NS_PER_S
@@ -353,7 +353,7 @@ class Session:
         gone while its members are replaced.
         """
         self._balancer.failed(index, monotonic_ns())
-        self._way = None
+        self._current = None
         if self.options.prefer_leader:
             self._look_ns = 0
         causes.add(self._name(index), error.text)
@@ -382,8 +382,8 @@ class Session:
         """Start no new calls there, but let running ones finish."""
         self._endpoints[index] = self._channels[index] = None
         self._balancer.retire(index)
-        if self._way is not None and self._way[0] == index:
-            self._way = None
+        if self._current is not None and self._current[0] == index:
+            self._current = None
 
     def _address(self, index: int) -> str:
         return target(self._name(index), tls=self.options.tls is not None)

@@ -99,5 +99,5 @@ class Watch:
     def _nothing(self, timeout_s: float | None) -> str:
         key = self._state.request().key.decode(errors="backslashreplace")
         trouble = str(self._session.trouble)
-        told = f"waited {timeout_s:g} s for a change of {key}"
-        return f"{told} ({trouble})" if trouble else told
+        message = f"waited {timeout_s:g} s for a change of {key}"
+        return f"{message} ({trouble})" if trouble else message

@@ -43,7 +43,7 @@ class Connections:
         self._idle: dict[Address, list[http.client.HTTPConnection]] = {}
         self._lock = forks.Lock()
         self._closed = False
-        forks.tell(self)
+        forks.register(self)
 
     def forked(self) -> None:
         """The idle connections are the parent's: let go of them, which it does not notice."""

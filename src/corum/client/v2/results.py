@@ -81,8 +81,8 @@ class EtcdResult:
         if not isinstance(other, EtcdResult):
             return NotImplemented
         mine, theirs = dict(self.__dict__), dict(other.__dict__)
-        for told in ("etcd_index", "raft_index"):  # of the answer, not of the node
-            del mine[told], theirs[told]
+        for field in ("etcd_index", "raft_index"):  # of the answer, not of the node
+            del mine[field], theirs[field]
         return mine == theirs
 
     __hash__ = None  # type: ignore[assignment]  # it can be changed

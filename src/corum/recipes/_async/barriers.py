@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from corum.client.requests import create_revision, delete, get, put, to_bytes, version
 from corum.client.results import RangeResult
 from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._async.runtime import to_the_end
-from corum.recipes._async.session import steadily
+from corum.recipes._async.runtime import shielded
+from corum.recipes._async.session import retrying
 from corum.recipes._async.waiting import wait_change
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import AlreadyThere, NotHeld, SessionExpired, TooMany
@@ -88,7 +88,7 @@ class AsyncDoubleBarrier:
         assert self._key is None, "entered twice"
         deadline = Deadline(timeout_s, f"{self.count} participants at {shown(self._waiters)}")
         try:
-            revision = await to_the_end(self._arrive)
+            revision = await shielded(self._arrive)
             rank = len(await self._present(revision))
             if rank > self.count:
                 raise TooMany(f"{self.count} have entered already")
@@ -97,7 +97,7 @@ class AsyncDoubleBarrier:
             else:
                 self._began = await self._wait(self._ready, revision, deadline, puts=True)
         except BaseException:
-            await to_the_end(self._withdraw)
+            await shielded(self._withdraw)
             raise
 
     async def leave(self, timeout_s: float | None = None) -> None:
@@ -132,7 +132,7 @@ class AsyncDoubleBarrier:
             make = put(key, lease=session.lease_id)
             absent = create_revision(key) == 0
             try:  # may be repeated: the key is there then, with our lease
-                done = await steadily(lambda: session.client.txn([absent], [make], [get(key)]))  # noqa: B023
+                done = await retrying(lambda: session.client.txn([absent], [make], [get(key)]))  # noqa: B023
             except LEASE_NOT_FOUND:
                 raise SessionExpired("the session has ended") from None
             if done.succeeded:
@@ -164,4 +164,4 @@ class AsyncDoubleBarrier:
     async def _withdraw(self) -> None:
         key, self._key = self._key, None
         if key is not None and not self.session.lost:
-            await steadily(lambda: self.session.client.delete(key))
+            await retrying(lambda: self.session.client.delete(key))

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 from corum.client.errors import Compacted
 from corum.client.requests import put, to_bytes
-from corum.recipes._async.line import AsyncLine
 from corum.recipes._async.runtime import Guard
-from corum.recipes._async.session import steadily
+from corum.recipes._async.session import retrying
+from corum.recipes._async.wait_queue import AsyncWaitQueue
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import NotHeld
 
@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from corum.client._async.client import AsyncClient, AsyncWatch
     from corum.client.requests import Bytes, Condition
     from corum.client.results import KeyValue
-    from corum.recipes._async.line import Place
     from corum.recipes._async.session import AsyncSession
+    from corum.recipes._async.wait_queue import Place
 
 
 class AsyncElection:
@@ -36,7 +36,7 @@ class AsyncElection:
         self.session = session
         self._prefix = to_bytes(name) + b"/"
         self.observer = AsyncObserver(session.client, name)
-        self._line = AsyncLine(session, self._prefix, self._prefix)
+        self._queue = AsyncWaitQueue(session, self._prefix, self._prefix)
         self._guard = Guard()
         self._place: Place | None = None
 
@@ -47,7 +47,7 @@ class AsyncElection:
         A second campaign on an object that already leads waits behind the first.
         """
         deadline = Deadline(timeout_s, f"the leadership of {shown(self._prefix)}")
-        place = await self._line.enter(to_bytes(value), deadline)
+        place = await self._queue.enter(to_bytes(value), deadline)
         with self._guard:
             self._place = place
         return place.revision
@@ -56,7 +56,7 @@ class AsyncElection:
         """Show another value, without a new election. Raises NotHeld when not the leader."""
         place = self._elected()
         change = put(place.key, value, lease=self.session.lease_id)
-        if not await steadily(lambda: self.session.client.txn([place.condition()], [change])):
+        if not await retrying(lambda: self.session.client.txn([place.condition()], [change])):
             raise NotHeld("not the leader any more")
 
     async def resign(self) -> None:
@@ -64,7 +64,7 @@ class AsyncElection:
         with self._guard:
             place, self._place = self._place, None
         if place is not None:
-            await self._line.leave(place)
+            await self._queue.leave(place)
 
     @property
     def is_leader(self) -> bool:
@@ -128,7 +128,7 @@ class AsyncLeaders:
         self._watch: AsyncWatch | None = None
         self._of_leader = False
         self._closed = False
-        self._told: list[KeyValue] = []
+        self._pending: list[KeyValue] = []
         self._last: KeyValue | None = None
 
     async def __aenter__(self) -> AsyncLeaders:
@@ -149,7 +149,7 @@ class AsyncLeaders:
     async def receive(self, timeout_s: float | None = None) -> KeyValue | None:
         """The next one; None when closed. Raises TimeoutError, and can then be called again."""
         deadline = Deadline(timeout_s, f"news of the leader of {shown(self._prefix)}")
-        while not self._told and not self._closed:
+        while not self._pending and not self._closed:
             if self._watch is None:
                 await self._look()
                 continue
@@ -163,10 +163,10 @@ class AsyncLeaders:
                 if not self._of_leader or event.deleted:
                     await self._leave()  # somebody came, or the leader went: look who leads
                     break
-                self._told.insert(0, event.kv)
-        if not self._told:
+                self._pending.insert(0, event.kv)
+        if not self._pending:
             return None
-        self._last = self._told.pop()
+        self._last = self._pending.pop()
         return self._last
 
     async def aclose(self) -> None:
@@ -187,7 +187,7 @@ class AsyncLeaders:
             self._prefix, prefix=True, limit=1, order="ascend", sort_by="create"
         )
         self._of_leader = bool(found.kvs)
-        self._told = [kv for kv in found.kvs if kv != self._last]
+        self._pending = [kv for kv in found.kvs if kv != self._last]
         key = found.kvs[0].key if found.kvs else self._prefix
         watch = self._client.watch(key, prefix=not found.kvs, revision=found.header.revision + 1)
         with self._guard:

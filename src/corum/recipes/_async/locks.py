@@ -19,15 +19,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corum.client.requests import to_bytes
-from corum.recipes._async.line import AsyncLine
-from corum.recipes._async.runtime import Guard, me
+from corum.recipes._async.runtime import Guard, caller_id
+from corum.recipes._async.wait_queue import AsyncWaitQueue
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import NotHeld
 
 if TYPE_CHECKING:
     from corum.client.requests import Bytes, Condition
-    from corum.recipes._async.line import Place
     from corum.recipes._async.session import AsyncSession
+    from corum.recipes._async.wait_queue import Place
 
 
 class AsyncLock:
@@ -40,7 +40,7 @@ class AsyncLock:
     def __init__(self, session: AsyncSession, own: bytes, ahead: bytes, limit: int = 1) -> None:
         self.session = session
         self._own = own
-        self._line = AsyncLine(session, own, ahead, limit)
+        self._queue = AsyncWaitQueue(session, own, ahead, limit)
         self._guard = Guard()
         self._places: dict[int, Place] = {}  # by token, the latest last
         self._entered: dict[int, list[int]] = {}  # tokens of `with` blocks, by thread or task
@@ -51,11 +51,11 @@ class AsyncLock:
         Raises TimeoutError after `timeout_s` seconds of waiting, SessionExpired, ClientError.
         """
         deadline = Deadline(timeout_s, f"the lock {shown(self._own)}")
-        return self._hold(await self._line.enter(b"", deadline))
+        return self._hold(await self._queue.enter(b"", deadline))
 
     async def try_acquire(self) -> int | None:
         """The fencing token if it can be held at once, else None."""
-        place = await self._line.try_enter(b"")
+        place = await self._queue.try_enter(b"")
         return None if place is None else self._hold(place)
 
     async def release(self, token: int | None = None) -> None:
@@ -68,7 +68,7 @@ class AsyncLock:
             place = self._places.pop(self._latest() if token is None else token, None)
         if place is None:
             raise NotHeld("released without being held")
-        await self._line.leave(place)
+        await self._queue.leave(place)
 
     @property
     def held(self) -> bool:
@@ -87,15 +87,15 @@ class AsyncLock:
     async def __aenter__(self) -> int:
         token = await self.acquire()
         with self._guard:
-            self._entered.setdefault(me(), []).append(token)
+            self._entered.setdefault(caller_id(), []).append(token)
         return token
 
     async def __aexit__(self, *_: object) -> None:
         with self._guard:
-            tokens = self._entered[me()]
+            tokens = self._entered[caller_id()]
             token = tokens.pop()
             if not tokens:
-                del self._entered[me()]
+                del self._entered[caller_id()]
         await self.release(token)
 
     def _hold(self, place: Place) -> int:

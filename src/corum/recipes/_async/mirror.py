@@ -8,7 +8,7 @@ from weakref import WeakSet
 
 from corum.client.errors import Compacted, DeadlineExceeded, Unavailable
 from corum.client.requests import key_range, to_bytes
-from corum.recipes._async.runtime import Background, Bell, Guard, sleep
+from corum.recipes._async.runtime import Background, Guard, Notifier, sleep
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import RecipeError
 from corum.recipes.range_state import Change, RangeState, Unseen
@@ -42,7 +42,7 @@ class AsyncMirror:
         self._ranges = RangeState()
         self._life: int | None = None  # of the client's session, when the range was read
         self._guard = Guard()
-        self._bell = Bell()
+        self._changed = Notifier()
         self._readers: WeakSet[AsyncChanges] = WeakSet()
         self._watch: AsyncWatch | None = None
         self._background: Background | None = None
@@ -79,7 +79,7 @@ class AsyncMirror:
             await watch.aclose()
         if self._background is not None:
             await self._background.aclose()
-        self._bell.ring()
+        self._changed.notify()
 
     # The state -------------------------------------------------------------------------------
 
@@ -130,13 +130,13 @@ class AsyncMirror:
         """
         deadline = Deadline(timeout_s, f"{what} of {shown(self.prefix)}")
         while True:
-            rings = self._bell.rings
+            version = self._changed.version
             found = self.look(look)
             if found:
                 return found
             self._check()
             with deadline:
-                await self._bell.wait(rings, deadline.left_s())
+                await self._changed.wait(version, deadline.left_s())
 
     async def wait_revision(self, revision: int, timeout_s: float | None = None) -> None:
         """Until a write that gave `revision` and touched the range is in the state."""
@@ -163,10 +163,10 @@ class AsyncMirror:
                 try:
                     await self._follow_on()
                 except Compacted:
-                    await self._load_steadily()
+                    await self._reload()
         except Exception as error:  # whatever it is, it is for those who wait
             self._failure = error
-            self._bell.ring()
+            self._changed.notify()
 
     async def _follow_on(self) -> None:
         """Apply the watch's events until it ends."""
@@ -179,10 +179,10 @@ class AsyncMirror:
         async with aclosing(watch):
             while events := await watch.receive():
                 with self._guard:
-                    self._tell(self._ranges.apply(events))
-                self._bell.ring()
+                    self._notify_readers(self._ranges.apply(events))
+                self._changed.notify()
 
-    async def _load_steadily(self) -> None:
+    async def _reload(self) -> None:
         """Until the cluster answers."""
         while not self._closed:
             try:
@@ -207,11 +207,11 @@ class AsyncMirror:
                 continue  # between two pages
             break
         with self._guard:
-            self._tell(self._ranges.load(kvs, revision))
+            self._notify_readers(self._ranges.load(kvs, revision))
             self._life = self.client.session.life
-        self._bell.ring()
+        self._changed.notify()
 
-    def _tell(self, changes: list[Change]) -> None:
+    def _notify_readers(self, changes: list[Change]) -> None:
         for reader in self._readers:
             reader.unseen.add(changes)
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from corum.client.requests import delete, lease, put, to_bytes
 from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._async.runtime import to_the_end
-from corum.recipes._async.session import steadily
+from corum.recipes._async.runtime import shielded
+from corum.recipes._async.session import retrying
 from corum.recipes.errors import SessionExpired
 
 if TYPE_CHECKING:
@@ -41,19 +41,19 @@ class AsyncPresence:
             self._content = to_bytes(content)
         self.session.check()
         try:
-            await to_the_end(self._put)
+            await shielded(self._put)
         except LEASE_NOT_FOUND:
             raise SessionExpired("the session has ended") from None
 
     async def withdraw(self) -> None:
         """Delete the key if it is still ours."""
         if not self.session.lost:
-            await to_the_end(self._delete)
+            await shielded(self._delete)
 
     async def _put(self) -> None:
         make = put(self.key, self._content, lease=self.session.lease_id)
-        await steadily(lambda: self.session.client.txn([], [make]))
+        await retrying(lambda: self.session.client.txn([], [make]))
 
     async def _delete(self) -> None:
         ours = lease(self.key) == self.session.lease_id
-        await steadily(lambda: self.session.client.txn([ours], [delete(self.key)]))
+        await retrying(lambda: self.session.client.txn([ours], [delete(self.key)]))

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from corum.client.requests import delete, get, mod_revision, put, to_bytes, version
 from corum.client.results import RangeResult
-from corum.recipes._async.runtime import Guard, to_the_end
+from corum.recipes._async.runtime import Guard, shielded
 from corum.recipes._async.waiting import wait_change
 from corum.recipes.deadline import Deadline, shown
 
@@ -169,10 +169,10 @@ async def claim(client: AsyncClient, found: KeyValue) -> bool:
         taken = (await client.txn([unmoved], [delete(found.key)])).succeeded
 
     try:
-        await to_the_end(take)
+        await shielded(take)
     except BaseException:
         if taken:
-            await to_the_end(client.put, found.key, found.value)
+            await shielded(client.put, found.key, found.value)
         raise
     return taken
 

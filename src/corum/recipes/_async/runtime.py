@@ -15,35 +15,35 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 
-__all__ = ["Background", "Bell", "Guard", "me", "sleep", "to_the_end"]
+__all__ = ["Background", "Guard", "Notifier", "caller_id", "shielded", "sleep"]
 
 Guard = nullcontext  # what a lock is for threads: between two awaits one task is alone
 
 
-def me() -> int:
+def caller_id() -> int:
     """The running task, as long as it runs."""
     return id(asyncio.current_task())
 
 
-class Bell:
+class Notifier:
     """Wakes all tasks that wait for a change.
 
-    Read `rings` before looking at the thing and give it to `wait`: no ring between is missed.
+    Read `version` before checking the state and pass it to `wait`: no change is missed.
     """
 
     def __init__(self) -> None:
-        self.rings = 0
+        self.version = 0
         self._waiters: set[asyncio.Future[None]] = set()
 
-    def ring(self) -> None:
-        self.rings += 1
+    def notify(self) -> None:
+        self.version += 1
         for waiter in self._waiters:
             if not waiter.done():
                 waiter.set_result(None)
 
     async def wait(self, seen: int, timeout_s: float | None = None) -> None:
-        """Until it has rung more than `seen` times. Raises TimeoutError."""
-        while self.rings <= seen:
+        """Wait until `version` exceeds `seen`. Raises TimeoutError."""
+        while self.version <= seen:
             waiter = asyncio.get_running_loop().create_future()
             self._waiters.add(waiter)
             try:
@@ -52,7 +52,7 @@ class Bell:
                 self._waiters.discard(waiter)
 
 
-async def to_the_end(work: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs) -> T:
+async def shielded(work: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs) -> T:
     """The result of `work`. A cancellation is passed on when the work has ended, so the caller
     knows what must be undone."""
     task = asyncio.ensure_future(work(*args, **kwargs))

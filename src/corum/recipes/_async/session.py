@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakSet
 
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
-from corum.recipes._async.runtime import Background, Bell, Guard, sleep, to_the_end
+from corum.recipes._async.runtime import Background, Guard, Notifier, shielded, sleep
 from corum.recipes.deadline import Deadline
 from corum.recipes.errors import SessionExpired
 
@@ -53,7 +53,7 @@ class AsyncSession:
         self._ttl_s = ttl_s
         self._lease: AsyncLease | None = None
         self._ended = False
-        self._end = Bell()
+        self._end = Notifier()
         self._guard = Guard()
         self._watches: WeakSet[AsyncWatch] = WeakSet()
         self._numbers: dict[bytes, set[int]] = {}
@@ -64,9 +64,9 @@ class AsyncSession:
         """Grant the lease and keep it alive from now on."""
         assert self._lease is None, "opened twice"
         try:
-            await to_the_end(self._grant)
+            await shielded(self._grant)
         except BaseException:
-            await to_the_end(self.aclose)
+            await shielded(self.aclose)
             raise
         return self
 
@@ -133,7 +133,7 @@ class AsyncSession:
         with self._guard:
             self._ended = True
             watches = list(self._watches)
-        self._end.ring()
+        self._end.notify()
         for watch in watches:
             await watch.aclose()
 
@@ -187,7 +187,7 @@ class AsyncSession:
         """Delete a reserved key, now or, if the cluster does not answer, as soon as it does."""
         if not self.lost:
             try:
-                await steadily(lambda: self.client.delete(key))
+                await retrying(lambda: self.client.delete(key))
             except ClientError:
                 with self._guard:
                     self._leftovers.append((prefix, key))
@@ -225,7 +225,7 @@ class AsyncSession:
             self._free(*leftover)
 
 
-async def steadily(work: Callable[[], Awaitable[T]]) -> T:
+async def retrying(work: Callable[[], Awaitable[T]]) -> T:
     """Run `work`, retrying while no member can serve it; it must be idempotent."""
     for _ in range(REPEAT_TIMES_MAX):
         try:

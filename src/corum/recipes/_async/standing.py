@@ -10,7 +10,7 @@ from corum.client.errors import ClientError
 from corum.client.requests import to_bytes
 from corum.recipes._async.discovery import AsyncRegistration
 from corum.recipes._async.election import AsyncElection
-from corum.recipes._async.runtime import Background, Bell, Guard
+from corum.recipes._async.runtime import Background, Guard, Notifier
 from corum.recipes._async.session import TTL_S, AsyncSession
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import RecipeError
@@ -52,7 +52,7 @@ class AsyncStanding(Generic[T]):
         self._session: AsyncSession | None = None
         self._held: T | None = None
         self._closed = False
-        self._bell = Bell()
+        self._changed = Notifier()
         self._background: Background | None = None
 
     async def open(self) -> AsyncStanding[T]:
@@ -75,7 +75,7 @@ class AsyncStanding(Generic[T]):
             session = self._session
         if session is None or session.is_left:
             return
-        self._bell.ring()
+        self._changed.notify()
         await session.__aexit__()
         if self._background is not None:
             await self._background.aclose()
@@ -93,16 +93,16 @@ class AsyncStanding(Generic[T]):
             raise RecipeError("not open yet: use `with`, or call open()")
         with Deadline(timeout_s, self._what) as deadline:
             while True:
-                rings = self._bell.rings
+                version = self._changed.version
                 held = self.held
                 if held is not None:
                     return held
                 if self._closed:
                     raise RecipeError(f"{self._what} was given up")
-                await self._bell.wait(rings, deadline.left_s())
+                await self._changed.wait(version, deadline.left_s())
 
     async def _run(self) -> None:
-        told = ""
+        logged = ""
         while not self._closed:
             session = self._session
             try:
@@ -111,17 +111,17 @@ class AsyncStanding(Generic[T]):
                 held = await self._take(session)
                 with self._guard:
                     self._held = held
-                self._bell.ring()
-                told = ""
+                self._changed.notify()
+                logged = ""
                 await session.wait_lost()
             except TransportError:
                 return  # the client was closed
             except (ClientError, RecipeError) as error:
                 if self._closed:
                     return
-                if str(error) != told:
-                    told = str(error)
-                    log.warning("%s is not held: %s; trying again", self._what, told)
+                if str(error) != logged:
+                    logged = str(error)
+                    log.warning("%s is not held: %s; trying again", self._what, logged)
                 await self._pause()
 
     async def _begin_anew(self) -> AsyncSession:
@@ -134,9 +134,9 @@ class AsyncStanding(Generic[T]):
         return session
 
     async def _pause(self) -> None:
-        rings = self._bell.rings
+        version = self._changed.version
         try:
-            await self._bell.wait(rings, RETRY_S)
+            await self._changed.wait(version, RETRY_S)
         except TimeoutError:
             pass
 

@@ -17,8 +17,8 @@ from corum.client.requests import (
 )
 from corum.client.results import RangeResult
 from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._async.runtime import to_the_end
-from corum.recipes._async.session import steadily
+from corum.recipes._async.runtime import shielded
+from corum.recipes._async.session import retrying
 from corum.recipes._async.waiting import wait_change
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import NotHeld, SessionExpired
@@ -171,15 +171,15 @@ class AsyncTask:
     async def give_back(self) -> None:
         """Leave it to others. Nothing happens if it is finished or not ours any more."""
         if self._claimed and not self.session.lost:
-            await to_the_end(self._release)
+            await shielded(self._release)
 
     async def claim(self) -> bool:
         """Make it ours; False when another one was faster, or it is done already."""
         try:
-            return await to_the_end(self._put_claim)
+            return await shielded(self._put_claim)
         except BaseException:
             if not self.session.lost:
-                await to_the_end(self._release)
+                await shielded(self._release)
             raise
 
     async def _put_claim(self) -> bool:
@@ -187,7 +187,7 @@ class AsyncTask:
         free = [version(self._claim) == 0, create_revision(self._todo) == self._created]
         make = put(self._claim, self._mark, lease=lease)
         try:  # may be repeated: our mark is there then
-            done = await steadily(lambda: client.txn(free, [make], [get(self._claim)]))
+            done = await retrying(lambda: client.txn(free, [make], [get(self._claim)]))
         except LEASE_NOT_FOUND:
             raise SessionExpired("the session has ended") from None
         if done.succeeded:
@@ -202,4 +202,4 @@ class AsyncTask:
     async def _release(self) -> None:
         self._claimed = 0
         ours = value(self._claim) == self._mark
-        await steadily(lambda: self.session.client.txn([ours], [delete(self._claim)]))
+        await retrying(lambda: self.session.client.txn([ours], [delete(self._claim)]))

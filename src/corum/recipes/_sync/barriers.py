@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from corum.client.requests import create_revision, delete, get, put, to_bytes, version
 from corum.client.results import RangeResult
 from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._sync.runtime import to_the_end
-from corum.recipes._sync.session import steadily
+from corum.recipes._sync.runtime import shielded
+from corum.recipes._sync.session import retrying
 from corum.recipes._sync.waiting import wait_change
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import AlreadyThere, NotHeld, SessionExpired, TooMany
@@ -89,7 +89,7 @@ class DoubleBarrier:
         assert self._key is None, "entered twice"
         deadline = Deadline(timeout_s, f"{self.count} participants at {shown(self._waiters)}")
         try:
-            revision = to_the_end(self._arrive)
+            revision = shielded(self._arrive)
             rank = len(self._present(revision))
             if rank > self.count:
                 raise TooMany(f"{self.count} have entered already")
@@ -98,7 +98,7 @@ class DoubleBarrier:
             else:
                 self._began = self._wait(self._ready, revision, deadline, puts=True)
         except BaseException:
-            to_the_end(self._withdraw)
+            shielded(self._withdraw)
             raise
 
     def leave(self, timeout_s: float | None = None) -> None:
@@ -133,7 +133,7 @@ class DoubleBarrier:
             make = put(key, lease=session.lease_id)
             absent = create_revision(key) == 0
             try:  # may be repeated: the key is there then, with our lease
-                done = steadily(lambda: session.client.txn([absent], [make], [get(key)]))  # noqa: B023
+                done = retrying(lambda: session.client.txn([absent], [make], [get(key)]))  # noqa: B023
             except LEASE_NOT_FOUND:
                 raise SessionExpired("the session has ended") from None
             if done.succeeded:
@@ -165,4 +165,4 @@ class DoubleBarrier:
     def _withdraw(self) -> None:
         key, self._key = self._key, None
         if key is not None and not self.session.lost:
-            steadily(lambda: self.session.client.delete(key))
+            retrying(lambda: self.session.client.delete(key))

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 from corum.client.errors import Compacted
 from corum.client.requests import put, to_bytes
-from corum.recipes._sync.line import Line
 from corum.recipes._sync.runtime import Guard
-from corum.recipes._sync.session import steadily
+from corum.recipes._sync.session import retrying
+from corum.recipes._sync.wait_queue import WaitQueue
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import NotHeld
 
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from corum.client._sync.client import Client, Watch
     from corum.client.requests import Bytes, Condition
     from corum.client.results import KeyValue
-    from corum.recipes._sync.line import Place
     from corum.recipes._sync.session import Session
+    from corum.recipes._sync.wait_queue import Place
 
 
 class Election:
@@ -37,7 +37,7 @@ class Election:
         self.session = session
         self._prefix = to_bytes(name) + b"/"
         self.observer = Observer(session.client, name)
-        self._line = Line(session, self._prefix, self._prefix)
+        self._queue = WaitQueue(session, self._prefix, self._prefix)
         self._guard = Guard()
         self._place: Place | None = None
 
@@ -48,7 +48,7 @@ class Election:
         A second campaign on an object that already leads waits behind the first.
         """
         deadline = Deadline(timeout_s, f"the leadership of {shown(self._prefix)}")
-        place = self._line.enter(to_bytes(value), deadline)
+        place = self._queue.enter(to_bytes(value), deadline)
         with self._guard:
             self._place = place
         return place.revision
@@ -57,7 +57,7 @@ class Election:
         """Show another value, without a new election. Raises NotHeld when not the leader."""
         place = self._elected()
         change = put(place.key, value, lease=self.session.lease_id)
-        if not steadily(lambda: self.session.client.txn([place.condition()], [change])):
+        if not retrying(lambda: self.session.client.txn([place.condition()], [change])):
             raise NotHeld("not the leader any more")
 
     def resign(self) -> None:
@@ -65,7 +65,7 @@ class Election:
         with self._guard:
             place, self._place = self._place, None
         if place is not None:
-            self._line.leave(place)
+            self._queue.leave(place)
 
     @property
     def is_leader(self) -> bool:
@@ -129,7 +129,7 @@ class Leaders:
         self._watch: Watch | None = None
         self._of_leader = False
         self._closed = False
-        self._told: list[KeyValue] = []
+        self._pending: list[KeyValue] = []
         self._last: KeyValue | None = None
 
     def __enter__(self) -> Leaders:
@@ -150,7 +150,7 @@ class Leaders:
     def receive(self, timeout_s: float | None = None) -> KeyValue | None:
         """The next one; None when closed. Raises TimeoutError, and can then be called again."""
         deadline = Deadline(timeout_s, f"news of the leader of {shown(self._prefix)}")
-        while not self._told and not self._closed:
+        while not self._pending and not self._closed:
             if self._watch is None:
                 self._look()
                 continue
@@ -164,10 +164,10 @@ class Leaders:
                 if not self._of_leader or event.deleted:
                     self._leave()  # somebody came, or the leader went: look who leads
                     break
-                self._told.insert(0, event.kv)
-        if not self._told:
+                self._pending.insert(0, event.kv)
+        if not self._pending:
             return None
-        self._last = self._told.pop()
+        self._last = self._pending.pop()
         return self._last
 
     def close(self) -> None:
@@ -188,7 +188,7 @@ class Leaders:
             self._prefix, prefix=True, limit=1, order="ascend", sort_by="create"
         )
         self._of_leader = bool(found.kvs)
-        self._told = [kv for kv in found.kvs if kv != self._last]
+        self._pending = [kv for kv in found.kvs if kv != self._last]
         key = found.kvs[0].key if found.kvs else self._prefix
         watch = self._client.watch(key, prefix=not found.kvs, revision=found.header.revision + 1)
         with self._guard:

@@ -20,15 +20,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corum.client.requests import to_bytes
-from corum.recipes._sync.line import Line
-from corum.recipes._sync.runtime import Guard, me
+from corum.recipes._sync.runtime import Guard, caller_id
+from corum.recipes._sync.wait_queue import WaitQueue
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import NotHeld
 
 if TYPE_CHECKING:
     from corum.client.requests import Bytes, Condition
-    from corum.recipes._sync.line import Place
     from corum.recipes._sync.session import Session
+    from corum.recipes._sync.wait_queue import Place
 
 
 class Lock:
@@ -41,7 +41,7 @@ class Lock:
     def __init__(self, session: Session, own: bytes, ahead: bytes, limit: int = 1) -> None:
         self.session = session
         self._own = own
-        self._line = Line(session, own, ahead, limit)
+        self._queue = WaitQueue(session, own, ahead, limit)
         self._guard = Guard()
         self._places: dict[int, Place] = {}  # by token, the latest last
         self._entered: dict[int, list[int]] = {}  # tokens of `with` blocks, by thread or task
@@ -52,11 +52,11 @@ class Lock:
         Raises TimeoutError after `timeout_s` seconds of waiting, SessionExpired, ClientError.
         """
         deadline = Deadline(timeout_s, f"the lock {shown(self._own)}")
-        return self._hold(self._line.enter(b"", deadline))
+        return self._hold(self._queue.enter(b"", deadline))
 
     def try_acquire(self) -> int | None:
         """The fencing token if it can be held at once, else None."""
-        place = self._line.try_enter(b"")
+        place = self._queue.try_enter(b"")
         return None if place is None else self._hold(place)
 
     def release(self, token: int | None = None) -> None:
@@ -69,7 +69,7 @@ class Lock:
             place = self._places.pop(self._latest() if token is None else token, None)
         if place is None:
             raise NotHeld("released without being held")
-        self._line.leave(place)
+        self._queue.leave(place)
 
     @property
     def held(self) -> bool:
@@ -88,15 +88,15 @@ class Lock:
     def __enter__(self) -> int:
         token = self.acquire()
         with self._guard:
-            self._entered.setdefault(me(), []).append(token)
+            self._entered.setdefault(caller_id(), []).append(token)
         return token
 
     def __exit__(self, *_: object) -> None:
         with self._guard:
-            tokens = self._entered[me()]
+            tokens = self._entered[caller_id()]
             token = tokens.pop()
             if not tokens:
-                del self._entered[me()]
+                del self._entered[caller_id()]
         self.release(token)
 
     def _hold(self, place: Place) -> int:

@@ -9,7 +9,7 @@ from weakref import WeakSet
 
 from corum.client.errors import Compacted, DeadlineExceeded, Unavailable
 from corum.client.requests import key_range, to_bytes
-from corum.recipes._sync.runtime import Background, Bell, Guard, sleep
+from corum.recipes._sync.runtime import Background, Guard, Notifier, sleep
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import RecipeError
 from corum.recipes.range_state import Change, RangeState, Unseen
@@ -43,7 +43,7 @@ class Mirror:
         self._ranges = RangeState()
         self._life: int | None = None  # of the client's session, when the range was read
         self._guard = Guard()
-        self._bell = Bell()
+        self._changed = Notifier()
         self._readers: WeakSet[Changes] = WeakSet()
         self._watch: Watch | None = None
         self._background: Background | None = None
@@ -80,7 +80,7 @@ class Mirror:
             watch.close()
         if self._background is not None:
             self._background.close()
-        self._bell.ring()
+        self._changed.notify()
 
     # The state -------------------------------------------------------------------------------
 
@@ -131,13 +131,13 @@ class Mirror:
         """
         deadline = Deadline(timeout_s, f"{what} of {shown(self.prefix)}")
         while True:
-            rings = self._bell.rings
+            version = self._changed.version
             found = self.look(look)
             if found:
                 return found
             self._check()
             with deadline:
-                self._bell.wait(rings, deadline.left_s())
+                self._changed.wait(version, deadline.left_s())
 
     def wait_revision(self, revision: int, timeout_s: float | None = None) -> None:
         """Until a write that gave `revision` and touched the range is in the state."""
@@ -164,10 +164,10 @@ class Mirror:
                 try:
                     self._follow_on()
                 except Compacted:
-                    self._load_steadily()
+                    self._reload()
         except Exception as error:  # whatever it is, it is for those who wait
             self._failure = error
-            self._bell.ring()
+            self._changed.notify()
 
     def _follow_on(self) -> None:
         """Apply the watch's events until it ends."""
@@ -180,10 +180,10 @@ class Mirror:
         with closing(watch):
             while events := watch.receive():
                 with self._guard:
-                    self._tell(self._ranges.apply(events))
-                self._bell.ring()
+                    self._notify_readers(self._ranges.apply(events))
+                self._changed.notify()
 
-    def _load_steadily(self) -> None:
+    def _reload(self) -> None:
         """Until the cluster answers."""
         while not self._closed:
             try:
@@ -208,11 +208,11 @@ class Mirror:
                 continue  # between two pages
             break
         with self._guard:
-            self._tell(self._ranges.load(kvs, revision))
+            self._notify_readers(self._ranges.load(kvs, revision))
             self._life = self.client.session.life
-        self._bell.ring()
+        self._changed.notify()
 
-    def _tell(self, changes: list[Change]) -> None:
+    def _notify_readers(self, changes: list[Change]) -> None:
         for reader in self._readers:
             reader.unseen.add(changes)
 

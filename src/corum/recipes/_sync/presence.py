@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from corum.client.requests import delete, lease, put, to_bytes
 from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._sync.runtime import to_the_end
-from corum.recipes._sync.session import steadily
+from corum.recipes._sync.runtime import shielded
+from corum.recipes._sync.session import retrying
 from corum.recipes.errors import SessionExpired
 
 if TYPE_CHECKING:
@@ -42,19 +42,19 @@ class Presence:
             self._content = to_bytes(content)
         self.session.check()
         try:
-            to_the_end(self._put)
+            shielded(self._put)
         except LEASE_NOT_FOUND:
             raise SessionExpired("the session has ended") from None
 
     def withdraw(self) -> None:
         """Delete the key if it is still ours."""
         if not self.session.lost:
-            to_the_end(self._delete)
+            shielded(self._delete)
 
     def _put(self) -> None:
         make = put(self.key, self._content, lease=self.session.lease_id)
-        steadily(lambda: self.session.client.txn([], [make]))
+        retrying(lambda: self.session.client.txn([], [make]))
 
     def _delete(self) -> None:
         ours = lease(self.key) == self.session.lease_id
-        steadily(lambda: self.session.client.txn([ours], [delete(self.key)]))
+        retrying(lambda: self.session.client.txn([ours], [delete(self.key)]))

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from corum.client.requests import delete, get, mod_revision, put, to_bytes, version
 from corum.client.results import RangeResult
-from corum.recipes._sync.runtime import Guard, to_the_end
+from corum.recipes._sync.runtime import Guard, shielded
 from corum.recipes._sync.waiting import wait_change
 from corum.recipes.deadline import Deadline, shown
 
@@ -168,10 +168,10 @@ def claim(client: Client, found: KeyValue) -> bool:
         taken = (client.txn([unmoved], [delete(found.key)])).succeeded
 
     try:
-        to_the_end(take)
+        shielded(take)
     except BaseException:
         if taken:
-            to_the_end(client.put, found.key, found.value)
+            shielded(client.put, found.key, found.value)
         raise
     return taken
 

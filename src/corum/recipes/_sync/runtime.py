@@ -15,40 +15,40 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 
-__all__ = ["Background", "Bell", "Guard", "me", "sleep", "to_the_end"]
+__all__ = ["Background", "Guard", "Notifier", "caller_id", "shielded", "sleep"]
 
 
-def me() -> int:
+def caller_id() -> int:
     """The running thread, or greenlet."""
     return threading.get_ident()
 
 
-class Bell:
+class Notifier:
     """Wakes all threads that wait for a change.
 
-    Read `rings` before looking at the thing and give it to `wait`: no ring between is missed.
+    Read `version` before checking the state and pass it to `wait`: no change is missed.
     """
 
     def __init__(self) -> None:
-        self.rings = 0
+        self.version = 0
         self._condition = Condition(cast("Any", Guard()))
 
-    def ring(self) -> None:
+    def notify(self) -> None:
         with self._condition:
-            self.rings += 1
+            self.version += 1
             self._condition.notify_all()
 
     def wait(self, seen: int, timeout_s: float | None = None) -> None:
-        """Until it has rung more than `seen` times. Raises TimeoutError."""
+        """Wait until `version` exceeds `seen`. Raises TimeoutError."""
         end = None if timeout_s is None else monotonic() + timeout_s
         with self._condition:
-            while self.rings <= seen:
+            while self.version <= seen:
                 left = None if end is None else end - monotonic()
                 if left is not None and left <= 0:
                     raise TimeoutError
                 self._condition.wait(left)
 
 
-def to_the_end(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+def shielded(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Return the result of `work`; threads cannot be cancelled."""
     return work(*args, **kwargs)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakSet
 
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
-from corum.recipes._sync.runtime import Background, Bell, Guard, sleep, to_the_end
+from corum.recipes._sync.runtime import Background, Guard, Notifier, shielded, sleep
 from corum.recipes.deadline import Deadline
 from corum.recipes.errors import SessionExpired
 
@@ -54,7 +54,7 @@ class Session:
         self._ttl_s = ttl_s
         self._lease: Lease | None = None
         self._ended = False
-        self._end = Bell()
+        self._end = Notifier()
         self._guard = Guard()
         self._watches: WeakSet[Watch] = WeakSet()
         self._numbers: dict[bytes, set[int]] = {}
@@ -65,9 +65,9 @@ class Session:
         """Grant the lease and keep it alive from now on."""
         assert self._lease is None, "opened twice"
         try:
-            to_the_end(self._grant)
+            shielded(self._grant)
         except BaseException:
-            to_the_end(self.close)
+            shielded(self.close)
             raise
         return self
 
@@ -134,7 +134,7 @@ class Session:
         with self._guard:
             self._ended = True
             watches = list(self._watches)
-        self._end.ring()
+        self._end.notify()
         for watch in watches:
             watch.close()
 
@@ -188,7 +188,7 @@ class Session:
         """Delete a reserved key, now or, if the cluster does not answer, as soon as it does."""
         if not self.lost:
             try:
-                steadily(lambda: self.client.delete(key))
+                retrying(lambda: self.client.delete(key))
             except ClientError:
                 with self._guard:
                     self._leftovers.append((prefix, key))
@@ -226,7 +226,7 @@ class Session:
             self._free(*leftover)
 
 
-def steadily(work: Callable[[], T]) -> T:
+def retrying(work: Callable[[], T]) -> T:
     """Run `work`, retrying while no member can serve it; it must be idempotent."""
     for _ in range(REPEAT_TIMES_MAX):
         try:

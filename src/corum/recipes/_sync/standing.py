@@ -11,7 +11,7 @@ from corum.client.errors import ClientError
 from corum.client.requests import to_bytes
 from corum.recipes._sync.discovery import Registration
 from corum.recipes._sync.election import Election
-from corum.recipes._sync.runtime import Background, Bell, Guard
+from corum.recipes._sync.runtime import Background, Guard, Notifier
 from corum.recipes._sync.session import TTL_S, Session
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import RecipeError
@@ -53,7 +53,7 @@ class Standing(Generic[T]):
         self._session: Session | None = None
         self._held: T | None = None
         self._closed = False
-        self._bell = Bell()
+        self._changed = Notifier()
         self._background: Background | None = None
 
     def open(self) -> Standing[T]:
@@ -76,7 +76,7 @@ class Standing(Generic[T]):
             session = self._session
         if session is None or session.is_left:
             return
-        self._bell.ring()
+        self._changed.notify()
         session.__exit__()
         if self._background is not None:
             self._background.close()
@@ -94,16 +94,16 @@ class Standing(Generic[T]):
             raise RecipeError("not open yet: use `with`, or call open()")
         with Deadline(timeout_s, self._what) as deadline:
             while True:
-                rings = self._bell.rings
+                version = self._changed.version
                 held = self.held
                 if held is not None:
                     return held
                 if self._closed:
                     raise RecipeError(f"{self._what} was given up")
-                self._bell.wait(rings, deadline.left_s())
+                self._changed.wait(version, deadline.left_s())
 
     def _run(self) -> None:
-        told = ""
+        logged = ""
         while not self._closed:
             session = self._session
             try:
@@ -112,17 +112,17 @@ class Standing(Generic[T]):
                 held = self._take(session)
                 with self._guard:
                     self._held = held
-                self._bell.ring()
-                told = ""
+                self._changed.notify()
+                logged = ""
                 session.wait_lost()
             except TransportError:
                 return  # the client was closed
             except (ClientError, RecipeError) as error:
                 if self._closed:
                     return
-                if str(error) != told:
-                    told = str(error)
-                    log.warning("%s is not held: %s; trying again", self._what, told)
+                if str(error) != logged:
+                    logged = str(error)
+                    log.warning("%s is not held: %s; trying again", self._what, logged)
                 self._pause()
 
     def _begin_anew(self) -> Session:
@@ -135,9 +135,9 @@ class Standing(Generic[T]):
         return session
 
     def _pause(self) -> None:
-        rings = self._bell.rings
+        version = self._changed.version
         try:
-            self._bell.wait(rings, RETRY_S)
+            self._changed.wait(version, RETRY_S)
         except TimeoutError:
             pass
 

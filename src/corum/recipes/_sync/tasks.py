@@ -18,8 +18,8 @@ from corum.client.requests import (
 )
 from corum.client.results import RangeResult
 from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._sync.runtime import to_the_end
-from corum.recipes._sync.session import steadily
+from corum.recipes._sync.runtime import shielded
+from corum.recipes._sync.session import retrying
 from corum.recipes._sync.waiting import wait_change
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import NotHeld, SessionExpired
@@ -170,15 +170,15 @@ class Task:
     def give_back(self) -> None:
         """Leave it to others. Nothing happens if it is finished or not ours any more."""
         if self._claimed and not self.session.lost:
-            to_the_end(self._release)
+            shielded(self._release)
 
     def claim(self) -> bool:
         """Make it ours; False when another one was faster, or it is done already."""
         try:
-            return to_the_end(self._put_claim)
+            return shielded(self._put_claim)
         except BaseException:
             if not self.session.lost:
-                to_the_end(self._release)
+                shielded(self._release)
             raise
 
     def _put_claim(self) -> bool:
@@ -186,7 +186,7 @@ class Task:
         free = [version(self._claim) == 0, create_revision(self._todo) == self._created]
         make = put(self._claim, self._mark, lease=lease)
         try:  # may be repeated: our mark is there then
-            done = steadily(lambda: client.txn(free, [make], [get(self._claim)]))
+            done = retrying(lambda: client.txn(free, [make], [get(self._claim)]))
         except LEASE_NOT_FOUND:
             raise SessionExpired("the session has ended") from None
         if done.succeeded:
@@ -201,4 +201,4 @@ class Task:
     def _release(self) -> None:
         self._claimed = 0
         ours = value(self._claim) == self._mark
-        steadily(lambda: self.session.client.txn([ours], [delete(self._claim)]))
+        retrying(lambda: self.session.client.txn([ours], [delete(self._claim)]))

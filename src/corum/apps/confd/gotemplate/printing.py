@@ -304,9 +304,9 @@ def _digits(spec: _Spec, verb: str, value: float) -> str:
 
 def _shortest(value: float) -> str:
     """The fewest digits that are this float again; from a million and below 0.0001 as 1e+06."""
-    _, figures, shift = Decimal(repr(value)).normalize().as_tuple()
+    _, decimals, shift = Decimal(repr(value)).normalize().as_tuple()
     assert isinstance(shift, int), f"{value} is not finite"
-    digits = "".join(map(str, figures))
+    digits = "".join(map(str, decimals))
     exponent = len(digits) - 1 + shift if value else 0
     if not -4 <= exponent < 6:
         point = "." if len(digits) > 1 else ""

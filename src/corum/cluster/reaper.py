@@ -1,7 +1,7 @@
 """A process that ends the members when the one that started them has gone, however it ended.
 
 It reads their process ids from a pipe whose other end only the cluster's own process holds. The
-pipe closes when this process ends, even by SIGKILL; the warden then kills the registered processes.
+pipe closes when this process ends, even by SIGKILL; the reaper then kills the registered processes.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ if len(sys.argv) > 1:
 STOP_TIMEOUT_S: Final = 10.0
 
 
-class Warden:
+class Reaper:
     """Ends the registered processes when this one ends, and optionally removes a folder."""
 
     def __init__(self, folder: Path | None) -> None:
@@ -65,12 +65,12 @@ class Warden:
             stderr=subprocess.DEVNULL,
             start_new_session=True,  # what ends a terminal's processes must not end this one first
         )
-        forks.tell(self)
+        forks.register(self)
 
     def watch(self, pid: int) -> None:
         """End this process with the others."""
         assert self._process.stdin is not None, "a pipe was asked for"
-        with contextlib.suppress(OSError):  # somebody has ended the warden
+        with contextlib.suppress(OSError):  # somebody has ended the reaper
             self._process.stdin.write(b"%d\n" % pid)
             self._process.stdin.flush()
 
@@ -80,7 +80,7 @@ class Warden:
             self._process.stdin.close()
 
     def close(self) -> None:
-        """End the warden and all registered processes. Idempotent."""
+        """End the reaper and all registered processes. Idempotent."""
         if self._process.stdin is not None:
             with contextlib.suppress(OSError):
                 self._process.stdin.close()

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from corum.apps.confd import files
-from corum.apps.confd.keeper import Behaviour, Keeper
+from corum.apps.confd.reconciler import Behaviour, Reconciler
 from corum.apps.confd.rendering import Renderer
 from corum.apps.confd.resources import parse_resource
 from corum.apps.confd.sources import Snapshot
@@ -29,7 +29,7 @@ class Place:
         self.dest = folder / "out" / "app.conf"
         self.dest.parent.mkdir()
         self.reloads = folder / "reloads"
-        self.keeper = Keeper(Renderer(self.templates), Behaviour(**behaviour))
+        self.reconciler = Reconciler(Renderer(self.templates), Behaviour(**behaviour))
         self.write("a.tmpl", 'name = {{getv "/a/name"}}\n')
 
     def write(self, name: str, text: str) -> None:
@@ -47,7 +47,7 @@ class Place:
         lines = (f"{k} = {str(v).lower() if v is True else repr(v)}" for k, v in options.items())
         resource, unknown = parse_resource("a.toml", "[template]\n" + "\n".join(lines))
         assert unknown == []
-        return self.keeper.keep(resource, Snapshot(1, values))
+        return self.reconciler.keep(resource, Snapshot(1, values))
 
     def reloaded(self) -> int:
         return self.reloads.read_text().count("\n") if self.reloads.exists() else 0
@@ -132,10 +132,13 @@ def test_resources_with_one_reload_command_reload_once(place: Place) -> None:
         for name in ("one", "two")
     ]
     found = Snapshot(1, {"/a/name": "x"})
-    assert place.keeper.keep_all(resources, found) == {"one.toml": None, "two.toml": None}
+    assert place.reconciler.reconcile_all(resources, found) == {"one.toml": None, "two.toml": None}
     ready.touch()
-    assert place.keeper.keep_all(resources, found) == {"one.toml": False, "two.toml": False}
-    assert place.keeper.keep(resources[1], found) is False
+    assert place.reconciler.reconcile_all(resources, found) == {
+        "one.toml": False,
+        "two.toml": False,
+    }
+    assert place.reconciler.keep(resources[1], found) is False
     assert place.reloads.read_text() == "name = x\nname = x\n"
 
 

@@ -29,20 +29,22 @@ class Behaviour:
     keep_stage_file: bool = False
 
 
-class Keeper:
+class Reconciler:
     """Keeps files up to date with the keys, and remembers pending reloads."""
 
     def __init__(self, renderer: Renderer, behaviour: Behaviour) -> None:
         self._renderer = renderer
         self._behaviour = behaviour
-        self._owed: dict[str, str] = {}
+        self._pending_reloads: dict[str, str] = {}
         """Resource -> the reload command that its last change asks for."""
 
     def keep(self, resource: Resource, snapshot: Snapshot) -> bool | None:
-        """`keep_all` of one resource."""
-        return self.keep_all([resource], snapshot)[resource.name]
+        """`reconcile_all` of one resource."""
+        return self.reconcile_all([resource], snapshot)[resource.name]
 
-    def keep_all(self, resources: Iterable[Resource], snapshot: Snapshot) -> dict[str, bool | None]:
+    def reconcile_all(
+        self, resources: Iterable[Resource], snapshot: Snapshot
+    ) -> dict[str, bool | None]:
         """Bring the files of resources up to date; whether any of each changed, None if it failed.
 
         All files are in their places before the first reload, and each command runs once.
@@ -65,7 +67,7 @@ class Keeper:
                 for path in stale:
                     path.unlink()
                     log.info("Target config %s has been removed", path)
-                self._owe(resource, changed or outputs)
+                self._schedule_reload(resource, changed or outputs)
             return bool(changed or stale)
         except (TemplateError, FileError, CommandError, OSError) as error:
             log.error("%s", error)
@@ -110,19 +112,21 @@ class Keeper:
         except CommandError as error:
             raise CommandError(f"Config check failed, {dest} stays as it was: {error}") from None
 
-    def _owe(self, resource: Resource, outputs: Sequence[Output]) -> None:
+    def _schedule_reload(self, resource: Resource, outputs: Sequence[Output]) -> None:
         if resource.reload_cmd and not self._behaviour.sync_only:
             dest = outputs[0].dest if outputs else path_of(resource.dest)
-            self._owed[resource.name] = commands.reload_text(resource.reload_cmd, dest, dest)
+            self._pending_reloads[resource.name] = commands.reload_text(
+                resource.reload_cmd, dest, dest
+            )
 
     def _reload(self, resources: Sequence[Resource]) -> list[str]:
         """Run the reload commands of these resources. Returns the names of those whose command
         failed; it is repeated in the next round."""
         failed: list[str] = []
-        for command in dict.fromkeys(self._owed.get(one.name, "") for one in resources):
+        for command in dict.fromkeys(self._pending_reloads.get(one.name, "") for one in resources):
             if not command:
                 continue
-            owing = [one for one in resources if self._owed.get(one.name) == command]
+            owing = [one for one in resources if self._pending_reloads.get(one.name) == command]
             log.debug("Running %s", command)
             try:
                 commands.run(command, max(one.reload_timeout_ns for one in owing))
@@ -130,5 +134,7 @@ class Keeper:
                 log.error("%s", error)
                 failed += [one.name for one in owing]
                 continue
-            self._owed = {name: owed for name, owed in self._owed.items() if owed != command}
+            self._pending_reloads = {
+                name: owed for name, owed in self._pending_reloads.items() if owed != command
+            }
         return failed

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import dns.resolver
 import pytest
 
-from corum.apps.confd import world
+from corum.apps.confd import host_functions
 from corum.apps.confd.gotemplate import Template
 
 
 def rendered(text: str) -> str:
-    return Template("t", text, world.FUNCTIONS).render()
+    return Template("t", text, host_functions.FUNCTIONS).render()
 
 
 def test_addresses() -> None:

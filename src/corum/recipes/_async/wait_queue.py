@@ -14,8 +14,8 @@ from corum.client.errors import Compacted
 from corum.client.requests import create_revision, get, put
 from corum.client.results import RangeResult
 from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._async.runtime import to_the_end
-from corum.recipes._async.session import steadily
+from corum.recipes._async.runtime import shielded
+from corum.recipes._async.session import retrying
 from corum.recipes.errors import SessionExpired
 from corum.values import value
 
@@ -38,7 +38,7 @@ class Place:
         return create_revision(self.key) == self.revision
 
 
-class AsyncLine:
+class AsyncWaitQueue:
     """Places below the prefix `own`; one's turn is when fewer than `limit` of `ahead` are older.
 
     Invariant: `enter` either gives a place or leaves no key behind, whatever ends it.
@@ -56,11 +56,11 @@ class AsyncLine:
         self._session.check()
         key = self._session.reserve(self._own)
         try:
-            place, is_first = await to_the_end(self._put, key, content)
+            place, is_first = await shielded(self._put, key, content)
             if not is_first:
                 await self._wait(place, deadline)
         except BaseException:
-            await to_the_end(self._session.withdraw, self._own, key)
+            await shielded(self._session.withdraw, self._own, key)
             raise
         return place
 
@@ -69,12 +69,12 @@ class AsyncLine:
         self._session.check()
         key = self._session.reserve(self._own)
         try:
-            place, is_first = await to_the_end(self._put, key, content)
+            place, is_first = await shielded(self._put, key, content)
             if not is_first:
                 older, _ = await self._look(place)
                 is_first = len(older) < self._limit
         except BaseException:
-            await to_the_end(self._session.withdraw, self._own, key)
+            await shielded(self._session.withdraw, self._own, key)
             raise
         if is_first:
             return place
@@ -83,7 +83,7 @@ class AsyncLine:
 
     async def leave(self, place: Place) -> None:
         """Give the place up, also when the caller is being cancelled."""
-        await to_the_end(self._session.withdraw, self._own, place.key)
+        await shielded(self._session.withdraw, self._own, place.key)
 
     async def _put(self, key: bytes, content: bytes) -> tuple[Place, bool]:
         """Make the key; whether it is one's turn already.
@@ -94,7 +94,7 @@ class AsyncLine:
         look = get(self._ahead, prefix=True, count_only=True)
         make = put(key, content, lease=lease)
         try:
-            done = await steadily(
+            done = await retrying(
                 lambda: client.txn([create_revision(key) == 0], [look, make], [get(key)])
             )
         except LEASE_NOT_FOUND:
@@ -119,7 +119,7 @@ class AsyncLine:
             sort_by="create",
             max_create_revision=place.revision - 1,
         )
-        done = await steadily(lambda: self._session.client.txn([place.condition()], [older], []))
+        done = await retrying(lambda: self._session.client.txn([place.condition()], [older], []))
         if not done.succeeded:
             raise SessionExpired("the key of the session is gone")
         found = done.results[0]
