@@ -21,7 +21,7 @@ from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 SOURCES: Final = ROOT / "tools/debian"
-PYTHONS: Final = ("3.11", "3.12", "3.13", "3.14", "3.15")
+PYTHONS: Final = ("3.11", "3.12", "3.13", "3.14")
 GLIBC_MINOR_MAX: Final = 28  # Debian 10 has 2.28
 ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 HOME: Final = Path("usr/lib/corum")

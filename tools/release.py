@@ -23,6 +23,8 @@ import debian_package
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 COMPILED: Final = ROOT / "src/corum/_compiled"
+# The Debian package lacks the newest Python until all dependencies have wheels for it.
+PYTHONS: Final = (*debian_package.PYTHONS, "3.15")
 # Rust's name of each target, and the platform tag that its wheel gets. maturin refuses to write
 # the tag if the library needs a newer libc.
 TARGETS: Final = {
@@ -52,7 +54,7 @@ def missing_tools(targets: Sequence[str]) -> list[str]:
     if shutil.which("micromamba") is None:
         missing += [
             f"Python {version} is missing: install it with venv, or install micromamba to fetch it."
-            for version in debian_package.PYTHONS
+            for version in PYTHONS
             if not _is_installed(version)
         ]
     return missing
@@ -78,7 +80,7 @@ def compile_modules(target: str) -> None:
         return
     glibc = f"{machine}-linux-gnu.2.{debian_package.GLIBC_MINOR_MAX}"
     cc = shlex.join([sys.executable, "-m", "ziglang", "cc", "-s", "-target", glibc])
-    for version in debian_package.PYTHONS:
+    for version in PYTHONS:
         with tempfile.TemporaryDirectory() as folder:
             python = _python_with_mypyc(version, Path(folder, "environment"))
             command = [python, ROOT / "tools/compile_modules.py"]

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 wheel=$1 quick=$2
-newest=$(PYTHONPATH=tools .venv/bin/python -c 'from debian_package import PYTHONS; print(PYTHONS[-1])')
+newest=$(PYTHONPATH=tools .venv/bin/python -c 'from release import PYTHONS; print(PYTHONS[-1])')
 work=$PWD/.build/versions
 
 check() { # Python, name, constraints
