@@ -5,6 +5,7 @@ from graphlib import TopologicalSorter
 from pathlib import Path
 
 import grimp
+import pytest
 
 RUST = Path(__file__).resolve().parents[1] / "rust/src"
 
@@ -21,11 +22,15 @@ def test_python_modules_have_an_order() -> None:
     assert set(TopologicalSorter(imports).static_order()) == graph.modules
 
 
-def test_rust_modules_have_an_order() -> None:
+@pytest.mark.parametrize(
+    ("depth", "lower", "upper"), [(1, "runtime", "server"), (2, "runtime::core", "runtime::conn")]
+)
+def test_rust_modules_have_an_order(depth: int, lower: str, upper: str) -> None:
     uses: dict[str, set[str]] = {}
     for path in RUST.rglob("*.rs"):
-        name = path.relative_to(RUST).parts[0].removesuffix(".rs")
-        named = " ".join(re.findall(r"crate::(\w+|\{[^}]*)", path.read_text()))
-        uses.setdefault(name, set()).update(set(re.findall(r"\w+", named)) - {name})
+        name = "::".join(path.relative_to(RUST).with_suffix("").parts[:depth])
+        for prefix, items in re.findall(r"crate::((?:\w+::)*)(\w+|\{[^}]*)", path.read_text()):
+            paths = [(prefix + item).split("::") for item in re.findall(r"\w+", items)]
+            uses.setdefault(name, set()).update({"::".join(p[:depth]) for p in paths} - {name})
     order = list(TopologicalSorter(uses).static_order())
-    assert order.index("core") < order.index("conn") < order.index("server")
+    assert order.index(lower) < order.index(upper)

@@ -1,59 +1,33 @@
 //! The transport of corum: sockets, HTTP, gRPC framing, TLS and log writes for Python.
 //!
-//! Reading order: `transport` (the object that Python holds), `core` and `dispatch` (the runtime
-//! thread), `conn` (one socket and its `Protocol`), `loan` and `direct` (answers that avoid that
-//! thread), `accepted`, `server` and `h1` (the server's protocols), `channel`, `target`,
-//! `rpc_client` and `http_client` (the client's). `h2`, `queue`, `hpack`, `grpc`, `http`, `chunked`
-//! and `x509` are pure. `records` decodes answers for clients, and `log_records` reads the log.
-//! The boundary is `src/corum/_transport.pyi`.
+//! The boundary is `src/corum/_transport.pyi`. Start reading at `transport`. Each part uses only
+//! parts below it:
+//!
+//! | part | contents |
+//! |---|---|
+//! | `log` | writes, syncs and checksums of the write-ahead log |
+//! | `transport` | the object that Python holds |
+//! | `client`, `server` | outgoing and incoming calls |
+//! | `tls` | TLS settings and certificate files |
+//! | `runtime` | the socket thread and its queues to and from Python |
+//! | `python` | exceptions and conversions |
+//! | `wire`, `x509` | wire formats and certificate rules, without I/O |
 
-mod accepted;
-mod batches;
-mod calls;
-mod cert_files;
-mod channel;
-mod chunked;
-mod conn;
-mod core;
-mod crc;
-mod direct;
-mod dispatch;
-mod errors;
-mod forks;
-mod grpc;
-mod h1;
-mod h2;
-mod handshakes;
-mod hpack;
-mod http;
-mod http_client;
-mod inbox;
-mod io;
-mod listener;
-mod loan;
-mod log_records;
-mod log_writer;
-mod outbound;
-mod peer;
-mod queue;
-mod rate;
-mod records;
-mod rpc_client;
+mod client;
+mod log;
+mod python;
+mod runtime;
 mod server;
-mod settings;
-mod stats;
-mod target;
 mod tls;
 mod transport;
-mod url;
-mod verifiers;
+mod wire;
 mod x509;
 
 use pyo3::prelude::*;
 
 #[pymodule]
 fn _transport(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    use inbox::kind;
+    use runtime::inbox::kind;
     for (name, kind) in [
         ("UNARY", kind::UNARY),
         ("STREAM_OPEN", kind::STREAM_OPEN),
@@ -77,21 +51,21 @@ fn _transport(module: &Bound<'_, PyModule>) -> PyResult<()> {
     ] {
         module.add(name, kind)?;
     }
-    module.add("TransportError", module.py().get_type::<errors::TransportError>())?;
-    module.add("SyncFailed", module.py().get_type::<errors::SyncFailed>())?;
-    module.add("RpcError", errors::rpc_error(module.py())?)?;
-    module.add_class::<settings::Settings>()?;
-    module.add_class::<tls::ServerTls>()?;
-    module.add_class::<tls::ClientTls>()?;
-    module.add_class::<channel::ChannelSettings>()?;
-    module.add_class::<channel::Handle>()?;
-    module.add_class::<peer::Peer>()?;
-    module.add_class::<listener::Listener>()?;
+    module.add("TransportError", module.py().get_type::<python::errors::TransportError>())?;
+    module.add("SyncFailed", module.py().get_type::<python::errors::SyncFailed>())?;
+    module.add("RpcError", python::errors::rpc_error(module.py())?)?;
+    module.add_class::<runtime::settings::Settings>()?;
+    module.add_class::<tls::config::ServerTls>()?;
+    module.add_class::<tls::config::ClientTls>()?;
+    module.add_class::<client::channel::ChannelSettings>()?;
+    module.add_class::<client::channel::Handle>()?;
+    module.add_class::<runtime::peer::Peer>()?;
+    module.add_class::<server::listener::Listener>()?;
     module.add_class::<transport::Transport>()?;
-    module.add_class::<log_writer::LogWriter>()?;
-    module.add_class::<records::Records>()?;
-    module.add_function(wrap_pyfunction!(crc::crc32c, module)?)?;
-    module.add_function(wrap_pyfunction!(crc::crc32c_chain, module)?)?;
-    module.add_function(wrap_pyfunction!(crc::log_records, module)?)?;
-    forks::watch(module)
+    module.add_class::<log::writer::LogWriter>()?;
+    module.add_class::<python::records::Records>()?;
+    module.add_function(wrap_pyfunction!(log::crc::crc32c, module)?)?;
+    module.add_function(wrap_pyfunction!(log::crc::crc32c_chain, module)?)?;
+    module.add_function(wrap_pyfunction!(log::crc::log_records, module)?)?;
+    python::forks::watch(module)
 }

@@ -12,24 +12,24 @@ use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyAnyMethods, PyBytes, PyDict, PyList, PySequence, PyTuple};
 use tokio::sync::Notify;
 
-use crate::batches::each;
-use crate::calls::{CLIENT, Flows, Level};
-use crate::channel::{self, ChannelSettings};
-use crate::core::{Core, Outbound, Shared};
-use crate::direct::{Direct, Written};
-use crate::dispatch::dispatch;
-use crate::errors;
-use crate::forks::Home;
-use crate::http;
-use crate::inbox::{Event, Headers, Inbox, lock};
-use crate::listener::{self, Listener};
-use crate::loan::{Answer, Desk};
-use crate::outbound::{Command, LARGE_BYTES};
-use crate::queue::Piece;
-use crate::settings::Settings;
-use crate::stats::{Stats, count};
-use crate::tls::{Acceptor, ServerTls};
-use crate::url::Url;
+use crate::client::channel::{self, ChannelSettings};
+use crate::python::batches::each;
+use crate::python::errors;
+use crate::python::forks::OwnerProcess;
+use crate::runtime::calls::{CLIENT, Flows, Level};
+use crate::runtime::core::{Core, Outbound, Shared};
+use crate::runtime::direct::{Direct, Written};
+use crate::runtime::dispatch::dispatch;
+use crate::runtime::inbox::{Event, Headers, Inbox, lock};
+use crate::runtime::loan::{Answer, LoanSlot};
+use crate::runtime::outbound::{Command, LARGE_BYTES};
+use crate::runtime::settings::Settings;
+use crate::runtime::stats::{Stats, count};
+use crate::runtime::url::Url;
+use crate::server::listener::{self, Listener};
+use crate::tls::config::{Acceptor, ServerTls};
+use crate::wire::http;
+use crate::wire::queue::Piece;
 
 #[pyclass(frozen, module = "corum._transport")]
 pub struct Transport {
@@ -115,8 +115,8 @@ fn piece_of(data: &Bound<'_, PyBytes>) -> Piece {
 
 impl Transport {
     fn check_open(&self) -> PyResult<()> {
-        if self.shared.home.is_left() {
-            return Err(errors::left());
+        if self.shared.process.is_forked_child() {
+            return Err(errors::forked());
         }
         if self.shared.closed.load(SeqCst) { Err(errors::closed()) } else { Ok(()) }
     }
@@ -154,7 +154,7 @@ impl Transport {
         let item = list.get_item(0)?.cast_into::<PyTuple>()?;
         let (call, data) = (item.get_item(0)?.extract()?, item.get_item(1)?);
         let Ok(data) = data.cast::<PyBytes>() else { return Ok(false) }; // in pieces
-        match self.shared.desk.answer(call, data.as_bytes(), &self.shared.stats) {
+        match self.shared.loan_slot.answer(call, data.as_bytes(), &self.shared.stats) {
             Answer::Refused => return Ok(false),
             Answer::Sent => {}
             Answer::Begun(conn) => self.shared.run(move |core| {
@@ -193,11 +193,11 @@ impl Transport {
             outbound: Mutex::new(Outbound::default()),
             outbound_arrived: Notify::new(),
             flows: Arc::new(Flows::new(rules.marks)),
-            desk: Desk::default(),
+            loan_slot: LoanSlot::default(),
             direct: Direct::default(),
             stats: Stats::default(),
             closed: false.into(),
-            home: Home::here(),
+            process: OwnerProcess::current(),
             rules,
         });
         let for_thread = Arc::clone(&shared);
@@ -255,7 +255,7 @@ impl Transport {
             reuse_port,
             limited,
             acceptor: acceptor.map_err(|error| errors::io(&error, "certificates"))?,
-            plain_too: !url.tls,
+            allows_plaintext: !url.tls,
         };
         py.detach(|| listener::listen(&self.shared, &url, rules))
     }
@@ -278,8 +278,8 @@ impl Transport {
         timeout_ms: i64,
         events_max: usize,
     ) -> PyResult<Bound<'py, PyList>> {
-        if self.shared.home.is_left() {
-            return Err(errors::left());
+        if self.shared.process.is_forked_child() {
+            return Err(errors::forked());
         }
         let events = self.shared.inbox.poll(py, timeout_ms, events_max)?;
         self.resume_if_drained();
@@ -404,7 +404,7 @@ impl Transport {
     }
 
     fn http_send(&self, call: u64, chunk: &[u8]) -> bool {
-        if chunk.is_empty() || call & CLIENT != 0 || self.shared.home.is_left() {
+        if chunk.is_empty() || call & CLIENT != 0 || self.shared.process.is_forked_child() {
             return self.send_one(call, chunk);
         }
         let mut sending = self.shared.direct.sending();
@@ -472,7 +472,7 @@ impl Transport {
     }
 
     fn close(&self, py: Python<'_>) {
-        if self.shared.home.is_left() {
+        if self.shared.process.is_forked_child() {
             return;
         }
         self.shared.closed.store(true, SeqCst);
@@ -489,7 +489,7 @@ impl Transport {
 
 impl Drop for Transport {
     fn drop(&mut self) {
-        if self.shared.home.is_left() {
+        if self.shared.process.is_forked_child() {
             return std::mem::forget(lock(&self.thread).take()); // there is no such thread here
         }
         self.shared.closed.store(true, SeqCst);

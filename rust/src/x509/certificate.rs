@@ -51,7 +51,7 @@ pub struct Certificate<'a> {
     /// It wants the certificates below it to follow policies.
     pub asks_for_policies: bool,
     /// A critical extension says something that is not understood here.
-    pub is_beyond_us: bool,
+    pub has_unhandled_critical_extension: bool,
 }
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
@@ -101,7 +101,7 @@ impl<'a> Certificate<'a> {
             purposes: Vec::new(),
             constraints: None,
             asks_for_policies: false,
-            is_beyond_us: false,
+            has_unhandled_critical_extension: false,
         };
         if version == 3 {
             while let Some((tag, mut wrapped)) = element(&mut inner) {
@@ -133,7 +133,7 @@ impl<'a> Certificate<'a> {
                 [0x55, 29, number] => self.extension(*number, &mut value)?,
                 _ => false,
             };
-            self.is_beyond_us |= is_critical && !is_known;
+            self.has_unhandled_critical_extension |= is_critical && !is_known;
         }
         Some(())
     }
@@ -299,7 +299,7 @@ mod tests {
         assert_eq!(found.names.ips, [IpAddr::from([127, 0, 0, 1])]);
         assert_eq!((found.version, found.serial()), (3, &[0x80][..]));
         assert_eq!(found.authority, Some((true, Some(3))));
-        assert!(found.may_sign && !found.is_beyond_us);
+        assert!(found.may_sign && !found.has_unhandled_critical_extension);
         assert!(found.constraints.unwrap().allow(&Names::default()));
     }
 

@@ -126,7 +126,7 @@ impl Check<'_> {
         if *signatures > SIGNATURES_MAX || chain.iter().any(is_same) {
             return Err(Refusal::UnknownAuthority);
         }
-        // Before version 3 nothing in a certificate told whether it is an authority's.
+        // Before version 3 nothing in a certificate said whether it is an authority's.
         let may_sign = match parent.authority {
             Some((is_authority, _)) => is_authority && parent.may_sign,
             None => parent.version < 3,
@@ -140,7 +140,7 @@ impl Check<'_> {
 
     /// Whether it is valid now, with this many authorities between it and the leaf.
     fn is_usable(&self, certificate: &Certificate<'_>, between: usize) -> Result<(), Refusal> {
-        if certificate.is_beyond_us {
+        if certificate.has_unhandled_critical_extension {
             return Err(Refusal::CriticalExtension);
         }
         if self.now < certificate.not_before {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::certificate::Names;
 
 /// `host` is a name or an address, with or without brackets.
-pub fn speak_for(names: &Names, host: &str) -> bool {
+pub fn match_host(names: &Names, host: &str) -> bool {
     let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
     if let Ok(ip) = bare.parse::<IpAddr>() {
         return names.ips.iter().any(|own| own.to_canonical() == ip.to_canonical());
@@ -62,11 +62,11 @@ mod tests {
             ("", "", false),
         ] {
             let names = Names { dns: vec![pattern.to_owned()], ..Names::default() };
-            assert_eq!(speak_for(&names, host), expected, "{pattern} for {host}");
+            assert_eq!(match_host(&names, host), expected, "{pattern} for {host}");
         }
         let names = Names { ips: vec![IpAddr::from([127, 0, 0, 1])], ..Names::default() };
-        assert!(speak_for(&names, "127.0.0.1"));
-        assert!(speak_for(&names, "[::ffff:127.0.0.1]"));
-        assert!(!speak_for(&names, "127.0.0.2"));
+        assert!(match_host(&names, "127.0.0.1"));
+        assert!(match_host(&names, "[::ffff:127.0.0.1]"));
+        assert!(!match_host(&names, "127.0.0.2"));
     }
 }

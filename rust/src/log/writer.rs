@@ -1,0 +1,171 @@
+//! The log's write and fdatasync, one at a time and in order, off the loop.
+
+use std::os::fd::BorrowedFd;
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+use pyo3::prelude::*;
+use pyo3::pybacked::PyBackedBytes;
+use rustix::fs::{SeekFrom, fdatasync, ftruncate, seek};
+use rustix::io::Errno;
+
+use crate::python::errors::{self, Failure, TransportError};
+use crate::python::forks::OwnerProcess;
+use crate::runtime::core::Shared;
+use crate::runtime::inbox::{Event, lock};
+use crate::transport::Transport;
+
+struct Job {
+    token: u64,
+    fd: i32,
+    data: PyBackedBytes,
+    sync: bool,
+}
+
+#[derive(Default)]
+struct Progress {
+    under_way: usize,
+    failure: Option<Failure>, // of the write that failed; everything after it is refused
+}
+
+#[pyclass(frozen, module = "corum._transport")]
+pub struct LogWriter {
+    jobs: Mutex<Option<SyncSender<Job>>>,
+    progress: Arc<Mutex<Progress>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+    process: OwnerProcess,
+}
+
+/// Append all of `data` at the descriptor's offset. A write that fails is taken back, so that it
+/// can be repeated. A sync that fails is final: the kernel may have dropped the pages, and a second
+/// sync would succeed without them.
+fn append(fd: i32, data: &[u8], sync: bool) -> Result<u64, Failure> {
+    let begun = Instant::now();
+    // SAFETY: the caller of `submit` and `write_now` promises to keep the descriptor open until
+    // the write is reported; a closed one only gives EBADF, since it is used for nothing else.
+    let file = unsafe { BorrowedFd::borrow_raw(fd) };
+    let mut written = 0;
+    while written < data.len() {
+        let error = match rustix::io::write(file, &data[written..]) {
+            Ok(0) => Errno::IO,
+            Ok(count) => {
+                written += count;
+                continue;
+            }
+            Err(Errno::INTR) => continue,
+            Err(error) => error,
+        };
+        let is_final = written > 0 && take_back(file, written as u64).is_err();
+        return Err(Failure::new(error, "write", is_final));
+    }
+    if sync {
+        fdatasync(file).map_err(|error| Failure::new(error, "fdatasync", true))?;
+    }
+    Ok(begun.elapsed().as_nanos() as u64)
+}
+
+/// Cut off the last `written` bytes and stand where they began.
+fn take_back(file: BorrowedFd<'_>, written: u64) -> rustix::io::Result<()> {
+    let start = seek(file, SeekFrom::Current(0))? - written;
+    ftruncate(file, start)?;
+    seek(file, SeekFrom::Start(start)).map(drop)
+}
+
+fn run(jobs: &Receiver<Job>, progress: &Mutex<Progress>, shared: &Shared) {
+    while let Ok(Job { token, fd, data, sync }) = jobs.recv() {
+        let refused = lock(progress).failure.clone();
+        let result = refused.map_or_else(|| append(fd, &data, sync), Err);
+        let (failure, took_ns) = match result {
+            Ok(took_ns) => (None, took_ns),
+            Err(failure) => (Some(failure), 0),
+        };
+        {
+            let mut progress = lock(progress);
+            progress.under_way -= 1;
+            if failure.is_some() {
+                progress.failure.clone_from(&failure);
+            }
+        }
+        shared.inbox.push(Event::LogSynced { token, failure, took_ns });
+    }
+}
+
+#[pymethods]
+impl LogWriter {
+    #[new]
+    #[pyo3(signature = (transport, queue_max = 64))]
+    fn new(transport: &Bound<'_, Transport>, queue_max: usize) -> PyResult<Self> {
+        let (sender, receiver) = sync_channel(queue_max.max(1));
+        let progress = Arc::<Mutex<Progress>>::default();
+        let (shared, seen) = (Arc::clone(&transport.get().shared), Arc::clone(&progress));
+        let thread = std::thread::Builder::new()
+            .name("corum-log".to_owned())
+            .spawn(move || run(&receiver, &seen, &shared))
+            .map_err(|error| errors::io(&error, "log thread"))?;
+        Ok(LogWriter {
+            jobs: Mutex::new(Some(sender)),
+            progress,
+            thread: Mutex::new(Some(thread)),
+            process: OwnerProcess::current(),
+        })
+    }
+
+    fn submit(&self, token: u64, fd: i32, data: PyBackedBytes, sync: bool) -> PyResult<()> {
+        let jobs = lock(&self.jobs);
+        let sender = jobs.as_ref().ok_or_else(errors::closed)?;
+        lock(&self.progress).under_way += 1;
+        let refused = match sender.try_send(Job { token, fd, data, sync }) {
+            Ok(()) => return Ok(()),
+            Err(TrySendError::Full(_)) => "the log writer's queue is full",
+            Err(TrySendError::Disconnected(_)) => "the log writer has ended",
+        };
+        lock(&self.progress).under_way -= 1;
+        Err(TransportError::new_err(refused))
+    }
+
+    fn write_now(&self, py: Python<'_>, fd: i32, data: PyBackedBytes, sync: bool) -> PyResult<u64> {
+        {
+            let progress = lock(&self.progress);
+            if progress.under_way > 0 {
+                return Err(TransportError::new_err("a submitted write is under way"));
+            }
+            if let Some(failure) = &progress.failure {
+                return Err(failure.clone().raised());
+            }
+        }
+        py.detach(|| append(fd, &data, sync)).map_err(|failure| {
+            lock(&self.progress).failure = Some(failure.clone());
+            failure.raised()
+        })
+    }
+
+    /// Take writes again, unless the failure is final.
+    fn clear_error(&self) {
+        let mut progress = lock(&self.progress);
+        progress.failure = progress.failure.take().filter(|failure| failure.is_final);
+    }
+
+    fn close(&self, py: Python<'_>) {
+        if self.process.is_forked_child() {
+            return;
+        }
+        drop(lock(&self.jobs).take());
+        let thread = lock(&self.thread).take();
+        py.detach(|| {
+            if let Some(thread) = thread {
+                let _ = thread.join(); // a panic there has nothing to tell that events did not
+            }
+        });
+    }
+}
+
+impl Drop for LogWriter {
+    fn drop(&mut self) {
+        if self.process.is_forked_child() {
+            return std::mem::forget((lock(&self.jobs).take(), lock(&self.thread).take()));
+        }
+        drop(lock(&self.jobs).take()); // the thread ends by itself when its queue is empty
+    }
+}

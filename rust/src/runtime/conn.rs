@@ -1,0 +1,609 @@
+//! One connection: a socket, the protocol spoken on it, and the task that drives both.
+//!
+//! The task reads and writes; the dispatcher also writes answers, directly, without waking the
+//! task. Both borrow the state for one step and never hold it across another connection's.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell, RefMut};
+use std::future::poll_fn;
+use std::io;
+use std::rc::{Rc, Weak};
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use crate::runtime::core::{Connection, Core};
+use crate::runtime::handshakes;
+use crate::runtime::io::{Fill, Io};
+use crate::runtime::loan::Loan;
+use crate::runtime::outbound::Command;
+use crate::runtime::settings::Rules;
+use crate::runtime::stats::count;
+
+/// Settings of a listener for its connections.
+pub struct ListenerRules {
+    pub id: u64,
+    pub grpc: bool,
+    pub http: bool,
+    pub streaming: Vec<String>,
+    pub allows_plaintext: bool,
+}
+
+/// One of `connections_max`.
+pub type Permit = tokio::sync::OwnedSemaphorePermit;
+
+/// The context of a protocol while it handles an event.
+pub struct Ctx<'a> {
+    pub core: &'a Rc<Core>,
+    pub me: &'a Conn,
+    pub out: &'a mut Vec<u8>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Next {
+    Go,
+    /// Send what is in the output, then close.
+    Close,
+}
+
+/// The protocol spoken on a connection. Each implements only the events that concern it.
+#[allow(unused_variables)]
+pub trait Protocol: Any {
+    /// Whether its bytes count as gRPC in the statistics.
+    fn is_grpc(&self) -> bool {
+        false
+    }
+    fn is_client(&self) -> bool {
+        false
+    }
+    /// The protocol that takes over, once the first bytes have shown it.
+    fn successor(
+        &mut self,
+        core: &Rc<Core>,
+        me: &Conn,
+        io: &mut Io,
+        seen: &[u8],
+    ) -> Option<Box<dyn Protocol>> {
+        None
+    }
+
+    /// Whether to read on, with `unread` bytes not taken by `input` yet.
+    fn may_read(&self, unread: usize) -> bool {
+        true
+    }
+    /// Take received bytes off `rest`.
+    fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
+        Next::Go
+    }
+    /// The peer has closed its half. Returns true if queued output should still be sent.
+    fn on_end(&mut self, core: &Core) -> bool {
+        false
+    }
+
+    fn perform(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        stream: u32,
+        call: u64,
+        command: Command,
+        arena: &[u8],
+    ) -> Next {
+        Next::Go
+    }
+    fn send_rest(&mut self, out: &mut Vec<u8>, rest: &[u8]) {}
+    /// Whether the output holds only acknowledgements, which can leave with the next answer.
+    fn acks_wait(&self) -> bool {
+        false
+    }
+    /// Move waiting stream data into the output, as far as windows allow.
+    fn pump(&mut self, ctx: &mut Ctx<'_>) {}
+    fn on_sent(&mut self, core: &Core, unsent: usize) {}
+    /// Nothing more can be written for now.
+    fn on_flushed(&self, core: &Core, io: &Io) {}
+    /// Prepare for another thread to write the answer to a unary call.
+    fn loan(&self, io: &mut Io, conn: u64, stream: u32, call: u64) -> Option<Loan> {
+        None
+    }
+    /// That thread has written the whole answer.
+    fn answered_elsewhere(&mut self, core: &Core, stream: u32, data_bytes: usize) {}
+
+    fn deadline(&mut self, ctx: &mut Ctx<'_>, stream: u32, call: u64) -> Next {
+        Next::Go
+    }
+    /// Whether the connection has timed out.
+    fn is_late(&self, rules: &Rules, times: &Times) -> bool {
+        times.closes_too_slowly(rules)
+    }
+    /// The silence before a ping, and the timeout of its answer.
+    fn keepalive(&self, rules: &Rules) -> Option<(Duration, Duration)> {
+        None
+    }
+    fn ping(&mut self, out: &mut Vec<u8>) {}
+    /// The silence after which the connection may be closed to admit a new one.
+    fn idle_grace(&self) -> Option<Duration> {
+        None
+    }
+
+    fn drain(&mut self, ctx: &mut Ctx<'_>) -> Next {
+        Next::Go
+    }
+    /// The connection ends before TLS is up.
+    fn handshake_failed(&mut self, core: &Core, io: &Io, reason: String) {}
+    /// Note why the connection is about to end.
+    fn failed(&mut self, reason: String) {}
+    /// End the calls of the connection `conn`.
+    fn gone(&mut self, core: &Core, conn: u64) {}
+}
+
+/// The protocol of a connection after the runtime has ended.
+struct Gone;
+
+impl Protocol for Gone {}
+
+/// The times of a connection, for `Protocol::is_late`.
+pub struct Times {
+    pub age: Duration,
+    pub silence: Duration,
+    pub is_closing: bool,
+}
+
+impl Times {
+    pub fn closes_too_slowly(&self, rules: &Rules) -> bool {
+        self.is_closing && self.silence >= rules.keepalive_timeout
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Open,
+    /// Nothing more is read, but queued output is still sent.
+    Closing,
+    /// All is sent and our half is shut. Input is discarded, since a reset could destroy our
+    /// output.
+    Lingering {
+        until: Instant,
+    },
+    Dead,
+}
+
+struct State {
+    io: Io,
+    protocol: Box<dyn Protocol>,
+    input: Vec<u8>, // received, not yet understood
+    phase: Phase,
+    waker: Option<Waker>,
+    opened: Instant,
+    last_read: Instant,
+    ping_sent: Option<Instant>,
+    end_seen: bool,
+    /// `LoanSlot` holds a loan of this connection.
+    is_lent: bool,
+}
+
+pub struct Conn {
+    pub id: u64,
+    me: Weak<Conn>,
+    is_dirty: Cell<bool>,
+    /// It has one of the permits that clients share.
+    has_permit: bool,
+    state: RefCell<State>,
+}
+
+/// A silent client without an open call keeps its connection this long while others wait for one.
+pub const IDLE_GRACE: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(1);
+/// More unsent bytes than this and we stop reading: the peer must take its answers first.
+const UNSENT_BYTES_MAX: usize = 1 << 20;
+
+impl Conn {
+    /// Start a connection's task on the runtime; `permit` is given back when it ends.
+    pub fn spawn(
+        core: &Rc<Core>,
+        io: Io,
+        protocol: Box<dyn Protocol>,
+        permit: Option<Permit>,
+    ) -> Rc<Conn> {
+        let now = Instant::now();
+        let state = State {
+            io,
+            protocol,
+            input: Vec::new(),
+            phase: Phase::Open,
+            waker: None,
+            opened: now,
+            last_read: now,
+            ping_sent: None,
+            end_seen: false,
+            is_lent: false,
+        };
+        let conn = Rc::new_cyclic(|me| Conn {
+            me: me.clone(),
+            id: core.next_conn_id(),
+            is_dirty: Cell::new(false),
+            has_permit: permit.is_some(),
+            state: RefCell::new(state),
+        });
+        core.conns.borrow_mut().insert(conn.id, conn.shared());
+        core.stats().connections.fetch_add(1, Relaxed);
+        core.ticker.notify_one();
+        let (task_core, task_conn) = (Rc::clone(core), Rc::clone(&conn));
+        tokio::task::spawn_local(async move {
+            poll_fn(|cx| task_conn.poll(&task_core, cx)).await;
+            task_core.conns.borrow_mut().remove(&task_conn.id);
+            task_core.stats().connections.fetch_sub(1, Relaxed);
+            task_conn.gone(&task_core);
+            drop(permit);
+        });
+        conn
+    }
+
+    pub fn shared(&self) -> Rc<Conn> {
+        self.me.upgrade().expect("a connection is used through its Rc only")
+    }
+
+    /// Use the protocol if it is a `P`, then flush. Channels start their calls this way.
+    pub fn with<P: Protocol, R>(
+        &self,
+        core: &Rc<Core>,
+        act: impl FnOnce(&mut P, &mut Ctx<'_>) -> R,
+    ) -> Option<R> {
+        let result = {
+            let state = &mut *self.state(core);
+            let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
+            let protocol: &mut dyn Any = &mut *state.protocol;
+            protocol.downcast_mut().map(|protocol| act(protocol, &mut ctx))
+        };
+        self.flush(core);
+        result
+    }
+
+    /// Borrow the state. An open loan ends first, and its result is taken over.
+    fn state(&self, core: &Core) -> RefMut<'_, State> {
+        let mut state = self.state.borrow_mut();
+        if std::mem::take(&mut state.is_lent)
+            && let Some(loan) = core.shared.loan_slot.take_back()
+            && let Some(used) = loan.used
+        {
+            state.io.replace_output(used.rest);
+            state.protocol.answered_elsewhere(core, loan.stream, used.data_bytes);
+        }
+        state
+    }
+
+    fn poll(&self, core: &Rc<Core>, cx: &mut Context<'_>) -> Poll<()> {
+        let state = &mut *self.state(core);
+        if !state.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            state.waker = Some(cx.waker().clone());
+        }
+        loop {
+            let mut progress = false;
+            if state.phase == Phase::Open && !state.input.is_empty() {
+                self.parse_input(core, state, &[]);
+            }
+            let may_read = state.may_read();
+            if may_read {
+                if core.inbox_full() {
+                    core.stall(cx.waker());
+                } else {
+                    progress = self.fill(core, state, cx);
+                }
+            }
+            let waits = state.protocol.acks_wait();
+            if state.phase != Phase::Dead
+                && !(waits && state.phase == Phase::Open)
+                && self.write(core, state, Some(cx)).is_err()
+            {
+                state.phase = Phase::Dead;
+            }
+            match state.phase {
+                Phase::Dead => return Poll::Ready(()),
+                Phase::Closing if state.io.unsent() == 0 => state.linger(core),
+                _ if progress => {}
+                _ if !may_read && state.may_read() => {} // what was unsent kept it from reading
+                _ => return Poll::Pending,
+            }
+        }
+    }
+
+    /// Read once; true if something came.
+    fn fill(&self, core: &Rc<Core>, state: &mut State, cx: &mut Context<'_>) -> bool {
+        let mut scratch = core.scratch.borrow_mut();
+        let mut cipher = core.cipher_scratch.borrow_mut();
+        match state.io.poll_fill(cx, &mut scratch, &mut cipher) {
+            Poll::Pending => return false,
+            Poll::Ready(Ok(Fill::Data(size))) => {
+                drop(cipher);
+                state.last_read = Instant::now();
+                state.ping_sent = None;
+                if state.phase == Phase::Open && size > 0 {
+                    self.parse_input(core, state, &scratch[..size]);
+                }
+            }
+            Poll::Ready(Ok(Fill::End)) => {
+                state.end_seen = true;
+                self.end(core, state);
+            }
+            Poll::Ready(Err(error)) => {
+                if error.kind() == io::ErrorKind::InvalidData {
+                    count(&core.stats().tls_errors, 1);
+                    let _ = state.io.try_flush(); // the alert, if the socket takes it
+                }
+                state.handshake_failed(core, || handshakes::reason(&error));
+                state.phase = Phase::Dead;
+                state.protocol.failed(error.to_string());
+            }
+        }
+        true
+    }
+
+    /// Let the protocol take what it can of the old input and `data`; keep the rest.
+    fn parse_input(&self, core: &Rc<Core>, state: &mut State, data: &[u8]) {
+        let State { io, protocol, input, .. } = state;
+        let mut kept = std::mem::take(input);
+        let mut rest: &[u8] = data;
+        if !kept.is_empty() {
+            kept.extend_from_slice(data);
+            rest = &kept;
+        }
+        if let Some(successor) = protocol.successor(core, self, io, rest) {
+            *protocol = successor;
+        }
+        let stats = core.stats();
+        let received = if protocol.is_grpc() {
+            &stats.grpc_received_bytes
+        } else {
+            &stats.http_received_bytes
+        };
+        count(received, data.len() as u64);
+        let next = protocol.input(&mut Ctx { core, me: self, out: &mut io.output }, &mut rest);
+        let left = rest.len();
+        if kept.is_empty() {
+            kept.extend_from_slice(&data[data.len() - left..]);
+        } else {
+            kept.drain(..kept.len() - left);
+        }
+        state.input = kept;
+        if next == Next::Close && state.phase == Phase::Open {
+            state.phase = Phase::Closing;
+        }
+    }
+
+    /// The peer sends nothing more.
+    fn end(&self, core: &Rc<Core>, state: &mut State) {
+        state.handshake_failed(core, || "EOF".to_owned());
+        if state.phase == Phase::Open {
+            let sends_rest = state.protocol.on_end(core);
+            state.protocol.failed("connection closed by the other side".to_owned());
+            if sends_rest && state.io.unsent() > 0 {
+                state.phase = Phase::Closing; // e.g. answered, half-closed by the client
+                return;
+            }
+        }
+        state.phase = Phase::Dead;
+    }
+
+    /// Write what the protocol has. Err: the connection is broken.
+    fn write(
+        &self,
+        core: &Rc<Core>,
+        state: &mut State,
+        mut cx: Option<&mut Context<'_>>,
+    ) -> io::Result<bool> {
+        let stats = core.stats();
+        let counter =
+            if state.protocol.is_grpc() { &stats.grpc_sent_bytes } else { &stats.http_sent_bytes };
+        loop {
+            let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
+            state.protocol.pump(&mut ctx);
+            let all = match cx.as_deref_mut() {
+                Some(cx) => match state.io.poll_flush(cx) {
+                    Poll::Ready(result) => result.map(|()| true)?,
+                    Poll::Pending => false,
+                },
+                None => state.io.try_flush()?,
+            };
+            let sent = std::mem::take(&mut state.io.sent_bytes);
+            count(counter, sent);
+            state.protocol.on_sent(core, state.io.unsent());
+            if !all || sent == 0 {
+                state.protocol.on_flushed(core, &state.io);
+                return Ok(all); // what is left waits for the socket or for a handshake
+            }
+        }
+    }
+
+    /// Close the connection after sending the queued output.
+    pub fn close(&self, core: &Rc<Core>) {
+        {
+            let mut state = self.state(core);
+            if state.phase == Phase::Open {
+                state.phase = Phase::Closing;
+            }
+        }
+        self.flush(core);
+    }
+
+    /// The task has ended: notify all callers that wait for this connection.
+    fn gone(&self, core: &Rc<Core>) {
+        let state = &mut *self.state(core);
+        state.phase = Phase::Dead;
+        state.protocol.gone(core, self.id);
+    }
+}
+
+impl Connection for Conn {
+    fn is_dirty(&self) -> &Cell<bool> {
+        &self.is_dirty
+    }
+
+    fn perform(
+        &self,
+        core: &Rc<Core>,
+        stream: u32,
+        call: u64,
+        command: Command,
+        arena: &[u8],
+    ) -> bool {
+        let state = &mut *self.state(core);
+        if state.phase == Phase::Dead {
+            return false;
+        }
+        if matches!(command, Command::Consume { .. } | Command::HttpStart { .. }) {
+            state.wake(); // it may have stopped reading
+        }
+        let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
+        let next = state.protocol.perform(&mut ctx, stream, call, command, arena);
+        if next == Next::Close && state.phase == Phase::Open {
+            state.phase = Phase::Closing;
+        }
+        true
+    }
+
+    fn flush(&self, core: &Rc<Core>) {
+        let state = &mut *self.state(core);
+        if state.phase == Phase::Dead {
+            return;
+        }
+        let may_read = state.may_read();
+        let all = self.write(core, state, None);
+        let has_work = !state.input.is_empty() || state.phase != Phase::Open || !may_read;
+        if !matches!(all, Ok(true)) || has_work {
+            state.wake();
+        }
+    }
+
+    fn lend(&self, core: &Core, stream: u32, call: u64) {
+        let state = &mut *self.state(core);
+        if state.phase == Phase::Open
+            && let Some(loan) = state.protocol.loan(&mut state.io, self.id, stream, call)
+        {
+            core.shared.loan_slot.lend(loan);
+            state.is_lent = true;
+        }
+    }
+
+    fn send_rest(&self, core: &Rc<Core>, rest: &[u8]) {
+        {
+            let state = &mut *self.state(core);
+            state.protocol.send_rest(&mut state.io.output, rest);
+        }
+        self.flush(core);
+    }
+
+    fn deadline(&self, core: &Rc<Core>, stream: u32, call: u64) {
+        {
+            let state = &mut *self.state(core);
+            let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
+            let next = state.protocol.deadline(&mut ctx, stream, call);
+            if next == Next::Close {
+                state.phase = Phase::Closing;
+            }
+        }
+        self.flush(core);
+    }
+
+    fn evict(&self, core: &Rc<Core>) {
+        self.drain(core);
+        let state = &mut *self.state(core);
+        if state.io.unsent() > 0 {
+            state.phase = Phase::Dead;
+        }
+        state.wake();
+    }
+
+    fn drain(&self, core: &Rc<Core>) {
+        {
+            let state = &mut *self.state(core);
+            let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
+            let next = state.protocol.drain(&mut ctx);
+            if next == Next::Close && state.phase == Phase::Open {
+                state.phase = Phase::Closing;
+            }
+        }
+        self.flush(core);
+    }
+
+    fn destroy(&self, core: &Rc<Core>) {
+        self.gone(core);
+        self.state(core).protocol = Box::new(Gone);
+    }
+
+    fn evictable_at(&self) -> Option<Instant> {
+        let state = self.state.borrow();
+        let idle_grace = state.protocol.idle_grace()?;
+        (self.has_permit && state.phase == Phase::Open).then(|| state.last_read + idle_grace)
+    }
+
+    fn tick(&self, core: &Rc<Core>, now: Instant) {
+        let state = &mut *self.state(core);
+        let times = Times {
+            age: now - state.opened,
+            silence: now - state.last_read,
+            is_closing: state.phase == Phase::Closing,
+        };
+        let over = match state.phase {
+            Phase::Lingering { until } => now >= until,
+            Phase::Dead => false,
+            Phase::Open | Phase::Closing => state.protocol.is_late(&core.rules, &times),
+        };
+        if over {
+            state.handshake_failed(core, || "i/o timeout".to_owned());
+            state.protocol.failed("i/o timeout".to_owned());
+        }
+        let mut silent = false;
+        if state.phase == Phase::Open
+            && let Some((interval, timeout)) = state.protocol.keepalive(&core.rules)
+        {
+            silent = state.ping_sent.is_some_and(|sent| now >= sent + timeout);
+            if state.ping_sent.is_none() && times.silence >= interval {
+                state.ping_sent = Some(now);
+                state.protocol.ping(&mut state.io.output);
+                let _ = state.io.try_flush(); // a broken connection is noticed by its task
+            }
+        }
+        if silent {
+            state.protocol.failed("keepalive ping failed to receive ACK within timeout".to_owned());
+        }
+        if over || silent {
+            state.phase = Phase::Dead;
+            state.wake();
+        }
+    }
+}
+
+impl State {
+    fn may_read(&self) -> bool {
+        if self.end_seen || self.io.unsent() > UNSENT_BYTES_MAX {
+            return false;
+        }
+        match self.phase {
+            Phase::Lingering { .. } => true,
+            Phase::Open => self.protocol.may_read(self.input.len()),
+            Phase::Closing | Phase::Dead => false,
+        }
+    }
+
+    fn handshake_failed(&mut self, core: &Core, reason: impl FnOnce() -> String) {
+        if self.io.is_handshaking() {
+            self.protocol.handshake_failed(core, &self.io, reason());
+        }
+    }
+
+    fn linger(&mut self, core: &Core) {
+        self.io.close_notify();
+        let _ = self.io.try_flush();
+        self.io.shutdown();
+        self.input = Vec::new();
+        self.phase = Phase::Lingering { until: Instant::now() + LINGER };
+        if self.end_seen || self.protocol.is_client() {
+            self.phase = Phase::Dead; // a client has nothing to lose by a reset
+        }
+        core.ticker.notify_one();
+    }
+
+    fn wake(&self) {
+        if let Some(waker) = &self.waker {
+            waker.wake_by_ref();
+        }
+    }
+}

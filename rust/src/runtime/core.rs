@@ -1,0 +1,502 @@
+//! The runtime thread's own state, and what it shares with Python's threads.
+//!
+//! One current-thread runtime owns every socket, so everything in `Core` is plain `Rc` and
+//! `RefCell`. Nothing here runs Python. Other threads reach it through `Shared` only.
+//!
+//! `Core` owns the connections and channels, and knows them only as `Connection` and `Dialer`.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Notify, Semaphore};
+
+use crate::python::forks::OwnerProcess;
+use crate::runtime::calls::{Calls, Flows, TICK_MS};
+use crate::runtime::direct::Direct;
+use crate::runtime::handshakes::Failures;
+use crate::runtime::inbox::{Batch, Event, Inbox, lock};
+use crate::runtime::loan::LoanSlot;
+use crate::runtime::outbound::{Command, Commands, OVERFULL};
+use crate::runtime::peer::PeerInfo;
+use crate::runtime::settings::Rules;
+use crate::runtime::stats::Stats;
+use crate::wire::grpc::code::DEADLINE_EXCEEDED;
+use crate::wire::h2::IdMap;
+
+pub type Outbound = Commands<Box<dyn FnOnce(&Rc<Core>) + Send>>;
+
+/// A connection, as the runtime drives it.
+pub trait Connection {
+    /// Set while the dispatcher plans to flush the connection at the end of its batch.
+    fn is_dirty(&self) -> &Cell<bool>;
+    /// Carry out a command for a call. Returns true if there is something to flush.
+    fn perform(
+        &self,
+        core: &Rc<Core>,
+        stream: u32,
+        call: u64,
+        command: Command,
+        arena: &[u8],
+    ) -> bool;
+    /// Write from outside the connection's task, which goes on if the socket is full.
+    fn flush(&self, core: &Rc<Core>);
+    /// Let the thread that answers `call` write the answer, if the connection is idle otherwise.
+    fn lend(&self, core: &Core, stream: u32, call: u64);
+    /// Go on with a piece of a streamed answer that its sender has begun to write.
+    fn send_rest(&self, core: &Rc<Core>, rest: &[u8]);
+    /// End a call whose deadline has passed.
+    fn deadline(&self, core: &Rc<Core>, stream: u32, call: u64);
+    /// Check the timeouts of handshake, lingering and keepalive.
+    fn tick(&self, core: &Rc<Core>, now: Instant);
+    /// When the connection may be closed to admit a new one; None: not in its present state.
+    fn evictable_at(&self) -> Option<Instant>;
+    /// Close the connection to admit a new one. Output that the client has not read is dropped.
+    fn evict(&self, core: &Rc<Core>);
+    /// Finish the open calls and accept no new ones.
+    fn drain(&self, core: &Rc<Core>);
+    /// Release everything, so that the socket closes even if other references remain.
+    fn destroy(&self, core: &Rc<Core>);
+}
+
+/// The connection of a call, and its stream there.
+#[derive(Clone)]
+pub struct Owner {
+    pub conn: Rc<dyn Connection>,
+    pub stream: u32,
+}
+
+/// A channel, which keeps client calls until they have a connection.
+pub trait Dialer {
+    /// End such a call: silently, or with this status.
+    fn give_up(&self, core: &Rc<Core>, call: u64, status: Option<(u32, &str)>);
+}
+
+/// A client call that has no connection yet, and its commands so far.
+pub struct Early {
+    channel: Rc<dyn Dialer>,
+    commands: Vec<(Command, Vec<u8>)>,
+}
+
+/// State shared by Python's threads and the runtime thread.
+pub struct Shared {
+    pub inbox: Inbox,
+    pub outbound: Mutex<Outbound>,
+    pub outbound_arrived: Notify,
+    pub flows: Arc<Flows>,
+    pub loan_slot: LoanSlot,
+    pub direct: Direct,
+    pub stats: Stats,
+    pub closed: AtomicBool,
+    pub process: OwnerProcess,
+    pub rules: Arc<Rules>,
+}
+
+impl Shared {
+    /// Hand commands over; the runtime is woken only if it is not about to look anyway.
+    pub fn command(&self, fill: impl FnOnce(&mut Outbound)) {
+        if self.process.is_forked_child() {
+            return;
+        }
+        let mut outbound = lock(&self.outbound);
+        let idle = outbound.commands.is_empty();
+        fill(&mut outbound);
+        let wake = idle && !outbound.commands.is_empty();
+        drop(outbound);
+        if wake {
+            self.outbound_arrived.notify_one();
+        }
+    }
+
+    pub fn run(&self, task: impl FnOnce(&Rc<Core>) + Send + 'static) {
+        self.command(|outbound| {
+            outbound.commands.push(Command::Run);
+            outbound.tasks.push_back(Box::new(task));
+        });
+    }
+}
+
+pub struct Core {
+    pub shared: Arc<Shared>,
+    pub rules: Arc<Rules>,
+    pub calls: RefCell<Calls<Owner>>,
+    pub conns: RefCell<IdMap<u64, Rc<dyn Connection>>>,
+    pub listeners: RefCell<HashMap<u64, Rc<Notify>>>,
+    /// For connections of limited listeners; None: any number.
+    pub permits: Option<Arc<Semaphore>>,
+    /// For large answers being compressed; names are looked up by helpers of the same kind.
+    pub compression: Semaphore,
+    pub channels: RefCell<HashMap<u64, Rc<dyn Any>>>,
+    /// Client calls that have no connection yet.
+    pub early: RefCell<IdMap<u64, Early>>,
+    pub scratch: RefCell<Vec<u8>>,
+    pub cipher_scratch: RefCell<Vec<u8>>,
+    pub failures: RefCell<Failures>,
+    pub ticker: Notify,
+    /// When the ticker looks at the clock next, as `now_ms`; `u64::MAX`: not by itself.
+    pub next_tick_ms: Cell<u64>,
+    pub stop: Notify,
+    /// When the drain that was asked for is over.
+    pub draining: Cell<Option<Instant>>,
+    drained: Cell<bool>,
+    batch: RefCell<Batch>,
+    flusher: RefCell<Option<Waker>>,
+    stalled: RefCell<Vec<Waker>>,
+    lazy: RefCell<Vec<Rc<dyn Connection>>>,
+    lazy_due_ms: Cell<u64>,
+    next_conn: Cell<u64>,
+    conns_due_ms: Cell<u64>,
+    started: Instant,
+}
+
+/// Connections that are ended in one go.
+const EVICTED_MAX: usize = 64;
+const SCRATCH_BYTES: usize = 64 << 10;
+/// Large answers that are compressed at a time.
+const COMPRESSIONS_MAX: usize = 2;
+
+impl Core {
+    pub fn new(shared: Arc<Shared>) -> Rc<Core> {
+        let rules = Arc::clone(&shared.rules);
+        Rc::new(Core {
+            calls: RefCell::new(Calls::new(rules.calls_max, Arc::clone(&shared.flows))),
+            conns: RefCell::default(),
+            listeners: RefCell::default(),
+            permits: rules.connections_max.map(|most| Arc::new(Semaphore::new(most))),
+            compression: Semaphore::new(COMPRESSIONS_MAX),
+            channels: RefCell::default(),
+            early: RefCell::default(),
+            scratch: RefCell::new(vec![0; SCRATCH_BYTES]),
+            cipher_scratch: RefCell::new(vec![0; SCRATCH_BYTES / 2]),
+            failures: RefCell::default(),
+            ticker: Notify::new(),
+            next_tick_ms: Cell::new(u64::MAX),
+            stop: Notify::new(),
+            draining: Cell::new(None),
+            drained: Cell::new(false),
+            batch: RefCell::default(),
+            flusher: RefCell::default(),
+            stalled: RefCell::default(),
+            lazy: RefCell::default(),
+            lazy_due_ms: Cell::new(0),
+            next_conn: Cell::new(1),
+            conns_due_ms: Cell::new(0),
+            started: Instant::now(),
+            shared,
+            rules,
+        })
+    }
+
+    pub fn stats(&self) -> &Stats {
+        &self.shared.stats
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64 + 1
+    }
+
+    pub fn next_conn_id(&self) -> u64 {
+        self.next_conn.replace(self.next_conn.get() + 1)
+    }
+
+    // Events ----------------------------------------------------------------------------------
+
+    /// Add an event; it reaches the inbox when every task that is ready now has run.
+    pub fn push(&self, make: impl FnOnce(&mut Batch) -> Event) {
+        let mut batch = self.batch.borrow_mut();
+        let event = make(&mut batch);
+        batch.events.push_back(event);
+        if batch.events.len() == 1
+            && let Some(waker) = self.flusher.borrow().as_ref()
+        {
+            waker.wake_by_ref();
+        }
+    }
+
+    pub fn handshake_failed(&self, listener: u64, peer: PeerInfo, reason: String) {
+        let Some(suppressed) = self.failures.borrow_mut().add() else { return };
+        let peer = Arc::new(peer);
+        self.push(|_| Event::HandshakeFailed { listener, peer, reason, suppressed });
+    }
+
+    pub fn flush_events(self: &Rc<Self>, waker: &Waker) {
+        let mut flusher = self.flusher.borrow_mut();
+        if flusher.is_none() {
+            *flusher = Some(waker.clone());
+        }
+        self.lend();
+        let mut batch = self.batch.borrow_mut();
+        if !batch.events.is_empty() {
+            let full = std::mem::take(&mut *batch);
+            *batch = self.shared.inbox.push_batch(full);
+        }
+    }
+
+    /// If a unary call is all there is to do, the answering thread may write the answer itself.
+    fn lend(self: &Rc<Self>) {
+        let call = match self.batch.borrow().events.front() {
+            Some(Event::Unary { call, .. }) => *call,
+            _ => return,
+        };
+        let loan_slot = &self.shared.loan_slot;
+        let alone = self.batch.borrow().events.len() == 1 && self.shared.inbox.is_owner_idle();
+        if !alone || self.draining.get().is_some() || loan_slot.is_unused() {
+            return;
+        }
+        if let Some(before) = loan_slot.borrower() {
+            let conn = self.conns.borrow().get(&before).cloned();
+            if let Some(conn) = conn {
+                conn.flush(self); // its loan is settled
+            }
+        }
+        let owner = self.calls.borrow_mut().owner(call);
+        if let Some(owner) = owner {
+            owner.conn.lend(self, owner.stream, call);
+        }
+    }
+
+    /// Counting what is about to be handed over.
+    pub fn inbox_full(&self) -> bool {
+        let (inbox, batch) = (&self.shared.inbox, self.batch.borrow());
+        inbox.events.load(Relaxed) + batch.events.len() >= self.rules.inbox_events_max
+            || inbox.bytes.load(Relaxed) + batch.bytes >= self.rules.inbox_bytes_max
+    }
+
+    /// The inbox is full: wake `waker` when the owner has taken some.
+    pub fn stall(&self, waker: &Waker) {
+        self.stalled.borrow_mut().push(waker.clone());
+        self.shared.inbox.stalled.store(true, SeqCst);
+        if !self.inbox_full() {
+            self.resume(); // it was emptied before it could see the mark
+        }
+    }
+
+    pub fn resume(&self) {
+        for waker in self.stalled.take() {
+            waker.wake();
+        }
+    }
+
+    // Partial messages ------------------------------------------------------------------------
+
+    /// Count `now - before` bytes of unfinished messages; false: there are too many everywhere.
+    pub fn partial(&self, before: usize, now: usize) -> bool {
+        let counter = &self.stats().partial_bytes;
+        if now >= before {
+            let total = counter.fetch_add((now - before) as u64, Relaxed) as usize + now - before;
+            total <= self.rules.partial_max || now == before
+        } else {
+            counter.fetch_sub((before - now) as u64, Relaxed);
+            true
+        }
+    }
+
+    // Time ------------------------------------------------------------------------------------
+
+    pub fn set_deadline(&self, call: u64, timeout_ns: u64) {
+        let now_ms = self.now_ms();
+        let timeout_ms = timeout_ns.div_ceil(1_000_000);
+        self.calls.borrow_mut().set_deadline(call, now_ms.saturating_add(timeout_ms), now_ms);
+        let next_ms = self.calls.borrow().next_timer_ms();
+        self.tick_by(next_ms.unwrap_or(u64::MAX));
+    }
+
+    /// Acknowledgements may wait for the answer that is being computed: at most one tick.
+    pub fn flush_later(&self, conn: Rc<dyn Connection>) {
+        let mut lazy = self.lazy.borrow_mut();
+        if lazy.is_empty() {
+            self.lazy_due_ms.set(self.now_ms() + TICK_MS);
+            self.tick_by(self.lazy_due_ms.get());
+        }
+        lazy.push(conn);
+    }
+
+    /// Wake the ticker if it would sleep longer.
+    fn tick_by(&self, at_ms: u64) {
+        if at_ms < self.next_tick_ms.get() {
+            self.next_tick_ms.set(at_ms);
+            self.ticker.notify_one();
+        }
+    }
+
+    /// When something is due on the clock; None while there is nothing to watch.
+    pub fn due_ms(&self) -> Option<u64> {
+        let draining = self.draining.get().is_some() && !self.drained.get();
+        let due = [
+            draining.then(|| self.now_ms() + TICK_MS),
+            (!self.lazy.borrow().is_empty()).then(|| self.lazy_due_ms.get()),
+            (!self.conns.borrow().is_empty()).then(|| self.conns_due_ms.get()),
+            self.calls.borrow().next_timer_ms(),
+        ];
+        due.into_iter().flatten().min()
+    }
+
+    /// How often connections look at the clock.
+    fn conn_tick_ms(&self) -> u64 {
+        let rules = &self.rules;
+        let intervals = [
+            rules.keepalive_interval.unwrap_or(Duration::MAX),
+            rules.keepalive_timeout,
+            rules.handshake_timeout,
+        ];
+        let shortest = intervals.into_iter().min().unwrap_or(Duration::MAX).as_millis() as u64;
+        (shortest / 4).clamp(TICK_MS, 250)
+    }
+
+    pub fn tick(self: &Rc<Self>) {
+        for conn in self.lazy.take() {
+            conn.flush(self);
+        }
+        let expired = self.calls.borrow_mut().expired(self.now_ms());
+        for call in expired {
+            let owner = self.calls.borrow_mut().owner(call);
+            match owner {
+                Some(owner) => owner.conn.deadline(self, owner.stream, call),
+                None => {
+                    let status = (DEADLINE_EXCEEDED, "context deadline exceeded");
+                    self.give_up_early(call, Some(status));
+                }
+            }
+        }
+        let (now, now_ms) = (Instant::now(), self.now_ms());
+        if now_ms >= self.conns_due_ms.get() {
+            self.conns_due_ms.set(now_ms + self.conn_tick_ms());
+            let conns: Vec<Rc<dyn Connection>> = self.conns.borrow().values().cloned().collect();
+            for conn in conns {
+                conn.tick(self, now);
+            }
+        }
+        self.check_drained(now);
+    }
+
+    // Calls -----------------------------------------------------------------------------------
+
+    pub fn release(&self, call: u64) {
+        self.calls.borrow_mut().release(call);
+        self.stats().calls.store(self.calls.borrow().open() as u64, Relaxed);
+    }
+
+    /// The call was given up by the other side: tell Python, unless it was answered already.
+    pub fn cancelled(&self, call: u64, code: u32) {
+        if call != 0 {
+            self.release(call);
+            self.push(|_| Event::Cancelled { call, code });
+        }
+    }
+
+    /// The rest of a directly written piece that the socket did not accept.
+    pub fn send_rest(self: &Rc<Self>, call: u64, rest: &[u8]) {
+        let owner = self.calls.borrow_mut().owner(call);
+        if let Some(owner) = owner {
+            owner.conn.send_rest(self, rest);
+        }
+    }
+
+    /// Outbound bytes of a call have left its queue.
+    pub fn sent(&self, call: u64, size: usize) {
+        if call != 0 && self.shared.flows.sub(call, size) {
+            self.push(|_| Event::Writable { call });
+        }
+    }
+
+    /// The runtime ends: drop all references, so that all sockets close.
+    pub fn shut(self: &Rc<Self>) {
+        let conns: Vec<Rc<dyn Connection>> = self.conns.take().into_values().collect();
+        for conn in conns {
+            conn.destroy(self);
+        }
+        self.channels.take();
+        self.early.take();
+        self.lazy.take();
+    }
+
+    // Leaving ---------------------------------------------------------------------------------
+
+    pub fn drain(self: &Rc<Self>, timeout: Duration) {
+        let until = Instant::now().checked_add(timeout);
+        let far = Instant::now() + Duration::from_secs(1 << 30);
+        self.draining.set(Some(until.unwrap_or(far)));
+        for stop in self.listeners.borrow().values() {
+            stop.notify_one();
+        }
+        let conns: Vec<Rc<dyn Connection>> = self.conns.borrow().values().cloned().collect();
+        for conn in conns {
+            conn.drain(self);
+        }
+        self.ticker.notify_one();
+    }
+
+    /// Close idle connections, the longest silent first, to admit a waiting one.
+    pub fn evict_idle(self: &Rc<Self>) {
+        let now = Instant::now();
+        let due = |conn: &Rc<dyn Connection>| Some((conn.evictable_at()?, Rc::clone(conn)));
+        let mut idle: Vec<_> = self.conns.borrow().values().filter_map(due).collect();
+        idle.retain(|(until, _)| *until <= now);
+        idle.sort_by_key(|(until, _)| *until);
+        for (_, conn) in idle.into_iter().take(EVICTED_MAX) {
+            conn.evict(self);
+        }
+    }
+
+    fn check_drained(&self, now: Instant) {
+        let Some(until) = self.draining.get() else { return };
+        let open = self.calls.borrow().open();
+        if (open == 0 || now >= until) && !self.drained.replace(true) {
+            self.push(|_| Event::Drained(open as u64));
+        }
+    }
+}
+
+// Calls without a connection --------------------------------------------------------------------
+
+impl Core {
+    pub fn early_calls(
+        &self,
+        call: u64,
+        channel: Rc<dyn Dialer>,
+        commands: Vec<(Command, Vec<u8>)>,
+    ) {
+        let early = Early { channel, commands };
+        self.early.borrow_mut().insert(call, early);
+    }
+
+    /// The commands for a call from before it had a connection; None if the call was given up.
+    pub fn take_early(&self, call: u64) -> Option<Vec<(Command, Vec<u8>)>> {
+        self.early.borrow_mut().remove(&call).map(|early| early.commands)
+    }
+
+    /// A command for a call that has no connection yet; false: there is no such call.
+    pub fn early_command(self: &Rc<Self>, call: u64, command: Command, arena: &[u8]) -> bool {
+        if matches!(command, Command::Cancel { .. } | Command::Abort { .. }) {
+            return self.give_up_early(call, None);
+        }
+        if matches!(command, Command::Overfull { .. }) {
+            let status = (crate::wire::grpc::code::RESOURCE_EXHAUSTED, OVERFULL);
+            return self.give_up_early(call, Some(status));
+        }
+        let mut early = self.early.borrow_mut();
+        let Some(entry) = early.get_mut(&call) else { return false };
+        let kept = match command {
+            Command::Send { at, len, .. } => {
+                (Command::Send { call, at: 0, len }, arena[at..at + len].to_vec())
+            }
+            other => (other, Vec::new()),
+        };
+        entry.commands.push(kept);
+        true
+    }
+
+    /// The call ends before it had a connection: silently, or with this status.
+    pub fn give_up_early(self: &Rc<Self>, call: u64, status: Option<(u32, &str)>) -> bool {
+        let Some(Early { channel, .. }) = self.early.borrow_mut().remove(&call) else {
+            return false;
+        };
+        channel.give_up(self, call, status);
+        true
+    }
+}

@@ -1,0 +1,87 @@
+//! Streamed answers whose pieces the sender writes to the socket itself.
+//!
+//! Members of a cluster send each other small messages, few at a time, and to wake the runtime
+//! thread for each costs more than the write. For a stream that asks for it, the runtime thread
+//! therefore leaves a second handle of the socket here whenever it has nothing to write. When the
+//! socket does not take a piece whole, the sender takes the handle away and hands over the rest.
+//! Later pieces go the usual way, until the runtime thread has sent everything.
+//!
+//! The lock is held while a piece is written or handed over, so that no piece overtakes another.
+
+use std::collections::HashMap;
+use std::io::Write;
+use std::net::TcpStream;
+use std::sync::{Mutex, MutexGuard};
+
+use crate::runtime::inbox::lock;
+
+type Handles = HashMap<u64, TcpStream>;
+
+/// Handles by call.
+#[derive(Default)]
+pub struct Direct {
+    handles: Mutex<Handles>,
+}
+
+/// How a piece left.
+pub enum Written {
+    Whole,
+    /// These bytes, framed already, are for the runtime thread.
+    Rest(Vec<u8>),
+    /// There is no handle: hand the piece over.
+    Refused,
+}
+
+impl Direct {
+    /// `is_idle` says, under the lock, that nothing is on its way to the runtime thread.
+    pub fn lend(&self, call: u64, socket: TcpStream, is_idle: impl FnOnce() -> bool) {
+        let mut handles = lock(&self.handles);
+        if is_idle() {
+            handles.insert(call, socket);
+        }
+    }
+
+    pub fn is_lent(&self, call: u64) -> bool {
+        lock(&self.handles).contains_key(&call)
+    }
+
+    pub fn take_back(&self, call: u64) {
+        lock(&self.handles).remove(&call);
+    }
+
+    /// For one piece; keep it until the piece is handed over, if it has to be.
+    pub fn sending(&self) -> Sending<'_> {
+        Sending { handles: lock(&self.handles) }
+    }
+}
+
+pub struct Sending<'a> {
+    handles: MutexGuard<'a, Handles>,
+}
+
+impl Sending<'_> {
+    /// Write a chunk (RFC 9112 §7.1); `data` is not empty.
+    pub fn write(&mut self, call: u64, data: &[u8]) -> Written {
+        let Some(socket) = self.handles.get_mut(&call) else { return Written::Refused };
+        let mut bytes = Vec::with_capacity(data.len() + 12);
+        chunk(&mut bytes, data);
+        match socket.write(&bytes) {
+            Ok(sent) if sent == bytes.len() => Written::Whole,
+            Ok(sent) => {
+                self.handles.remove(&call);
+                Written::Rest(bytes.split_off(sent))
+            }
+            Err(_) => {
+                self.handles.remove(&call);
+                Written::Refused // full or broken: the connection finds out itself
+            }
+        }
+    }
+}
+
+/// Append `data` as a chunk of an HTTP/1.1 body.
+pub fn chunk(out: &mut Vec<u8>, data: &[u8]) {
+    let _ = write!(out, "{:x}\r\n", data.len()); // writing to a Vec never fails
+    out.extend_from_slice(data);
+    out.extend_from_slice(b"\r\n");
+}

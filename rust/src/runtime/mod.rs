@@ -1,0 +1,21 @@
+//! The thread that owns all sockets, and its queues to and from Python.
+//!
+//! Read `core` and `dispatch` first, then `conn` (one socket and its `Protocol`) and `io`. Events
+//! reach Python through `inbox`, and commands come back through `outbound`. `loan` and `direct` let
+//! a Python thread write to a socket itself.
+
+pub mod calls;
+pub mod conn;
+pub mod core;
+pub mod direct;
+pub mod dispatch;
+pub mod handshakes;
+pub mod inbox;
+pub mod io;
+pub mod loan;
+pub mod outbound;
+pub mod peer;
+pub mod rate;
+pub mod settings;
+pub mod stats;
+pub mod url;

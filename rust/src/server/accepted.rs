@@ -1,0 +1,70 @@
+//! An accepted connection, until its first bytes show whether it speaks HTTP/1.1 or HTTP/2.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::runtime::conn::{Conn, Ctx, IDLE_GRACE, ListenerRules, Next, Protocol, Times};
+use crate::runtime::core::Core;
+use crate::runtime::io::Io;
+use crate::runtime::peer::PeerInfo;
+use crate::runtime::settings::Rules;
+use crate::server::http1;
+use crate::server::http2;
+use crate::wire::h2;
+
+pub struct Accepted {
+    pub listener: Rc<ListenerRules>,
+    pub address: String,
+}
+
+impl Protocol for Accepted {
+    /// HTTP/2 begins with a preface that no HTTP/1 request can begin with.
+    fn successor(
+        &mut self,
+        core: &Rc<Core>,
+        me: &Conn,
+        io: &mut Io,
+        seen: &[u8],
+    ) -> Option<Box<dyn Protocol>> {
+        let compared = seen.len().min(h2::PREFACE.len());
+        let is_h2 = seen[..compared] == h2::PREFACE[..compared];
+        if is_h2 && compared < h2::PREFACE.len() {
+            return None;
+        }
+        let peer = Arc::new(peer_info(io, std::mem::take(&mut self.address)));
+        let listener = Rc::clone(&self.listener);
+        if is_h2 {
+            let mut ctx = Ctx { core, me, out: &mut io.output };
+            return Some(Box::new(http2::Server::new(&mut ctx, listener, peer)));
+        }
+        Some(Box::new(http1::Server::new(listener, peer)))
+    }
+
+    fn is_late(&self, rules: &Rules, times: &Times) -> bool {
+        times.age >= rules.handshake_timeout
+    }
+
+    fn idle_grace(&self) -> Option<Duration> {
+        Some(IDLE_GRACE)
+    }
+
+    fn drain(&mut self, _: &mut Ctx<'_>) -> Next {
+        Next::Close
+    }
+
+    fn handshake_failed(&mut self, core: &Core, io: &Io, reason: String) {
+        let peer = peer_info(io, std::mem::take(&mut self.address));
+        core.handshake_failed(self.listener.id, peer, reason);
+    }
+}
+
+fn peer_info(io: &Io, address: String) -> PeerInfo {
+    let mut info = PeerInfo::new(address);
+    if let Some(rustls::Connection::Server(tls)) = io.tls.as_deref() {
+        info.tls = true;
+        info.server_name = tls.server_name().map(str::to_owned);
+        info.certificate = tls.peer_certificates().and_then(|c| c.first()).map(|c| c.to_vec());
+    }
+    info
+}

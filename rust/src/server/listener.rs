@@ -1,0 +1,289 @@
+//! Listening sockets: addresses, binding, accepting.
+
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::mpsc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use pyo3::prelude::*;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::{Notify, Semaphore};
+
+use crate::python::errors;
+use crate::runtime::conn::{Conn, ListenerRules, Permit};
+use crate::runtime::core::{Core, Shared};
+use crate::runtime::inbox::lock;
+use crate::runtime::io::{Io, Socket};
+use crate::runtime::peer::PeerInfo;
+use crate::runtime::stats::count;
+use crate::runtime::url::{Address, Url};
+use crate::server::accepted::Accepted;
+use crate::tls::config::Acceptor;
+
+enum Bound {
+    Tcp(std::net::TcpListener),
+    Unix(std::os::unix::net::UnixListener),
+}
+
+const BACKLOG: i32 = 4096;
+const KEEPALIVE: Duration = Duration::from_secs(30);
+/// Interval of the search for idle connections while a new one waits.
+const EVICTION: Duration = Duration::from_secs(1);
+const OUT_OF_DESCRIPTORS: Duration = Duration::from_millis(50);
+
+fn bind(address: &Address, unix_mode: u32, reuse_port: bool) -> io::Result<(Bound, String)> {
+    match address {
+        Address::Tcp { host, port } => {
+            let host = if host.is_empty() { "::" } else { host };
+            let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
+            for resolved in std::net::ToSocketAddrs::to_socket_addrs(&(host, *port))? {
+                match bind_tcp(resolved, reuse_port) {
+                    Ok(listener) => {
+                        let address = listener.local_addr()?.to_string();
+                        return Ok((Bound::Tcp(listener), address));
+                    }
+                    Err(error) => last = error,
+                }
+            }
+            Err(last)
+        }
+        Address::Unix(path) => {
+            use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+            // A socket that a dead process left behind is in the way; a live one is not ours.
+            let stale = std::fs::symlink_metadata(path).is_ok_and(|m| m.file_type().is_socket())
+                && std::os::unix::net::UnixStream::connect(path).is_err();
+            if stale {
+                std::fs::remove_file(path)?;
+            }
+            let listener = std::os::unix::net::UnixListener::bind(path)?;
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(unix_mode))?;
+            listener.set_nonblocking(true)?;
+            Ok((Bound::Unix(listener), path.clone()))
+        }
+    }
+}
+
+fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<std::net::TcpListener> {
+    use socket2::{Domain, Protocol, Socket, Type};
+    let domain = Domain::for_address(address);
+    let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_reuse_address(true)?; // as Go, whatever --socket-reuse-address says
+    socket.set_reuse_port(reuse_port)?;
+    if address.is_ipv6() && address.ip().is_unspecified() {
+        // Like in Go, the unspecified address takes IPv4 too, where the system allows it.
+        let _ = socket.set_only_v6(false);
+    }
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    socket.set_nonblocking(true)?;
+    Ok(socket.into())
+}
+
+/// A bound address that accepts connections until closed.
+#[pyclass(frozen, module = "corum._transport")]
+pub struct Listener {
+    id: u64,
+    address: String,
+    unix_path: Option<String>,
+    shared: Arc<Shared>,
+    closed: Mutex<bool>,
+}
+
+#[pymethods]
+impl Listener {
+    #[getter]
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    #[getter]
+    fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Stop accepting and free the address.
+    fn close(&self, py: Python<'_>) {
+        if self.shared.process.is_forked_child()
+            || std::mem::replace(&mut *lock(&self.closed), true)
+        {
+            return;
+        }
+        if self.shared.closed.load(SeqCst) {
+            return self.remove_path(); // the runtime has closed its sockets
+        }
+        let (done, wait) = mpsc::channel();
+        let id = self.id;
+        self.shared.run(move |core| {
+            if let Some(stop) = core.listeners.borrow_mut().remove(&id) {
+                stop.notify_one();
+            }
+            // The accepting task drops its socket before this one runs.
+            tokio::task::spawn_local(async move {
+                tokio::task::yield_now().await;
+                let _ = done.send(());
+            });
+        });
+        py.detach(move || {
+            let _ = wait.recv_timeout(Duration::from_secs(5));
+        });
+        self.remove_path();
+    }
+
+    fn __repr__(&self) -> String {
+        format!("Listener({:?})", self.address)
+    }
+}
+
+impl Listener {
+    fn remove_path(&self) {
+        if let Some(path) = &self.unix_path {
+            let _ = std::fs::remove_file(path); // somebody else may have cleaned up
+        }
+    }
+}
+
+pub struct Rules {
+    pub grpc: bool,
+    pub http: bool,
+    pub streaming: Vec<String>,
+    pub unix_mode: u32,
+    pub reuse_port: bool,
+    /// Its connections are among those that `connections_max` bounds.
+    pub limited: bool,
+    pub acceptor: Option<Acceptor>,
+    /// With `acceptor`: also serve clients that do not begin with TLS.
+    pub allows_plaintext: bool,
+}
+
+pub fn listen(shared: &Arc<Shared>, url: &Url, rules: Rules) -> PyResult<Listener> {
+    static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+    let id = NEXT_ID.fetch_add(1, Relaxed);
+    let bound = bind(&url.address, rules.unix_mode, rules.reuse_port);
+    let (bound, address) = bound.map_err(|error| errors::io(&error, "listen"))?;
+    let Rules { grpc, http, streaming, acceptor, allows_plaintext, limited, .. } = rules;
+    shared.run(move |core| {
+        let rules = Rc::new(ListenerRules { id, grpc, http, streaming, allows_plaintext });
+        let stop = Rc::new(Notify::new());
+        core.listeners.borrow_mut().insert(id, Rc::clone(&stop));
+        let permits = core.permits.as_ref().filter(|_| limited).map(Arc::clone);
+        let accepting = accept(Rc::clone(core), bound, rules, acceptor, permits);
+        tokio::task::spawn_local(async move {
+            let mut accepting = std::pin::pin!(accepting);
+            let mut stopped = std::pin::pin!(stop.notified());
+            std::future::poll_fn(|cx| {
+                if stopped.as_mut().poll(cx).is_ready() || accepting.as_mut().poll(cx).is_ready() {
+                    return std::task::Poll::Ready(());
+                }
+                std::task::Poll::Pending
+            })
+            .await;
+        });
+    });
+    let unix_path = match &url.address {
+        Address::Unix(path) => Some(path.clone()),
+        Address::Tcp { .. } => None,
+    };
+    Ok(Listener { id, address, unix_path, shared: Arc::clone(shared), closed: Mutex::new(false) })
+}
+
+enum Accepting {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+async fn accept(
+    core: Rc<Core>,
+    bound: Bound,
+    rules: Rc<ListenerRules>,
+    acceptor: Option<Acceptor>,
+    permits: Option<Arc<Semaphore>>,
+) {
+    let listening = match bound {
+        Bound::Tcp(listener) => TcpListener::from_std(listener).map(Accepting::Tcp),
+        Bound::Unix(listener) => UnixListener::from_std(listener).map(Accepting::Unix),
+    };
+    let Ok(listening) = listening else {
+        return count(&core.stats().accept_errors, 1);
+    };
+    loop {
+        match next_socket(&listening).await {
+            Ok((socket, address)) => {
+                let tls = acceptor.as_ref().map(Acceptor::accept).transpose();
+                let permit = match &permits {
+                    Some(permits) => permit(&core, permits).await,
+                    None => None,
+                };
+                start(&core, socket, address, &rules, tls, permit);
+            }
+            Err(error) => {
+                count(&core.stats().accept_errors, 1);
+                if error.kind() != io::ErrorKind::ConnectionAborted {
+                    // Out of descriptors: let some go first.
+                    tokio::time::sleep(OUT_OF_DESCRIPTORS).await;
+                }
+            }
+        }
+    }
+}
+
+/// Waits until there is a permit for the accepted connection. Others wait in the system's backlog.
+/// Connections that nobody uses give theirs up.
+/// A listener waits for a permit only with a connection in hand, so an idle listener holds none.
+async fn permit(core: &Rc<Core>, permits: &Arc<Semaphore>) -> Option<Permit> {
+    if let Ok(permit) = Arc::clone(permits).try_acquire_owned() {
+        return Some(permit);
+    }
+    count(&core.stats().accept_waits, 1);
+    loop {
+        core.evict_idle();
+        let waiting = Arc::clone(permits).acquire_owned();
+        if let Ok(permit) = tokio::time::timeout(EVICTION, waiting).await {
+            return permit.ok(); // it is never closed
+        }
+    }
+}
+
+/// Detects clients that vanished without closing their connection, as etcd's listeners do.
+fn keepalive() -> TcpKeepalive {
+    TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE)
+}
+
+async fn next_socket(listening: &Accepting) -> io::Result<(Socket, String)> {
+    match listening {
+        Accepting::Tcp(listener) => {
+            let (stream, address) = listener.accept().await?;
+            // Without it each small answer may wait for an acknowledgement.
+            stream.set_nodelay(true)?;
+            SockRef::from(&stream).set_tcp_keepalive(&keepalive())?;
+            Ok((Socket::Tcp(stream), address.to_string()))
+        }
+        Accepting::Unix(listener) => {
+            let (stream, _) = listener.accept().await?;
+            Ok((Socket::Unix(stream), "@".to_owned()))
+        }
+    }
+}
+
+fn start(
+    core: &Rc<Core>,
+    socket: Socket,
+    address: String,
+    rules: &Rc<ListenerRules>,
+    tls: io::Result<Option<Box<rustls::Connection>>>,
+    permit: Option<Permit>,
+) {
+    count(&core.stats().accepted, 1);
+    let tls = match tls {
+        Ok(tls) => tls,
+        Err(error) => {
+            count(&core.stats().tls_errors, 1);
+            return core.handshake_failed(rules.id, PeerInfo::new(address), error.to_string());
+        }
+    };
+    let protocol = Box::new(Accepted { listener: Rc::clone(rules), address });
+    Conn::spawn(core, Io::new(socket, tls, rules.allows_plaintext), protocol, permit);
+}
