@@ -3,6 +3,7 @@ SHELL := /bin/bash
 PYTHON ?= python3
 BIN := .venv/bin
 .DEFAULT_GOAL := help
+export MATURIN_NO_MISSING_BUILD_BACKEND_WARNING := 1
 
 RUST_SOURCES := rust/Cargo.toml $(wildcard rust/Cargo.lock) $(shell find rust/src -name "*.rs")
 
@@ -48,6 +49,8 @@ native: .venv/.native ## compile the busiest modules, which takes a few minutes
 	@$(BIN)/python tools/compile_modules.py
 
 run: build ## start a member on 127.0.0.1:2379 / 2380, data in default.etcd
+	-@$(MAKE) -s .venv/.native
+	@$(BIN)/python tools/compile_modules.py --optional
 	@exec $(BIN)/corum run
 
 lint: dev ## format, lint, types, import rules, clippy
@@ -70,6 +73,10 @@ test: lint native ## lint, Rust's tests, all Python tests
 	cargo test --manifest-path rust/Cargo.toml -q
 	$(BIN)/python -m pytest -m "not interpreted"
 	CORUM_INTERPRETED=1 $(BIN)/python -m pytest -m "interpreted or ($(QUICK))"
+
+test-versions: dev native ## the quick tests on the newest Python, and with the lowest dependencies
+	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --release -q --out .build/wheel
+	tools/test_versions.sh .build/wheel/*.whl "$(QUICK)"
 
 .build/.go: benchmarks/go/go.mod $(wildcard benchmarks/go/*/*.go)
 	@mkdir -p .build/bin
@@ -124,4 +131,4 @@ newest: .venv/.dev ## the newest version of every dependency; run the tests, the
 clean: ## forget what was built
 	rm -rf .venv rust/target dist src/corum/_compiled
 
-.PHONY: help build dev native run check lint test newest bench bench-client bench-pauses bench-sizes sim soak compat profile wheel dist clean
+.PHONY: help build dev native run check lint test test-versions newest bench bench-client bench-pauses bench-sizes sim soak compat profile wheel dist clean

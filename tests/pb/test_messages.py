@@ -100,7 +100,7 @@ def test_stub_and_module_declare_the_same(module: str) -> None:
     tree = ast.parse((ROOT / f"src/corum/pb/{module}.pyi").read_text())
     descriptor = _build.load(f"{module}.proto")
     classes = {node.name: node for node in tree.body if isinstance(node, ast.ClassDef)}
-    assert set(classes) == set(descriptor.message_types_by_name)
+    assert set(classes) == set(descriptor.message_types_by_name.keys())
     for name, node in classes.items():
         declared = {
             item.name if isinstance(item, ast.FunctionDef) else item.target.id

@@ -38,7 +38,7 @@ def found(path: str) -> Any:
     thing: Any = importlib.import_module(module)
     for name in path.removeprefix(module + ".").split("."):
         if inspect.isclass(thing):
-            if any(name in vars(one).get("__annotations__", ()) for one in thing.__mro__):
+            if any(name in inspect.get_annotations(one) for one in thing.__mro__):
                 return None  # a field
             thing = inspect.getattr_static(thing, name)
             thing = getattr(thing, "__func__", thing)
