@@ -23,7 +23,7 @@ def test_a_key_is_heard_once(listeners: Listeners) -> None:
     """And only that key, and nothing that happened before."""
     heard: list[Change] = []
     listeners.listen(b"k", 5, heard.append)
-    listeners.tell([change(5, b"k"), change(6, b"kk"), change(6, b"k"), change(7, b"k")])
+    listeners.notify([change(5, b"k"), change(6, b"kk"), change(6, b"k"), change(7, b"k")])
     assert heard == [change(6, b"k")]
     assert not listeners.waiting
 
@@ -36,7 +36,7 @@ def test_a_folder_is_heard_at_any_depth(listeners: Listeners, key: bytes, reache
     """By whatever begins with it."""
     heard: list[Change] = []
     listeners.listen(b"a/", 0, heard.append, whole=False)
-    listeners.tell([change(1, key)])
+    listeners.notify([change(1, key)])
     assert bool(heard) == reached == (not listeners.waiting)
 
 
@@ -49,7 +49,7 @@ def test_who_listens_again_misses_nothing(listeners: Listeners) -> None:
         listeners.listen(b"k", change[0], again)
 
     listeners.listen(b"k", 0, again)
-    listeners.tell([change(number, b"k") for number in (1, 2, 2, 3)])
+    listeners.notify([change(number, b"k") for number in (1, 2, 2, 3)])
     assert heard == [1, 2, 3]  # a revision changes a key once
     assert listeners.waiting
 
@@ -60,7 +60,7 @@ def test_a_dropped_ear_hears_nothing(listeners: Listeners) -> None:
     gone = listeners.listen(b"k", 0, lambda change: heard.append("gone"))
     listeners.listen(b"k", 0, lambda change: heard.append("here"))
     listeners.drop(gone)
-    listeners.tell([change(1, b"k")])
+    listeners.notify([change(1, b"k")])
     assert heard == ["here"]
 
 

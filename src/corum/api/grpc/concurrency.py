@@ -24,7 +24,7 @@ from corum.pb.wire import bytes_field
 from corum.server.auth.authenticator import EarlyToken
 from corum.server.callers import HAS_LEADER, Meta
 from corum.server.node import Node
-from corum.server.reads.key_waiters import Change, Ear
+from corum.server.reads.key_waiters import Change, KeyWaiter
 from corum.server.writes import operations as op
 
 SESSION_TTL_S: Final = 60
@@ -55,7 +55,7 @@ class Errand:
         self.meta = meta
         self.streams = streams
         self._gone = self._told = self._full = False
-        self._ear: Ear | None = None
+        self._ear: KeyWaiter | None = None
         self._unsent: deque[bytes] = deque()
 
     def start(self, recipe: Recipe) -> None:

@@ -47,7 +47,7 @@ class WatchService(Service):
             self._unchecked = self.node.watch.streams if self.node.auth.authorizer.enabled else []
         if self._unchecked:
             calls, self._unchecked = self._unchecked[:CHECKED_MAX], self._unchecked[CHECKED_MAX:]
-            self.node.applier.tell_watchers()
+            self.node.applier.notify_watchers()
             for call in calls:
                 self._check_rights(call)
 
@@ -73,7 +73,7 @@ class WatchService(Service):
         request = decoded(rpc.WatchRequest, message)
         kind = request.WhichOneof("request_union")
         hub = self.node.watch
-        self.node.applier.tell_watchers()
+        self.node.applier.notify_watchers()
         if kind == "create_request":
             output = self._create(call, request.create_request, meta)
         elif kind == "cancel_request":

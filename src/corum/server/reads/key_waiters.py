@@ -34,66 +34,68 @@ class LongCall(Protocol):
         ...
 
 
-class Ear:
+class KeyWaiter:
     """Waits for the first change after revision `after`."""
 
-    __slots__ = ("after", "heard", "key", "whole")
+    __slots__ = ("after", "key", "on_change", "whole")
 
     def __init__(
-        self, key: bytes, after: int, heard: Callable[[Change], None], *, whole: bool
+        self, key: bytes, after: int, on_change: Callable[[Change], None], *, whole: bool
     ) -> None:
         self.key = key
         self.after = after
-        self.heard = heard
+        self.on_change = on_change
         self.whole = whole
 
 
 class Listeners:
-    """Ears by the key, or by the folder (a prefix that ends with a slash), they listen to."""
+    """Waiters by the key, or by the folder (a prefix that ends with a slash), they listen to."""
 
     def __init__(self) -> None:
-        self._keys: dict[bytes, list[Ear]] = {}
-        self._folders: dict[bytes, list[Ear]] = {}
+        self._keys: dict[bytes, list[KeyWaiter]] = {}
+        self._folders: dict[bytes, list[KeyWaiter]] = {}
         self.waiting = False
         """Whether there is any listener."""
 
     def listen(
-        self, key: bytes, after: int, heard: Callable[[Change], None], *, whole: bool = True
-    ) -> Ear:
+        self, key: bytes, after: int, on_change: Callable[[Change], None], *, whole: bool = True
+    ) -> KeyWaiter:
         """Listen for the next change of a key, or of any key in a folder if `whole` is False."""
-        ear = Ear(key, after, heard, whole=whole)
-        (self._keys if whole else self._folders).setdefault(key, []).append(ear)
+        waiter = KeyWaiter(key, after, on_change, whole=whole)
+        (self._keys if whole else self._folders).setdefault(key, []).append(waiter)
         self.waiting = True
-        return ear
+        return waiter
 
-    def drop(self, ear: Ear) -> None:
+    def drop(self, waiter: KeyWaiter) -> None:
         """Remove a listener."""
-        ears = self._keys if ear.whole else self._folders
-        found = ears[ear.key]
-        found.remove(ear)
+        waiters = self._keys if waiter.whole else self._folders
+        found = waiters[waiter.key]
+        found.remove(waiter)
         if not found:
-            del ears[ear.key]
+            del waiters[waiter.key]
         self.waiting = bool(self._keys or self._folders)
 
-    def tell(self, changes: Iterable[Change]) -> None:
+    def notify(self, changes: Iterable[Change]) -> None:
         """Changes were applied."""
         for change in changes:
-            for ear in self._of(change[1]):
-                if change[0] > ear.after:
-                    self.drop(ear)
-                    ear.heard(change)
+            for waiter in self._of(change[1]):
+                if change[0] > waiter.after:
+                    self.drop(waiter)
+                    waiter.on_change(change)
 
     def restored(self, reads: ReadView) -> None:
         """Report the changes that came with a snapshot, which are in no batch."""
-        for ear in [
-            ear for ears in (*self._keys.values(), *self._folders.values()) for ear in ears
+        for waiter in [
+            waiter
+            for waiters in (*self._keys.values(), *self._folders.values())
+            for waiter in waiters
         ]:
-            change = _missed(ear, reads)
+            change = _missed(waiter, reads)
             if change is not None:
-                self.drop(ear)
-                ear.heard(change)
+                self.drop(waiter)
+                waiter.on_change(change)
 
-    def _of(self, key: bytes) -> list[Ear]:
+    def _of(self, key: bytes) -> list[KeyWaiter]:
         found = list(self._keys.get(key, ()))
         if self._folders:
             at = key.find(b"/")
@@ -103,16 +105,20 @@ class Listeners:
         return found
 
 
-def _missed(ear: Ear, reads: ReadView) -> Change | None:
+def _missed(waiter: KeyWaiter, reads: ReadView) -> Change | None:
     """Derive a change from the present state, since the history may be compacted.
 
     Listeners wait for a key that existed, or for the first key of an empty folder.
     """
-    if not ear.whole:
+    if not waiter.whole:
         oldest = RangeOptions(limit=1, sort_order=ASCEND, sort_target=BY_CREATE)
-        kvs = reads.range(ear.key, prefix_end(ear.key), oldest).kvs
+        kvs = reads.range(waiter.key, prefix_end(waiter.key), oldest).kvs
         return (reads.revision, key_of(kvs[0]), kvs[0]) if kvs else None
-    now = reads.describe(ear.key)
-    if not 0 < now.create_revision <= ear.after:
-        return reads.revision, ear.key, None
-    return (now.mod_revision, ear.key, reads.get(ear.key)) if now.mod_revision > ear.after else None
+    now = reads.describe(waiter.key)
+    if not 0 < now.create_revision <= waiter.after:
+        return reads.revision, waiter.key, None
+    return (
+        (now.mod_revision, waiter.key, reads.get(waiter.key))
+        if now.mod_revision > waiter.after
+        else None
+    )

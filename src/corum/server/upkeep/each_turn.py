@@ -42,7 +42,7 @@ class Upkeep:
         if self.commits.due(now_ns):
             self.commits.run(*self.state.backend_position, now_ns)
         if self.applier.watchers_due:
-            self.applier.tell_watchers()
+            self.applier.notify_watchers()
         if self.watch.has_work:
             self.out.messages += self.watch.sync_slice()
         if self.store.compaction is not None:
@@ -56,8 +56,8 @@ class Upkeep:
         """When `step` has something to do again, if nothing else happens; at most `latest_ns`."""
         if self.watch.has_work:
             return now_ns
-        if self.applier.has_untold:
-            latest_ns = min(latest_ns, self.applier.tell_at_ns)
+        if self.applier.has_unsent_changes:
+            latest_ns = min(latest_ns, self.applier.notify_at_ns)
         if self.defragmentation.active:
             latest_ns = min(latest_ns, now_ns + DEFRAGMENT_POLL_NS)
         if self.store.compaction is not None:

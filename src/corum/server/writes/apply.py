@@ -36,7 +36,7 @@ from corum.pb.varints import varint
 from corum.pb.wire import BYTES, bytes_field, tag
 from corum.server.headers import Headers, revision_only
 from corum.server.outbox import Outbox
-from corum.server.reads.key_waiters import Ear, Listeners
+from corum.server.reads.key_waiters import KeyWaiter, Listeners
 from corum.server.state import TurnClock
 from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.space import Alarms, alarm_bytes
@@ -49,7 +49,7 @@ MANY_MESSAGES: Final = 200
 READER_NS: Final = 10_000
 """Time that a watching client needs for one message (measured with Go's client on a busy
 machine)."""
-TELL_PAUSE_MAX_NS: Final = 20 * NS_PER_MS
+NOTIFY_PAUSE_MAX_NS: Final = 20 * NS_PER_MS
 
 Result = object
 """Response bytes or an EtcdError."""
@@ -97,11 +97,11 @@ class Applier:
         self._watched = False
         self._changes: list[Change] = []
         """Applied changes that watchers have not received yet."""
-        self._heard = 0
+        self._reported = 0
         """The number of them that the listeners have received."""
-        self._unheard: list[Change] = []
+        self._unreported: list[Change] = []
         """Changes that watchers got in the middle of a batch, and listeners get at its end."""
-        self.tell_at_ns = 0
+        self.notify_at_ns = 0
         """The earliest time of the next notification."""
         self.granted_total = 0
         self.revoked_total = 0
@@ -208,34 +208,34 @@ class Applier:
         self._watched = self.listeners.waiting or not self.watch.idle
 
     def listen(
-        self, key: bytes, after: int, heard: Callable[[Change], None], *, whole: bool = True
-    ) -> Ear:
+        self, key: bytes, after: int, on_change: Callable[[Change], None], *, whole: bool = True
+    ) -> KeyWaiter:
         """Like `Listeners.listen`, including the changes of the current batch."""
         self._watched = True
-        return self.listeners.listen(key, after, heard, whole=whole)
+        return self.listeners.listen(key, after, on_change, whole=whole)
 
     def end_batch(self) -> None:
         """Report the changes of the batch to watchers and listeners."""
-        if not self._changes and not self._unheard:
+        if not self._changes and not self._unreported:
             return
-        fresh, self._unheard = self._unheard + self._changes[self._heard :], []
-        self._heard = len(self._changes)
+        fresh, self._unreported = self._unreported + self._changes[self._reported :], []
+        self._reported = len(self._changes)
         if self.watchers_due:
-            self.tell_watchers()
+            self.notify_watchers()
         if self.listeners.waiting:
-            self.listeners.tell(fresh)
+            self.listeners.notify(fresh)
 
     @property
-    def has_untold(self) -> bool:
-        """Whether changes wait for the notification at `tell_at_ns`."""
+    def has_unsent_changes(self) -> bool:
+        """Whether changes wait for the notification at `notify_at_ns`."""
         return bool(self._changes)
 
     @property
     def watchers_due(self) -> bool:
         """Whether watchers must be notified now."""
-        return bool(self._changes) and self._clock.now_ns >= self.tell_at_ns
+        return bool(self._changes) and self._clock.now_ns >= self.notify_at_ns
 
-    def tell_watchers(self) -> None:
+    def notify_watchers(self) -> None:
         """One round for all changes: it costs little more than one for the first of them.
 
         After a round of many messages there is a pause of about the time that their readers need:
@@ -243,18 +243,20 @@ class Applier:
         this before adding or removing a watcher.
         """
         if self._changes:
-            self._unheard += self._changes[self._heard :]
-            changes, self._changes, self._heard = self._changes, [], 0
-            told = self.watch.notify(self.store.revision, changes)
-            self._out.messages += told
-            if len(told) >= MANY_MESSAGES:
-                self.tell_at_ns = self._clock.now_ns + min(len(told) * READER_NS, TELL_PAUSE_MAX_NS)
+            self._unreported += self._changes[self._reported :]
+            changes, self._changes, self._reported = self._changes, [], 0
+            responses = self.watch.notify(self.store.revision, changes)
+            self._out.messages += responses
+            if len(responses) >= MANY_MESSAGES:
+                self.notify_at_ns = self._clock.now_ns + min(
+                    len(responses) * READER_NS, NOTIFY_PAUSE_MAX_NS
+                )
 
     def compaction(self, request: Any) -> Result:
         """Reads below the revision are refused from now on; rows go in slices."""
         if self.alarms.corrupt:
             return errors.CORRUPT()
-        self.tell_watchers()
+        self.notify_watchers()
         self._hashes.take(request.revision)
         try:
             self.store.compact(request.revision, retains=self.watch.needs_history(request.revision))

@@ -18,7 +18,7 @@ from corum.server.writes.proposals import Proposals
 class KeyWrites:
     """`message` is a valid request of the client, which becomes the log entry as it is.
 
-    All methods raise what `Admission`, the gate and `Proposals.add` raise.
+    All methods raise what `Admission`, the authorizer and `Proposals.add` raise.
     """
 
     def __init__(
@@ -49,14 +49,14 @@ class KeyWrites:
         self._admission.check_growth(meta, PUT_COST + len(key) + len(value))
         authorizer, user = self._auth.authorizer, b""
         if authorizer.enabled:
-            self._check_before_rights(PUT, message, meta, grows=True)
+            self._check_before_permissions(PUT, message, meta, grows=True)
             user = authorizer.put(meta, request)
         self._proposals.add(PUT, message, (key, value) if plain else request, call, None, user)
 
     def delete_range(self, call: int, message: bytes, meta: Meta, request: Any) -> None:
         """Delete a key or a range."""
         self._admission.check_writable(meta)
-        self._check_before_rights(DELETE_RANGE, message, meta)
+        self._check_before_permissions(DELETE_RANGE, message, meta)
         user = self._auth.authorizer.delete(meta, request)
         self._proposals.add(DELETE_RANGE, message, request, call, None, user)
 
@@ -70,11 +70,11 @@ class KeyWrites:
         self._admission.check_writable(meta)
         if cost_bytes:
             self._space.admit(cost_bytes)
-        self._check_before_rights(TXN, message, meta, grows=cost_bytes > 0)
+        self._check_before_permissions(TXN, message, meta, grows=cost_bytes > 0)
         user = self._auth.authorizer.txn(meta, plan)
         self._proposals.add(TXN, message, plan, call, None, user)
 
-    def _check_before_rights(
+    def _check_before_permissions(
         self, operation: int, message: bytes, meta: Meta, *, grows: bool = False
     ) -> None:
         """Checks that etcd makes before it looks at the caller's permissions: a bad token, a
