@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import signal
 import struct
 import sys
 import threading
@@ -73,6 +74,17 @@ def try_lock(fd: int) -> bool:
     except (BlockingIOError, PermissionError):
         return False
     return True
+
+
+def is_only_opener(fd: int) -> bool:
+    """Whether no other descriptor or map refers to the file; False if the system cannot tell."""
+    if is_linux:
+        with suppress(OSError):  # Linux grants a write lease only under this condition
+            fcntl.fcntl(fd, fcntl.F_SETSIG, signal.SIGURG)  # the default, SIGIO, would be fatal
+            fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+            fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+            return True
+    return False
 
 
 def usable_cpus() -> int:

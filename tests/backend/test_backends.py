@@ -17,8 +17,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from corum.backend import Backend, BackendError, BackendFull, schema
-from corum.backend import lmdb_backend as lmdb_module
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_map import READERS_MAX
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 
 
@@ -34,6 +34,25 @@ def commit(backend: Backend, index: int) -> None:
     assert batch is not None
     assert batch.write() is None
     backend.committed(batch)
+
+
+def write_failing(backend: LmdbBackend, batch, *failures: lmdb.Error) -> BackendError | None:
+    """Write the batch while LMDB's next transactions fail with these errors."""
+    env, left = backend.env, list(failures)
+
+    class Failing:
+        reader_check = env.reader_check
+
+        def begin(self, write: bool) -> lmdb.Transaction:
+            if left:
+                raise left.pop(0)
+            return env.begin(write=write)
+
+    backend.env = Failing()
+    try:
+        return batch.write()
+    finally:
+        backend.env = env
 
 
 def test_a_write_is_seen_in_every_stage_of_its_commit(backend: Backend) -> None:
@@ -218,27 +237,18 @@ def test_what_was_not_committed_is_gone_after_a_crash(tmp_path: Path) -> None:
     again.close()
 
 
-def test_a_file_that_counts_when_whole_is_synced_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_file_that_counts_when_whole_is_synced_once(tmp_path: Path) -> None:
     """Without `durable` no commit waits for the disk; closing does, and all is there."""
-    opened = lmdb.open
-    told: list[bool] = []
-
-    def watched(*args: object, **options: object) -> lmdb.Environment:
-        told.append(bool(options["sync"]))
-        return opened(*args, **options)  # type: ignore[arg-type]
-
-    monkeypatch.setattr(lmdb, "open", watched)
     backend = LmdbBackend(tmp_path / "db.lmdb", durable=False)
+    assert not backend.env.flags()["sync"]
     for index in range(1, 4):
         backend.put(schema.AUTH, b"%d" % index, b"v")
         commit(backend, index)
     backend.close()
     again = LmdbBackend(tmp_path / "db.lmdb")
     assert [key for key, _ in again.range(schema.AUTH)] == [b"1", b"2", b"3"]
+    assert again.env.flags()["sync"]
     again.close()
-    assert told == [False, True]
 
 
 @pytest.mark.parametrize(
@@ -249,21 +259,14 @@ def test_a_file_that_counts_when_whole_is_synced_once(
         lmdb.Error(f"mdb_txn_commit: {os.strerror(errno.EFBIG)}"),
     ],
 )
-def test_a_full_disk_loses_nothing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: lmdb.Error
-) -> None:
+def test_a_full_disk_loses_nothing(tmp_path: Path, error: lmdb.Error) -> None:
     """A refused batch is an error value; its data stays readable, and the retry writes it."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
     backend.put(schema.AUTH, b"a", b"1")
     batch = backend.seal(1, 1)
     assert batch is not None
 
-    def full(*_: object) -> None:
-        raise error
-
-    with monkeypatch.context() as patch:
-        patch.setattr(lmdb_module, "write_rows", full)
-        assert isinstance(batch.write(), BackendFull)
+    assert isinstance(write_failing(backend, batch, error), BackendFull)
     assert backend.get(schema.AUTH, b"a") == b"1"
     assert batch.write() is None
     backend.committed(batch)
@@ -282,17 +285,12 @@ def test_a_write_that_ends_early_means_a_full_disk_only_if_the_file_cannot_grow(
     assert batch is not None
     size, limits = backend.path.stat().st_size, resource.getrlimit(resource.RLIMIT_FSIZE)
 
-    def broken(*_: object) -> None:
-        raise lmdb.Error(f"mdb_txn_commit: {os.strerror(errno.EIO)}")
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(lmdb_module, "write_rows", broken)
-        limit = size + (2 << 20) + 1 if full else limits[0]  # Python ignores SIGXFSZ
-        resource.setrlimit(resource.RLIMIT_FSIZE, (limit, limits[1]))
-        try:
-            error = batch.write()
-        finally:
-            resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    limit = size + (2 << 20) + 1 if full else limits[0]  # Python ignores SIGXFSZ
+    resource.setrlimit(resource.RLIMIT_FSIZE, (limit, limits[1]))
+    try:
+        error = write_failing(backend, batch, lmdb.Error(os.strerror(errno.EIO)))
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert type(error) is (BackendFull if full else BackendError)
     assert backend.path.stat().st_size == size
     assert batch.write() is None
@@ -300,9 +298,7 @@ def test_a_write_that_ends_early_means_a_full_disk_only_if_the_file_cannot_grow(
     backend.close()
 
 
-def test_a_database_that_takes_no_commit_any_more_is_not_called_full(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_database_that_takes_no_commit_any_more_is_not_called_full(tmp_path: Path) -> None:
     """After a failure in the last step of a commit, LMDB refuses all commits until the file is
     opened again. More free space would not help."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
@@ -310,15 +306,8 @@ def test_a_database_that_takes_no_commit_any_more_is_not_called_full(
     batch = backend.seal(1, 1)
     assert batch is not None
 
-    class Broken:
-        failures = [lmdb.PanicError("MDB_PANIC"), lmdb.DiskError(os.strerror(errno.ENOSPC))]
-
-        def begin(self, write: bool) -> None:
-            raise self.failures.pop()
-
-    with monkeypatch.context() as patch:
-        patch.setattr(backend, "env", Broken())
-        error = batch.write()
+    failures = lmdb.DiskError(os.strerror(errno.ENOSPC)), lmdb.PanicError("MDB_PANIC")
+    error = write_failing(backend, batch, *failures)
     assert type(error) is BackendError
     assert "db.lmdb: No space left on device" in str(error)
     backend.close()
@@ -357,15 +346,12 @@ def test_the_files_are_private(tmp_path: Path) -> None:
     }
 
 
-def test_views_and_commits_leave_no_readers_behind(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_views_and_commits_leave_no_readers_behind(tmp_path: Path) -> None:
     """Not even until the next collection: the table of readers is small, and full it ends us."""
-    monkeypatch.setattr(lmdb_module, "READERS_MAX", 8)
-    backend = LmdbBackend(tmp_path / "db.lmdb")
+    backend = LmdbBackend(tmp_path / "db.lmdb", durable=False)
     gc.disable()
     try:
-        for index in range(1, 100):
+        for index in range(1, READERS_MAX + 10):
             backend.put(schema.AUTH, b"k", b"%d" % index)
             commit(backend, index)
             view = backend.view()
@@ -393,7 +379,7 @@ def test_a_view_outlives_defragmenting(tmp_path: Path) -> None:
     commit(backend, 2)
     assert view.bucket(schema.AUTH).range() == [(b"a", b"1")]
     assert backend.range(schema.AUTH) == [(b"a", b"1"), (b"b", b"2")]
-    assert backend.open_views == 0
+    assert backend.open_views == 1
     view.close()
     assert [f.name for f in sorted(tmp_path.iterdir())] == ["db.lmdb", "db.lmdb-lock"]
     backend.close()

@@ -13,17 +13,13 @@ def ten_mib(fd):
         pipe.write(b"x" * 10 * MIB)
 
 
-@pytest.fixture
-def synced_mib(monkeypatch):
+def test_no_sync_has_much_to_write(tmp_path):
     sizes = []
-    monkeypatch.setattr(os, "fsync", lambda fd: sizes.append(os.fstat(fd).st_size / MIB))
-    return sizes
-
-
-def test_no_sync_has_much_to_write(tmp_path, synced_mib):
     with (tmp_path / "copy").open("wb") as file:
-        paced_files.write_synced(file.fileno(), ten_mib)
-    assert synced_mib == [4, 8, 10]
+        paced_files.write_synced(
+            file.fileno(), ten_mib, lambda fd: sizes.append(os.fstat(fd).st_size)
+        )
+    assert [size / MIB for size in sizes] == [4, 8, 10]
 
 
 def test_a_full_disk_ends_the_producer():
@@ -36,11 +32,14 @@ def test_a_failed_producer_fails_the_copy(tmp_path):
         paced_files.write_synced(file.fileno(), lambda fd: 1 / 0)
 
 
-def test_only_a_file_without_a_name_is_freed(tmp_path, synced_mib):
-    with (tmp_path / "old").open("wb") as file:
+def test_only_a_file_without_a_name_and_without_readers_is_freed(tmp_path):
+    path = tmp_path / "old"
+    with path.open("wb") as file:
         file.truncate(40 * MIB)
         paced_files.free(file.fileno())
-        assert synced_mib == []
-        (tmp_path / "old").unlink()
+        with path.open("rb"):
+            path.unlink()
+            paced_files.free(file.fileno())
+        assert os.fstat(file.fileno()).st_size == 40 * MIB
         paced_files.free(file.fileno())
-    assert synced_mib == [24, 8]
+        assert os.fstat(file.fileno()).st_size == 8 * MIB

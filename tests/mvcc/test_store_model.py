@@ -202,7 +202,7 @@ class StoreMachine(RuleBasedStateMachine):
             rows = self.backend.range("key")
             assert {(from_stored_key(k)[0], key_of(v)) for k, v in rows} == self.model.kept()
             # A row for each put and the tombstone behind it, or what compaction left of the two.
-            indexed = [self.backend.range(name) for name in ("_history", "_current", "_long")]
+            indexed = [self.backend.range(name) for name in ("_history", "_current")]
             behind = stored_key(self.model.compacted + 1, 0)
             both = [stone for _, row in indexed[0] if (stone := row[17:-8]) >= behind]
             both += [stone for stone, _ in self.backend.range("_dead", behind)]
@@ -243,7 +243,7 @@ class LmdbMachine(StoreMachine):
         if self.batch is not None:
             self.write_batch()
         view = self.backend.view()
-        own = ("_current", "_history", "_dead", "_leased", "_long")
+        own = ("_current", "_history", "_dead", "_leased")
         if self.store.compaction is not None:  # then the bucket holds more than the index needs
             view.close()
             return

@@ -102,8 +102,8 @@ def test_the_hash_of_a_compaction_is_what_members_had_before_it() -> None:
     member.propose(op.COMPACTION, rpc.CompactionRequest(revision=4))
     member.propose(op.PUT, put(b"c"))
     told: list[Any] = []
-    assert member.node.compaction_hashes.tell(4, told.append)
-    assert not member.node.compaction_hashes.tell(3, told.append)
+    assert member.node.compaction_hashes.when_hashed(4, told.append)
+    assert not member.node.compaction_hashes.when_hashed(3, told.append)
     assert told == [before]
     assert "storing new hash" in member.lines
 
@@ -116,7 +116,7 @@ def test_who_asks_for_the_hash_of_a_compaction_under_way_waits_for_it() -> None:
     hashes = member.node.compaction_hashes
     told: list[Any] = []
     hashes.take(3)
-    assert hashes.tell(3, told.append)
+    assert hashes.when_hashed(3, told.append)
     assert told == []
     member.turn()
     assert [one.compact_revision for one in told] == [-1]

@@ -8,7 +8,7 @@ from corum.mvcc.txn import plan_of
 from corum.pb import rpc
 from corum.server.reads.large_answers import CHUNK_BYTES
 from corum.server.reads.ranges import JOBS_MAX
-from corum.server.upkeep.maintenance import DOWNLOADS_MAX, VIEWS_MAX, check_views
+from corum.server.upkeep.maintenance import DOWNLOADS_MAX, HASHES_MAX
 from corum.server.writes import operations as op
 from support.lone_node import Lone
 
@@ -102,13 +102,12 @@ def test_hashes_and_snapshots_are_refused_when_too_many_read(lone: Lone) -> None
         node.downloads.cancel(call)
     assert node.backend.open_views == DOWNLOADS_MAX, "workers have not seen yet that nobody waits"
     lone.jobs.run()
-    views = [node.backend.view() for _ in range(VIEWS_MAX - 1)]
-    check_views(node.backend)
-    views.append(node.backend.view())
-    with pytest.raises(errors.EtcdError, match="too many requests"):
-        check_views(node.backend)
-    for view in views:
-        view.close()
+    for _ in range(HASHES_MAX):
+        node.hashing.whole(lambda _: None)
+    with pytest.raises(errors.TOO_MANY_REQUESTS):
+        node.hashing.up_to(0, lambda _: None)
+    lone.jobs.run()
+    assert node.backend.open_views == 0
 
 
 def test_nobody_works_for_a_call_that_is_gone(lone: Lone) -> None:

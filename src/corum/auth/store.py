@@ -106,7 +106,8 @@ class AuthStore:
 
     def user_add(self, name: str, password_hash: bytes, *, no_password: bool = False) -> None:
         """Raises USER_EMPTY, USER_ALREADY_EXIST."""
-        _check_name(name, errors.USER_EMPTY)
+        if not name:
+            raise errors.USER_EMPTY()
         if name in self._users:
             raise errors.USER_ALREADY_EXIST()
         kept = b"" if no_password else password_hash
@@ -181,7 +182,8 @@ class AuthStore:
 
     def role_add(self, name: str) -> None:
         """Raises ROLE_EMPTY, ROLE_ALREADY_EXIST."""
-        _check_name(name, errors.ROLE_EMPTY)
+        if not name:
+            raise errors.ROLE_EMPTY()
         if name in self._roles:
             raise errors.ROLE_ALREADY_EXIST()
         self._put_role(Role(name))
@@ -364,10 +366,3 @@ class AuthStore:
         """The auth revision moves: tokens of older ones are refused."""
         self.revision += 1
         self._backend.put(schema.AUTH, _REVISION_KEY, schema.u64(self.revision))
-
-
-def _check_name(name: str, empty: type[errors.EtcdError]) -> None:
-    if not name:
-        raise empty()
-    if len(bytes_of(name)) > schema.KEY_SIZE_MAX:  # the bucket cannot hold it; etcd has no limit
-        raise errors.INVALID_AUTH_MGMT()

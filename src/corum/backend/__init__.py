@@ -6,7 +6,8 @@ and term, so that a restart replays the log from there and applies nothing twice
 
 Read `backend` (who may call what from which thread), `schema` (names and bytes), `layers`
 (pending over sealed over committed), `layered` (what a batch holds, of either backend), then
-`lmdb_backend` with `lmdb_rows`, and `memory_backend`. `bbolt` is the foreign format.
+`views` (their number and age), `lmdb_backend` and `memory_backend`. The limits of LMDB stay in
+`lmdb_long_keys` and `lmdb_map`. `bbolt` is Go etcd's format.
 """
 
 from corum.backend.backend import (

@@ -13,7 +13,7 @@ brings back the rest from the consistent index on, which every committed batch c
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 from corum.backend.layers import Data, Overlay, Row
@@ -35,7 +35,7 @@ class Reader(Protocol):
     """One bucket, seen at one moment (view) or as it is now (the loop's `Bucket`)."""
 
     def get(self, key: bytes, /) -> bytes | None:
-        """The value of `key`, of 1 to `schema.KEY_SIZE_MAX` bytes."""
+        """The value of `key`. Keys may have any length."""
         ...
 
     def get_many(self, keys: Sequence[bytes], /) -> list[bytes | None]:
@@ -123,6 +123,13 @@ class View(Protocol):
 
     def bucket(self, name: str, /) -> Reader: ...
 
+    def renew(self, on_expiry: Callable[[], None]) -> None:
+        """Report the progress of a remote reader. Call it on the loop, for each piece.
+
+        If the calls stop, the backend calls `on_expiry` until the holder has closed the view.
+        """
+        ...
+
     def close(self) -> None: ...
 
 
@@ -204,7 +211,18 @@ class Backend(Protocol):
         """The batch is durable: reads take its data from the file from now on."""
         ...
 
-    def view(self) -> View: ...
+    def view(self) -> View:
+        """Raises TOO_MANY_REQUESTS while `Thresholds.views_max` views are open."""
+        ...
+
+    def expire_views(self, now_ns: int, *, is_nearly_full: bool) -> None:
+        """End the views whose remote readers have stalled. Call it at every tick."""
+        ...
+
+    @property
+    def size_reusable(self) -> int:
+        """Bytes of free pages that the next commits can fill."""
+        ...
 
     @property
     def size(self) -> int:

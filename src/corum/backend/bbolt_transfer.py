@@ -11,7 +11,7 @@ from typing import Final
 
 from corum.backend import schema
 from corum.backend.backend import Backend, View
-from corum.backend.bbolt_format import BboltError, Row
+from corum.backend.bbolt_format import Row
 from corum.backend.bbolt_write import Image, Source
 from corum.backend.saved import Saved
 from corum.values import MIB
@@ -70,8 +70,7 @@ class Filling:
         self._rows = self._bytes = 0
 
     def add(self, name: str, rows: Sequence[Row]) -> bool:
-        """Take rows of bucket `name`; True: time to commit. Raises BboltError."""
-        _refuse_long_keys(name, rows)
+        """Take rows of bucket `name`; True: time to commit."""
         self._backend.bucket(name).pending.update(rows)
         self._rows += len(rows)
         self._bytes += sum([len(value) for _, value in rows])
@@ -79,15 +78,6 @@ class Filling:
         if full:
             self._rows = self._bytes = 0
         return full
-
-
-def _refuse_long_keys(name: str, rows: Sequence[Row]) -> None:
-    longest = max([len(key) for key, _ in rows])
-    if longest > schema.KEY_SIZE_MAX:
-        raise BboltError(
-            f"bucket {name!r}: a key of {longest} bytes, more than the {schema.KEY_SIZE_MAX} "
-            "that can be kept"
-        )
 
 
 def commit(backend: Backend, consistent_index: int, term: int) -> None:

@@ -3,8 +3,8 @@
 Making bbolt pages of rows, rows of those pages and an index of the rows is most of what a new
 member costs; between two of ours none of it is needed (docs/decisions/0011-copies-between-ours.md).
 
-A copy is a mark and frames: the file in pieces, then rows by bucket, then the end. Each frame has a
-checksum, since LMDB believes what its file says.
+A copy is a mark and frames: the file in pieces, then rows by database, then the end. Each frame has
+a checksum, since LMDB believes what its file says.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from corum.backend import schema
 from corum.backend.backend import BackendCorrupt
 from corum.backend.bbolt_transfer import commit
 from corum.backend.layers import Data
-from corum.backend.lmdb_backend import CommittedFile, LmdbBackend, LmdbView
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_view import CommittedFile, LmdbView
 from corum.values import GIB
 
 MARK: Final = b"corum: a backend as it is, 1\n"
@@ -142,8 +143,7 @@ class Copy:
             raise BackendCorrupt("a copy of a backend does not end where it says")
         backend = LmdbBackend(self._path, durable=False)
         try:
-            for name, rows in self._above:
-                backend.bucket(name).pending.update(rows)
+            backend.write_stored(self._above)
             commit(backend, index, term)
         finally:
             backend.close()

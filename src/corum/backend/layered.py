@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
 from corum.backend import schema
 from corum.backend.backend import Batch, DefragmentJob, Row
 from corum.backend.layers import Base, Data, LayeredBucket, Overlay, overlaid, pending_rows
 from corum.backend.thresholds import Thresholds
+from corum.backend.views import Views
 
 OVERLAYS_MAX: Final = 4
 """Overlays that may wait to be written, or be on their way to the disk: each slows reads down."""
@@ -23,9 +24,9 @@ class LayeredBackend(ABC):
 
     copies_as = ""
     buckets: dict[str, LayeredBucket]
-    _views: set[Any]
 
     def __init__(self, thresholds: Thresholds) -> None:
+        self._views = Views(thresholds)
         self.commit_ns = 0
         self.defer_own = False
         self._own_due = False
@@ -138,7 +139,15 @@ class LayeredBackend(ABC):
 
     @property
     def open_views(self) -> int:
-        return len(self._views)
+        return len(self._views.open)
+
+    def expire_views(self, now_ns: int, *, is_nearly_full: bool) -> None:
+        if self._views.open:
+            self._views.expire(now_ns, needs_space=is_nearly_full and self._is_pinned())
+
+    def _is_pinned(self) -> bool:
+        """Whether an old reader keeps the free pages from being reused."""
+        return False
 
 
 def operations(batch: Mapping[str, Data]) -> int:

@@ -29,7 +29,7 @@ _CHUNK: Final = 1_000  # rows merged at a time when the caller sets no limit
 
 
 class Get(Protocol):
-    """Returns the value of a key of 1 to `schema.KEY_SIZE_MAX` bytes."""
+    """Returns the value of a key, which is not empty."""
 
     def __call__(self, key: bytes, /) -> bytes | None: ...
 
@@ -153,7 +153,7 @@ class LayeredReader:
         if found is _MISSING:
             found = self._sealed.get(key, _MISSING)
             if found is _MISSING:
-                return self._base.get(key)
+                return self._base.get(key) if key else None
         return found
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from stat import S_IMODE
@@ -30,34 +30,31 @@ from corum.backend.backend import (
 )
 from corum.backend.layered import LayeredBackend, operations
 from corum.backend.layers import (
+    Base,
     Data,
     LayeredBucket,
-    LayeredReader,
     Overlay,
-    overlaid,
     rows_of,
 )
 from corum.backend.lmdb_errors import as_error, is_broken
+from corum.backend.lmdb_long_keys import DATABASES, SIDE_DATABASES, LongKeys
+from corum.backend.lmdb_map import MAP_BYTES, check_mappable, open_mapped
 from corum.backend.lmdb_rows import CommittedRows, write_rows
+from corum.backend.lmdb_view import LmdbView
 from corum.backend.thresholds import DEFAULT, Thresholds
-from corum.values import GIB, MIB
+from corum.values import MIB
 
 if TYPE_CHECKING:
     from lmdb import Environment, Transaction
 
-MAP_BYTES: Final = 64 * GIB
-"""Address space reserved for the map, eight times the quota that etcd recommends as the largest.
-Not memory, not disk: the file grows page by page."""
-MAP_BYTES_MIN: Final = GIB
-READERS_MAX: Final = 1_024
 COPIES_AS: Final = f"lmdb-{lmdb.version()[0]}.{lmdb.version()[1]}-{sys.byteorder}-{sys.maxsize:x}"
 """LMDB's files differ between kinds of machines."""
-_META_BYTES: Final = 200
-"""Size of a page that names a root."""
+_PINNING_COMMITS: Final = 4
+"""If the file grows while a reader is this many commits behind, that reader is the cause."""
 
 
 class _Batch:
-    __slots__ = ("_backend", "_data", "_overlays", "operations")
+    __slots__ = ("_backend", "_data", "_overlays", "long_keys", "operations")
 
     def __init__(
         self, backend: LmdbBackend, data: Mapping[str, Data], overlays: Sequence[Overlay]
@@ -65,19 +62,20 @@ class _Batch:
         self._backend = backend
         self._data = data
         self._overlays = overlays
+        self.long_keys = backend.long_keys
+        """The long keys after this batch; complete before its transaction is visible."""
         self.operations = operations(data)
 
     def write(self) -> BackendError | None:
         backend = self._backend
         started = perf_counter_ns()
         try:
+            backend.env.reader_check()  # a reader that was killed would pin its pages for ever
+            self.long_keys = backend.long_keys.copy()
             with backend.env.begin(write=True) as txn:
-                if self._overlays:
-                    for name, db in backend.databases.items():
-                        for data in rows_of(self._overlays, name, CommittedRows(txn, db)):
-                            write_rows(txn, db, data)
-                for name, data in self._data.items():
-                    write_rows(txn, backend.databases[name], data)
+                for name, data in self._rows(txn):
+                    for database, rows in self.long_keys.store(name, data):
+                        write_rows(txn, backend.databases[database], rows)
         except lmdb.Error as error:
             if is_broken(backend.env):
                 return BackendError(f"{backend.path}: {error}")
@@ -85,85 +83,15 @@ class _Batch:
         backend.commit_ns = perf_counter_ns() - started
         return None
 
+    def _rows(self, txn: Transaction) -> Iterator[tuple[str, Data]]:
+        if self._overlays:
+            for name in schema.BUCKETS:
+                for data in rows_of(self._overlays, name, self._backend.base(name, txn)):
+                    yield name, data
+        yield from self._data.items()
+
     def _bytes(self) -> int:
         return sum(len(k) + len(v or b"") for data in self._data.values() for k, v in data.items())
-
-
-class CommittedFile:
-    """An LMDB file as one read transaction sees it, and for as long as that is open.
-
-    Changed pages are written elsewhere, and a page that a reader may need is not used again. Only
-    the two first are written in place, by turns: each names the root of a commit. Ours is read at
-    once and stands for both.
-    """
-
-    def __init__(self, fd: int, first: bytes, size: int) -> None:
-        self._fd = fd
-        self._first = first
-        self._left = size - len(first)
-        os.lseek(fd, len(first), os.SEEK_SET)
-
-    @classmethod
-    def of(cls, env: Environment, txn: Transaction) -> CommittedFile | None:
-        """None if the file is not laid out as we know it, or no descriptor is left for it."""
-        page_bytes, number = env.stat()["psize"], txn.id()
-        try:
-            fd = os.open(env.path(), os.O_RDONLY | os.O_CLOEXEC)
-        except OSError:
-            return None
-        meta = os.pread(fd, page_bytes, number % 2 * page_bytes)
-        if number.to_bytes(8, sys.byteorder) not in meta[:_META_BYTES]:
-            os.close(fd)
-            return None
-        return cls(fd, 2 * meta, os.fstat(fd).st_size)
-
-    def read(self, size: int) -> bytes:
-        """The next bytes; empty at the end. Raises OSError."""
-        first, self._first = self._first, b""
-        found = os.read(self._fd, min(size - len(first), self._left))
-        self._left -= len(found)
-        return first + found if first else found
-
-    def close(self) -> None:
-        os.close(self._fd)
-
-
-class LmdbView:
-    """A `View` with the extra methods for `copying`."""
-
-    __slots__ = ("_bases", "_buckets", "_env", "_overlays", "_txn", "_views")
-
-    def __init__(self, backend: LmdbBackend, views: set[LmdbView]) -> None:
-        self._env = backend.env
-        self._txn = backend.env.begin()
-        self._views = views
-        self._overlays = backend.overlays_above(self._txn)
-        self._bases = {name: CommittedRows(self._txn, db) for name, db in backend.databases.items()}
-        self._buckets = {
-            name: bucket.frozen(overlaid(self._overlays, name, self._bases[name]))
-            for name, bucket in backend.buckets.items()
-        }
-        views.add(self)
-
-    def bucket(self, name: str) -> LayeredReader:
-        return self._buckets[name]
-
-    def open_file(self) -> CommittedFile | None:
-        """Open the file of committed rows. Call it on the loop, right after making the view."""
-        return CommittedFile.of(self._env, self._txn)
-
-    def above(self) -> Iterator[tuple[str, Data]]:
-        """The uncommitted rows by bucket, the newest last."""
-        for name, bucket in self._buckets.items():
-            for rows in rows_of(self._overlays, name, self._bases[name]):
-                yield name, rows
-            for layer in bucket.layers:
-                if layer:
-                    yield name, layer
-
-    def close(self) -> None:
-        self._txn.abort()
-        self._views.discard(self)
 
 
 class _DefragmentJob:
@@ -187,6 +115,9 @@ class _DefragmentJob:
                 paced_files.write_synced(fd, lambda pipe: self._env.copyfd(pipe, compact=True))
             finally:
                 os.close(fd)
+            check_mappable(self.copy)
+        except BackendFull as error:
+            return error
         except lmdb.Error as error:
             return as_error(error, self.copy)
         except OSError as error:
@@ -197,10 +128,9 @@ class _DefragmentJob:
     def free(self) -> None:
         if self._old is not None:
             if self.is_old_unused:
+                self._env.close()
                 with suppress(OSError):  # closing frees the rest
                     paced_files.free(self._old)
-                # Last, because unmapping all pages at once stops the other threads.
-                self._env.close()
             os.close(self._old)
             self._old = None
 
@@ -226,7 +156,6 @@ class LmdbBackend(LayeredBackend):
         self.buckets = {}
         self._map_bytes = map_bytes
         self._durable = durable
-        self._views: set[LmdbView] = set()
         self._copy = self.path.with_name(self.path.name + ".tmp")
         self._copy.unlink(missing_ok=True)  # a rewrite that a crash interrupted
         self._open()
@@ -236,20 +165,56 @@ class LmdbBackend(LayeredBackend):
     def _batch(self, sealed: dict[str, Data], overlays: Sequence[Overlay]) -> _Batch:
         return _Batch(self, sealed, overlays)
 
-    def overlays_above(self, txn: Transaction) -> list[Overlay]:
-        """The overlays whose rows a read transaction does not see in the file. The batch in flight
-        may be there before `committed` is called."""
-        landed = txn.id() != self._txn.id()
-        return [*(() if landed else self._sealed_overlays), *self._overlays]
-
     def committed(self, batch: Batch) -> None:
+        assert isinstance(batch, _Batch)
         self._landed(batch)
-        self._read_committed()
+        self.long_keys = batch.long_keys
+        self._txn.abort()
+        self._txn = self.env.begin()
+        size = self._measure()
+        if size > self._size:
+            self._size, self._grown_at = size, self._txn.id()
+        self._rebase()
+
+    def write_stored(self, rows: Iterable[tuple[str, Data]]) -> None:
+        """Commit the rows of another backend's `LmdbView.above`. Raises BackendError."""
+        try:
+            with self.env.begin(write=True) as txn:
+                for database, data in rows:
+                    write_rows(txn, self.databases[database], data)
+        except lmdb.Error as error:
+            raise as_error(error, self.path) from error
+        self._txn.abort()
+        self._load()
+        self._read_index()
+
+    def base(self, name: str, txn: Transaction) -> Base:
+        """Return the rows of a bucket in a transaction that began at the last commit."""
+        return self.long_keys.over(name, CommittedRows(txn, self.databases[name]))
 
     # ---- views, sizes, maintenance
 
     def view(self) -> View:
-        return LmdbView(self, self._views)
+        self._views.check_capacity()
+        txn = self.env.begin()
+        # The batch in flight may be in the file before `committed` is called.
+        if isinstance(self._in_flight, _Batch) and txn.id() != self._txn.id():
+            long_keys, overlays = self._in_flight.long_keys, [*self._overlays]
+        else:
+            long_keys, overlays = self.long_keys, [*self._sealed_overlays, *self._overlays]
+        return LmdbView(
+            self._views, self.env, txn, self.databases, long_keys, overlays, self.buckets
+        )
+
+    @property
+    def size_reusable(self) -> int:
+        return 0 if self._is_pinned() else self._size - self.size_in_use
+
+    def _is_pinned(self) -> bool:
+        """Look at LMDB's table of readers, which also lists those of other processes."""
+        self.env.reader_check()
+        commits = [line.rpartition(" ")[2] for line in self.env.readers().splitlines()]
+        return any(int(at) + _PINNING_COMMITS <= self._grown_at for at in commits if at.isdecimal())
 
     @property
     def size(self) -> int:
@@ -272,7 +237,7 @@ class LmdbBackend(LayeredBackend):
         assert job is self._defragmenting, "not the rewrite in progress"
         assert isinstance(job, _DefragmentJob)
         if job.copied:
-            job.is_old_unused = not self._views
+            job.is_old_unused = not self._views.open
             self._replace(job.copy)
             self._open()
         else:
@@ -288,7 +253,7 @@ class LmdbBackend(LayeredBackend):
         """
         assert self._in_flight is None, "a batch is being written"
         assert self._defragmenting is None, "the file is being rewritten"
-        old = None if self._views else self.env
+        old = None if self._views.open else self.env
         self._replace(path)
         if old is not None:
             old.close()
@@ -299,7 +264,6 @@ class LmdbBackend(LayeredBackend):
     def _replace(self, path: Path) -> None:
         """Make `path` our file. The old one stays mapped: unmapping gigabytes takes long."""
         self._txn.abort()
-        self._views = set()
         os.replace(path, self.path)
         # The old file's lock table must not be shared with the new one.
         for lock in (path, self.path):
@@ -307,8 +271,7 @@ class LmdbBackend(LayeredBackend):
         self._sync_directory()
 
     def close(self) -> None:
-        for view in tuple(self._views):
-            view.close()
+        self._views.close_all()
         if not self._durable:
             try:
                 self.env.sync(True)
@@ -320,10 +283,10 @@ class LmdbBackend(LayeredBackend):
 
     def _open(self) -> None:
         fresh = not self.path.exists()
-        self.env = self._map()
+        self.env = open_mapped(self.path, self._map_bytes, durable=self._durable)
         try:
             with self.env.begin(write=True) as txn:
-                for name in schema.BUCKETS:
+                for name in DATABASES:
                     self.databases[name] = self.env.open_db(name.encode(), txn=txn)
         except lmdb.Error as error:
             self.env.close()
@@ -331,52 +294,31 @@ class LmdbBackend(LayeredBackend):
         if fresh:
             self._sync_directory()
         self._page_bytes = self.env.stat()["psize"]
-        self._measure()
+        self._load()
+
+    def _load(self) -> None:
+        """Begin to read the file."""
         self._txn: Transaction = self.env.begin()
-        if not self.buckets:
-            for name, db in self.databases.items():
-                self.buckets[name] = LayeredBucket(CommittedRows(self._txn, db), {}, {})
-            self._read_index()
-        else:
+        self._size = self._measure()
+        self._grown_at = 0
+        """The number of the last commit that made the file grow."""
+        self.long_keys = LongKeys()
+        for name in SIDE_DATABASES:
+            rows = CommittedRows(self._txn, self.databases[name]).range(b"", None, 0)
+            self.long_keys.load(name, rows)
+        if self.buckets:
             self._rebase()
+        else:
+            for name in schema.BUCKETS:
+                self.buckets[name] = LayeredBucket(self.base(name, self._txn), {}, {})
+            self._read_index()
 
-    def _map(self) -> Environment:
-        """Open with the largest map the process may have (RLIMIT_AS, small machines)."""
-        size = self._map_bytes
-        if self.path.exists():
-            size = max(size, 4 * self.path.stat().st_size)
-        while True:
-            try:
-                return lmdb.open(
-                    os.fspath(self.path),
-                    subdir=False,
-                    map_size=size,
-                    max_dbs=len(schema.BUCKETS),
-                    max_readers=READERS_MAX,
-                    mode=0o600,
-                    sync=self._durable,
-                    readahead=False,  # reads are scattered, so readahead would only fill the memory
-                )
-            except lmdb.MemoryError:
-                size //= 2
-                if size < MAP_BYTES_MIN:
-                    raise BackendFull(f"{self.path}: no address space for {size} bytes") from None
-            except lmdb.Error as error:
-                raise as_error(error, self.path) from error
-
-    def _read_committed(self) -> None:
-        self._txn.abort()
-        self._txn = self.env.begin()
-        self._measure()
-        self._rebase()
-
-    def _measure(self) -> None:
-        """Only commits change the size; it is asked for at each turn."""
-        self._size = (self.env.info()["last_pgno"] + 1) * self._page_bytes
+    def _measure(self) -> int:
+        return (self.env.info()["last_pgno"] + 1) * self._page_bytes
 
     def _rebase(self) -> None:
         for name, bucket in self.buckets.items():
-            bucket.committed(self._overlaid(name, CommittedRows(self._txn, self.databases[name])))
+            bucket.committed(self._overlaid(name, self.base(name, self._txn)))
 
     def _shut(self) -> None:
         self._txn.abort()

@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
 from corum import system
 from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, BackendError, Row
+from corum.backend.layers import Base
+from corum.backend.lmdb_long_keys import DATABASES, OF_OTHERS, LongKeys
+from corum.backend.lmdb_rows import CommittedRows
 
 if TYPE_CHECKING:
     from lmdb import Environment
@@ -54,12 +56,19 @@ class LmdbFile:
 
     def buckets(self) -> Iterator[LmdbBucket]:
         """etcd's buckets that are there, by name."""
+        long_keys = LongKeys()
+        if (side := self._rows(OF_OTHERS)) is not None:
+            long_keys.load(OF_OTHERS, side.range(b"", None, 0))
         for name in schema.ETCD_BUCKETS:
-            try:
-                database = self._env.open_db(name.encode(), txn=self._txn, create=False)
-            except lmdb.NotFoundError:
-                continue
-            yield LmdbBucket(name.encode(), self._txn, database)
+            if (rows := self._rows(name)) is not None:
+                yield LmdbBucket(name.encode(), long_keys.over(name, rows))
+
+    def _rows(self, name: str) -> CommittedRows | None:
+        try:
+            database = self._env.open_db(name.encode(), txn=self._txn, create=False)
+        except lmdb.NotFoundError:
+            return None
+        return CommittedRows(self._txn, database)
 
     def copy_to(self, path: Path) -> None:
         """All of it, our buckets too, compacted and synced, mode 0600.
@@ -90,19 +99,19 @@ class LmdbFile:
 class LmdbBucket:
     """One bucket of an open `LmdbFile`."""
 
-    def __init__(self, name: bytes, txn: Any, database: Any) -> None:
+    def __init__(self, name: bytes, rows: Base) -> None:
         self.name = name
-        self._txn = txn
-        self._database = database
+        self._rows = rows
 
     def get(self, key: bytes) -> bytes | None:
         """The value of `key`, or None."""
-        return self._txn.get(key, db=self._database)
+        return self._rows.get(key)
 
     def scan(self) -> Iterator[list[Row]]:
         """All rows ascending, in lists."""
-        rows = cast("Iterator[Row]", iter(self._txn.cursor(self._database)))
-        while batch := list(islice(rows, _BATCH_ROWS)):
+        start = b""
+        while batch := self._rows.range(start, None, _BATCH_ROWS):
+            start = batch[-1][0] + b"\0"
             yield batch
 
 
@@ -112,7 +121,7 @@ def _open(path: Path) -> Environment:
         "subdir": False,
         "readonly": True,
         "create": False,
-        "max_dbs": len(schema.BUCKETS),
+        "max_dbs": len(DATABASES),
         "map_size": max(path.stat().st_size, 1),
     }
     try:

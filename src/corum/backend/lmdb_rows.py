@@ -40,7 +40,7 @@ class CommittedRows:
     __slots__ = ("_cursor", "_db", "_txn", "get")
 
     get: Get
-    """The value of a key of 1 to 511 bytes: the cursor's own method, a frame less than one of ours,
+    """The value of a key: the cursor's own method, a frame less than one of ours,
     and a cursor that stays on its page spares half of the walk (0.31 to 0.40 us)."""
 
     def __init__(self, txn: Transaction, db: Any) -> None:

@@ -6,94 +6,27 @@ a new `MemoryBackend` on the disk of the old one.
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from corum.backend import schema
-from corum.backend.backend import Backend, BackendError, Batch, DefragmentJob, Row, View
+from corum.backend.backend import Backend, BackendError, Batch, DefragmentJob, View
 from corum.backend.layered import LayeredBackend, operations
-from corum.backend.layers import Base, Data, LayeredBucket, LayeredReader, Overlay, rows_of
+from corum.backend.layers import Base, Data, LayeredBucket, Overlay, rows_of
+from corum.backend.sorted_rows import SortedRows
 from corum.backend.thresholds import DEFAULT, Thresholds
+from corum.backend.views import LayeredView
 
 _PAGE: Final = 4_096
 _PAGES_EMPTY: Final = 5  # pages of a new file, so that sizes resemble those of a disk
 _ROW_OVERHEAD: Final = 32
 
 
-class _Base:
-    """The committed rows of one bucket."""
-
-    __slots__ = ("_rows", "_sorted", "data_bytes")
-
-    def __init__(self, rows: dict[bytes, bytes], data_bytes: int) -> None:
-        self._rows = rows
-        self._sorted: list[bytes] = sorted(rows)
-        self.data_bytes = data_bytes
-
-    def get(self, key: bytes) -> bytes | None:
-        return self._rows.get(key)
-
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        return list(map(self._rows.get, keys))
-
-    def range(self, start: bytes, end: bytes | None, limit: int) -> list[Row]:
-        rows = self._rows
-        return [(key, rows[key]) for key in self._slice(start, end, limit)]
-
-    def keys(self, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
-        return self._slice(start, end, limit)
-
-    def values(
-        self, start: bytes, end: bytes | None, limit: int
-    ) -> tuple[list[bytes], bytes | None]:
-        keys = self._slice(start, end, limit)
-        values = list(map(self._rows.__getitem__, keys))
-        return values, keys[-1] + b"\0" if len(keys) == limit else None
-
-    def last(self) -> Row | None:
-        if not self._sorted:
-            return None
-        return (self._sorted[-1], self._rows[self._sorted[-1]])
-
-    def entries(self) -> int:
-        return len(self._rows)
-
-    def _slice(self, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
-        low = bisect_left(self._sorted, start)
-        high = len(self._sorted) if end is None else bisect_left(self._sorted, end, low)
-        return self._sorted[low : min(high, low + limit) if limit else high]
-
-    def merged(self, data: Data, *, in_place: bool) -> _Base:
-        """Apply `data`, to a copy if this one may still be read."""
-        base = self if in_place else _Base(self._rows.copy(), self.data_bytes)
-        rows, known = base._rows, base._sorted
-        added: list[bytes] = []
-        gone = False
-        for key, value in data.items():
-            old = rows.get(key)
-            if old is not None:
-                base.data_bytes -= len(key) + len(old) + _ROW_OVERHEAD
-            if value is not None:
-                base.data_bytes += len(key) + len(value) + _ROW_OVERHEAD
-                if old is None:
-                    added.append(key)
-                rows[key] = value
-            elif old is not None:
-                gone = True
-                del rows[key]
-        if gone:
-            known[:] = [key for key in known if key in rows]
-        known.extend(added)
-        known.sort()
-        return base
-
-
 class MemoryDisk:
     """The batches that were written, and so survive a crash. `error` makes writes fail."""
 
     def __init__(self) -> None:
-        self.bases: dict[str, _Base] = {name: _Base({}, 0) for name in schema.BUCKETS}
+        self.bases = {name: SortedRows() for name in schema.BUCKETS}
         # at most one batch that is durable and not yet merged
         self.written: list[dict[str, Data]] = []
         self.error: BackendError | None = None
@@ -101,7 +34,9 @@ class MemoryDisk:
     def merge(self, *, in_place: bool) -> None:
         for batch in self.written:
             for name, data in batch.items():
-                self.bases[name] = self.bases[name].merged(data, in_place=in_place)
+                if not in_place:
+                    self.bases[name] = self.bases[name].copy()
+                self.bases[name].update(data)
         self.written.clear()
 
 
@@ -132,23 +67,6 @@ class _Batch:
         return written
 
 
-class _View:
-    __slots__ = ("_buckets", "_views")
-
-    def __init__(self, backend: MemoryBackend, views: set[_View]) -> None:
-        self._views = views
-        self._buckets = {
-            name: bucket.frozen(backend.base(name)) for name, bucket in backend.buckets.items()
-        }
-        views.add(self)
-
-    def bucket(self, name: str) -> LayeredReader:
-        return self._buckets[name]
-
-    def close(self) -> None:
-        self._views.discard(self)
-
-
 class _DefragmentJob:
     def run(self) -> BackendError | None:
         return None
@@ -165,7 +83,6 @@ class MemoryBackend(LayeredBackend):
         self.disk: Final = disk or MemoryDisk()
         self.disk.merge(in_place=False)
         self.buckets = {name: LayeredBucket(self.base(name), {}, {}) for name in schema.BUCKETS}
-        self._views: set[_View] = set()
         self.reread()
 
     def reread(self) -> None:
@@ -182,13 +99,19 @@ class MemoryBackend(LayeredBackend):
 
     def committed(self, batch: Batch) -> None:
         self._landed(batch)
-        self.disk.merge(in_place=not self._views)
+        self.disk.merge(in_place=not self._views.open)
         for name, bucket in self.buckets.items():
             bucket.committed(self.base(name))
         self._size = max(self._size, self.size_in_use)
 
     def view(self) -> View:
-        return _View(self, self._views)
+        self._views.check_capacity()
+        frozen = {name: bucket.frozen(self.base(name)) for name, bucket in self.buckets.items()}
+        return LayeredView(self._views, frozen)
+
+    @property
+    def size_reusable(self) -> int:
+        return self._size - self.size_in_use
 
     @property
     def size(self) -> int:
@@ -196,7 +119,9 @@ class MemoryBackend(LayeredBackend):
 
     @property
     def size_in_use(self) -> int:
-        data = sum(base.data_bytes for base in self.disk.bases.values())
+        data = sum(
+            base.data_bytes + base.entries() * _ROW_OVERHEAD for base in self.disk.bases.values()
+        )
         return (_PAGES_EMPTY + -(-data // _PAGE)) * _PAGE
 
     def defragment(self) -> DefragmentJob | None:
@@ -211,7 +136,7 @@ class MemoryBackend(LayeredBackend):
         self._size = self.size_in_use
 
     def close(self) -> None:
-        self._views.clear()
+        self._views.close_all()
 
 
 if TYPE_CHECKING:

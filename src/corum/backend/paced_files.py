@@ -17,7 +17,9 @@ SYNC_BYTES: Final = 4 * MIB
 FREE_BYTES: Final = 16 * MIB
 
 
-def write_synced(fd: int, produce: Callable[[int], None]) -> None:
+def write_synced(
+    fd: int, produce: Callable[[int], None], sync: Callable[[int], None] = system.sync
+) -> None:
     """Copy to `fd` what `produce` writes to the descriptor that it gets, and sync all of it."""
     from concurrent.futures import ThreadPoolExecutor
 
@@ -36,14 +38,14 @@ def write_synced(fd: int, produce: Callable[[int], None]) -> None:
             while data := pipe.read(SYNC_BYTES):
                 file.write(data)
                 file.flush()
-                system.sync(fd)
+                sync(fd)
     produced.result()
 
 
 def free(fd: int) -> None:
-    """Empty a file that nobody reads, unless it still has a name. Raises OSError."""
+    """Empty a file, unless it still has a name or is open elsewhere. Raises OSError."""
     found = os.fstat(fd)
-    if found.st_nlink == 0:
+    if found.st_nlink == 0 and system.is_only_opener(fd):
         for size in range(found.st_size - FREE_BYTES, 0, -FREE_BYTES):
             os.ftruncate(fd, size)
             system.sync(fd)

@@ -37,13 +37,12 @@ ETCD_BUCKETS: Final = (
 
 # Ours: the key index (see docs/decisions/0001-index-in-lmdb.md and mvcc/index.py).
 CURRENT: Final = "_current"
-LONG: Final = "_long"
 HISTORY: Final = "_history"
 DEAD: Final = "_dead"
 LEASED: Final = "_leased"
 INDEX_META: Final = "_meta"
 
-OWN_BUCKETS: Final = (CURRENT, LONG, HISTORY, DEAD, LEASED, INDEX_META)
+OWN_BUCKETS: Final = (CURRENT, HISTORY, DEAD, LEASED, INDEX_META)
 BUCKETS: Final = ETCD_BUCKETS + OWN_BUCKETS
 
 # Keys of the meta bucket.
@@ -58,10 +57,6 @@ SKIPPED_ENTRIES: Final = b"skippedEntries"
 
 # These keys may differ between members with the same state, so Hash leaves them out.
 UNHASHED_META: Final = frozenset((CONSISTENT_INDEX, TERM, STORAGE_VERSION))
-
-KEY_SIZE_MAX: Final = 511
-"""Longest key of any bucket, in bytes (LMDB as it is built by default). mvcc keeps longer user
-keys elsewhere; auth refuses user and role names that do not fit."""
 
 _U64: Final = Struct(">Q")
 

@@ -22,9 +22,7 @@ from corum.mvcc.index import (
     RECORD,
     STONE,
     STORED,
-    LongKeys,
     history_row,
-    load_long_keys,
 )
 from corum.mvcc.revision import (
     MAIN,
@@ -46,8 +44,6 @@ class Buckets:
         "index_meta",
         "key",
         "leased",
-        "long",
-        "long_rows",
         "meta",
     )
 
@@ -59,29 +55,7 @@ class Buckets:
         self.dead: Bucket = backend.bucket(schema.DEAD)
         self.leased: Bucket = backend.bucket(schema.LEASED)
         self.index_meta: Bucket = backend.bucket(schema.INDEX_META)
-        self.long_rows: Bucket = backend.bucket(schema.LONG)
         self.counts: Final = KeyCounts(thresholds)
-        self.long: LongKeys = load_long_keys(self.long_rows)
-
-    def put_record(self, key: bytes, record: bytes) -> None:
-        """Set the record of `key`, however long."""
-        if len(key) <= schema.KEY_SIZE_MAX:
-            self.current.pending[key] = record
-        else:
-            self.put_long(key, record)
-
-    def put_long(self, key: bytes, record: bytes) -> None:
-        """Set the record of a key that does not fit into `_current`."""
-        self.long.put(key, record)
-        self.long_rows.pending[record[BIRTH]] = record + key
-
-    def forget(self, key: bytes) -> None:
-        """Remove the record of `key`: compaction has taken its last revision."""
-        if len(key) <= schema.KEY_SIZE_MAX:
-            self.current.pending[key] = None
-        else:
-            self.long_rows.pending[self.long.records[key][BIRTH]] = None
-            self.long.delete(key)
 
     def supersede_tombstone(self, record: bytes, main: int, compacted: int) -> tuple[int, int]:
         """Move a deleted key's tombstone and last put to the history when it is written again at
@@ -101,8 +75,7 @@ class Buckets:
         main, sub = from_stored_key(stored)
         dead = is_tombstone(stored)
         key, create, version, lease = facts_of(kv)
-        short = len(key) <= schema.KEY_SIZE_MAX
-        old = self.current.get(key) if short else self.long.records.get(key)
+        old = self.current.get(key)
         birth = (main, sub)
         last = b""  # the superseded put; b"" if there is none or compaction has deleted it
         live_before = dead_before = 0
@@ -122,7 +95,7 @@ class Buckets:
             self.dead.put(stored, kv)
             # without an earlier put, the tombstone's own record without a version
             record = stored + (last or record)
-        self.put_record(key, record)
+        self.current.put(key, record)
         if lease:
             self.leased.put(stored, LEASE.pack(lease) + key)
         return (not dead) - live_before, dead - dead_before

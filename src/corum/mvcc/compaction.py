@@ -84,7 +84,7 @@ class Compaction:
             assert record is not None, f"no record of the dead key {key!r}"
             buckets.key.delete(record[LAST_STORED])
             if stone < kept:
-                buckets.forget(key)
+                buckets.current.delete(key)
                 buckets.dead.delete(stone)
                 buckets.key.delete(stone)
                 reads.dead -= 1

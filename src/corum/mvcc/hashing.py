@@ -90,6 +90,10 @@ class HashKvJob:
         finally:
             self._view.close()
 
+    def cancel(self) -> None:
+        """Close the view of a job that will not run."""
+        self._view.close()
+
     def _hash(self) -> int:
         key = self._view.bucket(schema.KEY)
         compacted, revision = self._reads.compacted, self._revision

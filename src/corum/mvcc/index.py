@@ -18,15 +18,11 @@ A dead key's record is its tombstone's stored key and, behind that, the record o
 ended. The two get their row in the history when the key is put again: so a deletion writes one row
 less, and that of the index is made of two pieces that are there already.
 
-Keys too long for the file's own keys (511 bytes; rare) have their record in `_long`, by birth, and
-are loaded at start: they cost memory, as every key does in Go etcd.
-
 This file knows the rows and reads them; `write` changes them, `compaction` removes them.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
 from collections.abc import Callable
 from struct import Struct
 from typing import Final
@@ -75,93 +71,18 @@ INDEXED_KEY: Final = b"indexed"
 committed later than what they point to; opening a store makes up for it from here on."""
 
 
-class LongKeys:
-    """Records of the keys that do not fit into `_current`, in memory, sorted."""
-
-    __slots__ = ("keys", "records")
-
-    def __init__(self, records: dict[bytes, bytes]) -> None:
-        self.records = records
-        self.keys = sorted(records)
-
-    def put(self, key: bytes, record: bytes) -> None:
-        if key not in self.records:
-            insort(self.keys, key)
-        self.records[key] = record
-
-    def delete(self, key: bytes) -> None:
-        del self.records[key]
-        del self.keys[bisect_left(self.keys, key)]
-
-    def range(self, start: bytes, end: bytes | None, limit: int) -> list[Row]:
-        low = bisect_left(self.keys, start)
-        high = len(self.keys) if end is None else bisect_left(self.keys, end, low)
-        if limit:
-            high = min(high, low + limit)
-        return [(key, self.records[key]) for key in self.keys[low:high]]
-
-    def copy(self) -> LongKeys:
-        return LongKeys(self.records.copy())
-
-
-def load_long_keys(bucket: Reader) -> LongKeys:
-    """Rows of `_long`: birth -> record, user key."""
-    records: dict[bytes, bytes] = {}
-    for rows in bucket.scan():
-        for _, row in rows:
-            size = LAST + RECORD.size if row[DEAD] else RECORD.size
-            records[row[size:]] = row[:size]
-    return LongKeys(records)
-
-
 class Index:
     """Reads of the index, over the loop's buckets or a view's."""
 
-    __slots__ = ("current", "history", "long")
+    __slots__ = ("current", "history")
 
-    def __init__(self, bucket: Callable[[str], Reader], long: LongKeys) -> None:
+    def __init__(self, bucket: Callable[[str], Reader]) -> None:
         self.current = bucket(schema.CURRENT)
         self.history = bucket(schema.HISTORY)
-        self.long = long
 
     def get(self, key: bytes) -> bytes | None:
         """The newest record of `key`, dead or alive."""
-        if len(key) <= schema.KEY_SIZE_MAX:
-            return self.current.get(key)
-        return self.long.records.get(key)
-
-    def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """The newest records of `keys`, in their order."""
-        if self.long.keys and max(map(len, keys)) > schema.KEY_SIZE_MAX:
-            return list(map(self.get, keys))
-        return self.current.get_many(keys)
-
-    def range(self, start: bytes, end: bytes | None, limit: int) -> list[Row]:
-        """(key, newest record) of the first `limit` keys in the range, dead ones too; 0 = all."""
-        rows = self.current.range(start, end, limit)
-        if self.long.keys:
-            extra = self.long.range(start, end, limit)
-            if extra:
-                rows = sorted(rows + extra)
-                return rows[:limit] if limit else rows
-        return rows
-
-    def records(
-        self, start: bytes, end: bytes | None, limit: int
-    ) -> tuple[list[bytes], bytes | None]:
-        """The records alone of about the first `limit` keys, and where to go on."""
-        if self.long.keys:
-            rows = self.range(start, end, limit)
-            rest = rows[-1][0] + b"\0" if len(rows) == limit else None
-            return [record for _, record in rows], rest
-        return self.current.values(start, end, limit)
-
-    def count(self, start: bytes, end: bytes | None, limit: int) -> tuple[int, bytes | None]:
-        """How many keys are in the range, dead ones too: see `Reader.count`."""
-        number, more = self.current.count(start, end, limit)
-        if self.long.keys:
-            number += len(self.long.range(start, end if more is None else more, 0))
-        return number, more
+        return self.current.get(key)
 
     def at(self, record: bytes, revision: int) -> bytes | None:
         """Stored key of the newest put or tombstone up to `revision` of the record's key.

@@ -16,6 +16,7 @@ from typing import Final
 
 from corum.backend import schema
 from corum.backend.layers import Base, Data, Row
+from corum.backend.sorted_rows import values_of
 from corum.mvcc.index import DEAD, SUB
 from corum.mvcc.revision import encode_tombstones, stored_tombstone, stored_tombstones
 
@@ -44,7 +45,7 @@ class LargeDeletion:
             if name != schema.CURRENT:
                 yield dict(self._numbered(at, at + _CHUNK))
                 continue
-            keys = [k for k in self._keys[at : at + _CHUNK] if len(k) <= schema.KEY_SIZE_MAX]
+            keys = self._keys[at : at + _CHUNK]
             rows = zip(keys, base.get_many(keys), strict=True)
             yield dict(self.applied([(key, record) for key, record in rows if record]))
 
@@ -132,7 +133,7 @@ class _Records:
     def values(
         self, start: bytes, end: bytes | None, limit: int
     ) -> tuple[list[bytes], bytes | None]:
-        return _values(self.range(start, end, limit), limit)
+        return values_of(self.range(start, end, limit), limit)
 
     def last(self) -> Row | None:
         row = self._base.last()
@@ -171,15 +172,10 @@ class _Tombstones:
     def values(
         self, start: bytes, end: bytes | None, limit: int
     ) -> tuple[list[bytes], bytes | None]:
-        return _values(self.range(start, end, limit), limit)
+        return values_of(self.range(start, end, limit), limit)
 
     def last(self) -> Row | None:
         return self._deletion.tombstones(self._deletion.last, None, 1)[0]
 
     def entries(self) -> int:
         return self._base.entries()
-
-
-def _values(rows: list[Row], limit: int) -> tuple[list[bytes], bytes | None]:
-    rest = rows[-1][0] + b"\0" if rows and len(rows) == limit else None
-    return [value for _, value in rows], rest

@@ -24,7 +24,6 @@ from corum.mvcc.index import (
     STORED,
     VERSION,
     Index,
-    LongKeys,
     Row,
 )
 from corum.mvcc.pages import PageCounts
@@ -134,14 +133,13 @@ class ReadView:
     def __init__(
         self,
         bucket: Callable[[str], Reader],
-        long: LongKeys,
         counts: KeyCounts,
         live: int,
         dead: int,
         thresholds: Thresholds,
     ) -> None:
         self.thresholds = thresholds
-        self.index = Index(bucket, long)
+        self.index = Index(bucket)
         self.key = bucket(schema.KEY)
         self.counts = counts
         self.pages = PageCounts(thresholds.page_counts_max)
@@ -303,7 +301,7 @@ class ReadView:
         self, start: bytes, end: bytes | None, at: int, step: int
     ) -> tuple[list[Row], bytes | None]:
         """(key, record) of those of the next `step` keys that are alive at `at`; where to go on."""
-        rows = self.index.range(start, end, step)
+        rows = self.index.current.range(start, end, step)
         rest = rows[-1][0] + b"\0" if len(rows) == step else None
         if at:
             return self._as_of(rows, at), rest
@@ -318,7 +316,7 @@ class ReadView:
         if at:
             rows, rest = self._alive(start, end, at, step)
             return [record for _, record in rows], rest
-        records, rest = self.index.records(start, end, step)
+        records, rest = self.index.current.values(start, end, step)
         if self.dead:
             records = [record for record in records if not record[DEAD]]
         return records, rest
@@ -447,7 +445,7 @@ class ReadView:
         while rest is not None:
             if budget and looked > budget:
                 raise OverBudget
-            records, rest = self.index.records(rest, end, self.thresholds.chunk_keys)
+            records, rest = self.index.current.values(rest, end, self.thresholds.chunk_keys)
             number += sum([self._was_alive(record, at, after) for record in records])
             looked += self.thresholds.chunk_keys
         return number
@@ -463,7 +461,7 @@ class ReadView:
         if self.dead:
             found, rest = self._alive(start, end, 0, rows)
             return len(found), rest
-        return self.index.count(start, end, rows)
+        return self.index.current.count(start, end, rows)
 
     def _finish(
         self, found: list[Row], options: RangeOptions, budget: int

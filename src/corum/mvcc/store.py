@@ -111,10 +111,8 @@ class Store:
         """The compaction whose deletions are not finished; the driver calls its `step`."""
         buckets = self.buckets
         dead = buckets.dead.entries()
-        live = buckets.current.entries() + len(buckets.long.keys) - dead
-        self.reads = ReadView(
-            backend.bucket, buckets.long, buckets.counts, live, dead, self.thresholds
-        )
+        live = buckets.current.entries() - dead
+        self.reads = ReadView(backend.bucket, buckets.counts, live, dead, self.thresholds)
         self._restore()
 
     # ---- revisions
@@ -325,7 +323,7 @@ class Store:
         """A reader of `view`, which was just made, for another thread."""
         counts = KeyCounts(self.thresholds) if counts is None else counts
         live, dead = self.reads.live, self.reads.dead
-        reads = ReadView(view.bucket, self.buckets.long.copy(), counts, live, dead, self.thresholds)
+        reads = ReadView(view.bucket, counts, live, dead, self.thresholds)
         reads.revision = self.revision
         reads.compacted = reads.retained = self.compacted
         return reads

@@ -11,7 +11,7 @@ from itertools import repeat
 from operator import add
 from typing import Final, Protocol
 
-from corum.backend import Backend, schema
+from corum.backend import Backend
 from corum.backend.layers import Row
 from corum.mvcc.buckets import Buckets
 from corum.mvcc.index import (
@@ -127,7 +127,6 @@ class Write:
         main, sub, buckets = self._main, self._sub, self._buckets
         self._sub = sub + 1
         stored = stored_key(main, sub)
-        short = len(key) <= schema.KEY_SIZE_MAX
         old = self.reads.index.get(key)
         prev = None
         if old is None:
@@ -153,10 +152,7 @@ class Write:
             history = HISTORY.pack(birth_main, birth_sub, INVERT - old_main, INVERT - old_sub)
             buckets.history.pending[history] = old[STORED] + MAIN.pack(main)
         record = RECORD.pack(main, b"_", sub, False, create, version, lease, birth_main, birth_sub)
-        if short:
-            buckets.current.pending[key] = record
-        else:
-            buckets.put_long(key, record)
+        buckets.current.pending[key] = record
         kv = encode_kv(key, create, main, version, value, lease)
         buckets.key.pending[stored] = kv
         if lease:
@@ -205,7 +201,7 @@ class Write:
         """Yield the live keys of a range with their records, in chunks."""
         size = self.reads.thresholds.chunk_keys
         while True:
-            rows = self.reads.index.range(start, end, size)
+            rows = self.reads.index.current.range(start, end, size)
             yield [row for row in rows if not row[1][DEAD]] if self.reads.dead else rows
             if len(rows) < size:
                 return
@@ -219,7 +215,7 @@ class Write:
             if at:
                 self._store.between()
             chunk = keys[at : at + size]
-            rows = zip(chunk, self.reads.index.get_many(chunk), strict=True)
+            rows = zip(chunk, self.reads.index.current.get_many(chunk), strict=True)
             yield [(key, record) for key, record in rows if record and not record[DEAD]]
 
     def _delete_rows(self, chunks: Iterator[list[Row]]) -> list[bytes]:
@@ -242,7 +238,7 @@ class Write:
         uncommitted: list[Row] = []  # these records lie above the overlay
         for rows in chunks:
             for key, record in rows:
-                if key in pending or key in sealed or len(key) > schema.KEY_SIZE_MAX:
+                if key in pending or key in sealed:
                     stone = stored_tombstone(main, self._sub + len(keys))
                     uncommitted.append((key, stone + record))
                 self._end_lease(key, record)
@@ -250,8 +246,7 @@ class Write:
                     self._changes.append((main, key, None))
                 keys.append(key)
         if keys:
-            for key, record in uncommitted:
-                buckets.put_record(key, record)
+            pending.update(uncommitted)
             self._store.backend.overlay(LargeDeletion(main, self._sub, keys))
             self.reads.count_deleted(keys)
             self._sub += len(keys)
@@ -270,11 +265,7 @@ class Write:
         stones = stored_tombstones(main, self._sub, len(keys))
         self._sub += len(keys)
         records = map(add, stones, olds)
-        if max(map(len, keys)) <= schema.KEY_SIZE_MAX:
-            buckets.current.pending.update(zip(keys, records, strict=True))
-        else:
-            for key, record in zip(keys, records, strict=True):
-                buckets.put_record(key, record)
+        buckets.current.pending.update(zip(keys, records, strict=True))
         tombstones = dict(zip(stones, encode_tombstones(keys), strict=True))
         buckets.key.pending.update(tombstones)
         buckets.dead.pending.update(tombstones)
@@ -303,10 +294,8 @@ def put_alone(
     reads, buckets = store.reads, store.buckets
     main = reads.revision + 1
     stored = stored_key(main, 0)
-    short = len(key) <= schema.KEY_SIZE_MAX
-    old = known[key] if key in known else buckets.current.get(key) if short else None
-    # a long key, or a deleted one, needs the general path
-    if not short or (old is not None and old[DEAD]):
+    old = known[key] if key in known else buckets.current.get(key)
+    if old is not None and old[DEAD]:  # a deleted key needs the general path
         write = Write(store, listed=True)
         write.put(key, value)
         leases = write.lease_changes

@@ -61,6 +61,7 @@ from corum.server.v2_members import V2Members
 from corum.server.writes.apply import Applier
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.committed import CommittedEntries
+from corum.server.writes.compatibility import Compatibility
 from corum.server.writes.durations import ApplyDurations
 from corum.server.writes.key_writes import KeyWrites
 from corum.server.writes.operations import V2_REQUEST
@@ -132,17 +133,24 @@ class Node:
     def _make_ways_in(self) -> None:
         """Where requests wait: for the log, for a read index, for the leader."""
         config, state = self.config, self.state
+        self.compatibility = Compatibility(self.members)
         self.proposals = Proposals(
             state,
             self.ids,
             config.request_bytes_max,
             config.timeout_ns,
             partial(own_mark, self.auth_store),
+            self.compatibility,
         )
         self.reads = Reads(config.timeout_ns, self.ids.next()[0])
         self.leader_queries = LeaderQueries(state, self.ports, config.timeout_ns)
         self.alarm_requests = AlarmRequests(self.alarms, self.proposals, self.members.local)
-        self.space = Space(self.backend, config.quota_bytes, self.alarm_requests.raise_no_space)
+        self.space = Space(
+            self.backend,
+            config.quota_bytes,
+            self.alarm_requests.raise_no_space,
+            reuses_pages=config.recovers_space,
+        )
         self.admission = Admission(state, self.alarms, self.space)
         self.auth = Auth(
             config,

@@ -77,12 +77,11 @@ def test_a_new_password_ends_old_tokens(talk: Talk) -> None:
     assert not isinstance(talk.call("KV/Range", token, key=b"a"), Refused)
 
 
-def test_names_that_fit_nowhere_are_refused(talk: Talk) -> None:
-    """A bucket's key has at most 511 bytes; etcd has no limit."""
-    assert isinstance(talk.call("Auth/UserAdd", name="n" * 512, password="x"), Refused)
-    assert isinstance(talk.call("Auth/RoleAdd", name="ü" * 256), Refused)
-    assert not isinstance(talk.call("Auth/RoleAdd", name="n" * 511), Refused)
-    assert list(talk.call("Auth/RoleList").roles) == ["n" * 511]
+def test_names_may_be_as_long_as_in_go_etcd(talk: Talk) -> None:
+    assert isinstance(talk.call("Auth/UserAdd", name="n" * 32_769, password="x"), Refused)
+    assert isinstance(talk.call("Auth/RoleAdd", name="ü" * 16_385), Refused)
+    assert not isinstance(talk.call("Auth/RoleAdd", name="n" * 32_768), Refused)
+    assert list(talk.call("Auth/RoleList").roles) == ["n" * 32_768]
 
 
 def test_leases_expire_under_authentication(talk: Talk) -> None:

@@ -149,7 +149,11 @@ class Ranges:
         else:
             self._out.answer(call, header + txn_body(result))
             return
-        view, reads = store.lend()
+        try:
+            view, reads = store.lend()
+        except errors.EtcdError as error:
+            self._out.error(call, error)
+            return
 
         def run() -> list[bytes]:
             try:

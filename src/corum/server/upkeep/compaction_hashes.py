@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from corum import errors
-from corum.mvcc.hashing import HashKv
+from corum.mvcc.hashing import HashKv, HashKvJob
 from corum.mvcc.store import Store
 from corum.server.ports import Jobs
 from corum.telemetry.logger import Logger
@@ -25,6 +25,8 @@ class CompactionHashes:
         self._jobs = jobs
         self._logger = logger
         self._kept: deque[HashKv] = deque(maxlen=KEPT_MAX)
+        self._queued: deque[tuple[int, HashKvJob]] = deque()
+        self._is_running = False
         self._waiting: dict[int, list[Callable[[Any], None]]] = {}
         """Callers that wait for the hash of a running compaction, by revision."""
 
@@ -36,11 +38,26 @@ class CompactionHashes:
         try:
             job = self._store.hash_compaction(revision)
         except errors.EtcdError:
-            return  # the compaction itself is refused for the same reason
+            return  # the compaction is refused too, or the backend has no free view
         self._waiting[revision] = []
-        self._jobs.start(job.run, lambda result: self._taken(revision, result))
+        self._queued.append((revision, job))
+        if len(self._queued) > KEPT_MAX:  # the oldest hash would not be kept anyway
+            skipped, job = self._queued.popleft()
+            job.cancel()
+            for done in self._waiting.pop(skipped):
+                done(errors.COMPACTED())
+        self._start_next()
+
+    def _start_next(self) -> None:
+        """Run one hash at a time, which keeps them in order and leaves workers for clients."""
+        if self._queued and not self._is_running:
+            self._is_running = True
+            revision, job = self._queued.popleft()
+            self._jobs.start(job.run, lambda result: self._taken(revision, result))
 
     def _taken(self, revision: int, result: object) -> None:
+        self._is_running = False
+        self._start_next()
         waiting = self._waiting.pop(revision)
         if isinstance(result, HashKv):
             self._kept.append(result)
@@ -51,7 +68,7 @@ class CompactionHashes:
         for done in waiting:
             done(result)
 
-    def tell(self, revision: int, done: Callable[[Any], None]) -> bool:
+    def when_hashed(self, revision: int, done: Callable[[Any], None]) -> bool:
         """`done(hash or exception)` of the compaction to `revision`, once it is made; False: none
         is kept."""
         if revision in self._waiting:

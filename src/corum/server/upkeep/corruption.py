@@ -281,7 +281,10 @@ class Corruption:
             else:
                 self._failed(result)
 
-        self._hashing.up_to(revision, done)
+        try:
+            self._hashing.up_to(revision, done)
+        except errors.EtcdError as error:
+            done(error)
 
     def _ask(self, revision: int, then: Callable[[dict[int, PeerHash | None]], None]) -> None:
         """Every other member, at once; `then` has all answers, None for those without one."""

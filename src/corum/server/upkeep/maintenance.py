@@ -8,8 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from corum import errors
-from corum.backend.backend import Backend, DefragmentJob, View
-from corum.backend.bbolt import Image, image_of
+from corum.backend.backend import Backend, DefragmentJob
 from corum.mvcc.store import Store
 from corum.server.outbox import Outbox
 from corum.server.ports import Jobs
@@ -88,6 +87,8 @@ class Defragmentation:
 
 DOWNLOADS_MAX: Final = 16
 """Snapshots being sent to clients at once; to plan one takes a worker a pass over the backend."""
+HASHES_MAX: Final = 32
+"""Hashes that run or wait for a worker."""
 VIEWS_MAX: Final = 64
 """Views that are open when clients' snapshots and hashes are refused."""
 
@@ -118,18 +119,25 @@ class Hashing:
         self._clock_ns = clock_ns
         self._durations = durations
         self._revision_durations = revision_durations
+        self._running = 0
 
     def whole(self, done: Callable[[Any], None]) -> None:
-        """Hash all buckets."""
+        """Hash all buckets. Raises TOO_MANY_REQUESTS."""
+        self._check_capacity()
         self._start(self._store.hash().run, done, self._durations)
 
     def up_to(self, revision: int, done: Callable[[Any], None]) -> None:
         """Hash the keys up to a revision (0: the newest one). A compacted revision gives the
-        compaction's own hash. Raises COMPACTED, FUTURE_REVISION."""
-        if self._compaction_hashes.tell(revision, done):
+        compaction's own hash. Raises COMPACTED, FUTURE_REV, TOO_MANY_REQUESTS."""
+        if self._compaction_hashes.when_hashed(revision, done):
             return
+        self._check_capacity()
         run = self._store.hash_kv(revision).run
         self._start(run, done, self._revision_durations)
+
+    def _check_capacity(self) -> None:
+        if self._running >= HASHES_MAX:
+            raise errors.TOO_MANY_REQUESTS()
 
     def _start(
         self,
@@ -144,11 +152,13 @@ class Hashing:
             return run(), clock_ns() - began_ns
 
         def finished(result: Any) -> None:
+            self._running -= 1
             if not isinstance(result, BaseException):
                 result, took_ns = result
                 durations.observe_ns(took_ns)
             done(result)
 
+        self._running += 1
         self._jobs.start(measured, finished)
 
 
@@ -178,25 +188,20 @@ class Downloads:
         if len(self._streams) >= DOWNLOADS_MAX:
             raise errors.TOO_MANY_REQUESTS()
         view, began_ns = self._backend.view(), self._clock_ns()
-
-        def open_image() -> tuple[Image, Callable[[], None]]:
-            return image_of(view), view.close
-
         stream = SnapshotStream(
             call,
-            open_image,
+            view,
             self._version,
             self._out,
             self._jobs,
-            lambda done: self._finished(done, view, began_ns),
+            lambda done: self._finished(done, began_ns),
         )
         self._streams[call] = stream
         stream.start()
 
-    def _finished(self, call: int, view: View, began_ns: int) -> None:
+    def _finished(self, call: int, began_ns: int) -> None:
         self._streams.pop(call, None)
         self._durations.observe_ns(self._clock_ns() - began_ns)
-        view.close()
 
     def blocked(self, call: int) -> bool:
         """The call's queue is over its mark; False when it is no download."""

@@ -1,30 +1,25 @@
 """The backend as a bbolt file for a client: made by a worker, sent as fast as the client reads.
 
 Pieces of 32 KiB as etcd sends them, `remaining_bytes` counting the database alone, and a last
-message
-with the SHA-256 of it (rpc §8). At most `PIECES` of them are in memory beside the client's queue.
+message with its SHA-256 (rpc §8). At most `PIECES` are in memory beside the client's queue.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterator
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
+from corum import errors
+from corum.backend import View
+from corum.backend.bbolt import Image, image_of
 from corum.pb import rpc
 from corum.server.outbox import Outbox
 from corum.server.ports import Jobs
 
 BLOB_BYTES: Final = 32 * 1024
 PIECES: Final = 32
-
-
-class Image(Protocol):
-    """A database file to be (see `backend.bbolt.Image`)."""
-
-    size: int
-
-    def chunks(self) -> Iterator[bytes]: ...
+STALLED: Final = "etcdserver: the snapshot was cancelled because the client stopped reading it"
 
 
 class SnapshotStream:
@@ -33,21 +28,20 @@ class SnapshotStream:
     def __init__(
         self,
         call: int,
-        open_image: Callable[[], tuple[Image, Callable[[], None]]],
+        view: View,
         version: str,
         out: Outbox,
         jobs: Jobs,
         finished: Callable[[int], None],
     ) -> None:
-        """`open_image` runs in a worker, and returns the image and a function that frees it."""
+        """The stream closes `view` when it ends."""
         self.call = call
-        self._open = open_image
+        self._view = view
         self._version = version
         self._out = out
         self._jobs = jobs
         self._finished = finished
         self._pieces: Iterator[bytes] | None = None
-        self._close: Callable[[], None] = lambda: None
         self._blocked = False
         self._working = False
         self._gone = False
@@ -71,6 +65,11 @@ class SnapshotStream:
         if not self._working:
             self._end()
 
+    def _expired(self) -> None:
+        if self._blocked and not self._gone:
+            self._out.error(self.call, errors.EtcdError(errors.DEADLINE_EXCEEDED, STALLED))
+            self.cancel()
+
     def _work(self) -> None:
         if not (self._working or self._blocked or self._gone):
             self._working = True
@@ -81,8 +80,7 @@ class SnapshotStream:
         if self._gone:
             return [], True
         if self._pieces is None:
-            image, self._close = self._open()
-            self._pieces = self._messages(image)
+            self._pieces = self._messages(image_of(self._view))
         batch: list[bytes] = []
         for message in self._pieces:
             batch.append(message)
@@ -106,6 +104,7 @@ class SnapshotStream:
 
     def _produced(self, result: Any) -> None:
         self._working = False
+        self._view.renew(self._expired)
         if self._gone:
             self._end()
         elif isinstance(result, BaseException):
@@ -122,5 +121,5 @@ class SnapshotStream:
 
     def _end(self) -> None:
         self._gone = True
-        self._close()
+        self._view.close()
         self._finished(self.call)

@@ -24,6 +24,7 @@ QUOTA_DEFAULT: Final = 2 * GIB
 PUT_COST: Final = 256
 """Bytes that the quota counts for a put beside its key and value (etcd's estimate)."""
 GRANT_COST: Final = 64
+NEARLY_FULL_PERCENT: Final = 80
 NOSPACE: Final = 1
 CORRUPT: Final = 2
 
@@ -124,18 +125,40 @@ class Alarms:
 class Space:
     """The quota of this member's backend."""
 
-    def __init__(self, backend: Backend, quota_bytes: int, raise_alarm: Callable[[], None]) -> None:
-        """`quota_bytes`: 0 is the default of 2 GiB, negative is no limit."""
+    def __init__(
+        self,
+        backend: Backend,
+        quota_bytes: int,
+        raise_alarm: Callable[[], None],
+        *,
+        reuses_pages: bool = False,
+    ) -> None:
+        """`quota_bytes`: 0 is the default of 2 GiB, negative is no limit. `reuses_pages`: free
+        pages of the file count as free space, because new data fills them first."""
         self._backend = backend
         self.quota_bytes = QUOTA_DEFAULT if quota_bytes == 0 else max(quota_bytes, 0)
         self._raise_alarm = raise_alarm
-        self.reusable_bytes = 0
-        """Free pages of the file that count as free space, because new data fills them first."""
+        self._reuses_pages = reuses_pages
+        self._reusable_bytes = 0
+        self._measured_size = 0
+
+    @property
+    def is_nearly_full(self) -> bool:
+        """Whether the file, with its free pages, is near the quota or beyond it."""
+        return 0 < NEARLY_FULL_PERCENT * self.quota_bytes <= self._backend.size * 100
+
+    def measure(self) -> None:
+        """Count the reusable pages again; this is too slow to do for each request."""
+        counts = self._reuses_pages and self.is_nearly_full
+        self._reusable_bytes = self._backend.size_reusable if counts else 0
+        self._measured_size = self._backend.size
 
     @property
     def used_bytes(self) -> int:
         """Bytes that count towards the quota."""
-        return self._backend.size - self.reusable_bytes
+        if self._backend.size != self._measured_size:  # also after a start or a snapshot
+            self.measure()
+        return self._measured_size - self._reusable_bytes
 
     def admit(self, cost_bytes: int) -> None:
         """Check the quota before a proposal; if it is exceeded, request the alarm and raise

@@ -45,8 +45,7 @@ class SpaceRecovery:
         local: int,
         enabled: bool,
     ) -> None:
-        """`local`: this member's id. `enabled`: free pages count as free space, and alarms end by
-        themselves."""
+        """`local`: this member's id. `enabled`: alarms end by themselves."""
         self._state = state
         self._backend = backend
         self._space = space
@@ -61,12 +60,11 @@ class SpaceRecovery:
         self._next_ns = 0
 
     def tick(self, now_ns: int) -> None:
-        """Warn, and end the alarm, where that is due."""
+        """Expire stalled views, warn, and end the alarm, where that is due."""
         space, backend = self._space, self._backend
         quota = space.quota_bytes
-        if self._enabled and quota > 0:
-            is_large = backend.size * 100 >= min(WARNINGS) * quota
-            space.reusable_bytes = backend.size - backend.size_in_use if is_large else 0
+        backend.expire_views(now_ns, is_nearly_full=space.is_nearly_full)
+        space.measure()
         percent = space.used_bytes * 100 // quota if quota > 0 else 0
         self._warn(percent)
         if percent >= RECOVERED or not self._alarms.no_space:

@@ -91,6 +91,7 @@ class Applier:
             op.LEASE_REVOKE: self.lease_revoke,
             op.LEASE_CHECKPOINT: self.lease_checkpoint,
             op.ALARM: self.alarm,
+            op.REFUSED_NAME: lambda request: errors.INVALID_AUTH_MGMT(),
             op.DOWNGRADE_VERSION_TEST: lambda request: b"",  # etcd's own tests write it
         }
         self.listeners = Listeners()

@@ -16,6 +16,7 @@ from corum.raft import Entry
 from corum.server import v2
 from corum.server.v2_guard import V2_ENTRY
 from corum.server.writes import operations as op
+from corum.server.writes.compatibility import is_refused_by_proposer
 from corum.server.writes.plain_put import plain_put
 
 NO_REQUEST: Final = frozenset((op.OLD_ID, op.HEADER))
@@ -43,7 +44,10 @@ def decode(entry: Entry) -> tuple[int, int, Any]:
             request_id, v2_request = v2.request_of(message)
             return request_id, op.V2_REQUEST, v2_request
         if field.number not in NO_REQUEST:
-            return whole.header.ID or whole.ID, field.number, message
+            number: int = field.number
+            if is_refused_by_proposer(number, message, entry.data):
+                number = op.REFUSED_NAME
+            return whole.header.ID or whole.ID, number, message
     raise UnknownRequest("it holds no request that this version knows")
 
 

@@ -38,6 +38,8 @@ CLUSTER_VERSION_SET: Final = 1300
 CLUSTER_MEMBER_ATTR_SET: Final = 1301
 DOWNGRADE_INFO_SET: Final = 1302
 DOWNGRADE_VERSION_TEST: Final = 9900
+REFUSED_NAME: Final = -1
+"""Not a field: see `compatibility.is_refused_by_proposer`."""
 
 NAMES: Final = {
     RANGE: "Range",

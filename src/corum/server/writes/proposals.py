@@ -2,8 +2,7 @@
 
 A request becomes an entry by splicing: the client's own bytes are wrapped as one field of
 `InternalRaftRequest`, followed by the header with the request id (peer-wire §6). The decoded
-request
-travels beside its entry (`Entry.request`), so the member that proposed it does not decode it again.
+request travels beside its entry (`Entry.request`), so the proposer does not decode it again.
 
 Bounds: `APPLY_GAP_MAX` committed entries that are not applied, `PENDING_MAX` proposals waiting, and
 `FORWARDED_BYTES_MAX` of other members.
@@ -21,6 +20,8 @@ from corum.pb.wire import BYTES, tag
 from corum.raft import Entry, EntryType, Message
 from corum.server.outbox import Call
 from corum.server.state import TurnClock
+from corum.server.writes.compatibility import Compatibility, adds_long_name
+from corum.server.writes.operations import PUT
 from corum.server.writes.request_ids import ID_AT, RequestIds
 from corum.values import MIB, NS_PER_S
 
@@ -88,6 +89,7 @@ class Proposals:
         request_bytes_max: int,
         timeout_ns: int,
         signature: Callable[[], bytes] = bytes,
+        compatibility: Compatibility | None = None,
     ) -> None:
         """`signature()` returns the user's part of the header for this member's own proposals."""
         self._clock = clock
@@ -95,6 +97,7 @@ class Proposals:
         self.request_bytes_max = request_bytes_max
         self.timeout_ns = timeout_ns
         self._signature = signature
+        self._compatibility = compatibility
         self.queued: list[Entry] = []
         self.never_proposed: set[int] = set()
         """Request ids of those that were `overdue` last, for whom no leader was found all the time.
@@ -126,19 +129,23 @@ class Proposals:
         """Queue a request for the next batch; its request id.
 
         `prefix` goes before the header (auth's user name and revision live there).
-        Raises REQUEST_TOO_LARGE, TOO_MANY_REQUESTS.
+        Raises REQUEST_TOO_LARGE, TOO_MANY_REQUESTS, and as `Compatibility.check`.
         """
         size = len(message)
         if size + ENTRY_OVERHEAD > self.request_bytes_max:
             self.check_entry(op, message)
         if len(self.waiting) >= PENDING_MAX:
             raise errors.TOO_MANY_REQUESTS()
+        if self._compatibility is not None and (op != PUT or type(request) is not tuple):
+            self._compatibility.check(op, message, request)
         request_id, header = self.ids.next()
         field = self._frames.get(op) or tag(op, BYTES)
         if prefix:
             header = _header_with(header, prefix)
         if size < 0x80:
             data = b"%b%c%b%b" % (field, size, message, header)
+        elif op != PUT and adds_long_name(op, request):
+            data = b"%b%b%b%b" % (header, field, varint(size), message)
         else:
             data = b"%b%b%b%b" % (field, varint(size), message, header)
         deadline_ns = self._clock.now_ns + self.timeout_ns

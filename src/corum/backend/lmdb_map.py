@@ -1,0 +1,82 @@
+"""Opens an LMDB file with a map that fits into the process's address space.
+
+The map's size limits the file until it is opened again. A defragmentation and a received snapshot
+each map another file beside it, so one map must not take all of a limited address space.
+"""
+
+from __future__ import annotations
+
+import os
+import resource
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import lmdb
+
+from corum import system
+from corum.backend.backend import BackendFull
+from corum.backend.lmdb_errors import as_error
+from corum.backend.lmdb_long_keys import DATABASES
+from corum.values import GIB, MIB
+
+if TYPE_CHECKING:
+    from lmdb import Environment
+
+MAP_BYTES: Final = 1_024 * GIB
+"""Address space, which costs neither memory nor disk: the file grows page by page."""
+READERS_MAX: Final = 1_024
+"""Reader slots, for the backend's views and for other processes."""
+_GROWTH_BYTES_MIN: Final = 64 * MIB
+_HEAP_RESERVE_BYTES: Final = 256 * MIB
+_SHARE_OF_LIMIT: Final = 3
+_REMEDY: Final = "not enough address space to map it; raise `ulimit -v` (systemd: LimitAS)"
+
+
+def open_mapped(path: Path, wanted_bytes: int, *, durable: bool) -> Environment:
+    """Open or create the file. Raises BackendError."""
+    file_bytes = path.stat().st_size if path.exists() else 0
+    size = _map_bytes(file_bytes, wanted_bytes)
+    while True:
+        try:
+            return lmdb.open(
+                os.fspath(path),
+                subdir=False,
+                map_size=size,
+                max_dbs=len(DATABASES),
+                max_readers=READERS_MAX,
+                mode=0o600,
+                sync=durable,
+                readahead=False,  # reads are scattered, so readahead would only fill the memory
+            )
+        except lmdb.MemoryError:  # some kernels give a process only 512 GiB of addresses
+            if size <= file_bytes + _GROWTH_BYTES_MIN:
+                raise BackendFull(f"{path}: {_REMEDY}") from None
+            size = max(size // 16, file_bytes + _GROWTH_BYTES_MIN)
+        except lmdb.Error as error:
+            raise as_error(error, path) from error
+
+
+def check_mappable(path: Path) -> None:
+    """Raise BackendFull unless the file can be mapped now, with space to grow."""
+    space = _address_space()
+    if space is not None and space[1] < path.stat().st_size + _GROWTH_BYTES_MIN:
+        raise BackendFull(f"{path}: {_REMEDY}")
+
+
+def _map_bytes(file_bytes: int, wanted_bytes: int) -> int:
+    size = max(wanted_bytes, 4 * file_bytes)
+    space = _address_space()
+    if space is None:
+        return size
+    limit, free = space
+    share = min(max(limit // _SHARE_OF_LIMIT, 2 * file_bytes), free)
+    return min(size, max(share, file_bytes + _GROWTH_BYTES_MIN) // MIB * MIB)
+
+
+def _address_space() -> tuple[int, int] | None:
+    """Return the limit and how much of it a new map may take, in bytes; None without a limit."""
+    limit = resource.getrlimit(resource.RLIMIT_AS)[0]
+    if limit == resource.RLIM_INFINITY:
+        return None
+    used_pages = int(system.read_proc("self/statm").partition(" ")[0] or 0)
+    return limit, limit - used_pages * resource.getpagesize() - _HEAP_RESERVE_BYTES

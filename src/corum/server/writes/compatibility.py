@@ -1,0 +1,103 @@
+"""Keeps entries out of the log that some member would crash on, or apply differently.
+
+Each member announces its *entry level* in its peer headers. A member of corum that announces none
+has level 0. Level 1 applies these entries as Go etcd does, and level 0 may not:
+
+- a transaction that is nested too deeply for protobuf's decoder;
+- a new user or role with a name of more than `LEVEL_0_NAME_BYTES_MAX`;
+- a password hash that is not plain base64, and an alarm request with an unknown action.
+
+A change that makes apply give another result for some entry needs a new level.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from google.protobuf.message import DecodeError
+
+from corum import errors
+from corum.membership.members import Members
+from corum.pb import raft_internal, rpc
+from corum.pb.wire import bytes_field, bytes_of
+from corum.server.writes import operations as op
+
+LEVEL: Final = 1
+LEVEL_HEADER: Final = ("X-Corum-Entries", str(LEVEL))
+LEVEL_0_NAME_BYTES_MAX: Final = 511
+NAME_BYTES_MAX: Final = 32_768
+"""The longest key of bbolt, which is the format of snapshots and of Go etcd's database."""
+
+_BASE64: Final = re.compile(r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
+_SHALLOW_BYTES_MAX: Final = 190
+"""A hundred nested messages take more than this."""
+_HEADER_TAG: Final = b"\xa2\x06"
+
+
+class Compatibility:
+    """The entry levels of the other members."""
+
+    def __init__(self, members: Members) -> None:
+        self._members = members
+        self._levels: dict[int, int] = {}
+
+    def member_runs(self, member: int, headers: Mapping[str, str]) -> None:
+        """Record a member's level from its headers, whose names are in lower case."""
+        announced = headers.get(LEVEL_HEADER[0].lower(), "")
+        level = int(announced[:9]) if announced.isdecimal() else 0
+        self._levels[member] = level if "x-corum-version" in headers else LEVEL
+
+    def check(self, operation: int, message: bytes, request: Any) -> None:
+        """Raise an EtcdError unless every member applies this request alike."""
+        if _new_name_bytes(operation, request) > NAME_BYTES_MAX:
+            raise errors.INVALID_AUTH_MGMT()
+        for member in self._members.by_id:
+            if member != self._members.local and self._levels.get(member, 0) < LEVEL:
+                if feature := _needs_level_1(operation, message, request):
+                    raise self._refusal(member, feature)
+                return
+
+    def _refusal(self, member: int, feature: str) -> errors.EtcdError:
+        if member in self._levels:
+            cause = "runs an earlier release of corum; upgrade it first"
+        else:
+            cause = "has not reported its release; start it or remove it first"
+        text = f"etcdserver: cannot accept {feature}: member {member:x} {cause}"
+        return errors.EtcdError(errors.FAILED_PRECONDITION, text)
+
+
+def adds_long_name(operation: int, request: Any) -> bool:
+    """Whether the entry must begin with its header: see `is_refused_by_proposer`."""
+    return _new_name_bytes(operation, request) > LEVEL_0_NAME_BYTES_MAX
+
+
+def is_refused_by_proposer(operation: int, request: Any, data: bytes) -> bool:
+    """Whether a member of level 0 proposed a long name, which it refuses only when applying it.
+
+    Every member must then refuse it, also when it replays the log after an upgrade. Level 0 writes
+    the header last, whereas Go etcd and level 1 write it first in these entries.
+    """
+    return adds_long_name(operation, request) and not data.startswith(_HEADER_TAG)
+
+
+def _new_name_bytes(operation: int, request: Any) -> int:
+    return len(bytes_of(request.name)) if operation in (op.AUTH_USER_ADD, op.AUTH_ROLE_ADD) else 0
+
+
+def _needs_level_1(operation: int, message: bytes, request: Any) -> str:
+    """Describe the part of the request that level 0 cannot apply; "" if there is none."""
+    if adds_long_name(operation, request):
+        return f"a name of more than {LEVEL_0_NAME_BYTES_MAX} bytes"
+    sets_password = operation in (op.AUTH_USER_ADD, op.AUTH_USER_CHANGE_PASSWORD)
+    if sets_password and not _BASE64.fullmatch(request.hashedPassword):
+        return "a password hash that is not plain base64"
+    if operation == op.ALARM and not 0 <= request.action <= rpc.AlarmRequest.DEACTIVATE:
+        return "an unknown alarm action"
+    if len(message) > _SHALLOW_BYTES_MAX:
+        try:
+            raft_internal.InternalRaftRequest.FromString(bytes_field(operation, message))
+        except DecodeError:
+            return "such a deeply nested request"
+    return ""

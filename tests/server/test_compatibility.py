@@ -1,0 +1,72 @@
+"""A member proposes only what all members apply alike."""
+
+import pytest
+
+from corum import errors
+from corum.membership.members import Member
+from corum.pb import raft_internal, rpc
+from corum.pb.wire import bytes_field
+from corum.raft import Entry, EntryType
+from corum.server.writes import operations as op
+from support.lone_node import Lone
+
+GO = {"x-server-version": "3.7.0"}
+EARLIER = GO | {"x-corum-version": "0.1.0"}
+CURRENT = EARLIER | {"x-corum-entries": "1"}
+LONG_ROLE = rpc.AuthRoleAddRequest(name="r" * 512)
+
+
+def nested(depth):
+    message = bytes_field(2, bytes_field(2, bytes_field(1, b"k")))
+    for _ in range(depth):
+        message = bytes_field(2, bytes_field(4, message))
+    return message
+
+
+def proposed(headers, operation, request):
+    """Return the entry's bytes, beside a member that has sent these headers."""
+    node = Lone().node
+    node.members.by_id[7] = Member(7, ["http://127.0.0.1:7"])
+    if headers:
+        node.compatibility.member_runs(7, headers)
+    message = request if isinstance(request, bytes) else request.SerializeToString()
+    node.proposals.add(operation, message, request, 1)
+    return node.proposals.take()[0].data
+
+
+@pytest.mark.parametrize(
+    "asked",
+    [
+        (op.TXN, nested(49)),
+        (op.TXN, nested(60)),
+        (op.AUTH_ROLE_ADD, LONG_ROLE),
+        (op.AUTH_USER_ADD, rpc.AuthUserAddRequest(name="ü" * 256)),
+        (op.AUTH_USER_CHANGE_PASSWORD, rpc.AuthUserChangePasswordRequest(hashedPassword="AA\nAA")),
+        (op.ALARM, rpc.AlarmRequest(action=9)),
+    ],
+)
+def test_newer_entries_are_refused_until_every_member_can_apply_them(asked):
+    for headers, remedy in ((EARLIER, "upgrade it"), (None, "start it")):
+        with pytest.raises(errors.EtcdError, match=f"member 7 .*{remedy}"):
+            proposed(headers, *asked)
+    assert proposed(GO, *asked) == proposed(CURRENT, *asked)
+
+
+def test_entries_just_below_the_limits_are_proposed_during_an_upgrade():
+    assert proposed(EARLIER, op.TXN, nested(48))
+    assert proposed(EARLIER, op.AUTH_ROLE_ADD, rpc.AuthRoleAddRequest(name="r" * 511))
+
+
+def test_a_long_name_is_applied_as_its_proposer_applies_it():
+    def adds_role(data):
+        node = Lone().node
+        entry = Entry(0, 0, EntryType.NORMAL, data)
+        entry.index, entry.term = node.state.applied_index + 1, node.state.term
+        node.committed_entries.apply([entry])
+        return node.auth.store.role_list() == [LONG_ROLE.name]
+
+    header = raft_internal.InternalRaftRequest(header={"ID": 5}).SerializeToString()
+    request = bytes_field(op.AUTH_ROLE_ADD, LONG_ROLE.SerializeToString())
+    assert adds_role(proposed(CURRENT, op.AUTH_ROLE_ADD, LONG_ROLE))
+    assert adds_role(header + request), "from Go etcd"
+    assert not adds_role(request + header), "from an earlier release"

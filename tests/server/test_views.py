@@ -1,0 +1,72 @@
+"""Neither a burst of compactions nor a stalled download exhausts the backend."""
+
+from contextlib import closing
+
+import pytest
+
+from corum import errors
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.thresholds import DEFAULT, Thresholds
+from corum.pb import rpc
+from corum.server.upkeep.compaction_hashes import KEPT_MAX
+from corum.server.upkeep.snapshot_stream import STALLED
+from corum.server.writes import operations as op
+from corum.values import MIB, NS_PER_MS
+from support.lone_node import Lone
+
+DOWNLOAD = 10_000
+
+
+def overwrite(member, size=50_000):
+    member.propose(op.PUT, rpc.PutRequest(key=b"k", value=bytes(size)))
+    member.propose(op.COMPACTION, rpc.CompactionRequest(revision=member.node.store.revision))
+    member.turn(100)
+
+
+def stall_a_download(member):
+    member.propose(op.PUT, rpc.PutRequest(key=b"large", value=bytes(1_200_000)))
+    member.node.downloads.send_to_client(DOWNLOAD)
+    member.node.downloads.blocked(DOWNLOAD)
+    member.turn(100)
+    member.turn(100)
+
+
+def test_a_burst_of_compactions_takes_few_views_and_gives_the_same_hashes():
+    steady, late = Lone(), Lone()
+    for _ in range(50):
+        overwrite(steady, 1)
+        late.node.applier.put((b"k", b"\0"))
+        late.node.applier.compaction(rpc.CompactionRequest(revision=late.node.store.revision))
+    assert late.backend.open_views == KEPT_MAX + 1
+    late.turn()
+    assert list(late.node.compaction_hashes) == list(steady.node.compaction_hashes)
+    assert late.backend.open_views == 0
+
+
+def test_without_a_free_view_compactions_are_applied_and_readers_are_refused():
+    member = Lone(thresholds=Thresholds(views_max=1))
+    with closing(member.backend.view()):
+        overwrite(member)
+        with pytest.raises(errors.TOO_MANY_REQUESTS):
+            member.node.downloads.send_to_client(DOWNLOAD)
+    assert member.node.store.compacted == 2
+
+
+def test_a_stalled_download_that_does_no_harm_expires_late():
+    member = Lone()
+    stall_a_download(member)
+    member.turn(60_000)
+    assert member.backend.open_views == 1
+    member.turn(DEFAULT.view_idle_ns // NS_PER_MS)
+    assert (member.backend.open_views, member.transport.failures[DOWNLOAD][1]) == (0, STALLED)
+
+
+def test_a_stalled_download_neither_outgrows_the_quota_nor_stops_writes_for_good(tmp_path):
+    with closing(LmdbBackend(tmp_path / "db", durable=False)) as backend:
+        member = Lone(backend=backend, recovers_space=True, quota_bytes=4 * MIB)
+        stall_a_download(member)
+        for _ in range(160):
+            overwrite(member)
+        assert backend.size < 5 * MIB
+        assert member.transport.failures[DOWNLOAD][1] == STALLED
+        assert not member.node.alarms.no_space
