@@ -266,7 +266,7 @@ class Config:
     unsafe_skip_entry: tuple[str, ...] = _own((), ENTRIES, "Entries to skip because no member can apply them, as the members' logs name them. Set it on every member.")
     enable_console: bool = _own(True, BOOL, "Serve the web console under /console/.")
     auto_promote: bool = _own(False, BOOL, "If this member is a learner, promote it to a voting member as soon as it has caught up.")
-    space_recovery: str = _own("auto", choice("auto", "on", "off"), "End the NOSPACE alarm when enough space is free, unless the cluster has members of Go's etcd. auto: on for the first members of a new cluster.")
+    space_recovery: str = _own("auto", choice("auto", "on", "off"), "End the NOSPACE alarm when enough space is free, unless the cluster has members of Go's etcd. auto is the same as on.")
     emulate_version: str = _own("3.7", choice("3.4", "3.5", "3.6", "3.7"), "Version of etcd to report to clients. Formats of JSON answers follow it.")
 
     # Not flags: derived by `corum.config` from the flags and their sources.

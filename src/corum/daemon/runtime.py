@@ -207,8 +207,7 @@ class Runtime:
         if not urls:
             scheme = "https" if settings.client_tls else "http"
             urls = tuple(f"{scheme}://{address}" for address in self.addresses)
-        is_founder = self._data is not None and self._data.founder.exists()
-        recovers = {"on": True, "off": False}.get(settings.space_recovery, is_founder)
+        recovers = settings.space_recovery != "off"
         return replace(settings.node, client_urls=urls, recovers_space=recovers)
 
     def _listen(self) -> None:
@@ -272,7 +271,6 @@ class Runtime:
         elif self._others:
             booted = boot.join(data, first)
         else:
-            data.founder.touch(0o600)
             booted = boot.create(data, first)
         assert booted.wal is not None
         if booted.members.local in booted.members.removed:

@@ -42,8 +42,6 @@ class DataDir:
         self.backend = self.snap / "db.lmdb"
         self.bbolt = self.snap / "db"
         """The backend of a Go etcd whose directory this was."""
-        self.founder = self.snap / "founder"
-        """An empty file: this member was one of the first of a new cluster."""
         self._lock_fd: int | None = None
 
     def contents(self) -> Contents:

@@ -96,7 +96,6 @@ class Installation:
 
     def install(self, snapshot: Snapshot) -> None:
         """Replace all state by this snapshot. The snapshot is on the disk already."""
-        self.store.reads.settle()
         self.replace_backend(snapshot)
         self._installing = self.commits.paused = False
         self.contents.replaced()
