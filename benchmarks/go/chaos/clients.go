@@ -32,7 +32,7 @@ const (
 )
 
 // Login holds one user's credentials. Each field may be empty.
-type Login struct{ User, Password, CA, Cert, Key string }
+type Login struct{ User, Password, CACert, Cert, Key string }
 
 // Member describes the clients to run against one member.
 type Member struct {
@@ -45,10 +45,10 @@ type Member struct {
 }
 
 func (l Login) tls() *tls.Config {
-	if l.CA == "" {
+	if l.CACert == "" {
 		return nil
 	}
-	config, err := transport.TLSInfo{TrustedCAFile: l.CA, CertFile: l.Cert, KeyFile: l.Key}.ClientConfig()
+	config, err := transport.TLSInfo{TrustedCAFile: l.CACert, CertFile: l.Cert, KeyFile: l.Key}.ClientConfig()
 	must(err)
 	return config
 }

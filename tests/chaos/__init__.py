@@ -1,0 +1,6 @@
+"""Real clusters under faults and operations: `make chaos` (docs/chaos.md).
+
+`run` shows a seed from start to end. `setups` draws the cluster and `steps` draws what happens to
+it, from `faults`, `operations` and `membership`. `cluster` owns the processes. The results are
+checked by `judge` (Go's clientv3 and porcupine), `checks` and `python_clients`.
+"""

@@ -1,0 +1,121 @@
+"""Runs real clusters under faults, one seed after the other (docs/chaos.md)."""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import random
+import shlex
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from chaos.run import run_seed
+from chaos.setups import ALL_GO, GO, TESTED, draw_setup
+from chaos.steps import DURING_FAULTS, FAULTS, OPERATIONS, draw_steps, is_step
+from support.servers import REPOSITORY
+from support.tools import need
+
+
+def seeds(text: str) -> list[int]:
+    ranges = [part.split("-", 1) for part in text.split(",")]
+    return [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
+
+
+def steps(text: str) -> list[str]:
+    if not all(map(is_step, text.split(","))):
+        raise argparse.ArgumentTypeError(
+            f"use a fault ({', '.join(FAULTS)}), an operation ({', '.join(OPERATIONS)}), "
+            f"or FAULT+OPERATION with one of the first {len(DURING_FAULTS)} operations"
+        )
+    return text.split(",")
+
+
+def build(text: str) -> Path:
+    if not Path(text, "etcd").exists():
+        raise argparse.ArgumentTypeError(f"{text} is not a folder with the command etcd")
+    return Path(text).absolute()
+
+
+def release(text: str) -> tuple[str, Path]:
+    name, folder = text.split("=", 1)
+    return name, build(folder)
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m chaos", description=__doc__)
+    add = parser.add_argument
+    add("--seeds", type=seeds, help="such as 7 or 1-20,31; default: from a random one on")
+    add("--minutes", type=float, help="start no step after this; default: 10 without --seeds")
+    add("--bin", type=build, default=str(Path(sys.executable).parent), help="the build under test")
+    add("--go-bin", type=build, default=str(REPOSITORY / ".build/bin"), help="Go's etcd")
+    add("--release", type=release, action="append", default=[], metavar="NAME=FOLDER")
+    add("--mix", help=f"{TESTED}, {GO}, {ALL_GO} or a release's name, instead of the seed's choice")
+    add("--steps", type=steps, help="such as kill+compactions,wipe, instead of the seed's choice")
+    add("--logs", type=Path, default=REPOSITORY / ".build/chaos", help="where failed seeds stay")
+    add("--keep", action="store_true", help="keep the logs of passed seeds too")
+    options = parser.parse_args()
+    if options.mix not in (None, TESTED, GO, ALL_GO, *dict(options.release)):
+        parser.error(f"--mix {options.mix} needs --release {options.mix}=FOLDER")
+    try:
+        for tool in ("chaos", "nginx", "haproxy"):
+            need(tool)
+    except pytest.skip.Exception as error:
+        parser.error(f"{error}; run tools/install_test_tools.sh, then `make chaos`")
+    return options
+
+
+def announced(plan: list[str], end_s: float) -> Iterator[str]:
+    for step in plan:
+        if time.monotonic() < end_s:
+            print(f" {step}", end="", flush=True)
+            yield step
+
+
+def passes(seed: int, options: argparse.Namespace, end_s: float) -> bool:
+    releases = dict(options.release)
+    builds = {TESTED: options.bin, GO: options.go_bin, **releases}
+    setup = draw_setup(seed, list(releases), options.mix)
+    plan = options.steps or draw_steps(seed, setup)
+    folder = Path(tempfile.mkdtemp(prefix=f"seed-{seed}-", dir=options.logs)).absolute()
+    print(f"seed {seed}: {setup}\n ", end="", flush=True)
+    start_s = time.monotonic()
+    outcome = run_seed(seed, setup, announced(plan, end_s), builds, folder)
+    checked = ", ".join(f"{count} {kind}" for kind, count in outcome.checked.items())
+    print(f"\n  {time.monotonic() - start_s:.0f} s, checked {checked}")
+    for finding in outcome.findings:
+        print(f"  FOUND {finding}")
+    if outcome.findings:
+        again = [sys.executable, "-m", "chaos", f"--seeds={seed}", f"--mix={setup.mix}"]
+        again += [f"--bin={options.bin}", f"--go-bin={options.go_bin}", f"--steps={','.join(plan)}"]
+        if setup.mix in releases:
+            again.append(f"--release={setup.mix}={releases[setup.mix]}")
+        print(f"  logs: {folder}\n  repeat: PYTHONPATH=tests {shlex.join(again)}")
+    elif not options.keep:
+        shutil.rmtree(folder)
+    return not outcome.findings
+
+
+def main() -> int:
+    options = parse()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clean up
+    options.logs.mkdir(parents=True, exist_ok=True)
+    end_s = time.monotonic() + 60 * (options.minutes or (float("inf") if options.seeds else 10))
+    results: dict[int, bool] = {}
+    for seed in options.seeds or itertools.count(random.randrange(1_000_000)):
+        if time.monotonic() >= end_s:
+            break
+        results[seed] = passes(seed, options, end_s)
+    failed = [seed for seed, has_passed in results.items() if not has_passed]
+    print(f"{len(results)} seeds, failed: {failed}")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

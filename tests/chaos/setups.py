@@ -1,0 +1,44 @@
+"""The kinds of clusters that a seed chooses from."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from random import Random
+
+from support.load_balancers import KINDS, Kind
+from support.production import LOGINS, Login
+
+TESTED, GO, ALL_GO = "corum", "go", "all-go"
+"""Names of mixes, and the first two of builds. Any other name stands for an earlier release."""
+ELECTION_TIMEOUT_S = 1.0
+SMALL_QUOTA_BYTES = 24_000_000
+
+
+@dataclass(frozen=True)
+class Setup:
+    mix: str = TESTED
+    builds: tuple[str, ...] = (TESTED,) * 3
+    has_tls: bool = True
+    login: Login | None = "certificate"
+    quota_bytes: int = SMALL_QUOTA_BYTES
+    snapshot_count: int = 50
+    balancer: Kind | None = None
+    """Stands between the Python clients and the members."""
+
+
+def draw_setup(seed: int, releases: Sequence[str], mix: str | None = None) -> Setup:
+    rng = Random(f"setup {seed}")
+    size, has_tls = rng.choice((3, 3, 5)), rng.random() < 0.5
+    release = Random(seed).choice(sorted(releases) or [TESTED])
+    drawn = rng.choices((TESTED, GO, release, ALL_GO), (11, 4, 4, 1))[0]
+    mix, others = mix or drawn, rng.randrange(1, size)
+    return Setup(
+        mix,
+        (GO,) * size if mix == ALL_GO else (TESTED,) * (size - others) + (mix,) * others,
+        has_tls,
+        login=rng.choice(LOGINS if has_tls else ("password", "password", None)),
+        quota_bytes=rng.choice((SMALL_QUOTA_BYTES, SMALL_QUOTA_BYTES, 2**31)),
+        snapshot_count=rng.choice((20, 200, 10_000)),
+        balancer=rng.choice(("haproxy-tcp", None) if has_tls else KINDS[:2]),
+    )
