@@ -63,7 +63,7 @@ class PythonClients:
             loop.exception(WAIT_S)
         self._client.close()
         with self._runner:
-            self._runner.run(self._async_client.close())
+            self._runner.run(self._async_client.aclose())
 
     def _repeat(self, loop: Callable[[], None]) -> None:
         while not self._stop.wait(PAUSE_S):

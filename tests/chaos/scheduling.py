@@ -43,6 +43,6 @@ class Stopwatch:
         return self._delay.total_s() - self._start_delay_s
 
     def exceeds(self, limit_s: float) -> bool:
-        """Whether the limit has passed, extended by the delay to at most five times its length."""
+        """Whether the limit has passed, extended by the delay to at most three times its length."""
         elapsed_s = self.elapsed_s()
-        return elapsed_s > limit_s and elapsed_s > min(limit_s + self.delay_s(), 5 * limit_s)
+        return elapsed_s > limit_s and elapsed_s > min(limit_s + self.delay_s(), 3 * limit_s)
