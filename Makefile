@@ -84,6 +84,7 @@ test-versions: dev native ## the quick tests on the newest Python, and with the 
 	  nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/$${tool#*:} go.etcd.io/etcd/$${tool%:*}/v3 || exit 1; done
 	@nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/loadgen ./loadgen
 	@nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/recipes ./recipes
+	@[ "$$(uname)" != Linux ] || nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/chaos ./chaos
 	@touch $@
 
 bench: dev native .build/.go ## Go etcd and ours side by side (needs Go); BENCH="--quick" etc.
@@ -105,6 +106,17 @@ profile: dev .build/.go ## CPU per put by stage; PROFILE="'-load txn'" for anoth
 sim: build native ## the simulator, one member and three; SEEDS=1-1000 JOBS=2
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-200) --jobs $(or $(JOBS),2)
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-100) --jobs $(or $(JOBS),2) --members 3
+
+RELEASES ?= f8ca777 758bc3a
+
+.build/releases/%/.venv/.built:
+	@git cat-file -e $* || { echo "release $* is not in this clone: fetch its history, or pass RELEASES="; exit 1; }
+	@echo "building release $*" && mkdir -p .build/releases/$* && git archive $* | tar -x -C .build/releases/$*
+	@$(MAKE) --no-print-directory -C .build/releases/$* build
+
+chaos: dev native .build/.go $(RELEASES:%=.build/releases/%/.venv/.built) ## real clusters under faults (needs Go); MINUTES=10 SEEDS=1-5
+	@PYTHONPATH=tests $(BIN)/python -m chaos $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) \
+	  $(foreach name,$(RELEASES),--release=$(name)=.build/releases/$(name)/.venv/bin) $(CHAOS)
 
 soak: dev ## property tests with new examples, again and again; ROUNDS=10
 	@for round in $$(seq $(or $(ROUNDS),10)); do EXAMPLES=soak $(BIN)/python -m pytest -q -m "not process" \
@@ -131,4 +143,4 @@ newest: .venv/.dev ## the newest version of every dependency; run the tests, the
 clean: ## forget what was built
 	rm -rf .venv rust/target dist src/corum/_compiled
 
-.PHONY: help build dev native run check lint test test-versions newest bench bench-client bench-pauses bench-sizes sim soak compat profile wheel dist clean
+.PHONY: help build dev native run check lint test test-versions newest bench bench-client bench-pauses bench-sizes sim chaos soak compat profile wheel dist clean

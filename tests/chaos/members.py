@@ -111,6 +111,7 @@ class Member(Server):
             f"--snapshot-count={self.setup.snapshot_count}",
             f"--snapshot-catchup-entries={self.setup.snapshot_count}",
             "--watch-progress-notify-interval=300ms",
+            "--max-txn-ops=500",
             "--bcrypt-cost=4",
             *(rotation if self.program.name == TESTED else ()),
         ]

@@ -32,8 +32,8 @@ def compact(cluster: Cluster, *, physical: bool = False) -> None:
 
 
 def _load(cluster: Cluster, root: corum.Client, keys: int) -> None:
-    for first in range(0, keys, 125):
-        cluster.retry(root.txn, [], [put(f"/bulk/{n}", "x") for n in range(first, first + 125)])
+    for first in range(0, keys, 500):
+        cluster.retry(root.txn, [], [put(f"/bulk/{n}", "x") for n in range(first, first + 500)])
 
 
 def compactions(cluster: Cluster, rng: Random) -> None:
@@ -60,20 +60,24 @@ def defragment(cluster: Cluster, rng: Random) -> None:
 
 
 @contextlib.contextmanager
-def _up_to_date_watch(cluster: Cluster, member: Member) -> Iterator[None]:
-    """Check that a watch of an untouched key survives the block.
+def _up_to_date_watches(cluster: Cluster, member: Member) -> Iterator[None]:
+    """Check that watches of the bulk keys and of an untouched key survive the block.
 
-    It may be cancelled if its member installs a snapshot, which a steady leader never does.
+    They may be cancelled if their member installs a snapshot, which a steady leader never does.
     """
     root = member.root
     before = cluster.retry(root.status)
     try:
-        with root.watch("/idle") as watch:
-            root.put("/idle", "before")
-            watch.receive(30)
+        with root.watch("/idle") as idle, root.watch("/bulk/", prefix=True, prev_kv=True) as bulk:
+
+            def deliver() -> None:
+                root.txn([], [put("/idle"), put("/bulk/")])
+                idle.receive(30)
+                bulk.receive(30)
+
+            deliver()
             yield
-            root.put("/idle", "after")
-            watch.receive(30)
+            deliver()
     except Compacted as error:
         is_steady = before.leader == before.header.member_id and before.raft_term == cluster.term()
         if is_steady and not member.is_earlier_release:
@@ -84,8 +88,8 @@ def large_deletion(cluster: Cluster, rng: Random) -> None:
     """Delete thousands of keys at once, and compact immediately."""
     member = rng.choice(cluster.healthy) if cluster.faulty else cluster.leader()
     root = member.root
-    _load(cluster, root, rng.choice((3_000, 12_000)))
-    with contextlib.suppress(ClientError, TimeoutError), _up_to_date_watch(cluster, member):
+    _load(cluster, root, rng.choice((6_000, 15_000)))
+    with contextlib.suppress(ClientError, TimeoutError), _up_to_date_watches(cluster, member):
         root.delete("/bulk/", prefix=True)
         root.compact(root.put("/operator", "").header.revision)
     cluster.retry(root.delete, "/bulk/", prefix=True)
