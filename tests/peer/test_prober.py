@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from corum.peer.prober import PROBE_NS, SAY_AFTER_FAILURE_NS, SAY_NS, Prober, unix_ns
+from corum.peer.prober import LOG_AFTER_FAILURE_NS, LOG_NS, PROBE_NS, Prober, unix_ns
 from corum.values import NS_PER_MS, NS_PER_S
 
 NOW_UNIX_NS = 1_700_000_000_123_456_000
@@ -67,7 +67,7 @@ class Peers:
 def test_a_member_that_answers_is_measured_in_silence() -> None:
     """Every 30 s a round trip for the metric, no line."""
     peers = Peers()
-    peers.pass_time(2 * SAY_NS, peers.clock(0))
+    peers.pass_time(2 * LOG_NS, peers.clock(0))
     assert peers.lines == []
     assert len(peers.trips) in (2, 3)
     assert peers.trips[-1] == (MEMBER, 2 * NS_PER_MS)
@@ -77,7 +77,7 @@ def test_a_member_that_answers_is_measured_in_silence() -> None:
 def test_a_clock_that_is_off_is_reported(off_ns: int) -> None:
     """More than a second, in either direction; half the way is allowed for."""
     peers = Peers()
-    peers.pass_time(SAY_AFTER_FAILURE_NS + NS_PER_S, peers.clock(off_ns))
+    peers.pass_time(LOG_AFTER_FAILURE_NS + NS_PER_S, peers.clock(off_ns))
     level, text, fields = peers.lines[0]
     assert (level, text) == ("warn", "prober found high clock drift")
     assert abs(float(fields["clock-drift"].removesuffix("s")) * NS_PER_S + off_ns) < 5 * NS_PER_MS
@@ -86,13 +86,13 @@ def test_a_clock_that_is_off_is_reported(off_ns: int) -> None:
 def test_a_member_that_does_not_answer_is_reported_every_5_s() -> None:
     """With the reason; when it answers again it is silent."""
     peers = Peers()
-    peers.pass_time(3 * SAY_AFTER_FAILURE_NS + NS_PER_S, lambda: (0, b"connection refused"))
+    peers.pass_time(3 * LOG_AFTER_FAILURE_NS + NS_PER_S, lambda: (0, b"connection refused"))
     assert [(line[1], line[2]["error"]) for line in peers.lines] == [
         ("prober detected unhealthy status", "connection refused")
     ] * 3
     peers.lines.clear()
     peers.pass_time(PROBE_NS, peers.clock(0))
-    peers.pass_time(SAY_NS, peers.clock(0))
+    peers.pass_time(LOG_NS, peers.clock(0))
     assert peers.lines == []
 
 

@@ -65,7 +65,7 @@ class Peers:
             run, done = self.work.popleft()
             done(run())
 
-    # ---- `receptions.Keeper`
+    # ---- `receptions.DatabaseStore`
 
     def create(self) -> Any:
         number = len(self.files)

@@ -58,7 +58,7 @@ def made(local: int) -> tuple[State, Raft, Succession]:
 
 
 @pytest.mark.parametrize(("local", "ticks"), [(2, 1), (3, 3)])
-def test_heirs_campaign_one_after_the_other(local: int, ticks: int) -> None:
+def test_candidates_campaign_one_after_the_other(local: int, ticks: int) -> None:
     """In the order of ids, two ticks apart; each once."""
     state, raft, succession = made(local)
     succession.gone(1, now_ns=0)
@@ -71,7 +71,7 @@ def test_heirs_campaign_one_after_the_other(local: int, ticks: int) -> None:
 
 
 def test_nobody_campaigns_against_a_new_leader() -> None:
-    """The first heir has won meanwhile."""
+    """The first candidate has won meanwhile."""
     state, raft, succession = made(3)
     succession.gone(1, now_ns=0)
     state.leader = 2

@@ -8,7 +8,7 @@ from typing import Final
 from corum.backend import BackendCorrupt, BackendError, BackendFull
 from corum.wal import SnapshotNotFound, WalCorrupt, WalFilesMissing
 
-MAKE_ROOM: Final = "free space on the disk or raise its quota, then start this member again"
+FREE_SPACE: Final = "free space on the disk or raise its quota, then start this member again"
 REPLACE_FILES: Final = (
     "in a cluster: remove this member (etcdctl member remove), delete its data directory, add it "
     "again; alone: restore the newest snapshot (etcdutl snapshot restore)"
@@ -18,8 +18,8 @@ CHECK_DISK: Final = (
     f"write; if the disk has to be replaced, {REPLACE_FILES}"
 )
 _BY_ERRNO: Final = {
-    errno.ENOSPC: MAKE_ROOM,
-    errno.EDQUOT: MAKE_ROOM,
+    errno.ENOSPC: FREE_SPACE,
+    errno.EDQUOT: FREE_SPACE,
     errno.EFBIG: "raise the limit of file sizes (ulimit -f), then start this member again",
     errno.EIO: CHECK_DISK,
     errno.EROFS: CHECK_DISK,
@@ -41,7 +41,7 @@ def _in_words(error: BaseException) -> str:
 
 def _remedy(error: BaseException) -> str | None:
     if isinstance(error, BackendFull):
-        return MAKE_ROOM
+        return FREE_SPACE
     if isinstance(error, WalCorrupt | WalFilesMissing | SnapshotNotFound | BackendCorrupt):
         return REPLACE_FILES
     if isinstance(error, BackendError):

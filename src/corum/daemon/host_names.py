@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from corum.addresses import bracketed
 from corum.config.urls import is_ip
 
-PATIENCE_S: Final = 30.0
+TIMEOUT_S: Final = 30.0
 """A name may be known a little later than its member starts (etcd: the same)."""
 RETRY_S: Final = 1.0
 
@@ -21,17 +21,17 @@ Warn = Callable[[str, str], None]
 """`warn(url, reason)` is called while a name does not resolve."""
 
 
-def nobody(url: str, problem: str) -> None:
+def ignore(url: str, problem: str) -> None:
     """Ignore the warning."""
 
 
-def resolver(warn: Warn = nobody, patience_s: float = PATIENCE_S) -> Callable[[str], str]:
+def resolver(warn: Warn = ignore, timeout_s: float = TIMEOUT_S) -> Callable[[str], str]:
     """A function from a URL to the same with an address for its host.
 
-    All its calls together wait `patience_s` at most; then OSError says why. `localhost` stays, as
+    All its calls together wait `timeout_s` at most; then OSError says why. `localhost` stays, as
     with etcd.
     """
-    until = time.monotonic() + patience_s
+    until = time.monotonic() + timeout_s
 
     def resolved(url: str) -> str:
         parts = urlsplit(url)
@@ -59,13 +59,13 @@ def resolver(warn: Warn = nobody, patience_s: float = PATIENCE_S) -> Callable[[s
 def belongs(address: str, names: Sequence[str]) -> str:
     """Why none of these host names is the address's, "" if one is. Asks the system, which may take
     its time."""
-    from corum.peer.vetting import fits, same
+    from corum.peer.san_check import fits, same
 
     try:
         name, aliases, _ = socket.gethostbyaddr(address)
-        told = [name, *aliases]
+        reverse_names = [name, *aliases]
     except OSError:
-        told = []
+        reverse_names = []
 
     def leads(name: str) -> bool:
         try:
@@ -74,4 +74,4 @@ def belongs(address: str, names: Sequence[str]) -> str:
             return False
         return any(same(address, str(one[4][0])) for one in found)
 
-    return fits(address, names, told, leads)
+    return fits(address, names, reverse_names, leads)

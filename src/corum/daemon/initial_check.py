@@ -63,7 +63,7 @@ def _differs(
         theirs = parse(answer.body) if answer.status == 200 else None
         if theirs is None:
             text = answer.body.decode("utf-8", "replace").strip()
-            known = (say_so for word, say_so in _REFUSALS.items() if word in text)
+            known = (message for word, message in _REFUSALS.items() if word in text)
             logger("warn", next(known, "failed hash kv request"), error=text, **fields)
             return False
         fields |= {"remote-peer-endpoints": url, "local-member-hash": str(mine.hash)}

@@ -99,7 +99,9 @@ def ask_members(
         return None
     with _transport.Transport() as transport:
         answers = ask_all(transport, "GET", urls, "/members", timeout_ms=timeout_ms, tls=tls)
-        return next((found for _, one in answers if (found := _told(one)) is not None), None)
+        return next(
+            (found for _, one in answers if (found := _parse_members(one)) is not None), None
+        )
 
 
 def cluster_version(urls: Sequence[str], tls: _transport.ClientTls | None) -> str | None:
@@ -115,7 +117,7 @@ def cluster_version(urls: Sequence[str], tls: _transport.ClientTls | None) -> st
     return None
 
 
-def _told(answer: Answer) -> Running | None:
+def _parse_members(answer: Answer) -> Running | None:
     if answer.status != 200:
         return None
     try:

@@ -35,7 +35,7 @@ FAST_NS: Final = 2 * NS_PER_MS
 """Up to here the loop of a cluster's member had better sync itself than wake the log thread."""
 FAST_SYNCS: Final = 16
 """Consecutive fast syncs that the log thread must see before the loop syncs by itself."""
-NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of a full disk. The failed write is repeated, because space may be freed later."""
 
 
@@ -201,7 +201,7 @@ class LogFiles:
     def _write_failed(self, token: int, write: Write, error: OSError) -> None:
         self._failed[token] = write
         error.filename = str(self.wal.path)
-        if error.errno in NO_ROOM and not isinstance(error, SyncFailed):
+        if error.errno in NO_SPACE and not isinstance(error, SyncFailed):
             self._out_of_space(str(error))
         else:
             self._stop("failed to write the log", error)
@@ -263,7 +263,7 @@ class LogFiles:
             result.filename = str(self.wal.path)
         if cut.ended_old:
             self._synced_bytes = self.wal.offset
-        if isinstance(result, OSError) and result.errno in NO_ROOM and not cut.failed_sync:
+        if isinstance(result, OSError) and result.errno in NO_SPACE and not cut.failed_sync:
             self._stuck_cut = cut
             self._out_of_space(str(result))
             return

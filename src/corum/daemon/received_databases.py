@@ -311,15 +311,15 @@ def take_over(database: Path, backend: Backend, snapshot: Snapshot) -> None:
 
     Raises FileNotFoundError when the database is not there.
     """
-    ours: LmdbBackend = backend  # type: ignore[assignment]  # memory has no snapshots to miss
-    whole = whole_of(ours.path, snapshot.index)
+    lmdb: LmdbBackend = backend  # type: ignore[assignment]  # memory has no snapshots to miss
+    whole = whole_of(lmdb.path, snapshot.index)
     if whole.exists():
-        ours.adopt(whole)
+        lmdb.adopt(whole)
         return
     if not database.exists():
         raise FileNotFoundError(
             f"snapshot at index {snapshot.index} is newer than the backend, and {database} is gone"
         )
-    ready = made_of(ours.path)
+    ready = made_of(lmdb.path)
     make(database, ready, snapshot.index, snapshot.term)
-    ours.adopt(ready)
+    lmdb.adopt(ready)

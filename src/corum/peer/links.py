@@ -48,7 +48,7 @@ class Hub(Protocol):
 
     wire: Wire
     identity: Identity
-    patience: PeerTimeouts
+    timeouts: PeerTimeouts
     now_ns: int
     calls: dict[int, Call]
     appends_sent: Appends
@@ -64,7 +64,7 @@ class Hub(Protocol):
     def runs(self, member: int, headers: Mapping[str, str]) -> None: ...
     def gone(self, member: int) -> None: ...
     def we_were_removed(self) -> None: ...
-    def said(self, member: int, text: str) -> None: ...
+    def refused_by(self, member: int, text: str) -> None: ...
 
 
 class Collected:
@@ -105,10 +105,10 @@ class Peer:
         self.peer_urls = list(peer_urls)
         self._at = 0
         self._channel: Channel | None = None
-        wire, patience = hub.wire, hub.patience
-        self.app = OutStream(wire, AppWriter, patience)
-        self.message = OutStream(wire, MessageWriter, patience)
-        self.incoming = tuple(InStream(wire, self, kind, patience) for kind in (APP, MESSAGE))
+        wire, timeouts = hub.wire, hub.timeouts
+        self.app = OutStream(wire, AppWriter, timeouts)
+        self.message = OutStream(wire, MessageWriter, timeouts)
+        self.incoming = tuple(InStream(wire, self, kind, timeouts) for kind in (APP, MESSAGE))
         self._counted_bytes = 0  # received with appends, and since the ones before
         self._posting = 0
         self._posts: deque[Message] = deque()
@@ -218,7 +218,7 @@ class Peer:
         if status == 410:
             self._hub.we_were_removed()
         elif status != 404:
-            self._hub.said(self.id, text)
+            self._hub.refused_by(self.id, text)
 
     def _activate(self) -> None:
         if not self.active_since_ns:

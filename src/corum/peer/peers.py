@@ -19,13 +19,13 @@ from corum.peer.codec import CodecError, decode
 from corum.peer.endpoints import Endpoints
 from corum.peer.links import NOWHERE, TICK_NS, Call, Channel, Peer
 from corum.peer.prober import Prober
-from corum.peer.receptions import RECEIVING, Incoming, Keeper
+from corum.peer.receptions import RECEIVING, DatabaseStore, Incoming
 from corum.peer.rules import Headers, Identity
+from corum.peer.san_check import LookUp, SanCheck
 from corum.peer.snapshots import Outgoing
 from corum.peer.stream import APP, MESSAGE, OutStream, PeerTimeouts, Wire
 from corum.peer.succession import Succession
 from corum.peer.version_poll import VersionPoll
-from corum.peer.vetting import LookUp, Vetting
 from corum.raft import Message, MessageType
 from corum.server.cluster.peering import Appends, LinkStatistics
 from corum.server.node import Node
@@ -51,12 +51,12 @@ class Peers:
         on_removed: Callable[[], None],
         channels: Callable[[str], Channel],
         advertised: Sequence[str],
-        database: Keeper | None,
+        database: DatabaseStore | None,
         look_up: LookUp | None = None,
     ) -> None:
         """`channels(url)` connects; `advertised`: our peer URLs until the log names them;
-        `database`: where snapshots are received (see `receptions.Keeper`); `look_up`: certificates
-        must name where connections come from (see `vetting`)."""
+        `database`: where snapshots are received (see `receptions.DatabaseStore`); `look_up`: certificates
+        must name where connections come from (see `san_check`)."""
         self.node = node
         self.wire = wire
         self._channels = channels
@@ -68,7 +68,7 @@ class Peers:
         self.identity = Identity(
             members.local, members.cluster, node.config.server_version, copies_as
         )
-        self.patience = PeerTimeouts(node.config.peer_read_ns, node.config.peer_write_ns)
+        self.timeouts = PeerTimeouts(node.config.peer_read_ns, node.config.peer_write_ns)
         self.now_ns = node.state.now_ns
         self.calls: dict[int, Call] = {}
         self._peers: dict[int, Peer] = {}
@@ -77,7 +77,7 @@ class Peers:
         self.appends_sent, self.appends_received = Appends(), Appends()
         self.unreadable: dict[str, int] = {}
         self._next_tick_ns = 0
-        self._said: dict[int, str] = {}
+        self._logged: dict[int, str] = {}
         self._removed = False
         self._endpoints = Endpoints(node, self)
         self.incoming = Incoming(self, database)
@@ -94,7 +94,9 @@ class Peers:
             _transport.RESPONSE_CHUNK: self.chunk,
             _transport.RESPONSE_END: self.end,
         }
-        self._vetting = None if look_up is None else Vetting(self._deal_with, self, look_up, logger)
+        self._san_check = (
+            None if look_up is None else SanCheck(self._dispatch, self, look_up, logger)
+        )
         self.sync()
 
     # ---- members
@@ -241,7 +243,7 @@ class Peers:
         """A member became (un)reachable."""
         fields = {"peer-id": f"{member:x}"}
         if is_active:
-            self._said.pop(member, None)
+            self._logged.pop(member, None)
             self._log("info", "peer became active", **fields)
         else:
             text = "peer became inactive (message send to peer failed)"
@@ -251,11 +253,11 @@ class Peers:
         """Note the version and addresses in the headers of a member."""
         version = headers.get("x-server-version")
         if version is not None:
-            ours = "x-corum-version" in headers
-            self.node.v2.guard.member_runs(member, version, corum=ours)
+            is_corum = "x-corum-version" in headers
+            self.node.v2.guard.member_runs(member, version, corum=is_corum)
             peer = self.get(member)
             if peer is not None:
-                peer.is_corum = ours
+                peer.is_corum = is_corum
                 peer.copies_as = headers.get("x-corum-copies", "")
 
     def gone(self, member: int) -> None:
@@ -269,10 +271,10 @@ class Peers:
             self.node.handover.removal_heard()
             self._on_removed()
 
-    def said(self, member: int, text: str) -> None:
+    def refused_by(self, member: int, text: str) -> None:
         """A member refuses to talk to us; once per reason."""
-        if self._said.get(member) != text:
-            self._said[member] = text
+        if self._logged.get(member) != text:
+            self._logged[member] = text
             message = rules.REFUSED.get(text.strip(), "request to remote peer refused")
             self._log("warn", message, error=text.strip(), **{"remote-peer-id": f"{member:x}"})
 
@@ -307,10 +309,10 @@ class Peers:
     def event(self, event: TransportEvent) -> None:
         """Any event of the peer port or of a request of ours."""
         self.now_ns = self.node.state.now_ns
-        if self._vetting is None or self._vetting.admits(event):
+        if self._san_check is None or self._san_check.admits(event):
             self._kinds[event[0]](event)
 
-    def _deal_with(self, event: TransportEvent) -> None:
+    def _dispatch(self, event: TransportEvent) -> None:
         self._kinds[event[0]](event)
 
     def head(self, event: TransportEvent) -> None:
@@ -333,8 +335,8 @@ class Peers:
 
     def closed(self, call: int) -> bool:
         """CANCELLED: the reader of our stream is gone. False when it is no call of ours."""
-        if self._vetting is not None:
-            self._vetting.closed(call)
+        if self._san_check is not None:
+            self._san_check.closed(call)
         found = self._out.pop(call, None)
         if found is None:
             return self.incoming.cancelled(call)

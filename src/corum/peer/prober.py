@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 
 PROBE_NS: Final = 4 * NS_PER_S
 TIMEOUT_MS: Final = 4_000
-SAY_NS: Final = 30 * NS_PER_S
-SAY_AFTER_FAILURE_NS: Final = 5 * NS_PER_S
+LOG_NS: Final = 30 * NS_PER_S
+LOG_AFTER_FAILURE_NS: Final = 5 * NS_PER_S
 DRIFT_NS: Final = NS_PER_S
 """A clock that differs by more is worth a line."""
 NAME: Final = {"round-tripper-name": "ROUND_TRIPPER_RAFT_MESSAGE"}
@@ -29,11 +29,11 @@ TARGET: Final = "/raft/probing"
 class Health:
     """Probe results of one member."""
 
-    __slots__ = ("drift_ns", "error", "probe_ns", "say_ns", "trip_ns")
+    __slots__ = ("drift_ns", "error", "log_ns", "probe_ns", "trip_ns")
 
     def __init__(self, now_ns: int) -> None:
         self.probe_ns = now_ns
-        self.say_ns = now_ns + SAY_AFTER_FAILURE_NS
+        self.log_ns = now_ns + LOG_AFTER_FAILURE_NS
         self.trip_ns = 0
         """Smoothed round-trip time."""
         self.drift_ns = 0
@@ -65,8 +65,8 @@ class Prober:
             if now_ns >= health.probe_ns:
                 health.probe_ns = now_ns + PROBE_NS
                 self._probe(peer.id, health)
-            if now_ns >= health.say_ns:
-                self._say(peer.id, health, now_ns)
+            if now_ns >= health.log_ns:
+                self._log(peer.id, health, now_ns)
         if len(self._health) > len(peers):
             known = {peer.id for peer in peers}
             self._health = {one: found for one, found in self._health.items() if one in known}
@@ -88,9 +88,9 @@ class Prober:
 
         self._peers.post(member, TARGET, [], b"", TIMEOUT_MS, done, verb="GET")
 
-    def _say(self, member: int, health: Health, now_ns: int) -> None:
+    def _log(self, member: int, health: Health, now_ns: int) -> None:
         fields: dict[str, object] = {**NAME, "rtt": f"{health.trip_ns / NS_PER_MS:g}ms"}
-        health.say_ns = now_ns + (SAY_AFTER_FAILURE_NS if health.error else SAY_NS)
+        health.log_ns = now_ns + (LOG_AFTER_FAILURE_NS if health.error else LOG_NS)
         if health.error:
             text = "prober detected unhealthy status"
             self._peers.note(text, member, "warn", error=health.error, **fields)

@@ -35,7 +35,7 @@ STEP_MAX_NS: Final = NS_PER_S
 """No turn of the loop counts for more: while it stood still nothing could come, either."""
 
 
-class Keeper(Protocol):
+class DatabaseStore(Protocol):
     """Where received databases go; its methods run in a worker, and raise OSError and the like."""
 
     def create(self) -> Any:
@@ -57,9 +57,9 @@ class Keeper(Protocol):
 class Incoming:
     """Snapshots from others."""
 
-    def __init__(self, peers: Port, keeper: Keeper | None) -> None:
+    def __init__(self, peers: Port, databases: DatabaseStore | None) -> None:
         self._peers = peers
-        self._keeper = keeper
+        self._databases = databases
         self._receptions: dict[int, Reception] = {}
         self._ticked_ns = peers.now_ns
 
@@ -79,10 +79,10 @@ class Incoming:
         for old in list(self._receptions.values()):
             if sender and old.sender == sender:
                 old.replaced()
-        if self._keeper is None or len(self._receptions) >= RECEIVED_MAX:
+        if self._databases is None or len(self._receptions) >= RECEIVED_MAX:
             self._peers.reply(call, 500, "failed to save KV snapshot (busy)\n")
         else:
-            reception = Reception(self._peers, self._keeper, call, sender, address, self._over)
+            reception = Reception(self._peers, self._databases, call, sender, address, self._over)
             self._receptions[call] = reception
 
     def is_receiving(self, member: int) -> bool:
@@ -126,7 +126,7 @@ class Reception:
     def __init__(
         self,
         peers: Port,
-        keeper: Keeper,
+        databases: DatabaseStore,
         call: int,
         sender: int,
         address: str,
@@ -135,7 +135,7 @@ class Reception:
         self.sender = sender
         """The sender, as it names itself."""
         self._peers = peers
-        self._keeper = keeper
+        self._databases = databases
         self._call = call
         self._address = address
         self._over = over
@@ -248,11 +248,11 @@ class Reception:
     def _discard(self) -> None:
         file, self._file = self._file, None
         if file is not None:
-            self._peers.node.ports.jobs.start(lambda: self._keeper.discard(file), _nothing)
+            self._peers.node.ports.jobs.start(lambda: self._databases.discard(file), _nothing)
 
     def _refuse(self, status: int, text: str) -> None:
-        say = "failed to save incoming database snapshot"
-        self._peers.note(say, self.sender, "warn", error=text)
+        message = "failed to save incoming database snapshot"
+        self._peers.note(message, self.sender, "warn", error=text)
         self._peers.reply(self._call, status, text + "\n")
         self.cancelled()
 
@@ -262,19 +262,19 @@ class Reception:
         if not self._waiting and not self._whole:
             return
         waiting, self._waiting = self._waiting, []
-        size, whole, keeper = sum(map(len, waiting)), self._whole, self._keeper
+        size, whole, databases = sum(map(len, waiting)), self._whole, self._databases
         snapshot = self._message.snapshot
         assert snapshot is not None
         self._writing = True
 
         def write() -> int:
             if self._file is None:
-                self._file = keeper.create()
+                self._file = databases.create()
             self._file.write(*waiting)
             if not whole:
                 return 0
-            synced_ns = keeper.keep(self._file, snapshot.index)
-            return synced_ns + keeper.prepare(self._file, snapshot.index, snapshot.term)
+            synced_ns = databases.keep(self._file, snapshot.index)
+            return synced_ns + databases.prepare(self._file, snapshot.index, snapshot.term)
 
         self._peers.node.ports.jobs.start(write, lambda result: self._written(result, size, whole))
 

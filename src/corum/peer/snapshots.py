@@ -195,7 +195,7 @@ class Transfer:
     def _produced(self, result: Any) -> None:
         self._working = False
         if self._over:
-            self._let_go()
+            self._release()
         elif isinstance(result, BaseException):
             self.give_up(repr(result))
         else:
@@ -223,9 +223,9 @@ class Transfer:
         is there."""
         self.moved_ns = self._peers.node.state.now_ns
         headers = self._peers.identity.headers(self._peers.peer_urls)
-        self.peer.request("GET", RECEIVING, headers, b"", ASK_MS, self._told)
+        self.peer.request("GET", RECEIVING, headers, b"", ASK_MS, self._answered)
 
-    def _told(self, status: int, headers: Headers, body: bytes) -> None:
+    def _answered(self, status: int, headers: Headers, body: bytes) -> None:
         if status != 200 and not self._over:
             self.give_up("the member was lost")
 
@@ -252,10 +252,10 @@ class Transfer:
         if not self._over:
             self._over = True
             if not self._working:
-                self._let_go()
+                self._release()
             self._ended(self, ok, why)
 
-    def _let_go(self) -> None:
+    def _release(self) -> None:
         if self.file is not None:
             self.file.close()
         self._view.close()

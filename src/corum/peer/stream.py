@@ -33,7 +33,7 @@ class PeerTimeouts:
     write_ns: int = 5_000 * NS_PER_MS
 
 
-PATIENCE: Final = PeerTimeouts()
+TIMEOUTS: Final = PeerTimeouts()
 
 
 class Wire(Protocol):
@@ -65,10 +65,10 @@ class OutStream:
         self,
         wire: Wire,
         writer: Callable[[], AppWriter | MessageWriter],
-        patience: PeerTimeouts = PATIENCE,
+        timeouts: PeerTimeouts = TIMEOUTS,
     ) -> None:
         self._wire = wire
-        self._patience = patience
+        self._timeouts = timeouts
         self._make = writer
         self._writer = writer()
         self._waiting: deque[Message] = deque()
@@ -103,7 +103,7 @@ class OutStream:
 
     def _write(self, data: bytes, now_ns: int) -> None:
         assert self.call is not None
-        self.heartbeat_ns = now_ns + self._patience.read_ns // 3
+        self.heartbeat_ns = now_ns + self._timeouts.read_ns // 3
         self.sent_bytes += len(data)
         if self._wire.http_send(self.call, data):
             self._blocked_ns = now_ns
@@ -121,7 +121,7 @@ class OutStream:
 
     def is_stuck(self, now_ns: int) -> bool:
         """Has the reader taken nothing for too long?"""
-        return self._blocked_ns > 0 and now_ns - self._blocked_ns > self._patience.write_ns
+        return self._blocked_ns > 0 and now_ns - self._blocked_ns > self._timeouts.write_ns
 
     def closed(self) -> None:
         """The reader is gone."""
@@ -156,10 +156,10 @@ class InStream:
     ends."""
 
     def __init__(
-        self, wire: Wire, peer: Dialler, kind: str, patience: PeerTimeouts = PATIENCE
+        self, wire: Wire, peer: Dialler, kind: str, timeouts: PeerTimeouts = TIMEOUTS
     ) -> None:
         self._wire = wire
-        self._patience = patience
+        self._timeouts = timeouts
         self._peer = peer
         self.kind = kind
         self.call: int | None = None
@@ -180,7 +180,7 @@ class InStream:
                 self._dial_ns = now_ns + REDIAL_NS
                 self._heard_ns = now_ns
                 self.call = self._peer.dial(self)
-        elif now_ns - self._heard_ns > self._patience.read_ns:
+        elif now_ns - self._heard_ns > self._timeouts.read_ns:
             self._peer.hang_up(self.call)
             self.end(0, "i/o timeout", now_ns)
 

@@ -44,13 +44,13 @@ class Succession:
         state, members = self._state, self._members
         if member != state.leader or state.is_leader or state.stopping:
             return
-        heirs = sorted(m.id for m in members if not m.is_learner and m.id != member)
-        if members.local not in heirs:
+        candidates = sorted(m.id for m in members if not m.is_learner and m.id != member)
+        if members.local not in candidates:
             return
         self._raft.forget_leader()
         # All members notice the loss within about a tick. The first candidate waits for them, and
         # each further one leaves time for the one before it to win.
-        turn = 1 + 2 * heirs.index(members.local)
+        turn = 1 + 2 * candidates.index(members.local)
         self._campaign_ns = now_ns + turn * self._tick_ns
 
     def tick(self, now_ns: int) -> None:

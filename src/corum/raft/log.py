@@ -124,11 +124,11 @@ class Log:
         one per entry (diss. §3.5 suggests one such step; etcd takes it on both sides).
         """
         while index > 0:
-            ours = self.term(index)
-            if ours is None:
+            local = self.term(index)
+            if local is None:
                 return index, 0
-            if ours <= term:
-                return index, ours
+            if local <= term:
+                return index, local
             index -= 1
         return 0, 0
 

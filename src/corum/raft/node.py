@@ -172,8 +172,8 @@ class RawNode:
         if msg.sender not in _THREADS:
             if msg.type in _LOCAL:
                 raise StepLocalMessage("raft: cannot step raft local message")
-            stranger = msg.sender not in self.raft.progress and msg.sender != self.raft.id
-            if stranger and msg.type in _ANSWERS:
+            is_unknown = msg.sender not in self.raft.progress and msg.sender != self.raft.id
+            if is_unknown and msg.type in _ANSWERS:
                 raise StepPeerNotFound("raft: cannot step as peer not found")
             if not msg.term and msg.type not in WITHOUT_TERM:
                 # Inside, term 0 means "whatever the term"; nobody else may say that.

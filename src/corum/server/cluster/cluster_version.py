@@ -20,7 +20,7 @@ from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 RETRY_NS: Final = 2 * NS_PER_S
-PATIENCE_NS: Final = 3 * NS_PER_S
+VERSIONS_WAIT_NS: Final = 3 * NS_PER_S
 """How long a new leader waits for the versions of all before it takes the oldest for granted."""
 OLDEST_CLUSTER: Final = "3.0.0"
 _VERSION: Final = re.compile(r"(\d+)\.(\d+)(?:\.\d+)?$")
@@ -67,7 +67,7 @@ class Versions:
         alone = len(members) == 1
         others = [] if alone else self._network.peers.versions_of_others()
         if others is None:
-            if known is None and now_ns - self._state.leader_since_ns >= PATIENCE_NS:
+            if known is None and now_ns - self._state.leader_since_ns >= VERSIONS_WAIT_NS:
                 self._set_version(OLDEST_CLUSTER)
             return
         versions = [numbers_of(version) for version in [*others, self.config.cluster_version]]

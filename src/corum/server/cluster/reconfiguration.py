@@ -157,7 +157,7 @@ class Reconfiguration:
         """Make a learner that has caught up a voter; a follower has the leader do it, which asks
         for the client's `token` again."""
 
-        def told(error: BaseException | None) -> None:
+        def finished(error: BaseException | None) -> None:
             if error is None:
                 self.promotions_total += 1
             else:
@@ -170,7 +170,7 @@ class Reconfiguration:
             if not self._state.is_leader:
                 self._leader.promote(
                     member,
-                    lambda error: self._promoted(member, error, told),
+                    lambda error: self._promoted(member, error, finished),
                     lambda: self.promote(member, done, token),
                     token,
                     is_own=member == self._members.local,
@@ -180,9 +180,9 @@ class Reconfiguration:
             found = self._members.get(member)
             context = Member(found.id, found.peer_urls).to_json(promote=True)
             kind = raftpb.ConfChangeAddNode
-            self.propose(kind, member, context, None, lambda _, result: told(result))
+            self.propose(kind, member, context, None, lambda _, result: finished(result))
         except errors.EtcdError as error:
-            told(error)
+            finished(error)
 
     def _promoted(
         self, member: int, error: BaseException | None, done: Callable[[BaseException | None], None]
@@ -222,11 +222,11 @@ class Reconfiguration:
             self._store(writes)
         if error is None:
             self._mirror(change)
-            self._tell(change.type, change.node_id)
+            self._notify(change.type, change.node_id)
         if waiter is not None and waiter.answer is not None:
             waiter.answer(waiter.call, error)
 
-    def _tell(self, kind: int, member: int) -> None:
+    def _notify(self, kind: int, member: int) -> None:
         """A change was applied."""
         self._logger(
             "info",

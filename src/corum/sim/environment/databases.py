@@ -46,7 +46,7 @@ class SimBackend(MemoryBackend):
 
 
 class Databases:
-    """The simulated form of `daemon.received_databases`, and a `receptions.Keeper`."""
+    """The simulated form of `daemon.received_databases`, and a `receptions.DatabaseStore`."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine

@@ -9,7 +9,16 @@ from typing import Any
 import pytest
 
 from corum import _transport
-from corum.peer.vetting import FITS_NS, HELD_MAX, SAY_NS, UNFIT_NS, Vetting, by_address, fits, same
+from corum.peer.san_check import (
+    FITS_NS,
+    HELD_MAX,
+    LOG_NS,
+    UNFIT_NS,
+    SanCheck,
+    by_address,
+    fits,
+    same,
+)
 
 HERE = "10.0.0.1"
 
@@ -23,7 +32,7 @@ class Hub:
         self.lines: list[dict[str, Any]] = []
         self.went_on: list[tuple[Any, ...]] = []
         self.asked: list[tuple[str, Sequence[str], Callable[[str], None]]] = []
-        self.vetting = Vetting(self.went_on.append, self, self.look_up, self.logger)
+        self.san_check = SanCheck(self.went_on.append, self, self.look_up, self.logger)
 
     def reply(self, call: int, status: int, text: str) -> None:
         self.replies[call] = status, text
@@ -39,7 +48,7 @@ class Hub:
         peer = SimpleNamespace(
             address=f"{HERE}:4711", server_name=None, ip_addresses=[*addresses], dns_names=[*names]
         )
-        return self.vetting.admits((kind, call, peer))
+        return self.san_check.admits((kind, call, peer))
 
 
 @pytest.fixture
@@ -120,10 +129,10 @@ def test_who_does_not_fit_is_refused_and_told_of_once(hub: Hub) -> None:
     assert set(hub.replies) == {1, 2, 3}
     assert [line["error"] for line in hub.lines] == ["wrong"]
     assert hub.lines[0]["remote-addr"] == "10.0.0.1:4711"
-    hub.now_ns += SAY_NS
+    hub.now_ns += LOG_NS
     assert not hub.event(_transport.HTTP, 4, addresses=["10.0.0.2"])
     assert len(hub.lines) == 2
-    assert UNFIT_NS < SAY_NS
+    assert UNFIT_NS < LOG_NS
     assert not hub.event(_transport.HTTP, 5, "a")
     assert 5 not in hub.replies, "names are asked for again"
     assert not hub.went_on
@@ -135,6 +144,6 @@ def test_who_left_meanwhile_is_forgotten_and_not_too_many_wait(hub: Hub) -> None
     hub.event(_transport.HTTP, HELD_MAX, "a")
     assert set(hub.replies) == {HELD_MAX}
     for call in range(1, HELD_MAX):
-        hub.vetting.closed(call)
+        hub.san_check.closed(call)
     hub.asked[0][2]("")
     assert [event[1] for event in hub.went_on] == [0]

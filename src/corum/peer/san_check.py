@@ -27,7 +27,7 @@ FITS_NS: Final = 60 * NS_PER_S
 """How long a successful look-up is cached."""
 UNFIT_NS: Final = 5 * NS_PER_S
 """How long a failed one is cached."""
-SAY_NS: Final = 60 * NS_PER_S
+LOG_NS: Final = 60 * NS_PER_S
 """A refused address is worth a line this often."""
 
 Origin = tuple[str, tuple[str, ...]]
@@ -36,7 +36,7 @@ LookUp = Callable[[str, Sequence[str], Callable[[str], None]], None]
 """`look_up(address, names, done)`: `done("")` on the loop if one of them fits, else why not."""
 
 
-class Vetting:
+class SanCheck:
     """See the module's docstring. Owned by the loop."""
 
     def __init__(
@@ -57,7 +57,7 @@ class Vetting:
         self._held: dict[Origin, list[TransportEvent]] = {}
         self._calls: dict[int, Origin] = {}
         """Calls whose beginning is held."""
-        self._said: dict[str, int] = {}
+        self._logged: dict[str, int] = {}
 
     def admits(self, event: TransportEvent) -> bool:
         """May it be dealt with now? If not, that is done here, at once or later."""
@@ -120,11 +120,11 @@ class Vetting:
         self._hub.reply(event[1], 403, why + "\n")
         peer, now_ns = event[-1], self._hub.now_ns
         host = host_of(peer.address)
-        if now_ns < self._said.get(host, 0):
+        if now_ns < self._logged.get(host, 0):
             return
-        if len(self._said) >= KNOWN_MAX:
-            self._said.clear()
-        self._said[host] = now_ns + SAY_NS
+        if len(self._logged) >= KNOWN_MAX:
+            self._logged.clear()
+        self._logged[host] = now_ns + LOG_NS
         self._logger(
             "warn",
             "rejected connection on peer endpoint",
@@ -165,12 +165,14 @@ def _plain(text: str) -> Any:
     return mapped or address
 
 
-def fits(host: str, names: Sequence[str], told: Sequence[str], leads: Callable[[str], bool]) -> str:
-    """Why no name is the address's, "" if one is. `told`: names that the address leads to;
+def fits(
+    host: str, names: Sequence[str], reverse_names: Sequence[str], leads: Callable[[str], bool]
+) -> str:
+    """Why no name is the address's, "" if one is. `reverse_names`: names that the address leads to;
     `leads(name)`: does it lead to the address?"""
     wildcards = tuple(name[1:] for name in names if name.startswith("*."))
     plain = [name for name in names if not name.startswith("*.")]
-    back = [name.removesuffix(".") for name in told]
+    back = [name.removesuffix(".") for name in reverse_names]
     if any(name in plain or name.endswith(wildcards) for name in back):
         return ""
     if any(leads(name) for name in plain):
