@@ -61,8 +61,9 @@ def ask_all(
 ) -> Iterator[tuple[int, Answer]]:
     """Ask several URLs at once. Yields (place in `urls`, answer) in the order of the answers."""
     calls: dict[int, tuple[int, _Collecting]] = {}
-    for place, url in enumerate(urls):
-        channel = transport.connect(url, _transport.ChannelSettings(tls=tls))
+    # A channel closes with its last reference, so all are kept until the answers are in.
+    channels = [transport.connect(url, _transport.ChannelSettings(tls=tls)) for url in urls]
+    for place, channel in enumerate(channels):
         call = channel.http_request(verb, target, headers, body, timeout_ms)
         calls[call] = place, _Collecting()
     until = time.monotonic() + timeout_ms / 1_000 + 1

@@ -15,7 +15,7 @@ from corum.backend.backend import Backend
 from corum.daemon import received_databases
 from corum.daemon.force_new_cluster import go_on_alone
 from corum.membership import bootstrap
-from corum.membership.members import Members
+from corum.membership.members import Member, Members
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.pb import etcdserver, raftpb
 from corum.raft import Entry, EntryType, HardState, MemoryStorage, Snapshot
@@ -126,7 +126,8 @@ def restart(
     if needs_index(backend):
         rebuild_index(backend)
     if force_new_cluster:
-        go_on_alone(wal, snapshot, received_databases.consistent_index(backend))
+        stored = [Member.from_json(row) for _, row in backend.range(schema.MEMBERS)]
+        go_on_alone(wal, snapshot, received_databases.consistent_index(backend), stored)
     return resumed(wal, snapshot, backend)
 
 

@@ -6,6 +6,8 @@ import errno
 from typing import Final
 
 from corum.backend import BackendCorrupt, BackendError, BackendFull
+from corum.membership.bootstrap import AlreadyBootstrapped
+from corum.raft import LogLost
 from corum.wal import SnapshotNotFound, WalCorrupt, WalFilesMissing
 
 FREE_SPACE: Final = "free space on the disk or raise its quota, then start this member again"
@@ -17,6 +19,11 @@ CHECK_DISK: Final = (
     "check the disk (dmesg, smartctl), then start this member again: it has every acknowledged "
     f"write; if the disk has to be replaced, {REPLACE_FILES}"
 )
+REJOIN: Final = (
+    "this member has lost data and must not vote under its old id: check --data-dir, or remove it "
+    "(etcdctl member remove), add it again and start it with an empty data directory"
+)
+DATA_LOST: Final = (AlreadyBootstrapped, LogLost)
 _BY_ERRNO: Final = {
     errno.ENOSPC: FREE_SPACE,
     errno.EDQUOT: FREE_SPACE,
@@ -40,6 +47,8 @@ def _in_words(error: BaseException) -> str:
 
 
 def _remedy(error: BaseException) -> str | None:
+    if isinstance(error, DATA_LOST):
+        return REJOIN
     if isinstance(error, BackendFull):
         return FREE_SPACE
     if isinstance(error, WalCorrupt | WalFilesMissing | SnapshotNotFound | BackendCorrupt):

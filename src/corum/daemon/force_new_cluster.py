@@ -19,8 +19,13 @@ from corum.wal.errors import naming
 from corum.wal.segments import write_all
 
 
-def go_on_alone(wal: Wal, snapshot: Snapshot | None, consistent_index: int) -> None:
-    """Rewrite the membership in the log, durably, and in its replayed entries."""
+def go_on_alone(
+    wal: Wal, snapshot: Snapshot | None, consistent_index: int, stored: list[Member]
+) -> None:
+    """Rewrite the membership in the log, durably, and in its replayed entries.
+
+    `stored`: the backend's member list, as of `consistent_index`.
+    """
     found = wal.replay
     assert found is not None
     local = etcdserver.Metadata.FromString(found.metadata).NodeID
@@ -32,6 +37,11 @@ def go_on_alone(wal: Wal, snapshot: Snapshot | None, consistent_index: int) -> N
     changes: list[raftpb.ConfChange] = []
     if local not in members:  # add this member first, because a cluster always needs a voter
         context = Member(MemberId(local), ["http://localhost:2380"]).to_json()
+        changes.append(
+            raftpb.ConfChange(type=raftpb.ConfChangeAddNode, node_id=local, context=context)
+        )
+    elif learner := _as_learner(local, stored, [e for e in kept if e.index > consistent_index]):
+        context = Member(learner.id, learner.peer_urls).to_json(promote=True)
         changes.append(
             raftpb.ConfChange(type=raftpb.ConfChangeAddNode, node_id=local, context=context)
         )
@@ -51,6 +61,17 @@ def go_on_alone(wal: Wal, snapshot: Snapshot | None, consistent_index: int) -> N
         write_all(write.fd, write.data)
         system.sync(write.fd)
     wal.replay = replace(found, hard_state=state, entries=[*kept, *added])
+
+
+def _as_learner(local: int, stored: list[Member], unapplied: list[Entry]) -> Member | None:
+    """Return this member if it may still be a learner. A second promotion would be a no-op."""
+    learner = next((one for one in stored if one.id == local and one.is_learner), None)
+    for entry in unapplied:
+        if entry.type == EntryType.CONF_CHANGE:
+            change = raftpb.ConfChange.FromString(entry.data)
+            if change.node_id == local and change.type == raftpb.ConfChangeAddLearnerNode:
+                learner = Member.from_json(change.context)
+    return learner
 
 
 def members_after(snapshot: Snapshot | None, entries: list[Entry]) -> set[int]:

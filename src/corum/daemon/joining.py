@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from corum import _transport
 from corum.daemon.blocking_http import TIMEOUT_MS, Answer, ask_all
-from corum.membership.bootstrap import BootstrapError, FirstList, Resolve, difference
+from corum.membership.bootstrap import (
+    AlreadyBootstrapped,
+    BootstrapError,
+    FirstList,
+    Resolve,
+    difference,
+)
 from corum.membership.members import Member
 from corum.peer.rules import minor
 from corum.values import ClusterId, MemberId, value
@@ -20,7 +26,7 @@ ASK_MS: Final = 1_000
 
 @value
 class Running:
-    """A cluster as one of its members tells."""
+    """A cluster as one of its members reports it."""
 
     cluster: ClusterId
     members: list[Member]
@@ -33,7 +39,7 @@ def join(
 
     `version`: the newest cluster version that this member understands.
     """
-    running = ask_members(_others(mine), tls, TIMEOUT_MS)
+    running = next(ask_members(_others(mine), tls, TIMEOUT_MS), None)
     if running is None:
         raise BootstrapError(
             "cannot fetch cluster info from peer urls: "
@@ -55,18 +61,22 @@ def join(
         if member.id == mine.local:
             local = known.id
         members.append(known)
+    _check_never_ran(local, running)
     return FirstList(running.cluster, local, tuple(members))
 
 
 def check_unknown(mine: FirstList, tls: _transport.ClientTls | None = None) -> None:
-    """A member that begins a new cluster must not be known to the others as one that ran already: a
-    majority might count on data that it has lost. Raises BootstrapError."""
-    running = ask_members(_others(mine), tls, ASK_MS)
-    if running is None:
-        return
-    for member in running.members:
-        if member.id == mine.local and member.client_urls:
-            raise BootstrapError(f"member {mine.local:x} has already been bootstrapped")
+    """Raise AlreadyBootstrapped if any reachable member knows that this one has run before.
+
+    Members that are down now are asked later, see `corum.peer.first_contact`.
+    """
+    for running in ask_members(_others(mine), tls, ASK_MS):
+        _check_never_ran(mine.local, running)
+
+
+def _check_never_ran(local: int, running: Running) -> None:
+    if any(member.id == local and member.client_urls for member in running.members):
+        raise AlreadyBootstrapped(local)
 
 
 def _others(mine: FirstList) -> list[str]:
@@ -93,15 +103,14 @@ def _refused(running: Running, why: str) -> BootstrapError:
 
 def ask_members(
     urls: Sequence[str], tls: _transport.ClientTls | None, timeout_ms: int
-) -> Running | None:
-    """The cluster as the first of `urls` that answers knows it; None when none does."""
-    if not urls:
-        return None
+) -> Iterator[Running]:
+    """Yield the cluster as each of `urls` knows it, in the order of their answers."""
     with _transport.Transport() as transport:
-        answers = ask_all(transport, "GET", urls, "/members", timeout_ms=timeout_ms, tls=tls)
-        return next(
-            (found for _, one in answers if (found := _parse_members(one)) is not None), None
-        )
+        for _, answer in ask_all(
+            transport, "GET", urls, "/members", timeout_ms=timeout_ms, tls=tls
+        ):
+            if (running := _parse_members(answer)) is not None:
+                yield running
 
 
 def cluster_version(urls: Sequence[str], tls: _transport.ClientTls | None) -> str | None:

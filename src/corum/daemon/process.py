@@ -46,6 +46,11 @@ def _lock_memory() -> None:
         raise BootstrapError(text) from None
 
 
+def _exit_during_start(number: int, frame: FrameType | None) -> None:
+    """Exit at once, like the default action. Every step of a start survives a crash."""
+    os._exit(0)
+
+
 def has_run(settings: Settings) -> bool:
     """Is there a log already? Then flags about the beginning of a cluster are ignored."""
     data = DataDir(
@@ -67,6 +72,9 @@ class Daemon:
     def run(self) -> int:
         """Until a signal, a failure or removal; the exit code (a signal ends the process
         itself)."""
+        if os.getpid() == 1:  # the first process of a container gets only signals that it handles
+            for number in _SIGNALS:
+                signal.signal(number, _exit_during_start)
         settings = settings_of(self.config)
         try:
             was = DataDir(Path(settings.data_dir or "")).contents()
@@ -97,8 +105,8 @@ class Daemon:
         except ClusterFull as full:
             if self.config.discovery_fallback != "proxy":
                 _log.warn("do not reuse discovery token; generate a new one to bootstrap a cluster")
-                told = "failed to bootstrap; discovery token was already used"
-                _log.fatal(told, error=str(full))
+                message = "failed to bootstrap; discovery token was already used"
+                _log.fatal(message, error=str(full))
                 return 1
             _log.info("discovery cluster is full; falling back to proxy")
             return self._be_proxy(full.cluster)
@@ -120,11 +128,14 @@ class Daemon:
         return self._serve(settings)
 
     def _serve(self, settings: Settings) -> int:
-        self._heed_signals()
+        self._handle_signals()
         if self.signal:
             self.runtime.stop()
         try:
             self.runtime.run()
+        except failures.DATA_LOST as error:
+            _log.fatal("this member has lost its data", **failures.fields(error))
+            return 1
         # caused by a bug, or by impossible data from a disk or peer: stopping is safer than
         # continuing
         except Exception as error:
@@ -137,7 +148,7 @@ class Daemon:
         self._die_of_signal()
         return 0
 
-    def _heed_signals(self) -> None:
+    def _handle_signals(self) -> None:
         for number in _SIGNALS:
             signal.signal(number, self._signalled)
 
@@ -216,7 +227,8 @@ class Daemon:
             lambda wire: listen_all(wire, urls, client and client.server(), grpc=False),
             peer and peer.client(),
         )
-        self._heed_signals()
+        self._handle_signals()
+        notify("READY=1")
         self.runtime.run()
         self._die_of_signal()
         return 0

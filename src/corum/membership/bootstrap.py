@@ -23,6 +23,16 @@ class WasRemoved(BootstrapError):
     """This data directory is that of a member which is none any more, for good."""
 
 
+class AlreadyBootstrapped(BootstrapError):
+    """This member has no data, but the cluster knows that it has run before.
+
+    It must not vote under its old id: a majority may count on entries that it has lost.
+    """
+
+    def __init__(self, member: int) -> None:
+        super().__init__(f"member {member:x} has already been bootstrapped")
+
+
 class ClusterFull(BootstrapError):
     """Discovery has no place left; `cluster` lists the registered members."""
 

@@ -8,6 +8,7 @@ from corum.raft.messages import (
     ENTRY_OVERHEAD_BYTES,
     NO_LIMIT,
     Entry,
+    LogLost,
     Snapshot,
     payload_bytes,
 )
@@ -165,10 +166,11 @@ class Log:
     def commit_to(self, index: int) -> None:
         """Everything up to `index` is committed; never goes back."""
         if index > self.committed:
-            assert index <= self.last_index, (
-                f"commit {index} is after the last index {self.last_index}: "
-                "was the log corrupted, truncated or lost?"
-            )
+            if index > self.last_index:
+                raise LogLost(
+                    f"commit {index} is after the last index {self.last_index}: "
+                    "was the log corrupted, truncated or lost?"
+                )
             self.committed = index
 
     def restore(self, snapshot: Snapshot) -> None:

@@ -269,6 +269,10 @@ class RoleChange:
     leader: int
 
 
+class LogLost(Exception):
+    """The leader counts on entries that this member acknowledged and no longer has. Fatal."""
+
+
 class RaftError(Exception):
     """Input that Raft refused; its state is unchanged and the member goes on."""
 

@@ -155,12 +155,10 @@ class LeaderQueries:
         done: Callable[[BaseException | None], None],
         here: Callable[[], None],
         token: str | None,
-        *,
-        is_own: bool,
     ) -> None:
         """Have the leader make a learner a voter: it alone knows how far the learner is.
 
-        `token`: the client's, which the leader checks. `is_own`: this member is the learner.
+        `token`: the client's, which the leader checks.
         """
 
         def answered(status: int, body: bytes) -> bool:
@@ -178,7 +176,5 @@ class LeaderQueries:
                 return False
             return True
 
-        headers = [("X-Server-From", f"{member:x}")] if is_own else []
-        if token is not None:
-            headers.append(("Authorization", token))
+        headers = [] if token is None else [("Authorization", token)]
         self.ask(Question(f"/members/promote/{member}", b"", here, answered, done, headers))

@@ -133,11 +133,12 @@ class Reconfiguration:
             raise errors.UNHEALTHY()
 
     def _check_promote(self, member: int) -> None:
-        """Check a promotion. Only the leader can, because it knows how far a learner is."""
-        status = self._raft.status()
-        progress = status.progress.get(member)
-        if progress is None or progress.match < status.last_index * 9 // 10:
-            raise errors.LEARNER_NOT_READY()
+        """Check a promotion. Only the leader knows how far another member has caught up."""
+        if member != self._members.local:
+            status = self._raft.status()
+            progress = status.progress.get(member)
+            if progress is None or progress.match < status.last_index * 9 // 10:
+                raise errors.LEARNER_NOT_READY()
         if self.strict and not self._members.quorum_survives_promote():
             raise errors.MEMBER_NOT_ENOUGH_STARTED()
 
@@ -155,7 +156,11 @@ class Reconfiguration:
         self, member: int, done: Callable[[BaseException | None], None], token: str | None = None
     ) -> None:
         """Make a learner that has caught up a voter; a follower has the leader do it, which asks
-        for the client's `token` again."""
+        for the client's `token` again.
+
+        A learner proposes its own promotion (--auto-promote), like any other change of members: it
+        has no client and no token, and `SelfPromotion` has confirmed that it has caught up.
+        """
 
         def finished(error: BaseException | None) -> None:
             if error is None:
@@ -167,13 +172,12 @@ class Reconfiguration:
 
         try:
             self._members.check_promote(member)
-            if not self._state.is_leader:
+            if not self._state.is_leader and member != self._members.local:
                 self._leader.promote(
                     member,
                     lambda error: self._promoted(member, error, finished),
                     lambda: self.promote(member, done, token),
                     token,
-                    is_own=member == self._members.local,
                 )
                 return
             self._check_promote(member)

@@ -17,9 +17,9 @@ PAUSE_NS: Final = 2 * NS_PER_S
 
 
 class SelfPromotion:
-    """Confirms a read with the leader, which takes all entries up to then, and asks for promotion.
+    """Confirms a read, which proves that this learner has caught up, and proposes its promotion.
 
-    The leader decides: it also refuses what would cost the quorum, and is asked again.
+    A promotion that would cost the quorum is refused and tried again.
     """
 
     def __init__(
