@@ -26,13 +26,9 @@ class Peers:
         self.lines: list[tuple[str, str, dict[str, Any]]] = []
         self.trips: list[tuple[int, int]] = []
         self.asked: list[Callable[[int, bytes], None]] = []
-        self.node = SimpleNamespace(
-            ports=SimpleNamespace(unix_time_ns=lambda: NOW_UNIX_NS + self.now_ns),
-            peer_durations=SimpleNamespace(
-                round_trip=lambda member, took_ns: self.trips.append((member, took_ns))
-            ),
-        )
-        self.prober = Prober(self)  # type: ignore[arg-type]
+        clock = SimpleNamespace(unix_time_ns=lambda: NOW_UNIX_NS + self.now_ns)
+        durations = SimpleNamespace(round_trip=lambda *trip: self.trips.append(trip))
+        self.prober = Prober(self, clock, durations)  # type: ignore[arg-type]
 
     def post(self, member: int, path: str, *rest: Any, verb: str) -> None:
         assert (member, path, verb) == (MEMBER, "/raft/probing", "GET")

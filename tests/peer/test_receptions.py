@@ -32,17 +32,13 @@ class Peers:
         self.work: deque[tuple[Callable[[], Any], Callable[[Any], None]]] = deque()
         self.offered: list[Callable[[Any], None]] = []
         self.metrics = Metrics()
-        self.node = SimpleNamespace(
-            state=SimpleNamespace(now_ns=0),
-            ports=SimpleNamespace(jobs=self),
-            installation=SimpleNamespace(offer=lambda message, done: self.offered.append(done)),
-            peer_durations=PeerDurations(self.metrics.network, self.metrics.disk),
-        )
+        sink = SimpleNamespace(offer=lambda message, done: self.offered.append(done))
+        self.durations = PeerDurations(self.metrics.network, self.metrics.disk)
         self.unreadable: list[str] = []
         self.replies: dict[int, tuple[int, str]] = {}
         self.files: set[int] = set()
         self.counts = {SENDER: LinkStatistics(), OTHER: LinkStatistics()}
-        self.incoming = Incoming(self, self)  # type: ignore[arg-type]
+        self.incoming = Incoming(self, self, sink, self, self.durations)  # type: ignore[arg-type]
 
     def reply(self, call: int, status: int, text: str = "") -> None:
         self.replies[call] = status, text
@@ -102,7 +98,6 @@ class Peers:
     def pass_time(self, ns: int, turn_ns: int = 100 * NS_PER_MS) -> None:
         for _ in range(ns // turn_ns):
             self.now_ns += turn_ns
-            self.node.state.now_ns = self.now_ns
             self.incoming.tick(self.now_ns)
 
 
@@ -141,7 +136,7 @@ def test_connections_that_say_nothing_do_not_keep_others_out_for_ever(peers: Pee
     assert peers.incoming.is_receiving(SENDER)
 
 
-def test_a_slow_disk_of_ours_is_not_the_senders_fault(peers: Peers) -> None:
+def test_a_slow_local_disk_is_not_the_senders_fault(peers: Peers) -> None:
     """Nor is what comes a byte at a time; only silence counts, from where all is written."""
     peers.open(7, SENDER)
     peers.head(7, SENDER)
@@ -187,10 +182,10 @@ def test_a_sender_that_begins_anew_replaces_what_it_began(peers: Peers) -> None:
     assert peers.offered
 
 
-def test_what_it_took_is_told(peers: Peers) -> None:
+def test_durations_are_recorded(peers: Peers) -> None:
     """In all, until the database was saved, and to sync it; and how many are on their way."""
-    told: list[tuple[int, SnapshotTimes]] = []
-    peers.node.peer_durations.snapshot_received = lambda *what: told.append(what)
+    recorded: list[tuple[int, SnapshotTimes]] = []
+    peers.durations.snapshot_received = lambda *what: recorded.append(what)
     peers.open(7, SENDER)
     assert peers.counts[SENDER].snapshots_coming == 0
     peers.head(7, SENDER)
@@ -200,7 +195,7 @@ def test_what_it_took_is_told(peers: Peers) -> None:
     peers.do_work()
     peers.pass_time(NS_PER_S)
     peers.offered[0](None)
-    assert told == [(SENDER, SnapshotTimes(2 * NS_PER_S, NS_PER_S, 3 * NS_PER_MS))]
+    assert recorded == [(SENDER, SnapshotTimes(2 * NS_PER_S, NS_PER_S, 3 * NS_PER_MS))]
     assert peers.replies[7][0] == 204
     assert (peers.counts[SENDER].snapshots_coming, peers.counts[SENDER].snapshots_received) == (
         0,
@@ -214,3 +209,10 @@ def test_what_is_no_message_is_counted_by_where_it_came_from(peers: Peers) -> No
     assert peers.replies[7][0] == 400
     assert peers.unreadable == ["10.0.0.2:2380"]
     assert peers.counts[SENDER].snapshots_coming == 0
+
+
+def test_a_snapshot_for_another_member_is_refused(peers: Peers) -> None:
+    peers.open(7, SENDER)
+    message = Message(MessageType.SNAP, to=OTHER, sender=SENDER, term=1, snapshot=SNAPSHOT)
+    peers.chunk(7, frame(encode(message)))
+    assert peers.replies[7][0] == 412

@@ -1,4 +1,4 @@
-"""A snapshot on its way out, while its first piece takes long to make."""
+"""Outgoing snapshots with a slow sender or a silent receiver."""
 
 from __future__ import annotations
 
@@ -11,8 +11,9 @@ import pytest
 from corum import v2store
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.peer.codec import encode, frame
+from corum.peer.local import CapturedState
 from corum.peer.rules import Identity
-from corum.peer.snapshots import FEED_NS, Outgoing
+from corum.peer.snapshots import ASK_NS, FEED_NS, RETRY_NS, STALLED_MAX_NS, STALLED_NS, Outgoing
 from corum.raft import ConfState, Message, MessageType, Snapshot
 from corum.server.cluster.peering import LinkStatistics, PeerDurations
 from corum.telemetry.metrics import Metrics
@@ -31,30 +32,42 @@ class Peers:
         self.calls: dict[int, Any] = {}
         self.identity = Identity(ME, 3, "3.7.3")
         self.peer_urls = ["http://127.0.0.1:2380"]
-        self.wire = SimpleNamespace(http_send=self.send, http_finish=self.finish)
+        self.wire = SimpleNamespace(
+            http_send=self.send, http_finish=self.finish, http_abort=lambda call: None
+        )
         self.peer = SimpleNamespace(
             id=MEMBER,
             channel=SimpleNamespace(http_request=lambda *about: CALL),
             statistics=LinkStatistics(),
-            changed_ns=0,
+            is_corum=False,
+            failed=lambda channel: None,
             copies_as="",
         )
         self.metrics = Metrics()
-        self.node = SimpleNamespace(
-            state=SimpleNamespace(
-                now_ns=1,
-                consistent_index=7,
-                applied_index=7,
-                applied_term=1,
-                conf_state=ConfState((ME, MEMBER)),
-            ),
-            snapshotting=SimpleNamespace(being_sent=0),
-            v2=SimpleNamespace(store=v2store.Store()),
-            backend=MemoryBackend(MemoryDisk()),
-            ports=SimpleNamespace(jobs=self),
-            peer_durations=PeerDurations(self.metrics.network, self.metrics.disk),
-        )
-        self.outgoing = Outgoing(self)  # type: ignore[arg-type]
+        self.now_ns = 1
+        self.outcomes: list[bool] = []
+        durations = PeerDurations(self.metrics.network, self.metrics.disk)
+        self.outgoing = Outgoing(self, self, self, durations)  # type: ignore[arg-type]
+
+    def capture(self) -> CapturedState:
+        snapshot = Snapshot(7, 1, ConfState((ME, MEMBER)), b"")
+        view = MemoryBackend(MemoryDisk()).view()
+        return CapturedState(snapshot, v2store.capture(v2store.Store()), view, False)
+
+    def release(self) -> None: ...
+
+    def unreachable(self, member: int) -> None: ...
+
+    def time_until_failure(self) -> int:
+        """Send a snapshot that is never answered."""
+        self.transfer(while_it_is_made=0)
+        for waited_ns in range(0, 2 * STALLED_MAX_NS, RETRY_NS):
+            self.now_ns += RETRY_NS
+            self.outgoing.tick(self.now_ns)
+            if self.outcomes:
+                assert self.outcomes.pop() is False
+                return waited_ns
+        raise AssertionError("the transfer has no deadline")
 
     def send(self, call: int, data: bytes) -> bool:
         self.sent.append(data)
@@ -65,7 +78,8 @@ class Peers:
 
     def note(self, *about: Any, **fields: Any) -> None: ...
 
-    def snapshot_ended(self, member: int, ok: bool) -> None: ...
+    def snapshot_ended(self, member: int, ok: bool) -> None:
+        self.outcomes.append(ok)
 
     def start(self, run: Any, done: Any) -> None:
         self.work.append((run, done))
@@ -77,8 +91,8 @@ class Peers:
         run, done = self.work.popleft()
         result = run()
         for _ in range(while_it_is_made):
-            self.node.state.now_ns += 100 * NS_PER_MS
-            self.outgoing.tick(self.node.state.now_ns)
+            self.now_ns += 100 * NS_PER_MS
+            self.outgoing.tick(self.now_ns)
         done(result)
         while self.work:
             run, done = self.work.popleft()
@@ -100,3 +114,22 @@ def test_a_reader_is_kept_awake_and_gets_the_same_bytes(ticks: int) -> None:
     assert [len(piece) for piece in peers.sent[:ahead]] == [1] * ahead
     assert len(peers.sent[ahead]) > 1
     assert whole == Peers().transfer(while_it_is_made=0)
+
+
+def test_a_silent_transfer_is_retried_after_a_pause_with_a_longer_deadline() -> None:
+    peers = Peers()
+    assert peers.time_until_failure() == STALLED_NS
+    peers.outgoing.start(peers.peer, Message(MessageType.SNAP))  # type: ignore[arg-type]
+    assert peers.outcomes.pop() is False
+    peers.now_ns += RETRY_NS
+    assert peers.time_until_failure() == 2 * STALLED_NS
+
+
+@pytest.mark.parametrize(
+    ("status", "limit_ns"), [(404, ASK_NS), (0, STALLED_NS), (200, STALLED_MAX_NS)]
+)
+def test_a_corum_receiver_is_asked_whether_it_needs_more_time(status: int, limit_ns: int) -> None:
+    peers = Peers()
+    peers.peer.is_corum = True
+    peers.peer.request = lambda *request: request[-1](status, [], b"")
+    assert peers.time_until_failure() == limit_ns

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from corum.peer.stream import APP, InStream, PeerTimeouts
+from corum.values import NS_PER_MS
 
 
 class Other:
@@ -15,7 +16,7 @@ class Other:
     def __init__(self) -> None:
         self.calls: dict[int, InStream] = {}
         self.dialled = 0
-        self.told: list[str] = []
+        self.events: list[str] = []
 
     def dial(self, stream: InStream) -> int:
         self.dialled += 1
@@ -26,19 +27,19 @@ class Other:
         del self.calls[call]
 
     def received(self, messages: list[Any]) -> None:
-        self.told.append("received")
+        self.events.append("received")
 
     def opened(self, stream: InStream) -> None:
-        self.told.append("opened")
+        self.events.append("opened")
 
     def lost(self, stream: InStream, why: str) -> None:
-        self.told.append(why)
+        self.events.append(why)
 
-    def not_dialled(self, why: str) -> None:
-        self.told.append(why)
+    def not_dialled(self, stream: InStream, why: str) -> None:
+        self.events.append(why)
 
     def refused(self, status: int, text: str) -> None:
-        self.told.append(text)
+        self.events.append(text)
 
 
 def test_bytes_of_a_stream_given_up_are_nobodys() -> None:
@@ -50,12 +51,27 @@ def test_bytes_of_a_stream_given_up_are_nobodys() -> None:
     stream.tick(1)
     stream.head(200, [], 1)
     stream.tick(900)
-    assert other.told == ["opened"]
+    assert other.events == ["opened"]
     now_ns = 1_000_000_000
     stream.tick(now_ns)
-    assert other.told == ["opened", "i/o timeout"]
+    assert other.events == ["opened", "i/o timeout"]
     assert other.calls == {}
     stream.tick(2 * now_ns)
     assert other.calls == {2: stream}
     stream.close()
     assert other.calls == {}
+
+
+def test_failed_dials_back_off_until_the_member_connects() -> None:
+    other: Any = Other()
+    wire: Any = None
+    stream = InStream(wire, other, APP)
+    dialled_ms = []
+    for now_ms in range(0, 2_000, 100):
+        if now_ms == 1_800:
+            stream.end_backoff()
+        stream.tick(now_ms * NS_PER_MS)
+        if stream.call is not None:
+            dialled_ms.append(now_ms)
+            stream.end(14, "connection refused", now_ms * NS_PER_MS)
+    assert dialled_ms == [0, 100, 300, 700, 1_200, 1_700, 1_800, 1_900]

@@ -376,14 +376,13 @@ class Runtime:
         """Create the part that talks to other members, once there is one. A lone member does
         without."""
         if self._peers is None:
+            from corum.daemon.peer_port import local_member
             from corum.peer.peers import Peers
 
             tls = self.settings.peer_tls
             self._peers = Peers(
-                self.node,
+                local_member(self.node),
                 self.transport,
-                self.logger,
-                self.removed,
                 self._connect,
                 self.settings.initial_advertise_peer_urls,
                 self._received,
@@ -395,7 +394,7 @@ class Runtime:
         return self._peers
 
     def _look_up(self, address: str, names: Sequence[str], done: Callable[[str], None]) -> None:
-        """See `peer.vetting`. A thread of its own: names that nobody answers for take long."""
+        """See `peer.san_check`. A thread of its own: names that nobody answers for take long."""
 
         def ask() -> None:
             why = belongs(address, names)

@@ -7,12 +7,16 @@ static cluster computes the same list by itself (peer-wire §7).
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from typing import Final
 
 from corum.membership.members import Member, cluster_id, member_id
 from corum.values import ClusterId, MemberId, value
 
 Resolve = Callable[[str], str]
 """A URL with an address in the place of its host name; raises OSError."""
+
+FIRST_TERM: Final = 1
+"""The term of the entries that a cluster is created with. Every leader has a later one."""
 
 
 class BootstrapError(Exception):

@@ -1,6 +1,6 @@
-"""The peer port: etcd's rafthttp, so that members of ours and Go's can form one cluster.
+"""The peer port: etcd's rafthttp, so that corum and Go etcd members can form one cluster.
 
-Read in this order: `codec` (bytes of messages and frames, pure), `rules` (headers and refusals,
-pure), `stream` (the two long-lived streams of a pair), `links` (one other member: streams, posts,
-probing), `peers` (all other members: sending and receiving).
+Read in this order: `local` (what the port uses of this member), `codec` (bytes of messages and
+frames), `rules` (headers and refusals), `stream` (the two long-lived streams of a pair), `links`
+(one other member), `peers` (all other members). `Peers` creates the remaining parts.
 """

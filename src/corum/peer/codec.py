@@ -1,6 +1,6 @@
 """Raft messages as etcd writes them, and the frames of the two streams (peer-wire §2). Pure.
 
-etcd's messages are proto2 whose scalars are always written, zero or not; so are ours, byte for byte
+etcd's messages are proto2 whose scalars are always written, zero or not. These match them
 those of etcd 3.5. Append messages are spliced by hand, since they carry the load.
 
 `msgapp` streams have three frames: a heartbeat of the link, entries that go on where the last
@@ -40,7 +40,7 @@ _member_varint: Final = lru_cache(64)(varint)  # ids have 64 bits, which take lo
 
 
 class CodecError(Exception):
-    """Bytes that no member of ours or etcd's sends; the connection ends."""
+    """Bytes that neither corum nor etcd sends; the connection ends."""
 
 
 def encode_entry(entry: Entry) -> bytes:

@@ -9,17 +9,16 @@ from typing import TYPE_CHECKING, Any, Final
 from google.protobuf.message import DecodeError
 
 from corum import errors
+from corum.membership.members import Members
 from corum.pb import leasepb, rpc
-from corum.server.auth.authenticator import EarlyToken
-from corum.server.upkeep import corruption
-from corum.server.upkeep.maintenance import check_views
+from corum.peer.local import ClusterRequests, PrimaryLeases
+from corum.server.ports import Clock
 from corum.server.writes.skipped_entries import POSITION_PATH
 from corum.values import LeaseId
 from corum.versions import CORUM_VERSION
 
 if TYPE_CHECKING:
     from corum.peer.port import Port
-    from corum.server.node import Node
 
 JSON: Final = "application/json"
 PROTOBUF: Final = "application/protobuf"
@@ -35,9 +34,19 @@ QUESTION_MAX: Final = 1_024
 class Endpoints:
     """Answers every request of the peer port that is not under /raft."""
 
-    def __init__(self, node: Node, peers: Port) -> None:
-        self._node = node
+    def __init__(
+        self,
+        peers: Port,
+        members: Members,
+        leases: PrimaryLeases,
+        requests: ClusterRequests,
+        clock: Clock,
+    ) -> None:
         self._peers = peers
+        self._members = members
+        self._leases = leases
+        self._requests = requests
+        self._clock = clock
 
     def answer(
         self, call: int, verb: str, target: str, headers: dict[str, str], body: bytes
@@ -46,17 +55,15 @@ class Endpoints:
         path = target.partition("?")[0]
         reply = self._peers.reply
         if path == "/raft/probing":
-            reply(call, 200, _dumps({"OK": True, "Now": _now(self._node)}) + "\n", JSON)
+            reply(call, 200, _dumps({"OK": True, "Now": _now(self._clock)}) + "\n", JSON)
         elif path in ONLY_READ and verb != "GET":
             reply(call, 405, "Method Not Allowed\n")
         elif path == "/version":
             reply(call, 200, self._version(), JSON)
         elif path == POSITION_PATH:
-            node = self._node
-            position = node.committed_entries.skipped.position(node.state.backend_position[0])
-            reply(call, 200, _dumps(position), JSON)
+            reply(call, 200, _dumps(self._requests.position()), JSON)
         elif path == "/members":
-            reply(call, 200, members_json(self._node), JSON)
+            reply(call, 200, members_json(self._members), JSON)
         elif path.startswith(PROMOTE):
             self._promote(call, verb, path.removeprefix(PROMOTE), headers)
         elif path == "/leases" and verb == "POST":
@@ -73,16 +80,15 @@ class Endpoints:
             reply(call, 404, "404 page not found\n")
 
     def _version(self) -> str:
-        node = self._node
-        found = node.members.version or "not_decided"
-        told = {"etcdserver": node.config.server_version, "etcdcluster": found}
-        # tells other members that this one can apply v2 entries
-        return _dumps({**told, "corum": CORUM_VERSION})
+        cluster = self._members.version or "not_decided"
+        versions = {"etcdserver": self._peers.identity.server_version, "etcdcluster": cluster}
+        # The extra field shows other members that this one can apply v2 entries.
+        return _dumps({**versions, "corum": CORUM_VERSION})
 
     def _promote(self, call: int, verb: str, who: str, headers: dict[str, str]) -> None:
         """Promote a learner for another member's client, who must be an admin here, too (as in etcd
         3.7). A learner that asks for itself needs no client: an admin has added it."""
-        node, reply = self._node, self._peers.reply
+        reply = self._peers.reply
         if verb != "POST":
             reply(call, 405, "Method Not Allowed\n")
             return
@@ -92,7 +98,7 @@ class Endpoints:
 
         def done(error: BaseException | None) -> None:
             if error is None:
-                reply(call, 200, members_json(node), JSON)
+                reply(call, 200, members_json(self._members), JSON)
             elif isinstance(error, errors.MEMBER_NOT_FOUND):
                 reply(call, 404, "membership: ID not found\n")
             elif isinstance(error, errors.MEMBER_NOT_LEARNER | errors.LEARNER_NOT_READY):
@@ -100,22 +106,17 @@ class Endpoints:
             else:
                 reply(call, 500, f"{error}\n")
 
-        def again(error: errors.EtcdError | None) -> None:
+        def checked(error: errors.EtcdError | None) -> None:
             if error is None:
-                self._promote(call, verb, who, headers)
+                self._requests.promote(int(who), done, token)
             else:
                 reply(call, 403, f"{error.text}\n")
 
         token = headers.get("authorization")
-        try:
-            if headers.get("x-server-from") != f"{int(who):x}":
-                node.auth.authorizer.admin((token, None, None, None, 0, None, None))
-        except EarlyToken as early:
-            node.auth.wait(early, again)
-        except errors.EtcdError as error:
-            again(error)
+        if headers.get("x-server-from") == f"{int(who):x}":
+            checked(None)
         else:
-            node.reconfiguration.promote(int(who), done, token)
+            self._requests.check_admin(token, checked)
 
     # ---- leases
 
@@ -125,7 +126,7 @@ class Endpoints:
         except DecodeError:
             self._peers.reply(call, 400, "error unmarshalling request\n")
             return
-        leases = self._node.leases
+        leases = self._leases
         if not leases.primary:
             self._peers.reply(call, 400, "not a primary lessor\n")
             return
@@ -151,11 +152,11 @@ class Endpoints:
         except DecodeError:
             self._peers.reply(call, 400, "error unmarshalling request\n")
             return
-        if not self._node.leases.primary:
+        if not self._leases.primary:
             self._peers.reply(call, 500, "not a primary lessor\n")
             return
 
-        def told(result: Any) -> None:
+        def done(result: Any) -> None:
             if isinstance(result, BaseException):
                 self._peers.reply(call, 500, f"{result}\n")
                 return
@@ -165,9 +166,9 @@ class Endpoints:
             self._protobuf(call, leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=result))
 
         try:
-            self._node.leases.time_to_live(request, told)
+            self._leases.time_to_live(request, done)
         except errors.EtcdError as error:
-            told(error)
+            done(error)
 
     def _protobuf(self, call: int, response: Any) -> None:
         headers = [("Content-Type", PROTOBUF)]
@@ -176,58 +177,48 @@ class Endpoints:
     # ---- the rest
 
     def _hash_kv(self, call: int, headers: dict[str, str], body: bytes) -> None:
-        node, reply = self._node, self._peers.reply
+        reply = self._peers.reply
         cluster = headers.get("x-etcd-cluster-id")
-        if cluster is not None and cluster != f"{node.members.cluster:x}":
+        if cluster is not None and cluster != f"{self._members.cluster:x}":
             reply(call, 412, "cluster ID mismatch\n")
             return
-        now = node.store.revision
 
-        def done(found: Any) -> None:
+        def done(found: bytes | BaseException) -> None:
             if isinstance(found, BaseException):
                 reply(call, 400, f"{found}\n".replace("etcdserver: ", ""))
             else:
-                reply(call, 200, corruption.answer(now, found).decode(), JSON)
+                reply(call, 200, found.decode(), JSON)
 
         try:
             revision = int(json.loads(body[:QUESTION_MAX]).get("revision", 0))
-            check_views(node.backend)
-            node.hashing.up_to(revision, done)
+            self._requests.hash_kv(revision, done)
         except (ValueError, AttributeError, TypeError):
             reply(call, 400, "error unmarshalling request\n")
         except errors.EtcdError as error:
             reply(call, 400, error.text.removeprefix("etcdserver: ") + "\n")
 
     def _downgrade(self, call: int) -> None:
-        node = self._node
-
-        def told(*_: object) -> None:
-            enabled = node.members.downgrade_target is not None
+        def confirmed() -> None:
+            enabled = self._members.downgrade_target is not None
             self._peers.reply(call, 200, "true" if enabled else "false")
 
-        node.reads.add(told, _Failed(self._peers, call), None)
+        def failed(error: BaseException) -> None:
+            self._peers.reply(call, 500, f"failed linearized read: {error}\n")
+
+        try:
+            self._requests.confirm(confirmed, failed)
+        except errors.TOO_MANY_REQUESTS as error:
+            failed(error)
 
 
-class _Failed:
-    """Stands where a read's call id stands: the read failed."""
-
-    def __init__(self, peers: Port, call: int) -> None:
-        self._peers = peers
-        self._call = call
-
-    def fail(self, error: errors.EtcdError) -> None:
-        """See `Node.refuse`."""
-        self._peers.reply(self._call, 500, f"failed linearized read: {error.text}\n")
-
-
-def members_json(node: Node) -> str:
+def members_json(members: Members) -> str:
     """All members as the peer port lists them."""
-    listed = [member.to_json().decode() for member in node.members]
+    listed = [member.to_json().decode() for member in members]
     return f"[{','.join(listed)}]\n"
 
 
-def _now(node: Node) -> str:
-    ns = node.ports.unix_time_ns()
+def _now(clock: Clock) -> str:
+    ns = clock.unix_time_ns()
     when = datetime.fromtimestamp(ns // 1_000_000_000, UTC)
     return f"{when:%Y-%m-%dT%H:%M:%S}.{ns % 1_000_000_000:09d}Z"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, Protocol
 
 from corum.peer.codec import AppWriter, MessageWriter, encode
@@ -15,10 +16,9 @@ from corum.server.cluster.peering import Appends, LinkStatistics
 from corum.values import NS_PER_MS
 
 POSTS_MAX: Final = 4
-"""Posts under way to one member."""
+"""Posts under way to an active member. An inactive one gets one at a time."""
 POST_QUEUE_MAX: Final = 64
 POST_TIMEOUT_MS: Final = 5_000
-DIAL_TIMEOUT_MS: Final = 2_000
 
 
 class Channel(Protocol):
@@ -49,13 +49,15 @@ class Hub(Protocol):
     wire: Wire
     identity: Identity
     timeouts: PeerTimeouts
-    now_ns: int
     calls: dict[int, Call]
     appends_sent: Appends
     appends_received: Appends
 
     @property
+    def now_ns(self) -> int: ...
+    @property
     def peer_urls(self) -> Sequence[str]: ...
+    def note(self, text: str, member: int, level: str = ..., **fields: object) -> None: ...
     def connect(self, url: str) -> Channel: ...
     def received(self, messages: list[Message]) -> None: ...
     def unreachable(self, member: int) -> None: ...
@@ -70,8 +72,12 @@ class Hub(Protocol):
 class Collected:
     """A request whose whole answer is wanted; `done` gets status 0 when there was none."""
 
-    def __init__(self, wire: Wire, done: Callable[[int, Headers, bytes], None]) -> None:
+    def __init__(
+        self, wire: Wire, channel: Channel, done: Callable[[int, Headers, bytes], None]
+    ) -> None:
         self.call = 0
+        self.channel = channel
+        """A channel stays open while a call refers to it."""
         self._wire = wire
         self._done = done
         self._status = 0
@@ -105,6 +111,7 @@ class Peer:
         self.peer_urls = list(peer_urls)
         self._at = 0
         self._channel: Channel | None = None
+        self._stream_channels: dict[str, Channel] = {}
         wire, timeouts = hub.wire, hub.timeouts
         self.app = OutStream(wire, AppWriter, timeouts)
         self.message = OutStream(wire, MessageWriter, timeouts)
@@ -114,8 +121,6 @@ class Peer:
         self._posts: deque[Message] = deque()
         self.active_since_ns = 0
         """0: not reachable."""
-        self.changed_ns = 0
-        """When something between us failed last, or they came anew."""
         self.is_corum = False
         """Whether the member has identified itself as corum."""
         self.copies_as = ""
@@ -145,9 +150,12 @@ class Peer:
             stream.close()
         self._drop_channel()
 
-    def next_url(self) -> None:
-        """The one in use failed: try another if there is one."""
-        if len(self.peer_urls) > 1:
+    def failed(self, channel: Channel | None) -> None:
+        """Go on with the next URL and new connections, which look the host name up again.
+
+        Idle connections of the channel may be dead, or lead to another member or cluster.
+        """
+        if channel is self._channel:
             self._at += 1
             self._drop_channel()
 
@@ -166,7 +174,7 @@ class Peer:
         done: Callable[[int, Headers, bytes], None],
     ) -> None:
         """One request; `done(status, headers, body)`, status 0 when it was not answered."""
-        collected = Collected(self._hub.wire, done)
+        collected = Collected(self._hub.wire, self.channel, done)
         collected.call = self.channel.http_request(verb, target, headers, body, timeout_ms)
         self._hub.calls[collected.call] = collected
 
@@ -180,6 +188,7 @@ class Peer:
             b"",
         )
         hub.calls[call] = stream
+        self._stream_channels[stream.kind] = self.channel
         return call
 
     def hang_up(self, call: int) -> None:
@@ -201,15 +210,24 @@ class Peer:
     def opened(self, stream: InStream) -> None:
         """A stream of theirs is open."""
         self._hub.runs(self.id, dict(stream.headers))
+        self._established("stream-reader-type", stream.kind)
+
+    def _established(self, field: str, kind: str) -> None:
+        """Log etcd's line, which the start scripts of some Helm charts wait for."""
         self._activate()
+        fields = {field: "stream MsgApp v2" if kind == APP else "stream Message"}
+        text = "established TCP streaming connection with remote peer"
+        self._hub.note(text, self.id, "info", **fields)
 
     def lost(self, stream: InStream, why: str) -> None:
         """A stream of theirs ended."""
+        self.failed(self._stream_channels.pop(stream.kind, None))
         self.deactivate(f"lost the TCP streaming connection: {why}")
 
-    def not_dialled(self, why: str) -> None:
+    def not_dialled(self, stream: InStream, why: str) -> None:
         """A stream of theirs could not be opened."""
-        lost = not any(stream.attached for stream in self.incoming)
+        self.failed(self._stream_channels.pop(stream.kind, None))
+        lost = not any(one.attached for one in self.incoming)
         if lost and NOBODY_LISTENS in why and len(self.peer_urls) == 1:
             self._hub.gone(self.id)
 
@@ -227,7 +245,6 @@ class Peer:
 
     def deactivate(self, why: str) -> None:
         """Mark the member as inactive after a failure."""
-        self.changed_ns = self._hub.now_ns
         if self.active_since_ns:
             self.active_since_ns = 0
             self.statistics.losses += 1
@@ -237,8 +254,9 @@ class Peer:
         """Register a stream that the member opened to receive our messages."""
         stream = self.app if kind == APP else self.message
         stream.attach(call, self._hub.now_ns)
-        self.changed_ns = self._hub.now_ns
-        self._activate()
+        self._established("stream-writer-type", kind)
+        for incoming in self.incoming:
+            incoming.end_backoff()
 
     def detached(self, stream: OutStream) -> None:
         """Forget a stream that the member closed."""
@@ -274,8 +292,12 @@ class Peer:
             self.statistics.success += appends
             hub.appends_sent.count(hub.now_ns, appends, stream.sent_bytes - before)
 
+    @property
+    def _may_post(self) -> bool:
+        return self._posting < (POSTS_MAX if self.active_since_ns else 1)
+
     def _post(self, message: Message) -> None:
-        if self._posting >= POSTS_MAX:
+        if not self._may_post:
             if len(self._posts) < POST_QUEUE_MAX:
                 self._posts.append(message)
             else:
@@ -288,9 +310,10 @@ class Peer:
         body = encode(message)
         if message.type == MessageType.APP:
             hub.appends_sent.count(hub.now_ns, 1, len(body))
-        self.request("POST", "/raft", headers, body, POST_TIMEOUT_MS, self._posted)
+        done = partial(self._posted, self.channel)
+        self.request("POST", "/raft", headers, body, POST_TIMEOUT_MS, done)
 
-    def _posted(self, status: int, headers: Headers, body: bytes) -> None:
+    def _posted(self, channel: Channel, status: int, headers: Headers, body: bytes) -> None:
         self._posting -= 1
         if status == 204:
             self._activate()
@@ -299,9 +322,8 @@ class Peer:
             self._hub.unreachable(self.id)
             if status == 410:
                 self._hub.we_were_removed()
-            if status == 0:
-                self.next_url()
-        while self._posts and self._posting < POSTS_MAX:
+            self.failed(channel)
+        while self._posts and self._may_post:
             self._post(self._posts.popleft())
 
     def count_bytes(self) -> None:
@@ -329,11 +351,6 @@ class Peer:
         for stream in self.incoming:
             stream.close()
         self._drop_channel()
-
-
-def connected_since(peer: Peer | None, since_ns: int) -> bool:
-    """Has the member been reachable since then?"""
-    return peer is not None and 0 < peer.active_since_ns <= since_ns
 
 
 NOWHERE: Final = "http://127.0.0.1:0"

@@ -13,14 +13,15 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from corum import _transport
-from corum.mvcc.index import LAYOUT
 from corum.peer import rules
 from corum.peer.codec import CodecError, decode
 from corum.peer.endpoints import Endpoints
+from corum.peer.first_contact import FirstContact
 from corum.peer.links import NOWHERE, TICK_NS, Call, Channel, Peer
+from corum.peer.local import LocalMember
 from corum.peer.prober import Prober
 from corum.peer.receptions import RECEIVING, DatabaseStore, Incoming
-from corum.peer.rules import Headers, Identity
+from corum.peer.rules import Headers
 from corum.peer.san_check import LookUp, SanCheck
 from corum.peer.snapshots import Outgoing
 from corum.peer.stream import APP, MESSAGE, OutStream, PeerTimeouts, Wire
@@ -28,8 +29,6 @@ from corum.peer.succession import Succession
 from corum.peer.version_poll import VersionPoll
 from corum.raft import Message, MessageType
 from corum.server.cluster.peering import Appends, LinkStatistics
-from corum.server.node import Node
-from corum.telemetry.logger import Logger
 from corum.values import TransportEvent
 
 STREAMS: Final = "/raft/stream/"
@@ -45,31 +44,27 @@ class Peers:
 
     def __init__(
         self,
-        node: Node,
+        local: LocalMember,
         wire: Wire,
-        logger: Logger,
-        on_removed: Callable[[], None],
         channels: Callable[[str], Channel],
         advertised: Sequence[str],
         database: DatabaseStore | None,
         look_up: LookUp | None = None,
     ) -> None:
         """`channels(url)` connects; `advertised`: our peer URLs until the log names them;
-        `database`: where snapshots are received (see `receptions.DatabaseStore`); `look_up`: certificates
-        must name where connections come from (see `san_check`)."""
-        self.node = node
+        `database`: where snapshots are received; `look_up`: turns the `san_check` on."""
+        config, state, logger = local.config, local.state, local.logger
+        self._state = state
+        self._members = local.members
+        self._raft = local.raft
+        self._deliver = local.receive
+        self._observer = local.observer
         self.wire = wire
         self._channels = channels
         self._logger = logger
-        self._on_removed = on_removed
         self._advertised = advertised
-        members = node.members
-        copies_as = node.backend.copies_as and f"{node.backend.copies_as}-{LAYOUT.decode()}"
-        self.identity = Identity(
-            members.local, members.cluster, node.config.server_version, copies_as
-        )
-        self.timeouts = PeerTimeouts(node.config.peer_read_ns, node.config.peer_write_ns)
-        self.now_ns = node.state.now_ns
+        self.identity = local.identity
+        self.timeouts = PeerTimeouts(config.peer_read_ns, config.peer_write_ns)
         self.calls: dict[int, Call] = {}
         self._peers: dict[int, Peer] = {}
         self._remotes: dict[int, Peer] = {}
@@ -79,12 +74,13 @@ class Peers:
         self._next_tick_ns = 0
         self._logged: dict[int, str] = {}
         self._removed = False
-        self._endpoints = Endpoints(node, self)
-        self.incoming = Incoming(self, database)
-        self.outgoing = Outgoing(self)
-        self.versions = VersionPoll(self)
-        self._succession = Succession(node.state, node.raft, members, logger, node.config.tick_ns)
-        self._prober = Prober(self)
+        self._endpoints = Endpoints(self, local.members, local.leases, local.requests, local.clock)
+        self.incoming = Incoming(self, database, local.snapshot_sink, local.jobs, local.durations)
+        self.outgoing = Outgoing(self, local.snapshot_source, local.jobs, local.durations)
+        self.versions = VersionPoll(self, state, local.observer)
+        self._succession = Succession(state, local.raft, local.members, logger, config.tick_ns)
+        self._prober = Prober(self, local.clock, local.durations)
+        self._first_contact: FirstContact | None = FirstContact(self, local.raft, local.receive)
         self._kinds: dict[int, Callable[[TransportEvent], None]] = {
             _transport.HTTP: self.http,
             _transport.HTTP_OPEN: self.incoming.open,
@@ -104,12 +100,12 @@ class Peers:
     @property
     def peer_urls(self) -> Sequence[str]:
         """Where we are."""
-        me = self.node.members.me
+        me = self._members.me
         return me.peer_urls if me is not None else self._advertised
 
     def sync(self) -> None:
         """Follow the member list."""
-        members = self.node.members
+        members = self._members
         for member in members:
             if member.id == members.local:
                 continue
@@ -127,7 +123,7 @@ class Peers:
             self.gone(gone)
         for gone in [one for one in self._remotes if one in members.removed]:
             self._forget(self._remotes, gone)
-        self.node.v2.guard.members_changed()
+        self._observer.members_changed()
 
     def _forget(self, table: dict[int, Peer], member: int) -> None:
         peer = table.pop(member)
@@ -136,7 +132,7 @@ class Peers:
 
     def remember(self, member: int, peer_urls: Sequence[str]) -> None:
         """A member that the log does not name yet; not one that it names no more."""
-        members = self.node.members
+        members = self._members
         known = member in self._peers or member in self._remotes or member == members.local
         removed = member in members.removed
         if known or removed or not peer_urls or len(self._remotes) >= REMOTES_MAX:
@@ -189,7 +185,6 @@ class Peers:
 
     def send(self, messages: list[Message]) -> None:
         """Send Raft's messages."""
-        self.now_ns = self.node.state.now_ns
         by_member: dict[int, list[Message]] = {}
         for message in messages:
             by_member.setdefault(message.to, []).append(message)
@@ -226,18 +221,25 @@ class Peers:
 
     def received(self, messages: list[Message]) -> None:
         """Messages of another member."""
-        self.node.loop.receive(messages)
+        self._receive(messages)
+
+    def _receive(self, messages: list[Message]) -> None:
+        if self._first_contact is not None and self._first_contact.is_needed:
+            self._first_contact.receive(messages)
+        else:
+            self._first_contact = None
+            self._deliver(messages)
 
     def unreachable(self, member: int) -> None:
         """A message was lost."""
         peer = self._peers.get(member)
         if peer is not None:
             peer.statistics.fail += 1
-        self.node.raft.report_unreachable(member)
+        self._raft.report_unreachable(member)
 
     def snapshot_ended(self, member: int, ok: bool) -> None:
         """A snapshot's transfer ended."""
-        self.node.raft.report_snapshot(member, ok)
+        self._raft.report_snapshot(member, ok)
 
     def active(self, member: int, is_active: bool, why: str) -> None:
         """A member became (un)reachable."""
@@ -254,7 +256,7 @@ class Peers:
         version = headers.get("x-server-version")
         if version is not None:
             is_corum = "x-corum-version" in headers
-            self.node.v2.guard.member_runs(member, version, corum=is_corum)
+            self._observer.member_runs(member, version, corum=is_corum)
             peer = self.get(member)
             if peer is not None:
                 peer.is_corum = is_corum
@@ -268,8 +270,7 @@ class Peers:
         """Another member says that we were removed: stop."""
         if not self._removed:
             self._removed = True
-            self.node.handover.removal_heard()
-            self._on_removed()
+            self._observer.removed()
 
     def refused_by(self, member: int, text: str) -> None:
         """A member refuses to talk to us; once per reason."""
@@ -283,14 +284,19 @@ class Peers:
         self._log(level, text, **{"remote-peer-id": f"{member:x}"}, **fields)
 
     def _log(self, level: str, text: str, **fields: object) -> None:
-        local = {"local-member-id": f"{self.node.members.local:x}"}
+        local = {"local-member-id": f"{self._members.local:x}"}
         self._logger(level, text, **local, **fields)
 
     # ---- time
 
+    @property
+    def now_ns(self) -> int:
+        """When this turn began."""
+        return self._state.now_ns
+
     def turn(self) -> None:
         """Once per turn of the loop."""
-        now_ns = self.now_ns = self.node.state.now_ns
+        now_ns = self.now_ns
         if now_ns < self._next_tick_ns:
             return
         self._next_tick_ns = now_ns + TICK_NS
@@ -307,8 +313,7 @@ class Peers:
     # ---- events of the transport
 
     def event(self, event: TransportEvent) -> None:
-        """Any event of the peer port or of a request of ours."""
-        self.now_ns = self.node.state.now_ns
+        """Any event of the peer port or of an outgoing request."""
         if self._san_check is None or self._san_check.admits(event):
             self._kinds[event[0]](event)
 
@@ -316,25 +321,25 @@ class Peers:
         self._kinds[event[0]](event)
 
     def head(self, event: TransportEvent) -> None:
-        """RESPONSE_HEAD of a request of ours."""
+        """RESPONSE_HEAD of an outgoing request."""
         call = self.calls.get(event[1])
         if call is not None:
-            call.head(event[2], event[3], self.node.state.now_ns)
+            call.head(event[2], event[3], self.now_ns)
 
     def chunk(self, event: TransportEvent) -> None:
-        """RESPONSE_CHUNK of a request of ours."""
+        """RESPONSE_CHUNK of an outgoing request."""
         call = self.calls.get(event[1])
         if call is not None:
             call.chunk(event[2], self.now_ns)
 
     def end(self, event: TransportEvent) -> None:
-        """RESPONSE_END of a request of ours."""
+        """RESPONSE_END of an outgoing request."""
         call = self.calls.pop(event[1], None)
         if call is not None:
             call.end(event[2], event[3], self.now_ns)
 
     def closed(self, call: int) -> bool:
-        """CANCELLED: the reader of our stream is gone. False when it is no call of ours."""
+        """CANCELLED: the reader of our stream is gone. False when the call is unknown."""
         if self._san_check is not None:
             self._san_check.closed(call)
         found = self._out.pop(call, None)
@@ -346,10 +351,10 @@ class Peers:
         return True
 
     def writable(self, call: int) -> bool:
-        """One of our streams can go on. Returns False if the call is not ours."""
+        """One of our streams can go on. Returns False if the call is unknown."""
         found = self._out.get(call)
         if found is not None:
-            found[1].writable(self.node.state.now_ns)
+            found[1].writable(self.now_ns)
             return True
         return self.outgoing.writable(call)
 
@@ -361,7 +366,7 @@ class Peers:
         if path.startswith(STREAMS):
             self._stream(call, verb, path, found)
         elif path == "/raft":
-            self._raft(event, found)
+            self._posted(event, found)
         elif path == RECEIVING:
             sender = rules.member_id(found.get("x-server-from", ""))
             self.reply(call, 200 if self.incoming.is_receiving(sender) else 404)
@@ -380,7 +385,7 @@ class Peers:
     def _stream(self, call: int, verb: str, path: str, headers: dict[str, str]) -> None:
         """Serve a stream that another member opens to receive our messages."""
         kind, _, who = path.removeprefix(STREAMS).partition("/")
-        members = self.node.members
+        members = self._members
         member = rules.member_id(who)
         refusal = self.identity.refusal(headers)
         if verb != "GET":
@@ -402,7 +407,7 @@ class Peers:
             self.remember(member, rules.urls(headers.get("x-peerurls", "")))
             self.reply(call, 404, "error sender not found\n")
             return
-        if rules.member_id(headers.get("x-raft-to", "")) != self.node.members.local:
+        if rules.member_id(headers.get("x-raft-to", "")) != self._members.local:
             self.reply(call, 412, rules.OTHER_MEMBER + "\n")
             return
         self.wire.http_start(
@@ -425,7 +430,7 @@ class Peers:
         label = address if known else "others"
         self.unreadable[label] = self.unreadable.get(label, 0) + 1
 
-    def _raft(self, event: TransportEvent, headers: dict[str, str]) -> None:
+    def _posted(self, event: TransportEvent, headers: dict[str, str]) -> None:
         """Receive one message that was posted without a stream."""
         _, call, _, verb, _, _, body, _ = event
         refusal = self.identity.refusal(headers)
@@ -444,11 +449,14 @@ class Peers:
             self.not_read(rules.address_of(event))
             self.reply(call, 400, "error unmarshalling raft message\n")
             return
-        if message.sender in self.node.members.removed:
+        if message.sender in self._members.removed:
             text = '{"message":"cannot process message from removed member"}'
             self.reply(call, 403, text, "application/json")
             return
+        if message.to != self.identity.local:  # this member has taken over another one's address
+            self.reply(call, 412, rules.OTHER_MEMBER + "\n")
+            return
         if message.type == MessageType.APP:
             self.appends_received.count(self.now_ns, 1, len(body))
-        self.node.loop.receive([message])
+        self._receive([message])
         self.reply(call, 204)

@@ -6,17 +6,13 @@ from typing import Protocol
 
 from corum.peer.links import Hub, Peer
 from corum.server.cluster.peering import Peering
-from corum.server.node import Node
 
 
 class Port(Hub, Peering, Protocol):
     """`Peers` documents the methods."""
 
-    node: Node
-
     @property
     def peers(self) -> list[Peer]: ...
     def get(self, member: int) -> Peer | None: ...
     def reply(self, call: int, status: int, text: str = ..., kind: str = ...) -> None: ...
-    def note(self, text: str, member: int, level: str = ..., **fields: object) -> None: ...
     def not_read(self, address: str) -> None: ...

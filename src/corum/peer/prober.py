@@ -11,6 +11,8 @@ import json
 from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
+from corum.server.cluster.peering import PeerDurations
+from corum.server.ports import Clock
 from corum.values import NS_PER_MS, NS_PER_S
 
 if TYPE_CHECKING:
@@ -51,7 +53,9 @@ class Health:
 class Prober:
     """Probes every other member."""
 
-    def __init__(self, peers: Port) -> None:
+    def __init__(self, peers: Port, clock: Clock, durations: PeerDurations) -> None:
+        self._clock = clock
+        self._durations = durations
         self._peers = peers
         self._health: dict[int, Health] = {}
 
@@ -72,8 +76,7 @@ class Prober:
             self._health = {one: found for one, found in self._health.items() if one in known}
 
     def _probe(self, member: int, health: Health) -> None:
-        node = self._peers.node
-        sent_ns, sent_unix_ns = self._peers.now_ns, node.ports.unix_time_ns()
+        sent_ns, sent_unix_ns = self._peers.now_ns, self._clock.unix_time_ns()
 
         def done(status: int, body: bytes) -> None:
             if status != 200:
@@ -95,7 +98,7 @@ class Prober:
             text = "prober detected unhealthy status"
             self._peers.note(text, member, "warn", error=health.error, **fields)
             return
-        self._peers.node.peer_durations.round_trip(member, health.trip_ns)
+        self._durations.round_trip(member, health.trip_ns)
         if abs(health.drift_ns) > DRIFT_NS:
             drift = {"clock-drift": f"{health.drift_ns / NS_PER_S:g}s"}
             self._peers.note("prober found high clock drift", member, "warn", **drift, **fields)

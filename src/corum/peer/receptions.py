@@ -1,7 +1,7 @@
 """Another member's state on its way to this one (peer-wire §3); `snapshots` is the way out.
 
 The database is written as it comes, and made into a backend beside the running one, at the same
-time if it is one of ours; only then does Raft get the snapshot, so that installing it is a change
+time if it comes from corum; only then does Raft get the snapshot, so that installing it is a change
 of files and no more.
 """
 
@@ -11,9 +11,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from corum.peer.codec import U64, CodecError, decode
-from corum.peer.rules import address_of, member_id
+from corum.peer.local import SnapshotSink
+from corum.peer.rules import OTHER_MEMBER, address_of, member_id
 from corum.raft import Message, MessageType, RaftError
-from corum.server.cluster.peering import SnapshotTimes
+from corum.server.cluster.peering import PeerDurations, SnapshotTimes
+from corum.server.ports import Jobs
 from corum.values import NS_PER_S, TransportEvent
 
 if TYPE_CHECKING:
@@ -27,9 +29,9 @@ AHEAD_BYTES: Final = 2 << 20
 """Received and not written: beyond, no more is asked for. The next come while these are written."""
 RECEIVED_MAX: Final = 2
 """Snapshots on their way in."""
-IDLE_NS: Final = 60 * NS_PER_S
+IDLE_NS: Final = 20 * NS_PER_S
 """A transfer without data for this long is given up, because a sender that lost power does not
-close its connection. etcd waits 5 s on its peer port; twelve times that tolerates a sender with a
+close its connection. etcd waits 5 s on its peer port; four times that tolerates a sender with a
 slow disk or a paused one, and blocks one of two places meanwhile."""
 STEP_MAX_NS: Final = NS_PER_S
 """No turn of the loop counts for more: while it stood still nothing could come, either."""
@@ -57,9 +59,19 @@ class DatabaseStore(Protocol):
 class Incoming:
     """Snapshots from others."""
 
-    def __init__(self, peers: Port, databases: DatabaseStore | None) -> None:
+    def __init__(
+        self,
+        peers: Port,
+        databases: DatabaseStore | None,
+        sink: SnapshotSink,
+        jobs: Jobs,
+        durations: PeerDurations,
+    ) -> None:
         self._peers = peers
         self._databases = databases
+        self._sink = sink
+        self._jobs = jobs
+        self._durations = durations
         self._receptions: dict[int, Reception] = {}
         self._ticked_ns = peers.now_ns
 
@@ -82,7 +94,17 @@ class Incoming:
         if self._databases is None or len(self._receptions) >= RECEIVED_MAX:
             self._peers.reply(call, 500, "failed to save KV snapshot (busy)\n")
         else:
-            reception = Reception(self._peers, self._databases, call, sender, address, self._over)
+            reception = Reception(
+                self._peers,
+                self._databases,
+                self._sink,
+                self._jobs,
+                self._durations,
+                call,
+                sender,
+                address,
+                self._over,
+            )
             self._receptions[call] = reception
 
     def is_receiving(self, member: int) -> bool:
@@ -127,6 +149,9 @@ class Reception:
         self,
         peers: Port,
         databases: DatabaseStore,
+        sink: SnapshotSink,
+        jobs: Jobs,
+        durations: PeerDurations,
         call: int,
         sender: int,
         address: str,
@@ -136,6 +161,9 @@ class Reception:
         """The sender, as it names itself."""
         self._peers = peers
         self._databases = databases
+        self._sink = sink
+        self._jobs = jobs
+        self._durations = durations
         self._call = call
         self._address = address
         self._over = over
@@ -152,11 +180,11 @@ class Reception:
         self._gone = False
         self._idle_ns = 0
         """Time without new data, while all received data was written."""
-        self._began_ns = peers.node.state.now_ns
+        self._began_ns = peers.now_ns
         self._saved_ns = self._synced_ns = 0
 
     def waited(self, step_ns: int) -> None:
-        """Time went by. A slow disk of ours is not the sender's fault."""
+        """Time went by. A slow local disk is not the sender's fault."""
         if self._writing or self._whole:
             return
         self._idle_ns += step_ns
@@ -207,6 +235,9 @@ class Reception:
         if message.type != MessageType.SNAP or message.snapshot is None:
             self._refuse(400, "wrong raft message type")
             return
+        if message.to != self._peers.identity.local:
+            self._refuse(412, OTHER_MEMBER)
+            return
         self._message, self.sender = message, message.sender
         self._head = b""
         index = message.snapshot.index
@@ -234,9 +265,9 @@ class Reception:
     def _count(self, *, ok: bool) -> None:
         self._in_statistics(coming=-1 if self._message is not None else 0, ok=ok, refused=not ok)
         if ok:
-            total_ns = self._peers.node.state.now_ns - self._began_ns
+            total_ns = self._peers.now_ns - self._began_ns
             times = SnapshotTimes(total_ns, self._saved_ns, self._synced_ns)
-            self._peers.node.peer_durations.snapshot_received(self.sender, times)
+            self._durations.snapshot_received(self.sender, times)
 
     def _in_statistics(self, *, coming: int, ok: bool = False, refused: bool = False) -> None:
         found = self._peers.statistics().get(self.sender)
@@ -248,7 +279,7 @@ class Reception:
     def _discard(self) -> None:
         file, self._file = self._file, None
         if file is not None:
-            self._peers.node.ports.jobs.start(lambda: self._databases.discard(file), _nothing)
+            self._jobs.start(lambda: self._databases.discard(file), _nothing)
 
     def _refuse(self, status: int, text: str) -> None:
         message = "failed to save incoming database snapshot"
@@ -276,7 +307,7 @@ class Reception:
             synced_ns = databases.keep(self._file, snapshot.index)
             return synced_ns + databases.prepare(self._file, snapshot.index, snapshot.term)
 
-        self._peers.node.ports.jobs.start(write, lambda result: self._written(result, size, whole))
+        self._jobs.start(write, lambda result: self._written(result, size, whole))
 
     def _written(self, result: Any, size: int, whole: bool) -> None:
         self._writing = False
@@ -291,10 +322,10 @@ class Reception:
             self._write()
         else:
             self._file = None
-            self._saved_ns, self._synced_ns = self._peers.node.state.now_ns - self._began_ns, result
+            self._saved_ns, self._synced_ns = self._peers.now_ns - self._began_ns, result
             message = self._message
             assert message is not None
-            self._peers.node.installation.offer(message, self._stepped)
+            self._sink.offer(message, self._stepped)
 
     def _stepped(self, error: RaftError | None) -> None:
         if self._gone:

@@ -40,8 +40,7 @@ class Identity:
 
     @property
     def versions(self) -> Headers:
-        """The version of this member. The header also says that it is ours, since ours accept v2
-        requests in any version."""
+        """The version headers. They also identify corum, which always accepts v2 requests."""
         found = [("X-Server-Version", self.server_version), ("X-Corum-Version", CORUM_VERSION)]
         return [*found, ("X-Corum-Copies", self.copies_as)] if self.copies_as else found
 

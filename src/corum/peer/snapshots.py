@@ -1,25 +1,26 @@
 """A whole member's state on its way to another one (peer-wire §3); `receptions` is the way in.
 
 The v2 store goes in the message, the backend after it piece by piece, from a view: as it is to a
-member of ours that can use that, else as a bbolt file.
+corum member that can use that, else as a bbolt file.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from corum import v2store
 from corum.backend import schema
 from corum.backend.backend import Row, View
 from corum.backend.bbolt import Image, Source, source_of
 from corum.peer.codec import encode, frame
+from corum.peer.local import CapturedState, SnapshotSource
 from corum.peer.receptions import RECEIVING
 from corum.peer.rules import Headers
 from corum.raft import Message, Snapshot
+from corum.server.cluster.peering import PeerDurations
 from corum.server.cluster.reconfiguration import conf_state_json
-from corum.v2store.snapshot import Captured
+from corum.server.ports import Jobs
 from corum.values import NS_PER_S
 
 if TYPE_CHECKING:
@@ -28,78 +29,96 @@ if TYPE_CHECKING:
     from corum.peer.port import Port
 
 PIECE_BYTES: Final = 1 << 20
+ASK_NS: Final = 5 * NS_PER_S
+"""After this time without progress, a corum member is asked whether it is still receiving."""
 STALLED_NS: Final = 20 * NS_PER_S
-"""When a transfer stalls this long and a link to the member has changed, the member is asked
-whether it is still receiving: a machine that lost power does not close its connections.
-"""
+"""A transfer without progress is given up after this time. The time doubles for the next attempt,
+so that a slow link or disk succeeds in the end."""
+STALLED_MAX_NS: Final = 600 * NS_PER_S
+"""The limit of that doubling, and the time for a receiver that confirms it is saving the data."""
+RETRY_NS: Final = NS_PER_S // 10
+RETRY_MAX_NS: Final = 2 * NS_PER_S
+"""The pause after a failed transfer doubles up to this."""
 ASK_MS: Final = 5_000
 FEED_NS: Final = 2 * NS_PER_S
 """Interval at which one byte is sent while the snapshot is prepared: Go etcd hangs up after 5 s of
 silence."""
-HOLES_MAX: Final = 2
-"""A file that is this many times larger than its data is sent without its free pages."""
 SENT_MAX: Final = 16
 """Snapshots under way from one member."""
 
 
-class Outgoing:
-    """Snapshots to others."""
+@dataclass
+class Backoff:
+    """The consequences of failed transfers to one member."""
 
-    def __init__(self, peers: Port) -> None:
+    next_start_ns: int = 0
+    pause_ns: int = RETRY_NS
+    stalled_ns: int = STALLED_NS
+
+
+class Outgoing:
+    """Sends snapshots to other members."""
+
+    def __init__(
+        self, peers: Port, source: SnapshotSource, jobs: Jobs, durations: PeerDurations
+    ) -> None:
         self._peers = peers
+        self._source = source
+        self._jobs = jobs
+        self._durations = durations
         self._transfers: dict[int, Transfer] = {}
+        self._backoffs: dict[int, Backoff] = {}
 
     def start(self, peer: Peer, message: Message) -> None:
         """Send this member's present state in place of the snapshot that Raft named."""
-        node = self._peers.node
-        ahead = (
-            node.state.consistent_index > node.state.applied_index
-        )  # the backend, of what we say we have
-        if ahead or len(self._transfers) >= SENT_MAX:
+        is_due = self._peers.now_ns >= self._backoff(peer).next_start_ns
+        state = self._source.capture() if is_due and len(self._transfers) < SENT_MAX else None
+        if state is None:
             self._peers.snapshot_ended(peer.id, ok=False)
             return
-        snapshot = Snapshot(
-            node.state.applied_index, node.state.applied_term, node.state.conf_state, b""
-        )
-        transfer = Transfer(
-            self._peers,
-            peer,
-            replace(message, snapshot=snapshot),
-            v2store.capture(node.v2.store),
-            node.backend.view(),
-            self._ended,
-        )
+        transfer = Transfer(self._peers, self._jobs, peer, message, state, self._ended)
         self._transfers[transfer.call] = transfer
-        node.snapshotting.being_sent += 1
         peer.statistics.snapshots_going += 1
         form = "bbolt" if transfer.file is None else "copy"
-        self._peers.note("sending database snapshot", peer.id, index=snapshot.index, form=form)
+        self._peers.note(
+            "sending database snapshot", peer.id, index=state.snapshot.index, form=form
+        )
         transfer.work()
 
+    def _backoff(self, peer: Peer) -> Backoff:
+        return self._backoffs.setdefault(peer.id, Backoff())
+
     def _ended(self, transfer: Transfer, ok: bool, why: str) -> None:
-        node = self._peers.node
+        peer, now_ns = transfer.peer, self._peers.now_ns
         self._transfers.pop(transfer.call, None)
-        node.snapshotting.being_sent -= 1
-        transfer.peer.statistics.snapshots_going -= 1
+        self._source.release()
+        peer.statistics.snapshots_going -= 1
         if ok:
-            transfer.peer.statistics.snapshots_sent += 1
-            took_ns = node.state.now_ns - transfer.started_ns
-            node.peer_durations.snapshot_sent(transfer.peer.id, took_ns)
-            self._peers.note("sent database snapshot", transfer.peer.id)
+            self._backoffs.pop(peer.id, None)
+            peer.statistics.snapshots_sent += 1
+            self._durations.snapshot_sent(peer.id, now_ns - transfer.started_ns)
+            self._peers.note("sent database snapshot", peer.id)
         else:
-            transfer.peer.statistics.snapshots_lost += 1
-            self._peers.note("failed to send database snapshot", transfer.peer.id, error=why)
-            transfer.peer.copies_as = ""  # the next one as a file, in case that was why
-            self._peers.unreachable(transfer.peer.id)
-        self._peers.snapshot_ended(transfer.peer.id, ok)
+            backoff = self._backoff(peer)
+            backoff.next_start_ns = now_ns + backoff.pause_ns
+            backoff.pause_ns = min(2 * backoff.pause_ns, RETRY_MAX_NS)
+            peer.statistics.snapshots_lost += 1
+            self._peers.note("failed to send database snapshot", peer.id, error=why)
+            peer.copies_as = ""  # send a bbolt file next, in case the copy was the problem
+            peer.failed(transfer.channel)
+            self._peers.unreachable(peer.id)
+        self._peers.snapshot_ended(peer.id, ok)
 
     def tick(self, now_ns: int) -> None:
-        """Keep the receivers' connections alive, and check on stalled transfers."""
+        """Keep the receivers' connections alive, and give up stalled transfers."""
         for transfer in list(self._transfers.values()):
             transfer.feed(now_ns)
-            changed = transfer.peer.changed_ns > transfer.started_ns
-            if changed and now_ns - transfer.moved_ns > STALLED_NS:
-                transfer.ask()
+            backoff, waited_ns = self._backoff(transfer.peer), transfer.waited_ns(now_ns)
+            if waited_ns > (STALLED_MAX_NS if transfer.is_being_saved else backoff.stalled_ns):
+                backoff.stalled_ns = min(2 * backoff.stalled_ns, STALLED_MAX_NS)
+                transfer.give_up(f"no progress for {waited_ns // NS_PER_S} s")
+            elif waited_ns > ASK_NS and transfer.peer.is_corum:
+                transfer.ask(now_ns)
 
     def writable(self, call: int) -> bool:
         """The transfer can go on. Returns False if the call is no transfer."""
@@ -117,21 +136,22 @@ class Transfer:
     def __init__(
         self,
         peers: Port,
+        jobs: Jobs,
         peer: Peer,
         message: Message,
-        v2: Captured,
-        view: View,
+        state: CapturedState,
         ended: Callable[[Transfer, bool, str], None],
     ) -> None:
         self.peer = peer
         self.blocked = False
         self._peers = peers
-        self._message = message
-        self._v2 = v2
-        self._view = view
+        self._jobs = jobs
+        self._message = replace(message, snapshot=state.snapshot)
+        self._v2 = state.v2
+        self._view = state.view
         self._ended = ended
         self._pieces: Iterator[bytes] | None = None
-        self.file = self._open_file()
+        self.file = None if state.is_sparse else self._open_file()
         """The database file, if the receiver takes a copy (`corum.backend.copying`)."""
         self._working = False
         self._sent = False
@@ -143,27 +163,28 @@ class Transfer:
         """Bytes that were sent in advance."""
         self._begun = False
         """Has a whole piece been made?"""
-        self._fed_ns = peers.node.state.now_ns
-        self.started_ns = self.moved_ns = peers.node.state.now_ns
+        self._fed_ns = peers.now_ns
+        self.started_ns = self.moved_ns = peers.now_ns
         headers = peers.identity.headers(peers.peer_urls)
         headers.append(("Content-Type", "application/octet-stream"))
-        self.call = peer.channel.http_request("POST", "/raft/snapshot", headers, None)
+        self.is_being_saved = False
+        """Everything is sent, and the receiver has confirmed that it is working on it."""
+        self._next_ask_ns = 0
+        self.channel = peer.channel
+        self.call = self.channel.http_request("POST", "/raft/snapshot", headers, None)
         peers.calls[self.call] = self
 
     def _open_file(self) -> CommittedFile | None:
-        backend, theirs = self._peers.node.backend, self.peer.copies_as
+        theirs = self.peer.copies_as
         if not theirs or theirs != self._peers.identity.copies_as:
-            return None
-        if backend.size > HOLES_MAX * backend.size_in_use:
             return None
         return cast("LmdbView", self._view).open_file()
 
     def work(self) -> None:
         """Have the next piece made, unless the reader is slow."""
         if not (self._working or self.blocked or self._sent or self._over):
-            self.moved_ns = self._peers.node.state.now_ns
             self._working = True
-            self._peers.node.ports.jobs.start(self._produce, self._produced)
+            self._jobs.start(self._produce, self._produced)
 
     def _produce(self) -> tuple[bytes, bool]:
         """Worker: the next bytes, and whether they are the last."""
@@ -194,6 +215,7 @@ class Transfer:
 
     def _produced(self, result: Any) -> None:
         self._working = False
+        self.moved_ns = self._peers.now_ns
         if self._over:
             self._release()
         elif isinstance(result, BaseException):
@@ -205,6 +227,7 @@ class Transfer:
             self.blocked = self._peers.wire.http_send(self.call, data) if data else False
             if last:
                 self._sent = True
+                self._release()
                 self._peers.wire.http_finish(self.call)
             else:
                 self.work()
@@ -218,16 +241,21 @@ class Transfer:
             self._peers.wire.http_send(self.call, self._head[self._fed : self._fed + 1])
             self._fed += 1
 
-    def ask(self) -> None:
-        """Ask the receiver whether it is still receiving. A large database takes its time once it
-        is there."""
-        self.moved_ns = self._peers.node.state.now_ns
-        headers = self._peers.identity.headers(self._peers.peer_urls)
-        self.peer.request("GET", RECEIVING, headers, b"", ASK_MS, self._answered)
+    def waited_ns(self, now_ns: int) -> int:
+        """How long the transfer has been waiting for the receiver."""
+        return 0 if self._working else now_ns - self.moved_ns
+
+    def ask(self, now_ns: int) -> None:
+        """Ask the receiver whether it is still receiving: saving a large database takes time."""
+        if now_ns >= self._next_ask_ns:
+            self._next_ask_ns = now_ns + ASK_NS
+            headers = self._peers.identity.headers(self._peers.peer_urls)
+            self.peer.request("GET", RECEIVING, headers, b"", ASK_MS, self._answered)
 
     def _answered(self, status: int, headers: Headers, body: bytes) -> None:
-        if status != 200 and not self._over:
-            self.give_up("the member was lost")
+        self.is_being_saved = self._sent and status == 200
+        if status == 404 and not self._over:
+            self.give_up("the member is not receiving it")
 
     def give_up(self, why: str) -> None:
         """Break it off."""
@@ -251,7 +279,7 @@ class Transfer:
     def _finish(self, ok: bool, why: str) -> None:
         if not self._over:
             self._over = True
-            if not self._working:
+            if not (self._working or self._sent):
                 self._release()
             self._ended(self, ok, why)
 

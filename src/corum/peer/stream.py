@@ -21,6 +21,8 @@ CONSUMED_BYTES: Final = 128 * 1024
 """The receive window is reopened in steps of this size (a MiB may be under way), because each step
 wakes the transport's thread."""
 REDIAL_NS: Final = 100 * NS_PER_MS
+REDIAL_MAX_NS: Final = 500 * NS_PER_MS
+"""The pause doubles after each failed dial up to this, which is below an election timeout."""
 APP: Final = "msgapp"
 MESSAGE: Final = "message"
 
@@ -147,7 +149,7 @@ class Dialler(Protocol):
     def received(self, messages: list[Message]) -> None: ...
     def opened(self, stream: InStream) -> None: ...
     def lost(self, stream: InStream, why: str) -> None: ...
-    def not_dialled(self, why: str) -> None: ...
+    def not_dialled(self, stream: InStream, why: str) -> None: ...
     def refused(self, status: int, text: str) -> None: ...
 
 
@@ -170,6 +172,7 @@ class InStream:
         """Headers of the answer, names in lower case."""
         self._heard_ns = 0
         self._dial_ns = 0
+        self._backoff_ns = REDIAL_NS
         self.received_bytes = 0
         self._unconsumed = 0
 
@@ -177,7 +180,6 @@ class InStream:
         """Dial when it is time to, give up a stream that is silent."""
         if self.call is None:
             if now_ns >= self._dial_ns:
-                self._dial_ns = now_ns + REDIAL_NS
                 self._heard_ns = now_ns
                 self.call = self._peer.dial(self)
         elif now_ns - self._heard_ns > self._timeouts.read_ns:
@@ -191,6 +193,7 @@ class InStream:
         self._unconsumed = 0
         if status == 200:
             self.attached = True
+            self._backoff_ns = REDIAL_NS
             app = self.kind == APP
             self._reader = AppReader(self._peer.local, self._peer.id) if app else MessageReader()
             self._peer.opened(self)
@@ -222,9 +225,14 @@ class InStream:
         if self.attached:
             self.attached = False
             self._peer.lost(self, text or "EOF")
-        elif code:
-            self._peer.not_dialled(text)
-        self._dial_ns = max(self._dial_ns, now_ns + REDIAL_NS)
+        else:
+            self._peer.not_dialled(self, text)
+        self._dial_ns = now_ns + self._backoff_ns
+        self._backoff_ns = min(2 * self._backoff_ns, REDIAL_MAX_NS)
+
+    def end_backoff(self) -> None:
+        """Dial at the next tick, because the member has just connected to us."""
+        self._dial_ns, self._backoff_ns = 0, REDIAL_NS
 
     def close(self) -> None:
         """Hear no more."""

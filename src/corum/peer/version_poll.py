@@ -9,6 +9,8 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any, Final
 
+from corum.peer.local import MemberObserver
+from corum.server.state import NodeState
 from corum.values import NS_PER_MS, NS_PER_S
 
 if TYPE_CHECKING:
@@ -22,7 +24,10 @@ TIMEOUT_MS: Final = 2_000
 class VersionPoll:
     """Asks `GET /version` of every member; only a leader remembers the versions."""
 
-    def __init__(self, peers: Port) -> None:
+    def __init__(self, peers: Port, state: NodeState, observer: MemberObserver) -> None:
+        self._state = state
+        self._observer = observer
+        self._asking: set[int] = set()
         self._peers = peers
         self._known: dict[int, str] = {}
         self._ask_ns: dict[int, int] = {}
@@ -30,22 +35,26 @@ class VersionPoll:
 
     def tick(self, now_ns: int) -> None:
         """Ask the members that are due."""
-        leads = self._peers.node.state.is_leader
+        leads = self._state.is_leader
         if leads != self._led:
             self._led = leads
             self._known.clear()
             self._ask_ns.clear()
-        guard = self._peers.node.v2.guard
         for peer in self._peers.peers:
-            if now_ns >= self._ask_ns.get(peer.id, 0):
-                known = peer.id in self._known if leads else guard.knows(peer.id)
+            if now_ns >= self._ask_ns.get(peer.id, 0) and peer.id not in self._asking:
+                known = peer.id in self._known if leads else self._observer.knows_version(peer.id)
                 self._ask_ns[peer.id] = now_ns + (ASK_NS if known else RETRY_NS)
                 self._ask(peer.id)
 
     def _ask(self, member: int) -> None:
         asked_ns = self._peers.now_ns
+        self._asking.add(member)
 
         def done(status: int, body: bytes) -> None:
+            self._asking.discard(member)
+            if not status:  # pause for as long as the failure took, so silence costs few dials
+                resume_ns = self._peers.now_ns + min(self._peers.now_ns - asked_ns, ASK_NS)
+                self._ask_ns[member] = max(self._ask_ns.get(member, 0), resume_ns)
             peer = self._peers.get(member)
             if status == 200 and peer is not None:
                 peer.statistics.took((self._peers.now_ns - asked_ns) / NS_PER_MS)
@@ -55,12 +64,11 @@ class VersionPoll:
             except (ValueError, KeyError, TypeError):
                 self._known.pop(member, None)
                 return
-            node = self._peers.node
-            node.v2.guard.member_runs(member, version, corum="corum" in found)
-            if not node.state.is_leader:
+            self._observer.member_runs(member, version, corum="corum" in found)
+            if not self._state.is_leader:
                 return
             self._known[member] = version
-            self._peers.node.versions.members_known()
+            self._observer.version_polled()
 
         self._peers.post(member, "/version", [], b"", TIMEOUT_MS, done, verb="GET")
 

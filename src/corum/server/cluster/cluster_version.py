@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from corum import errors
+from corum.membership.bootstrap import FIRST_TERM
 from corum.membership.members import Members
 from corum.pb import membershippb, rpc
 from corum.server.cluster.cluster_info import numbers_of, without_patch
@@ -103,8 +104,9 @@ class Versions:
         # this member is not in the member list yet; without this check the loop would never rest
         if members.me is None:
             return False
-        if not self._state.published:
-            return True
+        if not state.published:
+            # A published member without a leader's entry counts as wiped (`peer.first_contact`).
+            return state.applied_term > FIRST_TERM or len(members) == 1
         settled = members.version == self.config.cluster_version and not members.downgrade_target
         return state.is_leader and (len(members) > 1 or not settled)
 

@@ -16,6 +16,7 @@ from corum.api.http.routes import Front, Rules
 from corum.api.router import HttpPort
 from corum.daemon import boot, received_databases
 from corum.daemon.log_files import LogFiles
+from corum.daemon.peer_port import local_member
 from corum.membership.bootstrap import BootstrapError, FirstList
 from corum.membership.members import Member
 from corum.peer.peers import Peers
@@ -54,16 +55,8 @@ class MangledPeers(Peers):
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
-        wire = machine.wire
-        super().__init__(
-            machine.node,
-            wire,
-            machine.logger,
-            machine.removed,
-            wire.connect,
-            machine.urls,
-            machine.databases,
-        )
+        wire, local = machine.wire, local_member(machine.node)
+        super().__init__(local, wire, wire.connect, machine.urls, machine.databases)
 
     def received(self, messages: list[Message]) -> None:
         """Messages of another member."""
@@ -94,7 +87,7 @@ class MangledPeers(Peers):
         entries = [Entry(e.term, e.index, e.type, e.data) for e in message.entries]
         copy = replace(message, entries=entries)
         delay_ns = machine.world.delay(LATE_NS)
-        machine.later(delay_ns, lambda: machine.post(lambda: self.node.loop.receive([copy])))
+        machine.later(delay_ns, lambda: machine.post(lambda: self._receive([copy])))
 
 
 class LateFront:

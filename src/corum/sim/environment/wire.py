@@ -317,7 +317,8 @@ class PeerWire:
         exchange = self._find(call)
         if exchange is not None:
             client = exchange.client
-            event = (_transport.RESPONSE_HEAD, client.call, status, list(headers))
+            lowered = [(name.lower(), text) for name, text in headers]
+            event = (_transport.RESPONSE_HEAD, client.call, status, lowered)
             self._fabric.move(exchange, exchange.server, client, event)
 
     def http_send(self, call: int, chunk: bytes) -> bool:

@@ -1,0 +1,130 @@
+"""Connects the peer port to a node: implements the protocols of `corum.peer.local`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from corum import errors, v2store
+from corum.mvcc.index import LAYOUT
+from corum.peer.local import CapturedState, LocalMember
+from corum.peer.rules import Identity
+from corum.raft import Snapshot
+from corum.server.auth.authenticator import EarlyToken
+from corum.server.node import Node
+from corum.server.upkeep import corruption
+from corum.server.upkeep.maintenance import check_views
+
+SPARSE_FACTOR: Final = 2
+"""A file that is this many times larger than its data is sent without its free pages."""
+
+
+def local_member(node: Node) -> LocalMember:
+    """Return the parts of `node` that the peer port may use."""
+    members, ports = node.members, node.ports
+    copies_as = node.backend.copies_as and f"{node.backend.copies_as}-{LAYOUT.decode()}"
+    return LocalMember(
+        identity=Identity(members.local, members.cluster, node.config.server_version, copies_as),
+        config=node.config,
+        state=node.state,
+        members=members,
+        raft=node.raft,
+        receive=node.loop.receive,
+        observer=_Observer(node),
+        snapshot_source=_SnapshotSource(node),
+        snapshot_sink=node.installation,
+        leases=node.leases,
+        requests=_Requests(node),
+        durations=node.peer_durations,
+        logger=ports.logger,
+        clock=ports,
+        jobs=ports.jobs,
+    )
+
+
+class _Observer:
+    def __init__(self, node: Node) -> None:
+        self._v2_guard = node.v2.guard
+        self._versions = node.versions
+        self._handover = node.handover
+        self._on_removed = node.ports.removed
+
+    def members_changed(self) -> None:
+        self._v2_guard.members_changed()
+
+    def member_runs(self, member: int, version: str, *, corum: bool) -> None:
+        self._v2_guard.member_runs(member, version, corum=corum)
+
+    def knows_version(self, member: int) -> bool:
+        return self._v2_guard.knows(member)
+
+    def version_polled(self) -> None:
+        self._versions.members_known()
+
+    def removed(self) -> None:
+        self._handover.removal_heard()
+        self._on_removed()
+
+
+class _SnapshotSource:
+    def __init__(self, node: Node) -> None:
+        self._state = node.state
+        self._backend = node.backend
+        self._v2 = node.v2
+        self._snapshotting = node.snapshotting
+
+    def capture(self) -> CapturedState | None:
+        state, backend = self._state, self._backend
+        if state.consistent_index > state.applied_index:
+            return None  # during a replay the backend is ahead of the v2 store
+        view = backend.view()
+        self._snapshotting.being_sent += 1
+        return CapturedState(
+            Snapshot(state.applied_index, state.applied_term, state.conf_state, b""),
+            v2store.capture(self._v2.store),
+            view,
+            backend.size > SPARSE_FACTOR * backend.size_in_use,
+        )
+
+    def release(self) -> None:
+        self._snapshotting.being_sent -= 1
+
+
+class _Requests:
+    def __init__(self, node: Node) -> None:
+        self._node = node
+
+    def position(self) -> object:
+        node = self._node
+        return node.committed_entries.skipped.position(node.state.backend_position[0])
+
+    def check_admin(
+        self, token: str | None, done: Callable[[errors.EtcdError | None], None]
+    ) -> None:
+        auth = self._node.auth
+        try:
+            auth.authorizer.admin((token, None, None, None, 0, None, None))
+        except EarlyToken as early:
+            auth.wait(early, lambda error: done(error) if error else self.check_admin(token, done))
+        except errors.EtcdError as error:
+            done(error)
+        else:
+            done(None)
+
+    def promote(
+        self, member: int, done: Callable[[BaseException | None], None], token: str | None
+    ) -> None:
+        self._node.reconfiguration.promote(member, done, token)
+
+    def hash_kv(self, revision: int, done: Callable[[bytes | BaseException], None]) -> None:
+        node = self._node
+        current = node.store.revision
+
+        def hashed(found: Any) -> None:
+            done(found if isinstance(found, BaseException) else corruption.answer(current, found))
+
+        check_views(node.backend)
+        node.hashing.up_to(revision, hashed)
+
+    def confirm(self, then: Callable[[], None], failed: Callable[[BaseException], None]) -> None:
+        self._node.reads.confirm(then, failed)

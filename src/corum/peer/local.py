@@ -1,0 +1,118 @@
+"""The local member as the peer port sees it. `corum.daemon.peer_port` implements the protocols."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Protocol
+
+from corum import errors
+from corum.backend.backend import View
+from corum.membership.members import Members
+from corum.peer.rules import Identity
+from corum.raft import Message, RaftError, RawNode, Snapshot
+from corum.server.cluster.leader_queries import Asker
+from corum.server.cluster.peering import PeerDurations
+from corum.server.ports import Clock, Jobs, NodeConfig
+from corum.server.state import NodeState
+from corum.telemetry.logger import Logger
+from corum.v2store.snapshot import Captured
+from corum.values import LeaseId, value
+
+
+class MemberObserver(Protocol):
+    """Receives what the peer port learns about the members."""
+
+    def members_changed(self) -> None: ...
+    def member_runs(self, member: int, version: str, *, corum: bool) -> None: ...
+    def knows_version(self, member: int) -> bool: ...
+    def version_polled(self) -> None:
+        """This leader has learned the version of another member."""
+        ...
+
+    def removed(self) -> None:
+        """Another member reports that this one was removed."""
+        ...
+
+
+@value
+class CapturedState:
+    """The whole state of this member at `snapshot.index`."""
+
+    snapshot: Snapshot
+    v2: Captured
+    view: View
+    is_sparse: bool
+    """Most of the database file is free pages."""
+
+
+class SnapshotSource(Protocol):
+    """Provides the state for a member that is too far behind."""
+
+    def capture(self) -> CapturedState | None:
+        """Return the state and keep the log from there on; None if that is not possible now."""
+        ...
+
+    def release(self) -> None:
+        """A transfer has ended, so the log may be compacted again."""
+        ...
+
+
+class SnapshotSink(Protocol):
+    """Installs a snapshot whose database has been received."""
+
+    def offer(self, message: Message, done: Callable[[RaftError | None], None]) -> None: ...
+
+
+class PrimaryLeases(Protocol):
+    """Lease requests that followers forward to the leader. Both raise TOO_MANY_REQUESTS."""
+
+    @property
+    def primary(self) -> bool: ...
+    def renew(self, lease: LeaseId, asker: Asker, call: int) -> None: ...
+    def time_to_live(self, request: Any, done: Callable[[Any], None]) -> None: ...
+
+
+class ClusterRequests(Protocol):
+    """Other requests of members."""
+
+    def position(self) -> object:
+        """How far the log is applied, as a JSON value; see `SkippedEntries`."""
+        ...
+
+    def check_admin(
+        self, token: str | None, done: Callable[[errors.EtcdError | None], None]
+    ) -> None:
+        """Call `done` with an error unless the token is that of an administrator."""
+        ...
+
+    def promote(
+        self, member: int, done: Callable[[BaseException | None], None], token: str | None
+    ) -> None: ...
+    def hash_kv(self, revision: int, done: Callable[[bytes | BaseException], None]) -> None:
+        """Call `done` with the JSON answer or an error. Raises EtcdError."""
+        ...
+
+    def confirm(self, then: Callable[[], None], failed: Callable[[BaseException], None]) -> None:
+        """Call `then` when all committed entries are applied. Raises TOO_MANY_REQUESTS."""
+        ...
+
+
+@value
+class LocalMember:
+    """The constructor argument of `Peers`, which gives each of its parts only what it uses."""
+
+    identity: Identity
+    config: NodeConfig
+    state: NodeState
+    members: Members
+    raft: RawNode
+    receive: Callable[[list[Message]], None]
+    observer: MemberObserver
+    snapshot_source: SnapshotSource
+    snapshot_sink: SnapshotSink
+    leases: PrimaryLeases
+    requests: ClusterRequests
+    durations: PeerDurations
+    logger: Logger
+    clock: Clock
+    jobs: Jobs
