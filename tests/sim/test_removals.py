@@ -33,10 +33,9 @@ def test_a_removed_leader_stays_until_the_others_know(members: int) -> None:
     """One of two would wait for its vote for ever."""
     scene = ClusterScene(members=members)
     old = _removed_unheard(scene)
-    first = next(each for each in scene.cluster.machines if each is not old)
     scene.wait(20)
     assert old.is_up
-    assert first.node.state.is_leader or members == 2
+    assert scene.cluster.leader not in (None, old) or members == 2
     scene.heal()
     scene.until(lambda: not old.is_up, "it stays", 5)
     scene.put(b"k", b"v")

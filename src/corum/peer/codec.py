@@ -1,6 +1,6 @@
 """Raft messages as etcd writes them, and the frames of the two streams (peer-wire §2). Pure.
 
-etcd's messages are proto2 whose scalars are always written, zero or not. These match them
+etcd's messages are proto2 whose scalars are always written, zero or not. These are exactly
 those of etcd 3.5. Append messages are spliced by hand, since they carry the load.
 
 `msgapp` streams have three frames: a heartbeat of the link, entries that go on where the last
