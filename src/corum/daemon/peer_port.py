@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from corum import errors, v2store
@@ -13,7 +13,6 @@ from corum.raft import Snapshot
 from corum.server.auth.authenticator import EarlyToken
 from corum.server.node import Node
 from corum.server.upkeep import corruption
-from corum.server.upkeep.maintenance import check_views
 
 SPARSE_FACTOR: Final = 2
 """A file that is this many times larger than its data is sent without its free pages."""
@@ -45,6 +44,7 @@ def local_member(node: Node) -> LocalMember:
 class _Observer:
     def __init__(self, node: Node) -> None:
         self._v2_guard = node.v2.guard
+        self._compatibility = node.compatibility
         self._versions = node.versions
         self._handover = node.handover
         self._on_removed = node.ports.removed
@@ -54,6 +54,9 @@ class _Observer:
 
     def member_runs(self, member: int, version: str, *, corum: bool) -> None:
         self._v2_guard.member_runs(member, version, corum=corum)
+
+    def member_sent(self, member: int, headers: Mapping[str, str]) -> None:
+        self._compatibility.member_runs(member, headers)
 
     def knows_version(self, member: int) -> bool:
         return self._v2_guard.knows(member)
@@ -70,6 +73,7 @@ class _SnapshotSource:
     def __init__(self, node: Node) -> None:
         self._state = node.state
         self._backend = node.backend
+        self._space = node.space
         self._v2 = node.v2
         self._snapshotting = node.snapshotting
 
@@ -77,13 +81,16 @@ class _SnapshotSource:
         state, backend = self._state, self._backend
         if state.consistent_index > state.applied_index:
             return None  # during a replay the backend is ahead of the v2 store
-        view = backend.view()
+        try:
+            view = backend.view()
+        except errors.TOO_MANY_REQUESTS:
+            return None
         self._snapshotting.being_sent += 1
         return CapturedState(
             Snapshot(state.applied_index, state.applied_term, state.conf_state, b""),
             v2store.capture(self._v2.store),
             view,
-            backend.size > SPARSE_FACTOR * backend.size_in_use,
+            backend.size > SPARSE_FACTOR * backend.size_in_use or self._space.is_nearly_full,
         )
 
     def release(self) -> None:
@@ -123,7 +130,6 @@ class _Requests:
         def hashed(found: Any) -> None:
             done(found if isinstance(found, BaseException) else corruption.answer(current, found))
 
-        check_views(node.backend)
         node.hashing.up_to(revision, hashed)
 
     def confirm(self, then: Callable[[], None], failed: Callable[[BaseException], None]) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
 from corum import errors
@@ -24,6 +24,7 @@ class MemberObserver(Protocol):
 
     def members_changed(self) -> None: ...
     def member_runs(self, member: int, version: str, *, corum: bool) -> None: ...
+    def member_sent(self, member: int, headers: Mapping[str, str]) -> None: ...
     def knows_version(self, member: int) -> bool: ...
     def version_polled(self) -> None:
         """This leader has learned the version of another member."""
@@ -41,8 +42,8 @@ class CapturedState:
     snapshot: Snapshot
     v2: Captured
     view: View
-    is_sparse: bool
-    """Most of the database file is free pages."""
+    omits_free_pages: bool
+    """A copy of the file would waste time, or the receiver's quota."""
 
 
 class SnapshotSource(Protocol):

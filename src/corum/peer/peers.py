@@ -257,6 +257,7 @@ class Peers:
         if version is not None:
             is_corum = "x-corum-version" in headers
             self._observer.member_runs(member, version, corum=is_corum)
+            self._observer.member_sent(member, headers)
             peer = self.get(member)
             if peer is not None:
                 peer.is_corum = is_corum

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from corum.server.writes.compatibility import LEVEL_HEADER
 from corum.values import TransportEvent, value
 from corum.versions import CORUM_VERSION
 
@@ -41,7 +42,11 @@ class Identity:
     @property
     def versions(self) -> Headers:
         """The version headers. They also identify corum, which always accepts v2 requests."""
-        found = [("X-Server-Version", self.server_version), ("X-Corum-Version", CORUM_VERSION)]
+        found = [
+            ("X-Server-Version", self.server_version),
+            ("X-Corum-Version", CORUM_VERSION),
+            LEVEL_HEADER,
+        ]
         return [*found, ("X-Corum-Copies", self.copies_as)] if self.copies_as else found
 
     def headers(self, peer_urls: Sequence[str], to: int | None = None) -> Headers:

@@ -24,7 +24,7 @@ from corum.server.ports import Jobs
 from corum.values import NS_PER_S
 
 if TYPE_CHECKING:
-    from corum.backend.lmdb_backend import CommittedFile, LmdbView
+    from corum.backend.lmdb_view import CommittedFile, LmdbView
     from corum.peer.links import Peer
     from corum.peer.port import Port
 
@@ -151,7 +151,7 @@ class Transfer:
         self._view = state.view
         self._ended = ended
         self._pieces: Iterator[bytes] | None = None
-        self.file = None if state.is_sparse else self._open_file()
+        self.file = None if state.omits_free_pages else self._open_file()
         """The database file, if the receiver takes a copy (`corum.backend.copying`)."""
         self._working = False
         self._sent = False
@@ -222,6 +222,7 @@ class Transfer:
             self.give_up(repr(result))
         else:
             data, last = result
+            self._view.renew(self._expired)
             if not self._begun:
                 self._begun, data = True, data[self._fed :]
             self.blocked = self._peers.wire.http_send(self.call, data) if data else False
@@ -231,6 +232,10 @@ class Transfer:
                 self._peers.wire.http_finish(self.call)
             else:
                 self.work()
+
+    def _expired(self) -> None:
+        if self.blocked and not (self._sent or self._over):
+            self.give_up("the member stopped reading")
 
     def feed(self, now_ns: int) -> None:
         """Keep the reader awake while the first piece is being made."""
