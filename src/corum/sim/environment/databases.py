@@ -38,7 +38,6 @@ class SimBackend(MemoryBackend):
         assert self._defragmenting is None, "the backend is being rewritten"
         received.merge(in_place=True)
         self.disk.bases, self.disk.written = received.bases, []
-        self._views = set()
         self._forget_pending()
         for name, bucket in self.buckets.items():
             bucket.committed(self.disk.bases[name])
