@@ -24,10 +24,10 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any, Final
 
+from corum.backend.thresholds import DEFAULT
 from corum.mvcc.watch import COMPACTED, DUPLICATE_ID, EMPTY_RANGE
 from corum.mvcc.watch_wire import (
     INVALID_ID,
-    RESPONSE_BYTES,
     canceled_body,
     created_body,
     id_field,
@@ -35,6 +35,7 @@ from corum.mvcc.watch_wire import (
 from corum.pb import wire
 from corum.values import value
 
+RESPONSE_BYTES: Final = DEFAULT.response_bytes
 QUEUE_MAX: Final = 10_000
 """Requests of one stream that wait for etcd's word on an earlier one."""
 
