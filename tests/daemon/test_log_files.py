@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from corum import _transport
-from corum.daemon.log_files import FAST_NS, FAST_SYNCS, QUICK_NS, RETRY_NS, LogFiles
+from corum.daemon.log_files import QUICK_NS, RETRY_NS, LogFiles
 from corum.raft import Entry, HardState, Snapshot
 from corum.telemetry.metrics import Disk
 from corum.telemetry.prometheus import Registry
@@ -166,18 +166,16 @@ def test_after_a_slow_sync_the_loop_does_not_wait(tmp_path: Path) -> None:
     log.close()
 
 
-def test_one_slow_sync_ends_the_short_path_for_batches(tmp_path: Path) -> None:
-    """Until as many as `FAST_SYNCS` in a row were fast."""
+def test_writes_wait_while_a_worker_saves_a_leaders_snapshot(tmp_path: Path) -> None:
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
-    jobs = HandJobs()
-    log = LogFiles(wal, Saved(), Writer(), jobs, fatal)
+    jobs, writer = HandJobs(), Writer()
+    log = LogFiles(wal, Saved(), writer, jobs, fatal)
+    log.save_and_record(Snapshot(9, 1))
+    assert log.write(1, HardState(1, 1, 9), [], True)
+    assert log.in_flight
+    assert not writer.done
     jobs.run()
-    quick, slow = [FAST_NS] * FAST_SYNCS, FAST_NS + 1
-    for token, took_ns in enumerate([*quick, slow, *quick], start=1):
-        assert log.fast == (token == FAST_SYNCS + 1)
-        assert log.write(token, HardState(1, 1, token), [], True)
-        log.synced(token, None, took_ns)
-    assert log.fast
+    assert writer.done[1:] == [1]
     log.close()
 
 

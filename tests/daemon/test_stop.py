@@ -43,12 +43,9 @@ class Writer:
             self.done.append(key)
 
 
-def test_what_a_stopping_member_has_not_answered_it_has_not_done(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_what_a_stopping_member_has_not_answered_it_has_not_done(tmp_path: Path) -> None:
     """So a client may try again whatever it was refused."""
-    monkeypatch.setattr("corum.daemon.runtime.FINISH_MS", 60_000)  # however slow the disk is
-    member = corum.Member(tmp_path / "m").start()
+    member = corum.Member(tmp_path / "m", finish_ms=60_000).start()  # however slow the disk is
     with grpc.insecure_channel(member.endpoint) as channel:
         writers = [Writer(channel, f"w{number}") for number in range(WORKERS)]
         threads = [threading.Thread(target=writer.run) for writer in writers]
@@ -66,10 +63,9 @@ def test_what_a_stopping_member_has_not_answered_it_has_not_done(
     assert found == {key for writer in writers for key in writer.done}
 
 
-def test_a_watch_does_not_hold_a_member_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("corum.daemon.runtime.FINISH_MS", 60_000)
+def test_a_watch_does_not_hold_a_member_up() -> None:
     with (
-        corum.Member() as member,
+        corum.Member(finish_ms=60_000) as member,
         corum.Client(member.endpoint) as client,
         client.watch(b"k") as watch,
     ):

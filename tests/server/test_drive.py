@@ -7,6 +7,8 @@ from typing import Any
 from corum.backend.memory_backend import MemoryBackend
 from corum.daemon.memory_log import MemoryLog
 from corum.raft import (
+    ConfChange,
+    ConfChangeType,
     Config,
     ConfState,
     Entry,
@@ -18,8 +20,9 @@ from corum.raft import (
     Role,
     Snapshot,
 )
+from corum.raft.conf_entry import encode
 from corum.raft.messages import CAMPAIGN_TRANSFER
-from corum.server.drive import Driver
+from corum.server.drive import BACKLOG_MAX, Driver
 from corum.server.state import NodeState
 from corum.server.writes.proposals import ENTRY_OVERHEAD, FORWARDED_BYTES_MAX, Proposals
 from corum.server.writes.request_ids import RequestIds
@@ -32,21 +35,19 @@ ME, LEADER, THIRD = 1, 2, 3
 class HandLog(MemoryLog):
     """A log whose writes end when the test wants them to."""
 
-    fast = False
-
     def __init__(self) -> None:
         super().__init__()
         self.open: list[int] = []
         self.entries: list[list[Entry]] = []
         self.states: list[Any] = []
-        self.short = 0
 
     def commits(self) -> list[int]:
         """Commit indexes as written; 0 where the state had not changed."""
         return [state.commit if state is not None else 0 for state in self.states]
 
     def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
-        self.open.append(token)
+        if sync:
+            self.open.append(token)
         self.entries.append(entries)
         self.states.append(state)
         return True
@@ -54,11 +55,7 @@ class HandLog(MemoryLog):
     def write_now(
         self, token: int, state: HardState | None, entries: list[Entry], sync: bool
     ) -> bool:
-        assert not self.open
-        self.short += bool(entries)
-        self.entries.append(entries)
-        self.states.append(state)
-        return True
+        raise AssertionError("the loop of a cluster's member waits for the disk")
 
 
 class Machine:
@@ -98,11 +95,12 @@ class Bench:
         self.log, self.machine = HandLog(), Machine()
         config = Config(id=ME, rng=random.Random(1), async_storage_writes=True, applied=1)
         self.raft = RawNode(config, storage)
+        self.state = NodeState(self.raft, storage.snapshot(), MemoryBackend())
         machine = self.machine
         self.driver = Driver(
             self.raft,
             storage,
-            NodeState(self.raft, storage.snapshot(), MemoryBackend()),
+            self.state,
             self.log,
             machine,
             machine,
@@ -168,7 +166,7 @@ def test_a_leader_whose_segment_is_cut_goes_on_with_heartbeats() -> None:
     assert sorted(beats) == [LEADER, THIRD]
 
 
-def test_a_member_without_room_keeps_silent() -> None:
+def test_a_member_without_free_space_keeps_silent() -> None:
     """A leader that cannot write must not keep others from leading."""
     bench = Bench()
     bench.lead()
@@ -195,31 +193,27 @@ def test_nothing_is_acknowledged_while_a_write_is_held() -> None:
     assert answers == [4]
 
 
-def test_lone_entries_of_a_leader_take_the_short_path() -> None:
-    """The second one in a row; a batch goes to the log's thread."""
+def test_votes_are_requested_only_when_the_own_vote_is_durable() -> None:
     bench = Bench()
-    bench.turn(bench.append(1))
+    bench.raft.raft.campaign()
+    bench.turn()
+    assert not bench.machine.sent
     bench.synced()
-    assert bench.log.short == 0
-    bench.turn(bench.append(2))
-    assert bench.log.short == 1
-    assert [m.index for m in bench.machine.sent if m.type == MessageType.APP_RESP] == [2, 3]
-    bench.turn(bench.append(3, 2))
-    assert bench.log.short == 1
-    assert len(bench.log.open) == 1
+    assert kinds(bench.machine.sent) == {MessageType.VOTE}
 
 
-def test_batches_take_the_short_path_while_the_disk_is_fast() -> None:
-    """In a cluster; what is acknowledged is on the disk as ever."""
+def test_a_leader_runs_ahead_of_its_disk_up_to_a_limit() -> None:
     bench = Bench()
-    bench.log.fast = True
-    bench.turn(bench.append(1, 3))
-    assert (bench.log.short, bench.log.open) == (1, [])
-    assert answered(bench) == [4]
-    bench.log.fast = False
-    bench.turn(bench.append(4, 2))
-    assert (bench.log.short, len(bench.log.open)) == (1, 1)
-    assert answered(bench) == [4]
+    bench.lead()
+    log = bench.raft.raft.log
+    for _ in range(BACKLOG_MAX + 10):
+        assert bench.proposals.forward(forwarded(b"a"))
+        answer = Message(MessageType.APP_RESP, to=ME, term=TERM, index=log.last_index)
+        bench.turn(replace(answer, sender=LEADER), replace(answer, sender=THIRD))
+    assert log.committed == 2 + BACKLOG_MAX
+    assert log.applied == 2
+    bench.synced()
+    assert not bench.proposals.forwarded
 
 
 def answered(bench: Bench) -> list[int]:
@@ -410,3 +404,16 @@ def test_a_snapshots_state_stands_behind_its_record() -> None:
     assert [state.commit for state in story[:at] if state is not None] == [1]
     assert [state.commit for state in story[at + 1 :] if state is not None] == [9]
     assert bench.machine.installed_behind == [len(bench.log.states)]
+
+
+def test_a_new_leader_holds_a_change_of_members_until_raft_would_accept_it() -> None:
+    """The removal of a busy leader reaches its successor at that moment."""
+    bench = Bench()
+    bench.lead()
+    kind, data = encode(ConfChange(ConfChangeType.REMOVE_NODE, LEADER))
+    assert bench.proposals.forward(replace(forwarded(), entries=[Entry(type=kind, data=data)]))
+    bench.turn(Message(MessageType.APP_RESP, to=ME, sender=THIRD, term=TERM, index=2))
+    assert bench.proposals.forwarded
+    bench.state.applied(2, TERM)
+    bench.turn()
+    assert bench.log.entries[-1][0].data == data

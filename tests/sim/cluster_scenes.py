@@ -19,12 +19,16 @@ from corum.values import NS_PER_MS, NS_PER_S
 class ClusterScene:
     """`ask`, `put`, `get` return when answered; nothing fails but what the scenario breaks."""
 
-    def __init__(self, seed: int = 1, *, members: int = 3, **options: Any) -> None:
+    def __init__(
+        self, seed: int = 1, *, members: int = 3, segment_bytes: int = 4_096, **options: Any
+    ) -> None:
         """`options` are fields of NodeConfig."""
         self.world = World(seed)
         self.operations: list[Operation] = []
         config = NodeConfig(**options)
-        self.cluster = Cluster(self.world, config, members, segment_bytes=4_096)
+        self.cluster = Cluster(self.world, config, members, segment_bytes=segment_bytes)
+        for machine in self.cluster.machines:
+            machine.has_sync_spikes = False
         self.cluster.start()
         self.wait_for_leader()
         self.wait(6)  # versions, attributes; connected long enough for changes of members

@@ -72,7 +72,7 @@ def test_a_leader_that_was_removed_hands_over(members: int) -> None:
     assert scene.ask(old, "Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=me)).succeeded
     del old.node.handover.leave  # type: ignore[method-assign]
     others = [each for each in scene.cluster.machines if each is not old]
-    scene.until(lambda: any(each.node.state.is_leader for each in others), "no heir", 1)
+    scene.until(lambda: any(each.node.state.is_leader for each in others), "no successor", 1)
     assert old.is_up
     scene.converge()
 
@@ -102,14 +102,14 @@ def test_who_leads_with_its_own_removal_in_the_log_hands_over() -> None:
 def test_who_stays_alone_remembers_it_when_its_process_dies() -> None:
     """The commit index that made it the last one is in its log, though nobody else was told."""
     scene = ClusterScene(members=2)
-    heir, (old,) = scene.leader, scene.followers
+    successor, (old,) = scene.leader, scene.followers
     me = old.node.members.local
-    client = Client(scene.world, heir.network, "architect", scene.operations)
+    client = Client(scene.world, successor.network, "architect", scene.operations)
     client.ask("Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=me))(lambda _: None)
-    scene.until(lambda: me not in heir.node.members.by_id, "it is not removed", 2)
+    scene.until(lambda: me not in successor.node.members.by_id, "it is not removed", 2)
     scene.cut_off(old)
-    heir.crash(power=False)
-    scene.until(lambda: heir.is_up and heir.node.state.is_leader, "it waits for a vote")
+    successor.crash(power=False)
+    scene.until(lambda: successor.is_up and successor.node.state.is_leader, "it waits for a vote")
 
 
 @pytest.mark.parametrize("has_learner", [False, True])

@@ -30,11 +30,7 @@ RETRY_NS: Final = NS_PER_S
 SLOW_SYNC_NS: Final = NS_PER_S
 """Worth a line (as in etcd)."""
 QUICK_NS: Final = 10 * NS_PER_MS
-"""A sync up to here is worth a wait of the loop's; longer ones are left to the log thread."""
-FAST_NS: Final = 2 * NS_PER_MS
-"""Up to here the loop of a cluster's member had better sync itself than wake the log thread."""
-FAST_SYNCS: Final = 16
-"""Consecutive fast syncs that the log thread must see before the loop syncs by itself."""
+"""A sync up to here is done by a lone member's loop; longer ones are left to the log thread."""
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of a full disk. The failed write is repeated, because space may be freed later."""
 
@@ -93,8 +89,9 @@ class LogFiles:
         self._metrics = metrics or Disk(Registry())
         self._quick = True
         """The last sync was."""
-        self._fast_syncs = 0
-        """Syncs since the last slow one."""
+        self._saving = 0
+        """Snapshot files that must be on the disk before the next write."""
+        self.finished_total = 0
         self._full: str | None = None
         self._synced_bytes = wal.offset
         """Bytes of the segment in use that are synced."""
@@ -107,7 +104,7 @@ class LogFiles:
     @property
     def ready(self) -> bool:
         """Would a write start now?"""
-        return not self._cutting and not self._failed
+        return not (self._cutting or self._failed or self._saving)
 
     @property
     def full(self) -> str | None:
@@ -125,9 +122,9 @@ class LogFiles:
         return self._quick and self.idle
 
     @property
-    def fast(self) -> bool:
-        """Would `write_now` cost less than waking the log thread? See `FAST_SYNCS`."""
-        return self._fast_syncs >= FAST_SYNCS and self.idle
+    def in_flight(self) -> bool:
+        """Whether the log waits for the disk, other than for free space."""
+        return not self.idle and self._full is None
 
     def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
         """Write, now or in its turn; False when there is nothing to write or to wait for."""
@@ -172,6 +169,20 @@ class LogFiles:
         """Worker thread: write and sync the `.snap` file."""
         self._snapshots.save(snapshot)
 
+    def save_and_record(self, snapshot: Snapshot) -> None:
+        """Have a worker write the `.snap` file, then record it. Later writes wait for both."""
+        self._saving += 1
+        self.record(snapshot, lambda: None)
+        self._jobs.start_urgent(lambda: self.save(snapshot), self._saved)
+
+    def _saved(self, result: object) -> None:
+        if isinstance(result, BaseException):
+            self._fatal("failed to save the leader's snapshot", result)
+            return
+        self._saving -= 1
+        self.finished_total += 1
+        self._resume()
+
     def record(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
         """Note the snapshot in the log, then give up segments that only hold older entries."""
         if self._later or not self.ready:
@@ -185,6 +196,7 @@ class LogFiles:
     def synced(self, token: int, error: OSError | None, took_ns: int) -> bool:
         """A submitted write ended; False: it failed and is repeated, or the member stops."""
         self._in_flight -= 1
+        self.finished_total += 1
         write = self._under_way.pop(token)
         if error is not None:
             self._write_failed(token, write, error)
@@ -219,7 +231,6 @@ class LogFiles:
         self._metrics.wal_fsync_duration_seconds.observe_ns(took_ns)
         self._synced_bytes = write.end
         self._quick = took_ns <= QUICK_NS
-        self._fast_syncs = self._fast_syncs + 1 if took_ns <= FAST_NS else 0
         if took_ns > SLOW_SYNC_NS:
             fields = {"took": f"{took_ns / NS_PER_MS:g}ms", "expected-duration": "1s"}
             self._logger("warn", "slow fdatasync", **fields)
@@ -245,6 +256,9 @@ class LogFiles:
         """Resume the work that waited for free space, after a successful write."""
         if self._full and not self._failed:
             self._full = None
+        self._resume()
+
+    def _resume(self) -> None:
         if self.ready and self._later:
             later, self._later = self._later, []
             for go_on in later:
@@ -271,6 +285,7 @@ class LogFiles:
             self._stop("failed to cut the log", result)
             return
         self.wal.finish_cut(cut)
+        self.finished_total += 1
         self._synced_bytes = self.wal.offset
         self._cutting = False
         self._has_space()

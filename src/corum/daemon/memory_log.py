@@ -13,7 +13,8 @@ class MemoryLog:
     ready = True
     idle = True
     prompt = True
-    fast = True
+    in_flight = False
+    finished_total = 0
     full: str | None = None
 
     def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
@@ -34,6 +35,9 @@ class MemoryLog:
         return True
 
     def save(self, snapshot: Snapshot) -> None:
+        """Do nothing: there is no file."""
+
+    def save_and_record(self, snapshot: Snapshot) -> None:
         """Do nothing: there is no file."""
 
     def record(self, snapshot: Snapshot, done: Callable[[], None]) -> None:

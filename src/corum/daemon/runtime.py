@@ -56,8 +56,6 @@ if TYPE_CHECKING:
     from corum.peer.peers import Peers
 
 EVENTS_MAX: Final = 4_096
-FINISH_MS: Final = 500
-"""Time that a stopping member has for its open calls."""
 LINGER_MS: Final = 100
 """After a handover, the old leader forwards messages for this long."""
 FINISH_POLL_MS: Final = 5
@@ -208,7 +206,13 @@ class Runtime:
             scheme = "https" if settings.client_tls else "http"
             urls = tuple(f"{scheme}://{address}" for address in self.addresses)
         recovers = settings.space_recovery != "off"
-        return replace(settings.node, client_urls=urls, recovers_space=recovers)
+        return replace(
+            settings.node,
+            wal_path=str(self._data.wal) if self._data else "",
+            backend_path=str(self._data.backend) if self._data else "",
+            client_urls=urls,
+            recovers_space=recovers,
+        )
 
     def _listen(self) -> None:
         settings = self.settings
@@ -544,9 +548,9 @@ class Runtime:
         GOAWAY refuses requests that were not read yet, and clients retry them elsewhere.
         """
         transport, now_ns = self.transport, time.monotonic_ns
-        until_ns = now_ns() + FINISH_MS * NS_PER_MS
+        until_ns = now_ns() + self.settings.node.finish_ms * NS_PER_MS
         linger_ns = now_ns() + self._leaving * LINGER_MS * NS_PER_MS
-        transport.drain(FINISH_MS)
+        transport.drain(self.settings.node.finish_ms)
         quiet = 0
         while (quiet < FINISH_POLLS or now_ns() < linger_ns) and now_ns() < until_ns:
             self.calls.end_streams()

@@ -2,11 +2,12 @@
 
 One log write is under way at a time. Everything that arrives meanwhile forms the next batch:
 requests of our own clients, those that other members forward to a leader, entries that a leader
-sends. On "synced" the next write starts first, then the finished batch is applied. A lone entry,
-our own or a leader's, takes the short path: written and synced by the calling thread, answered at
-once. In a cluster every batch does while the disk is fast. While a segment is cut, writes wait and
-everything else goes on, heartbeats first. Messages leave once per turn, before anything that takes
-time.
+sends. On "synced" the next write starts first, then the finished batch is applied. Messages leave
+once per turn, before anything that takes time.
+
+In a cluster the loop never writes the log itself, because any write can hang. A leader whose
+followers have committed a batch without it proposes the next one without waiting for its own disk.
+A lone member takes a short path for single entries: the loop writes, syncs and answers at once.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from corum.raft import (
     HardState,
     MemoryStorage,
     Message,
+    MessageType,
     ProposalDropped,
     RaftError,
     RawNode,
@@ -30,16 +32,22 @@ from corum.raft import (
     SoftState,
     merged,
 )
+from corum.server.cluster.commit_race import CommitRace
 from corum.server.ports import Log
 from corum.server.state import NodeState
-from corum.server.writes.proposals import Proposals
+from corum.server.writes.proposals import Forwarded, Proposals
+from corum.values import MIB, NS_PER_MS
 
 LONE_ENTRIES_MAX: Final = 1
 """Entries in a write that the loop does itself instead of handing it to the log thread."""
 LONE_STREAK: Final = 1
 """Such writes in a row before the short path is taken: the next client may be on its way."""
-
-
+BACKLOG_MAX: Final = 4_096
+"""Batches that may wait for a slow or hanging log."""
+AHEAD_BYTES_MAX: Final = 64 * MIB
+"""Size of the entries by which a leader may run ahead of its own disk."""
+SETTLE_NS: Final = 100 * NS_PER_MS
+"""Time that a follower allows a new leader for applying what it has committed."""
 WITH_THE_LAST: Final = 0
 """The token of an empty write, which is durable together with the previous one."""
 
@@ -112,11 +120,16 @@ class Driver:
         (etcd writes it at once, unsynced)."""
         self._was_alone = not raft.raft.peers
         """Whether the member was alone at the last write."""
+        self._sync_ns = 0
+        """Duration of the last write."""
+        self._has_synced = False
+        """Whether a write has ended since the last batch."""
+        self.race = CommitRace(raft)
 
     @property
-    def busy(self) -> bool:
-        """A log write is under way: hold back proposals, they make the next batch."""
-        return bool(self._in_flight)
+    def backlogged(self) -> bool:
+        """Whether so much waits for the log that no more entries may be taken."""
+        return len(self._waiting) + len(self._in_flight) >= BACKLOG_MAX
 
     @property
     def wants_turn(self) -> bool:
@@ -133,7 +146,8 @@ class Driver:
         if not self._log.synced(token, error, took_ns):
             return
         if not self._in_flight or self._in_flight[0][0] != token:
-            return  # a record that was written without Raft
+            return  # a record that was written without Raft, or a commit index
+        self._sync_ns, self._has_synced = took_ns, True
         self._done(self._in_flight.popleft()[1])
         while self._in_flight and self._in_flight[0][0] == WITH_THE_LAST:
             self._done(self._in_flight.popleft()[1])
@@ -147,15 +161,14 @@ class Driver:
             self._write([])
 
     def pump(self, proposals: Proposals) -> None:
-        """Propose the queued entries, unless a write is under way, and handle Raft's output."""
-        log, raft = self._log, self.raft
-        if (
-            (proposals.queued or proposals.forwarded)
-            and not self._in_flight
-            and log.ready
-            and raft.takes_proposals
-        ):
-            self._propose(proposals)
+        """Propose the queued entries if it is time for a batch, and handle Raft's output."""
+        raft = self.raft
+        self.race.observe(self._state.now_ns, self._sync_ns)
+        if (proposals.queued or proposals.forwarded) and raft.takes_proposals:
+            if not self._in_flight and self._log.ready:
+                self._propose(proposals, with_own=True)
+            elif not self._silent:
+                self._propose_during_write(proposals)
         while raft.has_ready() and not self._silent:
             self._turn()
         self._flush()
@@ -163,10 +176,50 @@ class Driver:
         if self._unsaved is not None and not self._in_flight and in_company:
             self._note_commit()
 
-    def _propose(self, proposals: Proposals) -> None:
-        """Propose all queued entries as one batch. Those that Raft drops stay queued."""
-        own = [] if proposals.held else proposals.take()
+    def _propose_during_write(self, proposals: Proposals) -> None:
+        """Keep this member's disk from delaying the clients of other members."""
+        raft = self.raft.raft
+        if not self.raft.is_leader:
+            self._propose(proposals, with_own=False)  # pass on what it gathered as leader
+        elif (
+            raft.peers
+            and raft.log.committed == raft.log.last_index
+            and raft.uncommitted_bytes < AHEAD_BYTES_MAX
+            and not self.backlogged
+        ):
+            # A leader whose log hangs cannot renew leases, so it must not revoke expired ones.
+            self._propose(proposals, with_own=self._has_synced or not proposals.for_leader)
+
+    def _propose(self, proposals: Proposals, *, with_own: bool) -> None:
+        """Propose the queued entries as one batch."""
+        own = proposals.take() if with_own and not proposals.held else []
         forwarded = proposals.take_forwarded()
+        self._has_synced = False
+        if self._leader_is_new:
+            proposals.queued += [entry for entry in own if entry.type]
+            own = [entry for entry in own if not entry.type]
+            for waits in forwarded:
+                if _changes_members(waits):
+                    proposals.put_back(waits)
+            forwarded = [waits for waits in forwarded if not _changes_members(waits)]
+        if own or forwarded:
+            self._submit(proposals, own, forwarded)
+            if self.raft.is_leader and self.raft.raft.peers:
+                self.race.proposed(self._state.now_ns)
+
+    @property
+    def _leader_is_new(self) -> bool:
+        """Whether the leader may not have applied the entries of earlier terms yet. Until it has,
+        Raft silently replaces a change of members by an empty entry, in Go etcd too."""
+        state, raft = self._state, self.raft.raft
+        if self.raft.is_leader:
+            return state.applied_term != raft.term
+        if state.leader != raft.leader or state.now_ns < state.leader_since_ns + SETTLE_NS:
+            return True
+        return state.applied_term != raft.term and not raft.log.matches(state.committed, raft.term)
+
+    def _submit(self, proposals: Proposals, own: list[Entry], forwarded: list[Forwarded]) -> None:
+        """Give a batch to Raft. Entries that it drops stay queued."""
         if forwarded and self.raft.is_leader:
             batch = [
                 Entry(type=e.type, data=e.data)
@@ -203,6 +256,7 @@ class Driver:
             self._leadership.roles_changed(list(ready.role_changes))
         apply: list[Message] = []
         append: list[Message] = []
+        campaign: list[Message] = []
         outgoing = self._outgoing
         for message in ready.messages:
             if message.to == APPEND_THREAD:
@@ -211,8 +265,13 @@ class Driver:
                 apply.append(message)
             elif message.to == self._local:
                 self.raft.step(message)
+            elif message.type in (MessageType.VOTE, MessageType.PRE_VOTE):
+                campaign.append(message)
             else:
                 outgoing.append(message)
+        if campaign:
+            # Ask for votes once the own vote is durable, so that a hanging disk wins no election.
+            append.append(Message(MessageType.STORAGE_APPEND, responses=campaign))
         self._flush()  # send before writing, so that the followers write at the same time
         for message in append:
             self._append(message)
@@ -245,10 +304,8 @@ class Driver:
             if self._in_flight:
                 self._waiting.append(message)
             else:
-                alone = len(message.entries) <= LONE_ENTRIES_MAX
+                alone = len(message.entries) <= LONE_ENTRIES_MAX and not self.raft.raft.peers
                 here = alone and self._streak >= LONE_STREAK and self._log.prompt
-                if not here and self.raft.raft.peers:  # a lone member had better serve meanwhile
-                    here = self._log.fast
                 if message.entries:
                     self._streak = self._streak + 1 if alone else 0
                 self._write([message], here=here)
@@ -264,11 +321,20 @@ class Driver:
         return state is not None and (state.term, state.vote) != self._promised
 
     def _note_commit(self) -> None:
-        """Write a new commit index to the page cache while the log is idle, before any answer
-        leaves. Alone, the last member of a cluster knows it by no other way
-        (`--force-new-cluster`), nor that it has become the last one."""
-        if self._log.idle and not (self._promises or self._silent):
+        """Write a new commit index without a sync while the log is idle; nothing waits for it.
+
+        The last member of a cluster has no other source for it (`--force-new-cluster`), nor for
+        the fact that it has become the last one.
+        """
+        if not self._log.idle or self._promises or self._silent:
+            return
+        if not self.raft.raft.peers:
             self._write([], here=True)
+            return
+        state, self._unsaved = self._unsaved, None
+        self._was_alone = False
+        self._token += 1
+        self._log.write(self._token, state, [], False)
 
     def _write_waiting(self) -> None:
         if self._waiting:
@@ -323,6 +389,10 @@ class Driver:
         if self._outgoing:
             self._send(merged(self._outgoing))
             self._outgoing.clear()
+
+
+def _changes_members(waits: Forwarded) -> bool:
+    return any(entry.type for entry in waits.message.entries)
 
 
 def hard_state_of(message: Message) -> HardState | None:

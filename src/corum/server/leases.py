@@ -70,6 +70,8 @@ class Leases:
         self._renewals: list[Renewal] = []
         """Renewals of this turn. One round to the followers confirms all of them."""
         self._renewals_ns = 0
+        self._unconfirmed: dict[int, list[Renewal]] = {}
+        """All batches of renewals that wait for their round, by `id`."""
         self._ending: list[tuple[int, Renewal]] = []
         """(deadline, renewal of a lease that is due)."""
 
@@ -81,6 +83,9 @@ class Leases:
         elif self.primary and not self._state.is_leader:
             self.primary = False
             self.lessor.demote()
+            # Ask the next leader now: while this member's log hangs, no round ends here.
+            for renewals in list(self._unconfirmed.values()):
+                self._renew_all(renewals)
 
     def renew(self, lease: LeaseId, asker: Asker, call: int) -> None:
         """Renew on the primary, and tell `asker`. Raises TOO_MANY_REQUESTS."""
@@ -90,12 +95,19 @@ class Leases:
         if not self._renewals or self._renewals_ns != self._state.now_ns:
             renewals: list[Renewal] = []
             self._reads.confirm(
-                lambda: self._renew_all(renewals), lambda error: _fail_all(renewals, error)
+                lambda: self._renew_all(renewals),
+                lambda error: _fail_all(self._take(renewals), error),
             )
+            self._unconfirmed[id(renewals)] = renewals
             self._renewals, self._renewals_ns = renewals, self._state.now_ns
         self._renewals.append((lease, asker, call))
 
-    def _renew_all(self, renewals: list[Renewal]) -> None:
+    def _take(self, batch: list[Renewal]) -> list[Renewal]:
+        """Return the batch, or nothing if it was handled before."""
+        return self._unconfirmed.pop(id(batch), [])
+
+    def _renew_all(self, batch: list[Renewal]) -> None:
+        renewals = self._take(batch)
         self._renewals = []
         if not self.primary:  # this member is no longer the primary: the leader decides
             for renewal in renewals:

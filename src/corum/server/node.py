@@ -22,6 +22,7 @@ from corum.server.auth.authenticator import Auth
 from corum.server.auth.authorizer import own_mark
 from corum.server.cluster.cluster_info import ClusterInfo
 from corum.server.cluster.cluster_version import Versions
+from corum.server.cluster.disk_health import DiskHealth
 from corum.server.cluster.first_election import FirstElection
 from corum.server.cluster.handover import Handover
 from corum.server.cluster.heartbeats import Heartbeats
@@ -426,7 +427,7 @@ class Node:
             out=self.out,
         )
 
-    def _make_ticks(self) -> Ticks:
+    def _make_ticks(self, disk_health: DiskHealth) -> Ticks:
         config, state, ports = self.config, self.state, self.ports
         first_election = FirstElection(
             state,
@@ -449,6 +450,7 @@ class Node:
             self.alarm_requests,
         )
         parts = (
+            disk_health,
             *(first_election, self.disk_space, self.timeouts, self.leases, self.leader_queries),
             *(self.handover, self.v2, self.auth, corruption, self.slowness, self.compactions),
             *(self.space_recovery, self.self_promotion, self.each_turn, self.deadlines),
@@ -456,10 +458,20 @@ class Node:
         return Ticks(config.tick_ns, state, self.raft, self.slowness, parts)
 
     def _make_loop(self) -> TurnLoop:
+        disk_health = DiskHealth(
+            self.config,
+            self.raft,
+            self.ports.log,
+            self.commits,
+            self.driver.race,
+            self.handover,
+            self.metrics.disk,
+            self.ports.logger,
+        )
         return TurnLoop(
             state=self.state,
             admission=self.admission,
-            ticks=self._make_ticks(),
+            ticks=self._make_ticks(disk_health),
             raft=self.raft,
             driver=self.driver,
             proposals=self.proposals,
@@ -471,6 +483,7 @@ class Node:
             timeouts=self.timeouts,
             commits=self.commits,
             disk=self.disk_space,
+            disk_health=disk_health,
             upkeep=self.each_turn,
             streams=self.streams,
             out=self.out,

@@ -74,6 +74,11 @@ class NodeConfig:
     """The CN of a client's certificate names the user of calls without a token."""
 
     thresholds: Thresholds = DEFAULT
+    finish_ms: int = 500
+    """Time that a stopping member has for its open calls."""
+    wal_path: str = ""
+    backend_path: str = ""
+    """The paths by which logs and metrics name a stalled disk."""
     skip_entries: tuple[str, ...] = ()
     """Names of entries that no member can apply, see `SkippedEntries`."""
 
@@ -150,9 +155,13 @@ class Log(Protocol):
         ...
 
     @property
-    def fast(self) -> bool:
-        """Is the log idle, and does the loop lose less by writing a batch itself than by waking
-        the log thread?"""
+    def in_flight(self) -> bool:
+        """Whether the log waits for the disk, other than for free space."""
+        ...
+
+    @property
+    def finished_total(self) -> int:
+        """The number of background writes that have ended."""
         ...
 
     def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
@@ -181,6 +190,10 @@ class SnapshotStore(Protocol):
 
     def save(self, snapshot: Snapshot) -> None:
         """Worker thread: write and sync the file. Raises OSError."""
+        ...
+
+    def save_and_record(self, snapshot: Snapshot) -> None:
+        """`save` in a worker, then `record`. Later writes to the log wait for both."""
         ...
 
     def record(self, snapshot: Snapshot, done: Callable[[], None]) -> None:

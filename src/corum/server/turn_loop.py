@@ -18,6 +18,7 @@ from corum.raft import Message, MessageType, RaftError, RawNode
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
 from corum.server.cluster.cluster_version import Versions
+from corum.server.cluster.disk_health import DiskHealth
 from corum.server.cluster.reconfiguration import Reconfiguration
 from corum.server.drive import Driver
 from corum.server.outbox import Answers, Outbox
@@ -52,6 +53,7 @@ class TurnLoop:
     timeouts: Timeouts
     commits: Commits
     disk: DiskSpace
+    disk_health: DiskHealth
     upkeep: Upkeep
     streams: Streams
     out: Outbox
@@ -66,7 +68,12 @@ class TurnLoop:
         """Take messages of other members; Raft counts for nothing those that it refuses."""
         raft, step = self.raft, self.raft.step
         gathers = raft.is_leader or not raft.leader
+        is_backlogged = self.driver.backlogged or (
+            self.commits.backlogged and self.disk_health.backend.is_stalled
+        )
         for message in messages:
+            if is_backlogged and message.type == MessageType.APP:
+                continue  # bounds memory while the disk hangs; the leader sends the entries again
             proposes = message.type == MessageType.PROP and message.entries and not message.term
             if proposes and gathers and self.proposals.forward(message):
                 self.reconfiguration.heard_of(message.entries)

@@ -149,6 +149,16 @@ class Disk:
             "Streaming the database.",
             exponential(0.01, 2, 17),
         )
+        self.write_pending_seconds = r.gauges(
+            "corum_disk_write_pending_seconds", "Age of the unfinished write.", "disk", "path"
+        )
+        self.stalled = r.gauges("corum_disk_stalled", "Is a write stalled: 1 or 0.", "disk", "path")
+        self.leader_transfers_total = r.counters(
+            "corum_disk_leader_transfers_total",
+            "Handovers of leadership begun because of a stalled or slow disk.",
+            "disk",
+            "reason",
+        )
         self.defrag_inflight = r.gauge(
             p + "defrag_inflight", "Is a defragmentation running: 1 or 0."
         )

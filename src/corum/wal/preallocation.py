@@ -72,7 +72,11 @@ class ZeroAhead:
                 return False
             os.pwrite(self._fd, _ZEROS[:size], self._position)
             self._position += size
-            sync_data(self._fd)
+            fd = os.dup(self._fd)
+        try:
+            sync_data(fd)  # without the lock, which the loop needs even while the disk hangs
+        finally:
+            os.close(fd)
         return True
 
     def close(self) -> None:

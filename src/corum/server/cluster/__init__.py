@@ -1,2 +1,2 @@
-"""Everything that concerns several members: the member list, the cluster's version, hand-over of
-leadership, questions to the leader, and installing a leader's snapshot."""
+"""Everything that concerns several members: the member list, the cluster's version, handover of
+leadership (also away from a bad disk), queries to the leader, and installing its snapshot."""

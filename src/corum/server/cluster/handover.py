@@ -4,7 +4,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Final
 
 from corum import errors
@@ -91,18 +91,20 @@ class Handover:
         for target, done in waiting:
             done(None if target == leader else errors.EtcdError(errors.UNKNOWN, TOO_LONG))
 
-    def successor(self) -> int:
-        """The voter to lead when this member stops, which is the one reachable for longest; 0 if
-        there is none."""
+    def successor(self, among: Container[int] | None = None) -> int:
+        """The reachable voter with the longest log, then the oldest connection; 0 if there is
+        none."""
         if not self._state.is_leader:
             return 0
-        members, peers = self._members, self._network.peers
+        raft, peers = self._raft.raft, self._network.peers
         found = [
-            (since, member.id)
-            for member in members.voters
-            if member.id != members.local and (since := peers.active_since(member.id))
+            (-raft.progress[member].match, since, member)
+            for member in raft.peers
+            if not raft.progress[member].is_learner
+            and (among is None or member in among)
+            and (since := peers.active_since(member))
         ]
-        return min(found)[1] if found else 0
+        return min(found)[2] if found else 0
 
 
 def _nobody_waits(error: BaseException | None) -> None:

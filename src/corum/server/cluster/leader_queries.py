@@ -19,6 +19,8 @@ from corum.values import NS_PER_MS, LeaseId
 
 WAITING_MAX: Final = 100_000
 PROTOBUF: Final = ("Content-Type", "application/protobuf")
+LEASES: Final = "/leases"
+"""Questions below this path are safe to repeat."""
 FORBIDDEN: Final = 403
 NOT_FOUND: Final = 404
 
@@ -66,6 +68,9 @@ class LeaderQueries:
         self._timeout_ns = timeout_ns
         self._again: list[Question] = []
         self._count = 0
+        self._sent: dict[Question, int] = {}
+        """Questions under way, with the term in which they were sent."""
+        self._term = 0
 
     def ask(self, question: Question) -> None:
         """Have it answered; raises TOO_MANY_REQUESTS."""
@@ -76,7 +81,13 @@ class LeaderQueries:
         self._send(question)
 
     def tick(self, now_ns: int) -> None:
-        """Repeat the unanswered queries."""
+        """Repeat the unanswered queries, without waiting for a former leader that may be silent."""
+        if self._term != self._state.term:
+            self._term = self._state.term
+            for question, term in list(self._sent.items()):
+                if term != self._term and question.path.startswith(LEASES):
+                    del self._sent[question]
+                    self._again.append(question)
         if self._again:
             again, self._again = self._again, []
             for question in again:
@@ -95,16 +106,20 @@ class LeaderQueries:
         elif not state.leader:
             self._again.append(question)
         else:
+            self._sent[question] = state.term
             self._network.peers.post(
                 state.leader,
                 question.path,
                 question.headers,
                 question.body,
                 min(left_ms, 5_000),
-                lambda status, body: self._answered(question, status, body),
+                partial(self._answered, question, state.term),
             )
 
-    def _answered(self, question: Question, status: int, body: bytes) -> None:
+    def _answered(self, question: Question, term: int, status: int, body: bytes) -> None:
+        if self._sent.get(question) != term:
+            return  # it was sent again since
+        del self._sent[question]
         if status and question.answered(status, body):
             self._count -= 1
         else:
@@ -127,7 +142,7 @@ class LeaderQueries:
 
         request = rpc.LeaseKeepAliveRequest(ID=lease).SerializeToString()
         failed = partial(asker.failed, call)
-        self.ask(Question("/leases", request, here, answered, failed))
+        self.ask(Question(LEASES, request, here, answered, failed))
 
     def time_to_live(
         self, request: Any, done: Callable[[Any], None], here: Callable[[], None]
@@ -147,7 +162,7 @@ class LeaderQueries:
             return True
 
         body = leasepb.LeaseInternalRequest(LeaseTimeToLiveRequest=request).SerializeToString()
-        self.ask(Question("/leases/internal", body, here, answered, done))
+        self.ask(Question(f"{LEASES}/internal", body, here, answered, done))
 
     def promote(
         self,

@@ -91,8 +91,7 @@ class Installation:
         """Raft wants it: its file and its record go to the disk, before anything else does."""
         about = {"incoming-leader-snapshot-index": snapshot.index}
         self.logger("info", "applying snapshot", **about)
-        self.snapshots.save(snapshot)
-        self.snapshots.record(snapshot, lambda: None)
+        self.snapshots.save_and_record(snapshot)
 
     def install(self, snapshot: Snapshot) -> None:
         """Replace all state by this snapshot. The snapshot is on the disk already."""

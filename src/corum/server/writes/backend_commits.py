@@ -43,6 +43,7 @@ class Commits:
         self._next_ns = 0
         self.in_flight = False
         """A transaction is being written."""
+        self.finished_total = 0
         self.paused = False
         """True while the file is being rewritten (defragment)."""
         self._waiting: list[Callable[[], None]] = []
@@ -97,6 +98,7 @@ class Commits:
 
         def done(result: object) -> None:
             self.in_flight = False
+            self.finished_total += 1
             if isinstance(result, BackendFull):
                 self._stuck, self._stuck_waiting = batch, waiting
                 self._next_ns = now_ns + RETRY_NS

@@ -26,7 +26,8 @@ class SimJobs:
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """One after the other."""
         world = self._machine.world
-        at_ns = max(self._urgent_free_ns, world.now_ns) + world.delay(JOB_NS)
+        free_ns = max(self._urgent_free_ns, self._machine.backend_hangs_until_ns)
+        at_ns = max(free_ns, world.now_ns) + world.delay(JOB_NS)
         self._urgent_free_ns = at_ns
         self._machine.later(at_ns - world.now_ns, lambda: self._run(run, done))
 

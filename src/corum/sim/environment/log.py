@@ -33,6 +33,14 @@ class Machine(Protocol):
     sync_ns: int
     """How long an fdatasync takes, typically."""
 
+    log_hangs_until_ns: int
+    backend_hangs_until_ns: int
+    """Writes that start before these times do not end until then."""
+
+    def sync_duration_ns(self) -> int:
+        """Draw the duration of one sync."""
+        ...
+
     def effect(self, name: str) -> None:
         """Mark a point around an external effect, at which the machine may crash."""
         ...
@@ -167,8 +175,10 @@ class SimWriter:
     def submit(self, token: int, fd: int, data: bytes, sync: bool, /) -> None:
         """Write, sync, report."""
         world = self._machine.world
-        start_ns = max(self._free_ns, world.now_ns) + world.delay(20_000)
-        self._free_ns = start_ns + (world.delay(self._machine.sync_ns) if sync else 0)
+        start_ns = max(self._free_ns, world.now_ns, self._machine.log_hangs_until_ns) + world.delay(
+            20_000
+        )
+        self._free_ns = start_ns + (self._machine.sync_duration_ns() if sync else 0)
         ends_ns = self._free_ns
         self._machine.later(
             start_ns - world.now_ns, lambda: self._write(token, fd, data, sync, ends_ns)
@@ -184,9 +194,10 @@ class SimWriter:
             return
         machine.disk.segment(fd).append(data)
         machine.effect("log: written")
-        machine.later(ends_ns - machine.world.now_ns, lambda: self._sync(token, fd, sync))
+        took_ns = ends_ns - machine.world.now_ns
+        machine.later(took_ns, lambda: self._sync(token, fd, sync, max(0, took_ns)))
 
-    def _sync(self, token: int, fd: int, sync: bool) -> None:
+    def _sync(self, token: int, fd: int, sync: bool, took_ns: int) -> None:
         machine = self._machine
         if sync and (code := machine.sync_fails()):
             machine.disk.segment(fd).fail_sync()
@@ -196,7 +207,7 @@ class SimWriter:
         if sync:
             machine.disk.segment(fd).sync()
         machine.effect("log: synced")
-        machine.deliver((LOG_SYNCED, token, None, machine.sync_ns))
+        machine.deliver((LOG_SYNCED, token, None, took_ns))
 
     def write_now(self, fd: int, data: bytes, sync: bool, /) -> int:
         """The short path, on the loop. Raises OSError."""
@@ -216,7 +227,7 @@ class SimWriter:
                 raise self._error
             segment.sync()
         machine.effect("log: synced by the short path")
-        took_ns = machine.world.delay(machine.sync_ns)
+        took_ns = machine.sync_duration_ns()
         if not sync:
             return 0  # the page cache has it
         machine.stall(took_ns)

@@ -92,6 +92,9 @@ class SimMember:
         self.faults = faults
         self.segment_bytes = segment_bytes
         self.sync_ns = world.rng.choice((50_000, 400_000, 5_000_000))
+        self.has_sync_spikes = True
+        """Now and then a sync takes fifty times as long."""
+        self.log_hangs_until_ns = self.backend_hangs_until_ns = 0
         self.disk = Disk(world)
         self.network = Network(world, self)
         self.incarnation = 0
@@ -371,6 +374,11 @@ class SimMember:
     def stall(self, duration_ns: int) -> None:
         """The loop is busy."""
         self._stall_ns += duration_ns
+
+    def sync_duration_ns(self) -> int:
+        """Draw the duration of one sync."""
+        took_ns = self.world.delay(self.sync_ns)
+        return took_ns if self.has_sync_spikes else min(took_ns, 2 * self.sync_ns)
 
     def sync_fails(self) -> int:
         """The error of this sync; 0 for none."""

@@ -65,6 +65,7 @@ class Chaos:
             self._standstill,
             self._clock,
             self._slow_disk,
+            self._hanging_disk,
             self._full_disk,
         ]
         self._kinds = [(kind, rng.choice((0, 0, 1, 3))) for kind in kinds]
@@ -250,6 +251,17 @@ class Chaos:
         self.world.trace(f"{machine.name}: its disk is slow")
         yield self._sleep(2 * NS_PER_S)
         machine.sync_ns = before
+
+    def _hanging_disk(self) -> Iterator[Later]:
+        machine = self._any()
+        until_ns = self.world.now_ns + self.world.between(1, 6) * NS_PER_S
+        part = self.world.rng.choice(("log", "backend", "disk"))
+        self.world.trace(f"{machine.name}: its {part} hangs")
+        if part != "backend":
+            machine.log_hangs_until_ns = until_ns
+        if part != "log":
+            machine.backend_hangs_until_ns = until_ns
+        yield self._sleep(2 * NS_PER_S)
 
     def _full_disk(self) -> Iterator[Later]:
         machine = self._any()

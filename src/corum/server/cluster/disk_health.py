@@ -1,0 +1,191 @@
+"""Reports stalled disk writes, and moves leadership away from a stalled or slow disk.
+
+Heartbeats do not wait for the disk, so followers cannot notice that the leader's disk hangs. The
+leader judges itself, from Raft's acknowledgements alone, which works with Go etcd followers too.
+It hands over only to a member that does better, so leadership stays put when all disks are slow.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, Protocol
+
+from corum.raft import RawNode
+from corum.server.cluster.commit_race import CommitRace
+from corum.server.cluster.handover import Handover
+from corum.server.ports import NodeConfig
+from corum.telemetry.logger import Logger
+from corum.telemetry.metrics import Disk
+from corum.values import NS_PER_S
+
+RECENT_WRITES: Final = 8
+"""A write does not count as hanging until it takes twice as long as the slowest of these."""
+TOLERANCE_MAX: Final = 15
+"""The most that slow recent writes can multiply the limit for a hanging one by."""
+VOTERS_MIN: Final = 3
+"""With fewer voters, every commit needs this member's disk, whoever leads."""
+SLOW_PAUSE_NS: Final = 30 * NS_PER_S
+SLOW_PAUSE_MAX_NS: Final = 3_600 * NS_PER_S
+"""The pause between two handovers for slowness doubles up to this."""
+
+
+class Writer(Protocol):
+    """Writes to a disk in the background."""
+
+    @property
+    def in_flight(self) -> bool: ...
+    @property
+    def finished_total(self) -> int: ...
+
+
+class StallTimer:
+    """Times one writer's unfinished write.
+
+    It counts ticks, so a paused process or a long turn of the loop is not blamed on the disk.
+    """
+
+    def __init__(self, disk: str, path: str, writer: Writer, limit_ticks: int) -> None:
+        self.disk = disk
+        self.path = path
+        self.ticks = 0
+        self._writer = writer
+        self._limit_ticks = limit_ticks
+        self._finished = writer.finished_total
+        self._recent: deque[int] = deque([0], maxlen=RECENT_WRITES)
+
+    def tick(self) -> None:
+        """Count one heartbeat interval."""
+        finished = self._writer.finished_total
+        if finished != self._finished:
+            self._recent.append(self.ticks)
+            self._finished, self.ticks = finished, 0
+        self.ticks = self.ticks + 1 if self._writer.in_flight else 0
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the write has exceeded the limit."""
+        return self.ticks > self._limit_ticks
+
+    @property
+    def hangs(self) -> bool:
+        """Whether the write is stalled, and far slower than is usual for this disk."""
+        tolerated = min(2 * max(self._recent), TOLERANCE_MAX * self._limit_ticks)
+        return self.is_stalled and self.ticks > tolerated
+
+
+class DiskHealth:
+    """Checks the log and the backend once per tick."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        raft: RawNode,
+        log: Writer,
+        commits: Writer,
+        race: CommitRace,
+        handover: Handover,
+        metrics: Disk,
+        logger: Logger,
+    ) -> None:
+        self._config = config
+        self._raft = raft
+        self._race = race
+        self._handover = handover
+        self._metrics = metrics
+        self._logger = logger
+        self.wal = StallTimer("wal", config.wal_path, log, config.election_ticks)
+        self.backend = StallTimer(
+            "backend", config.backend_path, commits, 2 * config.election_ticks
+        )
+        self._last_indexes: deque[int] = deque(maxlen=config.election_ticks // 2 + 1)
+        """The log's last index at each tick of the past half election timeout."""
+        self._prompt_ticks: dict[int, int] = {}
+        """For how long each follower has acknowledged every entry within that time."""
+        self._tried: set[int] = set()
+        """Successors chosen during the current stall."""
+        self._next_ns = 0
+        self._next_slow_ns = 0
+        self._slow_pause_ns = SLOW_PAUSE_NS
+        for timer in (self.wal, self.backend):
+            self._export(timer)
+
+    def tick(self, now_ns: int) -> None:
+        """Report stalls, and hand over if this member leads and its disk is the problem."""
+        self._observe(self.wal)
+        self._observe(self.backend)
+        if not (self.wal.is_stalled or self.backend.is_stalled):
+            self._tried.clear()
+        if not self._raft.is_leader or len(self._raft.raft.configuration.incoming) < VOTERS_MIN:
+            self._last_indexes.clear()
+            self._prompt_ticks.clear()
+            return
+        self._observe_followers()
+        if now_ns < self._next_ns or not self._raft.takes_proposals:
+            return
+        if self.wal.hangs:
+            # A member whose log hangs cannot be elected again, so repeating causes no circles.
+            if not self._hand_over(self.wal, "stalled", now_ns):
+                self._tried.clear()
+        elif self.backend.hangs:
+            self._hand_over(self.backend, "stalled", now_ns)
+        elif self._race.is_lost and now_ns >= self._next_slow_ns:
+            self._leave_slow_disk(now_ns)
+
+    def _observe(self, timer: StallTimer) -> None:
+        before, was_stalled = timer.ticks, timer.is_stalled
+        timer.tick()
+        if timer.ticks == before:
+            return
+        self._export(timer)
+        if timer.is_stalled and not was_stalled:
+            self._logger("warn", "disk write is stalled", disk=timer.disk, path=timer.path)
+        elif was_stalled and not timer.is_stalled:
+            took = f"{before * self._config.tick_ns / NS_PER_S:g}s"
+            self._logger(
+                "info", "stalled disk write ended", disk=timer.disk, path=timer.path, took=took
+            )
+
+    def _export(self, timer: StallTimer) -> None:
+        seconds = max(0, timer.ticks - 1) * self._config.tick_ns / NS_PER_S
+        self._metrics.write_pending_seconds.labels(timer.disk, timer.path).set(seconds)
+        self._metrics.stalled.labels(timer.disk, timer.path).set(int(timer.is_stalled))
+
+    def _observe_followers(self) -> None:
+        raft = self._raft.raft
+        self._last_indexes.append(raft.log.last_index)
+        self._prompt_ticks = {
+            member: self._prompt_ticks.get(member, 0) + 1
+            for member in raft.peers
+            if raft.progress[member].match >= self._last_indexes[0]
+        }
+
+    def _leave_slow_disk(self, now_ns: int) -> None:
+        if self._hand_over(self.wal, "slow", now_ns):
+            if now_ns > self._next_slow_ns + SLOW_PAUSE_MAX_NS:
+                self._slow_pause_ns = SLOW_PAUSE_NS
+            self._next_slow_ns = now_ns + self._slow_pause_ns
+            self._slow_pause_ns = min(2 * self._slow_pause_ns, SLOW_PAUSE_MAX_NS)
+
+    def _hand_over(self, timer: StallTimer, reason: str, now_ns: int) -> bool:
+        """Start a handover; False if no follower is fit to lead."""
+        progress = self._raft.raft.progress
+        fit = {
+            member
+            for member, ticks in self._prompt_ticks.items()
+            if ticks >= self._config.election_ticks and progress[member].recent_active
+        }
+        successor = self._handover.successor(fit - self._tried)
+        if not successor:
+            return False
+        self._tried.add(successor)
+        # A handover holds proposals for up to an election timeout; let them flow between attempts.
+        self._next_ns = now_ns + 3 * self._config.election_ns // 2
+        self._metrics.leader_transfers_total.labels(timer.disk, reason).add()
+        text = f"transferring leadership because the disk is {reason}"
+        self._logger("warn", text, disk=timer.disk, path=timer.path, transferee=f"{successor:x}")
+        self._handover.start(successor, self._ended)
+        return True
+
+    def _ended(self, error: BaseException | None) -> None:
+        if error is not None:
+            self._logger("warn", "leadership transfer failed", error=str(error))

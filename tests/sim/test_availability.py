@@ -1,0 +1,153 @@
+"""While a majority has working disks and links, writes resume within three election timeouts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from statistics import median
+
+import pytest
+
+from corum.pb import rpc
+from corum.sim.environment.machines import Machine
+from corum.sim.workloads.sessions import Operation
+from corum.values import MIB, NS_PER_MS, NS_PER_S
+
+from .cluster_scenes import ClusterScene
+
+FAULT_NS = 8 * NS_PER_S
+PROMISE_NS = 3 * NS_PER_S
+Fault = Callable[[ClusterScene, Machine], None]
+
+
+def healthy(seed: int = 1, members: int = 3) -> ClusterScene:
+    scene = ClusterScene(seed, members=members, segment_bytes=MIB)
+    for machine in scene.cluster.machines:
+        machine.sync_ns = NS_PER_MS
+    return scene
+
+
+def log_hangs(scene: ClusterScene, machine: Machine) -> None:
+    machine.log_hangs_until_ns = scene.world.now_ns + FAULT_NS
+
+
+def backend_hangs(scene: ClusterScene, machine: Machine) -> None:
+    machine.backend_hangs_until_ns = scene.world.now_ns + FAULT_NS
+
+
+def disk_is_slow(scene: ClusterScene, machine: Machine) -> None:
+    machine.sync_ns = 700 * NS_PER_MS
+
+
+def log_hangs_and_a_link_is_cut(scene: ClusterScene, machine: Machine) -> None:
+    log_hangs(scene, machine)
+    other = next(each for each in scene.cluster.machines if each is not machine)
+    scene.cluster.fabric.cut_links([(machine.name, other.name), (other.name, machine.name)])
+
+
+def is_paused(scene: ClusterScene, machine: Machine) -> None:
+    machine.pause(FAULT_NS)
+
+
+def is_cut_off(scene: ClusterScene, machine: Machine) -> None:
+    scene.cut_off(machine)
+
+
+def write_for(scene: ClusterScene, at: list[Machine], seconds: int) -> list[Operation]:
+    """Return the puts that succeed within that time."""
+    answers = scene.puts(at, every_ms=100, for_ms=seconds * 1_000)
+    scene.wait(seconds)
+    return [answer for answer in answers if answer.succeeded]
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [log_hangs, backend_hangs, disk_is_slow, log_hangs_and_a_link_is_cut, is_paused, is_cut_off],
+)
+@pytest.mark.parametrize(("members", "hits_leader"), [(3, True), (3, False), (5, True)])
+def test_writes_resume_in_time(fault: Fault, members: int, hits_leader: bool, long: bool) -> None:
+    for seed in range(20 if long else 1):
+        scene = healthy(seed, members)
+        machines = [scene.leader] * hits_leader + scene.followers
+        for machine in machines[: members // 2]:
+            fault(scene, machine)
+        last_ns = scene.world.now_ns
+        answers = write_for(scene, machines[-1:], 6)
+        for at_ns in [*(answer.returned_ns for answer in answers), scene.world.now_ns]:
+            assert at_ns - last_ns <= PROMISE_NS, f"seed {seed}"
+            last_ns = at_ns
+        scene.heal()
+        scene.converge()
+
+
+@pytest.mark.parametrize(("fault", "disk"), [(log_hangs, "wal"), (backend_hangs, "backend")])
+def test_a_leader_whose_disk_hangs_hands_over_and_loses_no_request(fault: Fault, disk: str) -> None:
+    scene = healthy()
+    old, followers = scene.leader, scene.followers
+    fault(scene, old)
+    assert len(write_for(scene, followers, 3)) == 60
+    assert scene.leader is not old
+    stalled = old.metrics.disk.stalled.labels(disk, "")
+    assert stalled.value == 1
+    scene.until(lambda: not stalled.value, "the stall is still reported")
+    scene.converge()
+
+
+@pytest.mark.parametrize("hits_leader", [True, False])
+def test_a_member_whose_log_hangs_renews_leases_and_serves_stale_reads(hits_leader: bool) -> None:
+    scene = healthy()
+    sick, well = (scene.leader, scene.followers[0]) if hits_leader else scene.followers
+    scene.grant(7, 3)
+    log_hangs(scene, sick)
+    for _ in range(5):
+        scene.put(b"k", b"v", at=well)
+        renewal = rpc.LeaseKeepAliveRequest(ID=7)
+        assert scene.ask(sick, "Lease/LeaseKeepAlive", renewal, within_s=2).response.TTL == 3
+        read = rpc.RangeRequest(key=b"k", serializable=True)
+        assert scene.ask(sick, "KV/Range", read, within_s=1).succeeded
+        scene.wait(1)
+
+
+def test_a_renewal_does_not_wait_for_a_silent_former_leader() -> None:
+    scene = healthy()
+    follower = scene.followers[0]
+    scene.grant(7, 3)
+    is_paused(scene, scene.leader)
+    renewal = rpc.LeaseKeepAliveRequest(ID=7)
+    assert scene.ask(follower, "Lease/LeaseKeepAlive", renewal, within_s=3).response.TTL == 3
+
+
+@pytest.mark.parametrize("hits_leader", [True, False])
+def test_one_slow_disk_does_not_slow_the_clients_of_other_members(hits_leader: bool) -> None:
+    scene = healthy()
+    slow = scene.leader if hits_leader else scene.followers[0]
+    others = [each for each in scene.cluster.machines if each is not slow]
+
+    def median_ns(seconds: int) -> float:
+        return median(put.returned_ns - put.invoked_ns for put in write_for(scene, others, seconds))
+
+    before_ns = median_ns(2)
+    slow.sync_ns = 200 * NS_PER_MS
+    assert median_ns(2) <= 2 * before_ns
+    assert median_ns(8) <= 2 * before_ns
+    assert scene.leader is not slow
+
+
+@pytest.mark.parametrize("sync_ms", [30, 200, 1_000])
+def test_leadership_stays_when_all_disks_are_slow(sync_ms: int) -> None:
+    scene = healthy()
+    term = scene.leader.node.state.term
+    for machine in scene.cluster.machines:
+        machine.sync_ns = sync_ms * NS_PER_MS
+    assert write_for(scene, scene.followers[:1], 30)
+    assert scene.leader.node.state.term == term
+
+
+def test_leadership_comes_to_rest_when_all_backends_hang() -> None:
+    scene = healthy()
+    for machine in scene.cluster.machines:
+        machine.backend_hangs_until_ns = scene.world.now_ns + 60 * NS_PER_S
+    scene.put(b"k", b"v")
+    scene.wait(12)
+    term = scene.leader.node.state.term
+    scene.wait(12)
+    assert scene.leader.node.state.term == term
