@@ -17,6 +17,7 @@ from corum.cli.flags import Values
 from corum.daemon.descriptors import raise_limit
 from corum.daemon.process import notify
 from corum.gotext import format_duration
+from corum.srv import NoRecords
 from corum.telemetry import logs
 
 _log = logs.get()
@@ -32,7 +33,7 @@ def start(values: Values) -> int:
     try:
         targets = _targets(values)
         listener = _listen(values.string("listen-addr"), targets)
-    except (Unusable, srv.NoRecords) as error:
+    except (Unusable, NoRecords) as error:
         print(error, file=sys.stderr)
         return 1
     raise_limit()

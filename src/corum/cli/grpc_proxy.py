@@ -20,6 +20,7 @@ from corum.daemon import tls
 from corum.daemon.descriptors import raise_limit
 from corum.daemon.listeners import listen_all
 from corum.daemon.process import notify
+from corum.srv import NoRecords
 from corum.telemetry import logs
 from corum.values import NS_PER_MS
 
@@ -42,7 +43,7 @@ def start(values: Values) -> int:
         raise_limit()
         transport = _transport.Transport(_rules(values))
         proxy = _proxy(transport, values)
-    except (Unusable, srv.NoRecords, tls.TlsError, OSError, ValueError) as error:
+    except (Unusable, NoRecords, tls.TlsError, OSError, ValueError) as error:
         print(error, file=sys.stderr)
         return 1
     _log.info("started gRPC proxy", address=values.string("listen-addr"))

@@ -6,23 +6,18 @@ cluster register there and so find each other (v2-store.md §11).
 
 from __future__ import annotations
 
-import json
-import ssl
 import uuid
-from base64 import b64encode
-from typing import TYPE_CHECKING, Any, Final, cast
-from urllib.error import HTTPError, URLError
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode
-from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 import click
 
 from corum.addresses import parse, split
 from corum.cli.connection import client_arguments, cluster_options
+from corum.client.options import Tls
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client
-    from corum.client.options import Tls
 
 REGISTRY: Final = "/v2/keys/_etcd/registry"
 TXN_KEYS: Final = 64  # puts of one transaction; servers allow 128 operations
@@ -140,37 +135,34 @@ def _ask(
 
     Raises ClickException with the server's error, or with the reasons why no member is reachable.
     """
-    tls: Tls | None = arguments["tls"]
-    body = urlencode(form).encode() if form else None
-    headers: dict[str, str] = {}
+    from corum.client.v2.connections import (
+        FAILURES,
+        FORM,
+        Connections,
+        NeverSent,
+        basic_auth,
+        tls_context,
+    )
+
+    tls: Tls = arguments["tls"] or Tls()
+    files = (tls.ca_file, tls.cert_file, tls.key_file)
+    connections = Connections(lambda: tls_context(*files, skip_verify=tls.skip_verify))
+    body, headers = (urlencode(form), FORM) if form else (None, {})
     if arguments["user"]:
-        user = f"{arguments['user']}:{arguments['password'] or ''}"
-        headers["Authorization"] = f"Basic {b64encode(user.encode()).decode()}"
+        headers = headers | basic_auth(arguments["user"], arguments["password"] or "")
     failures: list[str] = []
     try:
-        opener = build_opener(ProxyHandler({}), HTTPSHandler(context=tls and _context(tls)))
         for endpoint in split(arguments["endpoints"]):
-            member = parse(endpoint).url("https" if tls else "http")
-            request = Request(member + target, body, headers, method=verb)
+            member = parse(endpoint).url("https" if arguments["tls"] else "http")
             try:
-                with opener.open(request, timeout=TIMEOUT_S) as answer:
-                    return member, cast("dict[str, Any]", json.load(answer))
-            except HTTPError as error:
-                text = error.read().decode("utf-8", "replace").strip()
-                raise click.ClickException(f"{member}{target}: {error.code} {text}") from None
-            except URLError as error:
-                failures.append(f"{member}: {error.reason}")
-    except (OSError, ValueError) as error:
+                answer = connections.request(verb, member + target, body, headers, TIMEOUT_S)
+            except NeverSent as error:
+                failures.append(f"{member}: {error}")
+                continue
+            if answer.status >= 300:
+                text = answer.body.decode("utf-8", "replace").strip()
+                raise click.ClickException(f"{member}{target}: {answer.status} {text}")
+            return member, answer.json()
+    except (*FAILURES, ValueError) as error:
         raise click.ClickException(str(error)) from None
     raise click.ClickException("; ".join(failures) or "--endpoints is empty")
-
-
-def _context(tls: Tls) -> ssl.SSLContext:
-    """The TLS settings as a context for HTTP. Raises OSError."""
-    context = ssl.create_default_context(cafile=tls.ca_file)
-    if tls.skip_verify:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    if tls.cert_file:
-        context.load_cert_chain(tls.cert_file, tls.key_file)
-    return context

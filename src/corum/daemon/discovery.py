@@ -10,16 +10,13 @@ because the others may count on its data.
 
 from __future__ import annotations
 
-import http.client
-import json
 import time
-import urllib.error
 import urllib.request
 from collections.abc import Sequence
 from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
-from corum.daemon.blocking_http import Answer
+from corum.client.v2.connections import FAILURES, FORM, Answer, Connections, Origin
 from corum.membership.bootstrap import BootstrapError, ClusterFull
 from corum.membership.members import member_id
 from corum.telemetry.logger import Logger
@@ -64,10 +61,8 @@ class Discovery:
         # The URL may contain /v2/keys already. Other URLs name the path below it.
         keys = path if path.startswith("/v2/keys") else f"/v2/keys{path}"
         self._base = f"{parts.scheme}://{parts.netloc}{keys}"
-        self._proxy = urlsplit(proxy if "://" in proxy else f"http://{proxy}")
         # A proxy given by the flag is used even if $NO_PROXY excludes the service.
-        ways = urllib.request.ProxyHandler({} if proxy else None)
-        self._opener = urllib.request.build_opener(ways)
+        self._connections = Connections(proxy_for=lambda origin: proxy or _system_proxy(origin))
 
     def size(self) -> int:
         """How many members there will be; raises BootstrapError."""
@@ -75,7 +70,7 @@ class Discovery:
         if answer.status == 404:
             raise failed("discovery: size key not found")
         try:
-            size = int(json.loads(answer.body)["node"]["value"])
+            size = int(answer.json()["node"]["value"])
         except (ValueError, KeyError, TypeError):
             size = 0
         if size <= 0:
@@ -84,7 +79,7 @@ class Discovery:
 
     def register(self, member: int, config: str) -> None:
         """Put ourselves on the list; raises BootstrapError when we have been there before."""
-        body = f"value={quote(config, safe='')}".encode()
+        body = f"value={quote(config, safe='')}"
         answer = self._ask("PUT", f"/{member:x}?prevExist=false", body)
         if answer.status == 412:
             raise failed("discovery: found duplicate id")
@@ -97,7 +92,7 @@ class Discovery:
         if answer.status == 404:
             raise failed("discovery: token not found")
         try:
-            listed: Any = json.loads(answer.body)["node"].get("nodes") or []
+            listed: Any = answer.json()["node"].get("nodes") or []
             nodes = sorted(listed, key=lambda one: one["createdIndex"])
             index = int(answer.headers["x-etcd-index"])
         except (ValueError, KeyError, TypeError):
@@ -111,11 +106,11 @@ class Discovery:
         """Until something happens behind index `after`, or a minute."""
         try:
             target = f"?recursive=true&wait=true&waitIndex={after + 1}"
-            self._once("GET", target, b"", WAIT_S)
-        except (OSError, http.client.HTTPException):
+            self._once("GET", target, "", WAIT_S)
+        except FAILURES:
             time.sleep(1)
 
-    def _ask(self, verb: str, path: str, body: bytes = b"") -> Answer:
+    def _ask(self, verb: str, path: str, body: str = "") -> Answer:
         """Repeat a request until the service answers or the member is stopped."""
         attempt = 0
         while True:
@@ -124,7 +119,7 @@ class Discovery:
                 problem = f"status {answer.status}"
                 if answer.status < 500:
                     return answer
-            except (OSError, http.client.HTTPException) as error:
+            except FAILURES as error:
                 problem = str(error) or repr(error)
             attempt = min(attempt + 1, BACKOFF_EXPONENT_MAX)
             self._logger(
@@ -137,22 +132,14 @@ class Discovery:
             )
             time.sleep(2**attempt)
 
-    def _once(self, verb: str, path: str, body: bytes, timeout_s: float) -> Answer:
-        request = urllib.request.Request(self._base + path, body or None, method=verb)
-        if self._proxy.netloc:
-            request.set_proxy(self._proxy.netloc, self._proxy.scheme)
-        if body:
-            request.add_header("Content-Type", "application/x-www-form-urlencoded")
-        try:
-            with self._opener.open(request, timeout=timeout_s) as got:
-                return Answer(got.status, _lower(got.headers), got.read())
-        except urllib.error.HTTPError as refused:
-            with refused:
-                return Answer(refused.code, _lower(refused.headers), refused.read())
+    def _once(self, verb: str, path: str, body: str, timeout_s: float) -> Answer:
+        headers = FORM if body else {}
+        return self._connections.request(verb, self._base + path, body or None, headers, timeout_s)
 
 
-def _lower(headers: Any) -> dict[str, str]:
-    return {str(name).lower(): str(text) for name, text in headers.items()}
+def _system_proxy(origin: Origin) -> str:
+    scheme, host = origin
+    return "" if urllib.request.proxy_bypass(host) else urllib.request.getproxies().get(scheme, "")
 
 
 def join(url: str, name: str, peer_urls: Sequence[str], proxy: str, logger: Logger) -> str:

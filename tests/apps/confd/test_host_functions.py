@@ -30,7 +30,7 @@ def test_interfaces() -> None:
 def test_services(monkeypatch: pytest.MonkeyPatch) -> None:
     """Sorted, so that a DNS server that shuffles its answers changes no file."""
 
-    def resolve(name: str, kind: str, lifetime: float) -> list[SimpleNamespace]:
+    def resolve(name: str, kind: str) -> list[SimpleNamespace]:
         if name != "_etcd._tcp.example.com":
             raise dns.resolver.NXDOMAIN
         return [SimpleNamespace(target=f"{t}.", port=1, priority=2, weight=3) for t in "ba"]

@@ -12,6 +12,7 @@ import pytest
 from apps.proxy.processes import Secure, proxying
 from corum.apps.proxy import srv
 from corum.cli import proxies
+from corum.srv import NoRecords, Record
 from support.certificates import Authority
 from support.servers import Program, etcdctl, running
 
@@ -70,7 +71,7 @@ def answers(records: dict[str, list[tuple[int, int, int, str]]]) -> Any:
                 priority=priority,
                 weight=weight,
                 port=port,
-                target=SimpleNamespace(to_text=lambda target=target: f"{target}."),
+                target=f"{target}.",
             )
             for priority, weight, port, target in records[name]
         ]
@@ -86,7 +87,7 @@ def test_members_from_dns(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dns.resolver, "resolve", answers(records))
     said: list[str] = []
 
-    def ask(name: str, *, accept_insecure: bool) -> list[srv.Record]:
+    def ask(name: str, *, accept_insecure: bool) -> list[Record]:
         return srv.discover(
             "example.com",
             name,
@@ -99,7 +100,7 @@ def test_members_from_dns(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [(one.url, one.weight) for one in found] == [("http://a:2379", 5), ("http://b:2379", 0)]
     assert ask("x", accept_insecure=False) == []
     assert said[-1] == "failed to validate discovered endpoints"
-    with pytest.raises(srv.NoRecords, match=r"_etcd-client-ssl\._tcp"):
+    with pytest.raises(NoRecords, match=r"_etcd-client-ssl\._tcp"):
         ask("", accept_insecure=True)
 
 

@@ -9,11 +9,9 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final
 
-from corum import system
+from corum import srv, system
 from corum.apps.confd.gotemplate.times import Time
 from corum.apps.confd.gotemplate.values import Slice, Strings, Struct, Value
-
-DNS_TIMEOUT_S: Final = 5.0
 
 
 class Service(Struct):
@@ -63,15 +61,12 @@ def _lookup_ipv6(name: str) -> Strings:
 
 
 def _lookup_srv(service: str, proto: str, name: str) -> Slice:
-    import dns.exception
-    import dns.resolver
-
     asked = f"_{service}._{proto}.{name}" if service or proto else name
     try:
-        answer = dns.resolver.resolve(asked, "SRV", lifetime=DNS_TIMEOUT_S)
-    except dns.exception.DNSException:
+        answer = srv.resolve(asked)
+    except srv.NoRecords:
         return Slice()
-    records = [Service(str(r.target), r.port, r.priority, r.weight) for r in answer]
+    records = [Service(f"{r.host}.", r.port, r.priority, r.weight) for r in answer]
     records.sort(key=lambda record: "".join(map(str, record.values())))
     return Slice(records)
 

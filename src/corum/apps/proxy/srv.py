@@ -10,34 +10,12 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
+from corum.srv import Record, members
 from corum.telemetry.logger import Logger
-from corum.values import value
 
-SERVICES: Final = (("etcd-client-ssl", "https"), ("etcd-client", "http"))
 CHECK_S: Final = 5.0
-
-
-class NoRecords(Exception):
-    """The domain names no members; the text lists the queries and their answers."""
-
-
-@value
-class Record:
-    """One member as DNS tells of it."""
-
-    scheme: str
-    host: str
-    port: int
-    priority: int
-    weight: int
-
-    @property
-    def url(self) -> str:
-        """The URL in the form of `--endpoints`."""
-        return f"{self.scheme}://{self.host}:{self.port}"
 
 
 def discover(
@@ -47,13 +25,8 @@ def discover(
 
     `name` is appended to the services' names; `ca_file` "" trusts whom the system trusts.
     """
-    found: list[Record] = []
+    found = members("etcd-client", name, domain)
     problems: list[str] = []
-    for service, scheme in SERVICES:
-        full = f"_{service}{'-' + name if name else ''}._tcp.{domain}"
-        found += _ask(full, scheme, problems)
-    if not found:
-        raise NoRecords(f"dns lookup errors: {' and '.join(problems)}")
     fields: dict[str, object] = {"srv_server": domain, "endpoints": [one.url for one in found]}
     logger("info", "discovered cluster from SRV", **fields)
     if accept_insecure:
@@ -67,22 +40,6 @@ def discover(
         error = ",".join(problems)
         logger("warn", "failed to validate discovered endpoints", **fields, error=error)
     return good
-
-
-def _ask(full: str, scheme: str, problems: list[str]) -> Sequence[Record]:
-    import dns.exception
-    import dns.resolver
-
-    try:
-        answer: Any = dns.resolver.resolve(full, "SRV")
-    except dns.exception.DNSException as error:
-        problems.append(f"lookup {full}: {error}")
-        return []
-    rows = sorted(answer, key=lambda one: (one.priority, -one.weight))
-    return [
-        Record(scheme, row.target.to_text().rstrip("."), row.port, row.priority, row.weight)
-        for row in rows
-    ]
 
 
 def _proves_itself(one: Record, domain: str, ca_file: str, problems: list[str]) -> bool:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
+from corum import srv
 from corum.cli.command import EXIT_ERROR, ExitError
-
-SERVICES = (("etcd-client-ssl", "https"), ("etcd-client", "http"))
 
 
 def discover(domain: str, name: str, *, accept_insecure: bool) -> tuple[str, ...]:
@@ -12,22 +11,9 @@ def discover(domain: str, name: str, *, accept_insecure: bool) -> tuple[str, ...
 
     Records of servers without TLS count only when `accept_insecure`.
     """
-    import dns.exception
-    import dns.resolver
-
-    found: list[str] = []
-    problem = ""
-    for service, scheme in SERVICES:
-        if scheme == "http" and not accept_insecure:
-            continue
-        full = f"_{service}-{name}._tcp.{domain}" if name else f"_{service}._tcp.{domain}"
-        try:
-            answer = dns.resolver.resolve(full, "SRV")
-        except dns.exception.DNSException as error:
-            problem = str(error)
-            continue
-        records = sorted((r.priority, r.port, str(r.target).rstrip(".")) for r in answer)
-        found += [f"{scheme}://{target}:{port}" for _, port, target in records]
-    if not found:
-        raise ExitError(EXIT_ERROR, f"error querying DNS SRV records for _etcd-client {problem}")
-    return tuple(found)
+    try:
+        records = srv.members("etcd-client", name, domain, tls_only=not accept_insecure)
+    except srv.NoRecords as error:
+        text = f"error querying DNS SRV records for _etcd-client {error}"
+        raise ExitError(EXIT_ERROR, text) from None
+    return tuple(record.url for record in records)

@@ -1,6 +1,6 @@
 """Requests to the v2 API: endpoints tried one after the other, errors as etcd's client words them.
 
-Standard library only. Exceptions carry the exit status of etcdctl.
+Exceptions carry the exit status of etcdctl.
 """
 
 from __future__ import annotations
@@ -8,13 +8,21 @@ from __future__ import annotations
 import json
 import os
 import sys
-from base64 import b64encode
-from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection, responses
+from http.client import responses
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode, urlsplit
 
 from corum.addresses import BadAddress, parse, split
+from corum.client.v2.connections import (
+    FAILURES,
+    FORM,
+    Answer,
+    Connections,
+    NeverSent,
+    basic_auth,
+    tls_context,
+)
 from corum.values import JsonObject
 
 if TYPE_CHECKING:
@@ -29,8 +37,6 @@ EXIT_UNHEALTHY = 5
 EXIT_MISSING_ARGUMENT = 128
 
 NS_PER_S = 1_000_000_000
-REDIRECTS_MAX = 10
-FORM = "application/x-www-form-urlencoded"
 DEFAULT_ENDPOINTS = "http://127.0.0.1:2379,http://127.0.0.1:4001"
 
 
@@ -76,25 +82,6 @@ class ApiError(Exception):
         )
 
 
-class Answer:
-    """A good answer."""
-
-    def __init__(self, status: int, headers: Mapping[str, str], data: bytes) -> None:
-        self.status = status
-        self.headers = headers
-        self.data = data
-
-    def json(self) -> JsonObject:
-        """The body; every answer of the v2 API is an object."""
-        body: Any = json.loads(self.data)
-        return body if isinstance(body, dict) else {}  # pyright: ignore[reportUnknownVariableType]
-
-    @property
-    def index(self) -> int:
-        """X-Etcd-Index."""
-        return int(self.headers.get("X-Etcd-Index", "0"))
-
-
 class Unavailable(Exception):
     """No endpoint could answer; one text for each. `served` when one did, with a 5xx."""
 
@@ -131,10 +118,11 @@ class Api:
         self._total_s = values.integer("total-timeout") / NS_PER_S
         self._end = monotonic() + self._total_s
         self._authorization = _authorization(values.string("username"))
-        self._tls_files = tuple(
+        tls_files = tuple(
             values.string(name) or os.environ.get(f"ETCDCTL_{name.upper().replace('-', '_')}", "")
             for name in ("ca-file", "cert-file", "key-file")
         )
+        self._connections = Connections(lambda: tls_context(*tls_files))
         self.endpoints: list[str] = _endpoints(values)
         if not values.boolean("no-sync"):
             self._sync()
@@ -167,16 +155,21 @@ class Api:
             f"?{urlencode(sorted(query.items()))}" if query else ""
         )
         body, headers = _body(form, document)
+        headers = headers | self._authorization
         problems: list[str] = []
         served = False
         for endpoint in endpoints or self.endpoints:
             self._show(verb, endpoint + target, form)
             sent = True
+            timeout_s = None if wait else min(self._timeout_s, max(self._end - monotonic(), 0.001))
             try:
-                answer = self._once(verb, endpoint, target, body, headers, wait=wait)
-            except (OSError, HTTPException) as failed:
+                answer = self._connections.request(
+                    verb, endpoint + target, body, headers, timeout_s
+                )
+            except FAILURES as raised:
+                sent = not isinstance(raised, NeverSent)
+                failed = raised if sent else raised.__cause__
                 problem = _dial_text(endpoint, failed)
-                sent = not isinstance(failed, ConnectionRefusedError)
                 if isinstance(failed, TimeoutError) and not wait:  # else it is the kernel's
                     if monotonic() >= self._end:
                         raise Expired from None
@@ -193,53 +186,10 @@ class Api:
             problems.append(problem)
         raise Unavailable(problems, served=served)
 
-    def _once(
-        self,
-        verb: str,
-        endpoint: str,
-        target: str,
-        body: bytes | None,
-        headers: dict[str, str],
-        *,
-        wait: bool,
-    ) -> Answer:
-        """One endpoint, redirections followed."""
-        url = endpoint + target
-        for _ in range(REDIRECTS_MAX):
-            parts = urlsplit(url)
-            if parts.scheme not in ("http", "https"):
-                raise HTTPException(f'unsupported protocol scheme "{parts.scheme}"')
-            connection = self._connection(parts.scheme, parts.netloc, wait=wait)
-            try:
-                where = parts.path + (f"?{parts.query}" if parts.query else "")
-                connection.request(verb, where or "/", body, headers | self._authorization)
-                response = connection.getresponse()
-                location = response.getheader("Location")
-                if response.status in (301, 302, 307, 308) and location:
-                    url = location
-                    continue
-                return _answer(response)
-            finally:
-                connection.close()
-        raise HTTPException("client: too many redirects")
-
-    def _connection(self, scheme: str, netloc: str, *, wait: bool) -> HTTPConnection:
-        left_s = max(self._end - monotonic(), 0.001)
-        timeout_s = None if wait else min(self._timeout_s, left_s)
-        if scheme != "https":
-            return HTTPConnection(netloc, timeout=timeout_s)
-        import ssl
-
-        ca_file, cert_file, key_file = self._tls_files
-        context = ssl.create_default_context(cafile=ca_file or None)
-        if cert_file:
-            context.load_cert_chain(cert_file, key_file or None)
-        return HTTPSConnection(netloc, timeout=timeout_s, context=context)
-
     def _sync(self) -> None:
         """Switch to the client URLs that the members publish, if there are any."""
         if self._debug:
-            _say(f"start to sync cluster using endpoints({','.join(self.endpoints)})")
+            _debug_line(f"start to sync cluster using endpoints({','.join(self.endpoints)})")
         try:
             members: list[dict[str, list[str]]] = self.get("/v2/members").json().get("members", [])
         except ApiError:
@@ -251,29 +201,25 @@ class Api:
         if urls:
             self.endpoints = urls
         if self._debug:
-            _say(f"got endpoints({','.join(self.endpoints)}) after sync")
-            _say(f"Cluster-Endpoints: {', '.join(self.endpoints)}")
+            _debug_line(f"got endpoints({','.join(self.endpoints)}) after sync")
+            _debug_line(f"Cluster-Endpoints: {', '.join(self.endpoints)}")
 
     def _show(self, verb: str, url: str, form: Mapping[str, str] | None) -> None:
         if self._debug:
             data = "" if form is None else f' -d "{urlencode(form)}"'
-            _say(f"cURL Command: curl -X {verb} {url}{data}")
+            _debug_line(f"cURL Command: curl -X {verb} {url}{data}")
 
 
-def _say(text: str) -> None:
+def _debug_line(text: str) -> None:
     sys.stderr.write(text + "\n")
 
 
-def _body(form: Mapping[str, str] | None, document: object) -> tuple[bytes | None, dict[str, str]]:
+def _body(form: Mapping[str, str] | None, document: object) -> tuple[str | None, dict[str, str]]:
     if form is not None:
-        return urlencode(form, errors="surrogateescape").encode(), {"Content-Type": FORM}
+        return urlencode(form, errors="surrogateescape"), FORM
     if document is not None:
-        return json.dumps(document).encode(), {"Content-Type": "application/json"}
+        return json.dumps(document), {"Content-Type": "application/json"}
     return None, {}
-
-
-def _answer(response: HTTPResponse) -> Answer:
-    return Answer(response.status, dict(response.getheaders()), response.read())
 
 
 def _refusal(answer: Answer) -> JsonObject:
@@ -289,7 +235,7 @@ def _trouble(answer: Answer) -> str:
     return f"returns server error [{responses.get(answer.status, '')}]"
 
 
-def _dial_text(endpoint: str, problem: Exception) -> str:
+def _dial_text(endpoint: str, problem: BaseException | None) -> str:
     if isinstance(problem, ConnectionRefusedError):
         return f"dial tcp {urlsplit(endpoint).netloc}: connect: connection refused"
     return str(problem)
@@ -303,7 +249,7 @@ def _authorization(user: str) -> dict[str, str]:
         from corum.cli.secret import secret
 
         password = secret("Password: ")
-    return {"Authorization": "Basic " + b64encode(f"{name}:{password}".encode()).decode()}
+    return basic_auth(name, password)
 
 
 def _endpoints(values: Values) -> list[str]:

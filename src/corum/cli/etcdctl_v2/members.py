@@ -152,7 +152,7 @@ def _member_is_healthy(run: Run, member: JsonObject) -> bool:
     for url in urls:
         try:
             answer = run.api.get("/health", endpoints=[url])
-            good = json.loads(answer.data).get("health") in ("true", True)
+            good = json.loads(answer.body).get("health") in ("true", True)
         except Unavailable as problem:
             if not problem.served:
                 print(

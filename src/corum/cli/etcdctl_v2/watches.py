@@ -73,7 +73,7 @@ def _events(run: Run, key: str, *, recursive: bool) -> Iterator[tuple[JsonObject
         query["waitIndex"] = str(after + 1)
     while True:
         answer = _next(run, key, query)
-        if not answer.data.strip():  # the server ended the poll without an event
+        if not answer.body.strip():  # the server ended the poll without an event
             continue
         body = answer.json()
         query["waitIndex"] = str(body["node"]["modifiedIndex"] + 1)

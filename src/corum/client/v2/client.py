@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
-import http.client
 import json
-import ssl
-from base64 import b64encode
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode, urlsplit, urlunsplit
 
 from corum.addresses import bracketed, tidied
 from corum.client import forks
-from corum.client.v2.connections import Address, Answer, Connections, NeverSent
+from corum.client.v2.connections import (
+    FAILURES,
+    FORM,
+    REDIRECTS,
+    REDIRECTS_MAX,
+    Answer,
+    Connections,
+    NeverSent,
+    basic_auth,
+    tls_context,
+)
 from corum.client.v2.errors import (
     EtcdClusterIdChanged,
     EtcdConnectionFailed,
@@ -30,9 +37,8 @@ if TYPE_CHECKING:
     Value = str | int | bytes
     Param = str | int | bytes | bool | None
 
+Address = tuple[str, int]
 CLUSTER_ID: Final = "x-etcd-cluster-id"
-REDIRECTS: Final = (301, 302, 307)
-REDIRECTS_MAX: Final = 5
 DEFAULT: Final = -1.0  # as a timeout: the client's own
 _REFUSALS: Final[dict[int, type[EtcdException]]] = {
     401: EtcdInsufficientPermissions,
@@ -83,12 +89,16 @@ class Client:
         self._addresses: list[Address] = given
         self._current = given[0]
         self._lock = forks.Lock()  # around the two above
-        tls = _tls(cert, ca_cert) if protocol == "https" else None
-        self._connections = Connections(tls, per_host_pool_size, read_timeout)
+        files = (cert, None) if cert is None or isinstance(cert, str) else cert
+        tls = tls_context(ca_cert, *files) if protocol == "https" else None
+        self._connections = Connections(
+            lambda: tls or tls_context(),
+            idle_max=per_host_pool_size,
+            connect_timeout_s=read_timeout,
+        )
         self._headers: dict[str, str] = {}
         if username and password is not None:
-            word = b64encode(f"{username}:{password}".encode()).decode()
-            self._headers["Authorization"] = f"Basic {word}"
+            self._headers = basic_auth(username, password)
         if allow_reconnect:
             self._learn_machines()
 
@@ -356,8 +366,7 @@ class Client:
         words = urlencode({k: _word(v) for k, v in params.items() if v is not None})
         waits = bool(params.get("wait"))
         if verb in ("PUT", "POST"):
-            headers = {"Content-Type": "application/x-www-form-urlencoded"}
-            return self._ask(verb, path, words, headers, timeout, waits=waits)
+            return self._ask(verb, path, words, FORM, timeout, waits=waits)
         target = f"{path}?{words}" if words else path
         return self._ask(verb, target, None, {}, timeout, waits=waits)
 
@@ -400,14 +409,15 @@ class Client:
         address = self._current
         while True:
             try:
-                return self._connections.call(address, verb, target, body, headers, timeout)
+                url = f"{self.protocol}://{_netloc(address)}{target}"
+                return self._connections.call(verb, url, body, headers, timeout)
             except TimeoutError as error:
                 if waits:
                     raise EtcdWatchTimedOut(f"nothing within {timeout} s", cause=error) from None
                 cause, again = error, verb == "GET"
             except NeverSent as error:
                 cause, again = error, True
-            except (OSError, http.client.HTTPException) as error:
+            except FAILURES as error:
                 cause, again = error, verb == "GET"
             tries -= 1
             if not again or tries <= 0:
@@ -467,12 +477,9 @@ def _refusal(answer: Answer) -> EtcdException:
 
 def _decoded(answer: Answer) -> JsonObject:
     try:
-        found: object = json.loads(answer.body)
+        return answer.json()
     except ValueError:
-        found = None
-    if not isinstance(found, dict):
-        raise EtcdException(f"not an answer of etcd: {answer.body[:100]!r}")
-    return cast("JsonObject", found)
+        raise EtcdException(f"not an answer of etcd: {answer.body[:100]!r}") from None
 
 
 def _word(value: Param) -> str | bytes:
@@ -483,11 +490,3 @@ def _word(value: Param) -> str | bytes:
 
 def _netloc(address: Address) -> str:
     return f"{bracketed(address[0])}:{address[1]}"
-
-
-def _tls(cert: str | tuple[str, str] | None, ca_cert: str | None) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=ca_cert)
-    if cert is not None:
-        files = (cert, None) if isinstance(cert, str) else cert
-        context.load_cert_chain(*files)
-    return context
