@@ -48,9 +48,9 @@ def test_end_of_a_session_is_told(client: Client) -> None:
     client.revoke(session.lease_id)
     session.wait_lost(WAIT_S)
     assert session.lost
+    session.close()
     with pytest.raises(SessionExpired):
         Mutex(session, "x").acquire()
-    session.close()
 
 
 def test_mutex_excludes_and_serves_in_order(client: Client, name: str) -> None:

@@ -1,7 +1,7 @@
 """A range of keys that is kept current for as long as the program runs, whatever becomes of etcd.
 
-While no member answers, what was known last stays. It is read anew when history was compacted, and
-when etcd came back with an older revision than it had (from a back-up).
+While no member answers, what was known last stays. The mirror reads it again after a compaction
+or a restore.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _log = logs.get()
 
 
 class Follower:
-    """Tells `notify` every change below `prefix`, all keys at first. `run` it as a task."""
+    """Calls `notify` with every change below `prefix`, all keys at first. `run` it as a task."""
 
     def __init__(
         self, client: AsyncClient, prefix: str, notify: Callable[[Sequence[Change]], None]
@@ -60,7 +60,7 @@ class Follower:
             await asyncio.sleep(RETRY_S)
 
     async def _follow(self, mirror: AsyncMirror) -> None:
-        """Until the mirror fails, or the cluster's revision is behind it."""
+        """Report changes until the mirror fails."""
         changes = mirror.changes()
         fresh = RangeState()
         fresh.kvs = dict(self._known)
@@ -75,8 +75,8 @@ class Follower:
                 except TimeoutError as silence:
                     if isinstance(silence, ClientError):
                         raise
-                    if not await self._is_current(mirror):
-                        return
+                    self.revision = mirror.revision
+                    await self._probe()
         finally:
             self._take(mirror, changes.unseen.take())
             self._known = mirror.snapshot()
@@ -86,23 +86,14 @@ class Follower:
         if changes:
             self._notify(changes)
 
-    async def _is_current(self, mirror: AsyncMirror) -> bool:
-        """Ask the cluster whether it is there; False when it has gone back in time."""
+    async def _probe(self) -> None:
+        """Check whether the cluster answers."""
         try:
-            found = await self._client.range(self.prefix, timeout_s=PROBE_S)
+            await self._client.range(self.prefix, timeout_s=PROBE_S)
         except ClientError as error:
             self._lost(error)
-            return True
-        self._found()
-        if found.header.revision >= mirror.revision:
-            return True
-        _log.warn(
-            "etcd has gone back to an older revision: reading all keys again",
-            prefix=self.prefix,
-            revision=found.header.revision,
-            known_revision=mirror.revision,
-        )
-        return False
+        else:
+            self._found()
 
     def _lost(self, error: Exception) -> None:
         if self._lost_at is None:

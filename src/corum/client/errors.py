@@ -33,6 +33,10 @@ UNAUTHENTICATED = 16
 
 COMPACTED_TEXT = "etcdserver: mvcc: required revision has been compacted"
 DEADLINE_TEXT = "context deadline exceeded"
+_INTERRUPTED = (
+    "stream terminated by RST_STREAM",
+    "server closed the stream without sending trailers",
+)
 
 
 class ClientError(EtcdError):
@@ -147,10 +151,17 @@ _BY_CODE: dict[int, type[ClientError]] = {
 }  # fmt: skip
 
 
+def is_unavailable(code: int, text: str) -> bool:
+    """Whether the member could not serve a call, or a load balancer broke the call off."""
+    return code == UNAVAILABLE or (code in (INTERNAL, CANCELED) and text.startswith(_INTERRUPTED))
+
+
 def from_status(code: int, text: str, *, detail: str = "") -> ClientError:
     """The exception for a call that ended with `code` and `text`."""
     if text == COMPACTED_TEXT:
         return compacted()
+    if is_unavailable(code, text):
+        code = UNAVAILABLE
     category = _BY_CODE.get(code, ClientError)
     return _named(category, by_text(text))(text, code, detail=detail)
 

@@ -46,6 +46,9 @@ class Lock:
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
         return self._lock().acquire(blocking, timeout)
 
+    def locked(self) -> bool:
+        return self._lock().locked()
+
     def release(self) -> None:
         made = self._made.get(None)
         if made is not None and made.locked():  # else the process was forked inside the block

@@ -29,8 +29,20 @@ NO_END = b"\0"  # as a range's end: every key from the first on
 
 
 def to_bytes(data: Bytes) -> bytes:
-    """Text as UTF-8, bytes as they are."""
-    return data.encode() if isinstance(data, str) else data
+    """Encode text as UTF-8. Raises TypeError for anything but text and bytes."""
+    return data.encode() if isinstance(data, str) else _binary(data)
+
+
+def _binary(data: Any) -> bytes:
+    if type(data) is bytes:
+        return data
+    try:
+        return memoryview(data).tobytes()  # bytes(5) would be five zeros
+    except TypeError:
+        raise TypeError(
+            f"keys and values must be str or bytes, not {type(data).__name__}: "
+            "convert it first, with str() or json.dumps()"
+        ) from None
 
 
 def prefix_end(prefix: bytes) -> bytes:
@@ -147,7 +159,7 @@ def put_request(
 ) -> rpc.PutRequest:
     return rpc.PutRequest(
         key=to_bytes(key),
-        value=to_bytes(value),
+        value=b"" if value is None else to_bytes(value),  # pyright: ignore[reportUnnecessaryComparison]
         lease=lease,
         prev_kv=prev_kv,
         ignore_value=ignore_value,
@@ -172,8 +184,7 @@ def delete_request(
 
 def one_key_bytes(key: Bytes, revision: int, *, serializable: bool) -> bytes:
     """An encoded RangeRequest for one key."""
-    if isinstance(key, str):
-        key = key.encode()
+    key = key.encode() if isinstance(key, str) else _binary(key)
     data = b"\n" + varint(len(key)) + key
     if revision:
         data += int_field(4, revision)
@@ -190,10 +201,8 @@ def put_bytes(
     ignore_lease: bool = False,
 ) -> bytes:
     """An encoded PutRequest."""
-    if isinstance(key, str):
-        key = key.encode()
-    if isinstance(value, str):
-        value = value.encode()
+    key = key.encode() if isinstance(key, str) else _binary(key)
+    value = value.encode() if isinstance(value, str) else _binary(value)
     data = b"\n" + varint(len(key)) + key + b"\x12" + varint(len(value)) + value
     if lease or prev_kv or ignore_value or ignore_lease:
         data += int_field(3, lease) + int_field(4, prev_kv)

@@ -8,7 +8,7 @@ A refused token is renewed once, and the call sent again: it was refused, so not
 
 from __future__ import annotations
 
-from corum.client.errors import UNAUTHENTICATED, UNAVAILABLE
+from corum.client.errors import UNAVAILABLE, is_unavailable
 
 FAIL = 0  # tell the caller
 ELSEWHERE = 1  # the next endpoint, as long as there is time
@@ -35,14 +35,14 @@ def decide(code: int, text: str, *, repeatable: bool, renewable: bool) -> int:
 
     renewable: the client has a user and has not renewed its token for this call yet.
     """
-    if code == UNAVAILABLE:
+    if is_unavailable(code, text):
         return ELSEWHERE if repeatable or never_sent(code, text) else FAIL
-    if renewable:
-        if code == UNAUTHENTICATED and text == _INVALID_TOKEN:
-            return NEW_TOKEN
-        if text in (_STALE_TOKEN, _NO_USER):
-            return NEW_TOKEN
-    return FAIL
+    return NEW_TOKEN if renewable and is_token_error(text) else FAIL
+
+
+def is_token_error(text: str) -> bool:
+    """Whether the server refused the token itself, as opposed to its user."""
+    return text.endswith((_INVALID_TOKEN, _STALE_TOKEN, _NO_USER))  # watches quote a whole status
 
 
 def may_need_token(text: str) -> bool:
@@ -50,5 +50,4 @@ def may_need_token(text: str) -> bool:
 
     Servers up to 3.5 say "permission denied" also of a token that has expired.
     """
-    reason = text.rpartition(" desc = ")[2]  # Go's servers quote the whole status
-    return reason in (_INVALID_TOKEN, _STALE_TOKEN, _NO_USER, _DENIED)
+    return is_token_error(text) or text.endswith(_DENIED)

@@ -39,13 +39,24 @@ class Response(NamedTuple):
 class WatchState:
     """One watch, from its first request over any number of streams to its end."""
 
-    __slots__ = ("_first", "_next", "_pieces", "created")
+    __slots__ = ("_first", "_next", "_pieces", "created", "seen_revision")
 
     def __init__(self, request: rpc.WatchCreateRequest) -> None:
         self._first = request
         self._next = request.start_revision
         self._pieces: list[RawEvent] = []
         self.created = False
+        self.seen_revision = 0
+        """The highest revision that the cluster is known to have reached."""
+
+    @property
+    def key(self) -> bytes:
+        return self._first.key
+
+    @property
+    def base_revision(self) -> int:
+        """The revision that a cluster must have to continue this watch without a gap."""
+        return min(self.seen_revision, self._next - 1)
 
     @property
     def next_revision(self) -> int:
@@ -68,6 +79,7 @@ class WatchState:
         """
         if head.canceled:
             raise _ended(head)
+        self.seen_revision = max(self.seen_revision, head.header.revision)
         if head.created:
             self.created = True
             if self._next == 0:

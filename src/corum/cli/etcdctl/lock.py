@@ -19,7 +19,7 @@ from corum.cli.etcdctl.lease import renewals
 from corum.cli.etcdctl.streams import responses
 from corum.client import methods
 from corum.client._sync.watching import Watching
-from corum.client.errors import ClientError
+from corum.client.errors import ClientError, Compacted
 from corum.client.watch_state import WatchState
 from corum.pb import rpc
 
@@ -84,6 +84,8 @@ class Ownership:
                 self.header_revision = response.header.revision
                 return
             self._wait_deleted(response.kvs[0].key, response.header.revision)
+            if not self.held().kvs:
+                raise ExitError(EXIT_ERROR, "session expired")
 
     def held(self) -> rpc.RangeResponse:
         return self._context.call(methods.RANGE, rpc.RangeRequest(key=self.key))
@@ -112,6 +114,8 @@ class Ownership:
                 for response in responses(self._context, watching):
                     if response.events:
                         return
+        except Compacted:
+            return  # the caller reads again
         except ClientError as error:
             raise self._context.failure(error) from None
 
@@ -216,6 +220,8 @@ def _observe(context: Context, prefix: bytes) -> None:
         try:
             with Watching(context.session, state) as watching:
                 next(r for r in responses(context, watching) if r.events)
+        except Compacted:
+            continue
         except ClientError as error:
             raise context.failure(error) from None
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Literal, Unpack
 
 from corum.client import methods, requests, results
 from corum.client._async.leases import AsyncLease
-from corum.client._async.runtime import RpcError
+from corum.client._async.runtime import RpcError, enterable
 from corum.client._async.session import Session
 from corum.client._async.users import AsyncUsers
 from corum.client._async.watch import AsyncWatch
@@ -278,6 +278,7 @@ class AsyncClient:
 
     # Leases ----------------------------------------------------------------------------------
 
+    @enterable
     async def lease(
         self, ttl_s: int, *, lease_id: int = 0, timeout_s: float | None = DEFAULT
     ) -> AsyncLease:
@@ -291,6 +292,7 @@ class AsyncClient:
         NotFound if the lease is gone."""
         return await AsyncLease(self.session, lease_id, 0).renew(timeout_s)
 
+    @enterable
     async def keep_alive(self, lease_id: int, *, timeout_s: float | None = DEFAULT) -> AsyncLease:
         """Take over a lease that was granted elsewhere: renew it in the background from now on.
 
@@ -428,6 +430,8 @@ class AsyncClient:
 
         The last 32 bytes are its SHA-256. timeout_s: the longest wait for the next piece.
         """
+        if self._options.user is not None:
+            await self.session.renew()  # the token may have expired, and downloads are not repeated
         stream = await self.session.download(methods.SNAPSHOT, rpc.SnapshotRequest())
         size = 0
         try:

@@ -6,6 +6,7 @@ any; `lease_clock.RenewalPlan` decides when which.
 
 from __future__ import annotations
 
+from functools import partial
 from time import monotonic_ns
 from typing import TYPE_CHECKING
 
@@ -61,8 +62,12 @@ class AsyncLease:
         self.keep_alive()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.revoke()
+    async def __aexit__(self, *error: object) -> None:
+        try:
+            await self.revoke()
+        except ClientError:
+            if not any(error):  # else it would hide a cancellation; the lease expires anyway
+                raise
 
     def keep_alive(self, when_lost: Work | None = None) -> None:
         """Renew the lease in the background until it is revoked or released.
@@ -117,7 +122,6 @@ class LeaseRenewer:
     """The leases of one session that are to be kept, and the background that does it."""
 
     def __init__(self, session: Session) -> None:
-        self._session = session
         self._guard = Guard()  # around the next four
         self._plan = RenewalPlan()
         self._leases: dict[int, AsyncLease] = {}
@@ -132,7 +136,7 @@ class LeaseRenewer:
             self._leases[lease.lease_id] = lease
             self._plan.add(lease.lease_id, lease.clock)
             if self._background is None and not self._closed:
-                self._background = Background(self._run)
+                self._background = Background(partial(self._run, lease._session))
         self._mailbox.put(None)
 
     def release(self, lease: AsyncLease) -> None:
@@ -159,7 +163,7 @@ class LeaseRenewer:
 
     # The background --------------------------------------------------------------------------
 
-    async def _run(self) -> None:
+    async def _run(self, session: Session) -> None:
         while True:
             with self._guard:
                 if self._closed or not self._leases:
@@ -167,24 +171,24 @@ class LeaseRenewer:
                     return
                 self._plan.new_stream()
             try:
-                stream = await self._session.stream(methods.LEASE_KEEP_ALIVE, self)
+                stream = await session.stream(methods.LEASE_KEEP_ALIVE, self)
             except ClientError:  # no token to be had now
                 self._due()
                 await sleep(RETRY_S)
                 continue
             try:
-                await self._serve(stream)
+                await self._serve(session, stream)
             finally:
                 stream.cancel()
 
-    async def _serve(self, stream: Stream) -> None:
+    async def _serve(self, session: Session, stream: Stream) -> None:
         """Renew over one stream until it breaks or nothing is left to do."""
         while self._leases and not self._closed:
             renew, overdue = self._due()
             for lease_id in renew:
                 stream.post(rpc.LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
             if overdue:
-                self._session.stream_ended(stream, RpcError(UNAVAILABLE, OVERDUE))
+                session.stream_ended(stream, RpcError(UNAVAILABLE, OVERDUE))
                 return
             wait_ns = self._plan.wait_ns(monotonic_ns())
             try:
@@ -194,10 +198,11 @@ class LeaseRenewer:
             if item is None or item[0] is not stream:
                 continue
             if isinstance(item[1], RpcError):
-                if self._session.stream_ended(stream, item[1]) is not None:
-                    await self._refused()
+                if session.stream_ended(stream, item[1]) is not None:
+                    session.expire(stream.token)
+                    await sleep(RETRY_S)
                 return
-            self._session.works(stream.index)
+            session.works(stream.index)
             self._renewed(item[1])
 
     def _due(self) -> tuple[list[int], bool]:
@@ -215,11 +220,3 @@ class LeaseRenewer:
             lease = None if kept else self._leases.pop(response.ID, None)
         if lease is not None:
             lease.mark_lost()
-
-    async def _refused(self) -> None:
-        """The server wants no such stream: perhaps the token's fault, or not for long."""
-        try:
-            await self._session.renew()
-        except ClientError:
-            pass
-        await sleep(RETRY_S)

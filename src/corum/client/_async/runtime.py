@@ -24,6 +24,7 @@ from corum._transport import (
     Transport,
     TransportError,
 )
+from corum.client.enterable import enterable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -41,6 +42,7 @@ __all__ = [
     "Sink",
     "Stream",
     "Work",
+    "enterable",
     "sleep",
 ]  # Guard: what few steps without an await need in the other colour, nothing here
 
@@ -73,7 +75,7 @@ class Network:
         self._closed = False
 
     def channel(self, address: str) -> Channel:
-        """The way to one endpoint, as `options.target` writes it; it connects at first use.
+        """The channel to one endpoint, as `options.target` writes it; it connects at first use.
 
         It closes when neither the caller nor a call on it holds it any more.
         """
@@ -143,6 +145,14 @@ class Network:
 
     async def aclose(self) -> None:
         """Break everything off. Idempotent."""
+        self._close()
+
+    def abandon(self) -> None:
+        """Close the connections soon. A finalizer calls this, on any thread."""
+        if self._loop is not None and not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(self._close)
+
+    def _close(self) -> None:
         if self._loop is not None:
             if not self._loop.is_closed():
                 self._pause()
@@ -229,29 +239,61 @@ class Network:
             stream.ended(RpcError(14, TOO_SLOW_TEXT))
 
 
-class Mailbox(Generic[T]):
-    """A queue that one task reads."""
+class Waiters:
+    """Tasks that sleep until they are woken or their time is up.
 
-    __slots__ = ("_items", "_waiter")
+    `asyncio.wait_for` is avoided: Python 3.11 drops a cancellation that coincides with the result.
+    """
+
+    __slots__ = ("_futures",)
+
+    def __init__(self) -> None:
+        self._futures: dict[asyncio.Future[None], None] = {}
+
+    def wake(self) -> None:
+        for future in self._futures:
+            _resolve(future)
+
+    async def wait_until(self, is_ready: Callable[[], object], timeout_s: float | None) -> None:
+        """Raises TimeoutError."""
+        loop = asyncio.get_running_loop()
+        end_s = None if timeout_s is None else loop.time() + timeout_s
+        while not is_ready():
+            future: asyncio.Future[None] = loop.create_future()
+            timer = None if end_s is None else loop.call_at(end_s, _resolve, future)
+            self._futures[future] = None
+            try:
+                await future
+            finally:
+                del self._futures[future]
+                if timer is not None:
+                    timer.cancel()
+            if end_s is not None and loop.time() >= end_s and not is_ready():
+                raise TimeoutError
+
+
+def _resolve(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
+
+
+class Mailbox(Generic[T]):
+    """A queue whose readers wait with a timeout."""
+
+    __slots__ = ("_items", "_readers")
 
     def __init__(self) -> None:
         self._items: deque[T] = deque()
-        self._waiter: asyncio.Future[None] | None = None
+        self._readers = Waiters()
 
     def put(self, item: T) -> None:
         self._items.append(item)
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)
+        self._readers.wake()
 
     async def get(self, timeout_s: float | None = None) -> T:
-        """The oldest item. Raises TimeoutError. A task that is cancelled here has consumed
-        nothing."""
-        while not self._items:
-            self._waiter = asyncio.get_running_loop().create_future()
-            if timeout_s is None:
-                await self._waiter
-            else:
-                await asyncio.wait_for(self._waiter, timeout_s)
+        """Take the oldest item. Raises TimeoutError. A cancelled reader has taken nothing."""
+        if not self._items:
+            await self._readers.wait_until(self._items.__len__, timeout_s)
         return self._items.popleft()
 
 
@@ -268,7 +310,7 @@ class Stream:
 
     __slots__ = (
         "_call", "_channel", "_end", "_mailbox", "_network", "_sink", "_transport", "index",
-        "is_over", "pending_bytes",
+        "is_over", "pending_bytes", "token",
     )  # fmt: skip
 
     def __init__(
@@ -288,6 +330,7 @@ class Stream:
         self._end: RpcError | None = None
         self.is_over = False
         self.index = 0
+        self.token: str | None = None
         self.pending_bytes = 0
 
     async def send(self, message: bytes) -> None:

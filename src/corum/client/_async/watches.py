@@ -7,6 +7,7 @@ stream itself, at its first missing revision. Idle watches need no background ta
 
 from __future__ import annotations
 
+from _weakref import ref
 from collections import deque
 from typing import TYPE_CHECKING, Protocol
 
@@ -46,7 +47,7 @@ class Watches:
     """The watches on a stream. Gives each of them its events."""
 
     def __init__(self, session: Session) -> None:
-        self._session = session
+        self._session = ref(session)
         self._opening = Lock()
         self._guard = Guard()  # around what follows
         self._stream: Stream | None = None
@@ -54,15 +55,15 @@ class Watches:
         self._members: dict[int, Watching] = {}  # by the server's number
         self._numbers: dict[Watching, int] = {}
 
-    async def join(self, watching: Watching) -> None:
+    async def join(self, session: Session, watching: Watching) -> str | None:
         """Ask for the watch on the stream, which is opened if there is none.
 
-        Results arrive through `Watching.arrived` and `Watching.parted`.
+        Results arrive through `Watching.arrived` and `Watching.parted`. Returns the token used.
         """
         async with self._opening:
             stream = self._stream
             if stream is None:
-                stream = await self._session.stream(methods.WATCH, self)
+                stream = await session.stream(methods.WATCH, self)
                 with self._guard:
                     self._stream = stream
         request = rpc.WatchRequest(create_request=watching.state.request())
@@ -70,10 +71,20 @@ class Watches:
             if self._stream is stream and not stream.is_over:
                 self._asked.append(watching)
                 stream.post(request.SerializeToString())  # in the order of `_asked`
-                return
-            if self._stream is stream:  # it ended before it was ours
-                self._stream = None
+                return stream.token
+        self.ended(stream, stream._end)  # in case it ended before it was registered
         watching.parted(None)
+        return stream.token
+
+    def abandon(self, watching: Watching) -> None:
+        """Like `leave`, but without the guard, which a finalizer must not take.
+
+        The watch is removed here when the server confirms.
+        """
+        stream = self._stream
+        number = self._numbers.get(watching)
+        if stream is not None and number is not None and stream is self._stream:
+            stream.post(_cancel_request(number))
 
     def leave(self, watching: Watching) -> None:
         """End a watch on the server; one that is not created yet ends when it is."""
@@ -89,9 +100,11 @@ class Watches:
             if self._stream is not None:
                 self._stream.post(request.SerializeToString())
 
-    def restart(self) -> None:
-        """Give the stream up, so that the next one is opened with the session's newest token."""
+    def restart(self, token: str | None) -> None:
+        """Close the stream if it was opened with `token`, which the server has refused."""
         with self._guard:
+            if self._stream is not None and self._stream.token != token:
+                return
             stream, everybody = self._taken()
         if stream is not None:
             stream.cancel()
@@ -134,7 +147,8 @@ class Watches:
             if stream is not self._stream:
                 return
             _, everybody = self._taken()
-        failure = self._session.stream_ended(stream, error)
+        session = self._session()
+        failure = session.stream_ended(stream, error) if session else None
         for watching in everybody:
             watching.parted(failure)
 
@@ -144,7 +158,8 @@ class Watches:
         if not self._asked:
             return  # not ours: the server has invented it
         watching = self._asked.popleft()
-        self._session.works(stream.index)
+        if session := self._session():
+            session.works(stream.index)
         if response.canceled:
             watching.arrived(response, [], size)
         elif watching.closed:
@@ -157,8 +172,7 @@ class Watches:
     def _cancel(self, stream: Stream, watching: Watching, number: int) -> None:
         self._members.pop(number, None)
         self._numbers.pop(watching, None)
-        request = rpc.WatchRequest(cancel_request=rpc.WatchCancelRequest(watch_id=number))
-        stream.post(request.SerializeToString())
+        stream.post(_cancel_request(number))
 
     def _taken(self) -> tuple[Stream | None, list[Watching]]:
         """The stream and its watches, which are removed from it."""
@@ -168,3 +182,8 @@ class Watches:
         self._numbers.clear()
         self._asked.clear()
         return stream, everybody
+
+
+def _cancel_request(number: int) -> bytes:
+    cancel = rpc.WatchCancelRequest(watch_id=number)
+    return rpc.WatchRequest(cancel_request=cancel).SerializeToString()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Literal, Unpack
 
 from corum.client import methods, requests, results
 from corum.client._sync.leases import Lease
-from corum.client._sync.runtime import RpcError
+from corum.client._sync.runtime import RpcError, enterable
 from corum.client._sync.session import Session
 from corum.client._sync.users import Users
 from corum.client._sync.watch import Watch
@@ -279,6 +279,7 @@ class Client:
 
     # Leases ----------------------------------------------------------------------------------
 
+    @enterable
     def lease(self, ttl_s: int, *, lease_id: int = 0, timeout_s: float | None = DEFAULT) -> Lease:
         """Grant a lease. Used as a context manager, it is kept alive inside."""
         request = rpc.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
@@ -290,6 +291,7 @@ class Client:
         NotFound if the lease is gone."""
         return Lease(self.session, lease_id, 0).renew(timeout_s)
 
+    @enterable
     def keep_alive(self, lease_id: int, *, timeout_s: float | None = DEFAULT) -> Lease:
         """Take over a lease that was granted elsewhere: renew it in the background from now on.
 
@@ -427,6 +429,8 @@ class Client:
 
         The last 32 bytes are its SHA-256. timeout_s: the longest wait for the next piece.
         """
+        if self._options.user is not None:
+            self.session.renew()  # the token may have expired, and downloads are not repeated
         stream = self.session.download(methods.SNAPSHOT, rpc.SnapshotRequest())
         size = 0
         try:

@@ -7,6 +7,7 @@ any; `lease_clock.RenewalPlan` decides when which.
 
 from __future__ import annotations
 
+from functools import partial
 from time import monotonic_ns
 from typing import TYPE_CHECKING
 
@@ -62,8 +63,12 @@ class Lease:
         self.keep_alive()
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.revoke()
+    def __exit__(self, *error: object) -> None:
+        try:
+            self.revoke()
+        except ClientError:
+            if not any(error):  # else it would hide a cancellation; the lease expires anyway
+                raise
 
     def keep_alive(self, when_lost: Work | None = None) -> None:
         """Renew the lease in the background until it is revoked or released.
@@ -118,7 +123,6 @@ class LeaseRenewer:
     """The leases of one session that are to be kept, and the background that does it."""
 
     def __init__(self, session: Session) -> None:
-        self._session = session
         self._guard = Guard()  # around the next four
         self._plan = RenewalPlan()
         self._leases: dict[int, Lease] = {}
@@ -133,7 +137,7 @@ class LeaseRenewer:
             self._leases[lease.lease_id] = lease
             self._plan.add(lease.lease_id, lease.clock)
             if self._background is None and not self._closed:
-                self._background = Background(self._run)
+                self._background = Background(partial(self._run, lease._session))
         self._mailbox.put(None)
 
     def release(self, lease: Lease) -> None:
@@ -160,7 +164,7 @@ class LeaseRenewer:
 
     # The background --------------------------------------------------------------------------
 
-    def _run(self) -> None:
+    def _run(self, session: Session) -> None:
         while True:
             with self._guard:
                 if self._closed or not self._leases:
@@ -168,24 +172,24 @@ class LeaseRenewer:
                     return
                 self._plan.new_stream()
             try:
-                stream = self._session.stream(methods.LEASE_KEEP_ALIVE, self)
+                stream = session.stream(methods.LEASE_KEEP_ALIVE, self)
             except ClientError:  # no token to be had now
                 self._due()
                 sleep(RETRY_S)
                 continue
             try:
-                self._serve(stream)
+                self._serve(session, stream)
             finally:
                 stream.cancel()
 
-    def _serve(self, stream: Stream) -> None:
+    def _serve(self, session: Session, stream: Stream) -> None:
         """Renew over one stream until it breaks or nothing is left to do."""
         while self._leases and not self._closed:
             renew, overdue = self._due()
             for lease_id in renew:
                 stream.post(rpc.LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
             if overdue:
-                self._session.stream_ended(stream, RpcError(UNAVAILABLE, OVERDUE))
+                session.stream_ended(stream, RpcError(UNAVAILABLE, OVERDUE))
                 return
             wait_ns = self._plan.wait_ns(monotonic_ns())
             try:
@@ -195,10 +199,11 @@ class LeaseRenewer:
             if item is None or item[0] is not stream:
                 continue
             if isinstance(item[1], RpcError):
-                if self._session.stream_ended(stream, item[1]) is not None:
-                    self._refused()
+                if session.stream_ended(stream, item[1]) is not None:
+                    session.expire(stream.token)
+                    sleep(RETRY_S)
                 return
-            self._session.works(stream.index)
+            session.works(stream.index)
             self._renewed(item[1])
 
     def _due(self) -> tuple[list[int], bool]:
@@ -216,11 +221,3 @@ class LeaseRenewer:
             lease = None if kept else self._leases.pop(response.ID, None)
         if lease is not None:
             lease.mark_lost()
-
-    def _refused(self) -> None:
-        """The server wants no such stream: perhaps the token's fault, or not for long."""
-        try:
-            self._session.renew()
-        except ClientError:
-            pass
-        sleep(RETRY_S)

@@ -46,6 +46,7 @@ __all__ = [
     "Sink",
     "Stream",
     "Work",
+    "enterable",
     "sleep",
 ]
 
@@ -67,6 +68,11 @@ TOO_SLOW_TEXT = "connection error: the stream was not read and has been broken o
 
 def sleep(seconds: float) -> None:
     time.sleep(seconds)  # gevent's, where that has replaced it
+
+
+def enterable(method: T) -> T:
+    """Return `method`: its result works in a `with` statement as it is."""
+    return method
 
 
 def are_greenlets() -> bool:
@@ -92,7 +98,7 @@ class Network:
         self._is_green = False
 
     def channel(self, address: str) -> Channel:
-        """The way to one endpoint, as `options.target` writes it; it connects at first use.
+        """The channel to one endpoint, as `options.target` writes it; it connects at first use.
 
         It closes when neither the caller nor a call on it holds it any more.
         """
@@ -187,6 +193,12 @@ class Network:
         for stream in list(self._streams.values()):
             stream.ended(RpcError(1, "the client was closed"))
 
+    def abandon(self) -> None:
+        """End the pump and the connections without taking a lock, as a finalizer must."""
+        if self._pump is not None and self._transport is not None:
+            self._closed = True
+            self._transport.close()
+
     def forget(self, call: int) -> None:
         with self._lock:
             self._streams.pop(call, None)
@@ -238,7 +250,7 @@ class Network:
 
 
 class Mailbox(Generic[T]):
-    """A queue that one thread reads."""
+    """A queue whose readers wait with a timeout."""
 
     __slots__ = ("_queue", "put")
 
@@ -267,7 +279,7 @@ class Stream:
 
     __slots__ = (
         "_call", "_channel", "_end", "_mailbox", "_network", "_sink", "_transport", "index",
-        "is_over", "pending_bytes",
+        "is_over", "pending_bytes", "token",
     )  # fmt: skip
 
     def __init__(
@@ -287,6 +299,7 @@ class Stream:
         self._end: RpcError | None = None
         self.is_over = False
         self.index = 0
+        self.token: str | None = None
         self.pending_bytes = 0
 
     def send(self, message: bytes) -> None:

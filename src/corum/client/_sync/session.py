@@ -7,6 +7,7 @@ on it. Decisions are made by the pure modules `balancer` and `retry`; this one w
 
 from __future__ import annotations
 
+import sys
 from time import monotonic_ns
 from typing import TYPE_CHECKING, TypeVar, cast
 
@@ -59,6 +60,10 @@ class Session:
         self.life = 0  # how often this process has come out of a fork since
         self._begin()
         forks.register(self)
+
+    def __del__(self) -> None:
+        if not sys.is_finalizing():
+            self._network.abandon()
 
     def forked(self) -> None:
         self.life += 1
@@ -131,8 +136,7 @@ class Session:
         failed: tuple[int, Metadata, RpcError] | None = None,
     ) -> bytes:
         """Try until there is an answer or none can be had; `failed` is a first try's failure."""
-        if self._needs_token:
-            self._new_token(self._token, end_ns)
+        self._login(end_ns)
         renewable = self.options.user is not None
         causes = Causes()
         while True:
@@ -145,7 +149,8 @@ class Session:
                     self._failed(index, error, causes)
                 elif decision == retry.NEW_TOKEN:
                     renewable = False
-                    self._new_token(used[0][1] if used else None, end_ns)
+                    self.expire(used[0][1] if used else None)
+                    self._login(end_ns)
                 else:
                     raise self._failure(index, error, causes) from None
             index = self._endpoint(end_ns, causes)
@@ -166,10 +171,11 @@ class Session:
         self, method: Method[T], request: Message, timeout_s: float | None = DEFAULT
     ) -> T:
         """The first answer of a stream to one request; it ends then. Raises ClientError."""
-        self.login(timeout_s)
         end_ns = _end_ns(self._or_default(timeout_s))
+        renewable = self.options.user is not None
         causes = Causes()
         while True:
+            self._login(end_ns)
             index = self._endpoint(end_ns, causes)
             stream = self._stream(index, method)
             try:
@@ -187,14 +193,21 @@ class Session:
             finally:
                 stream.cancel()
             decision = retry.decide(
-                error.code, error.text, repeatable=method.repeatable, renewable=False
+                error.code, error.text, repeatable=method.repeatable, renewable=renewable
             )
-            if decision != retry.ELSEWHERE:
+            if decision == retry.ELSEWHERE:
+                self._failed(index, error, causes)
+            elif decision == retry.NEW_TOKEN:
+                renewable = False
+                self.expire(stream.token)
+            else:
                 raise self._failure(index, error, causes) from None
-            self._failed(index, error, causes)
 
     def part(self, kind: Callable[[Session], P]) -> P:
-        """Return this session's one object of a kind, such as the stream of all its watches."""
+        """Return this session's one object of a kind, such as the stream of all its watches.
+
+        The object must refer to the session weakly, or a dropped client keeps its connections.
+        """
         with self._making:
             if kind not in self._parts:
                 self._parts[kind] = kind(self)
@@ -206,18 +219,23 @@ class Session:
 
     def login(self, timeout_s: float | None = DEFAULT) -> None:
         """Fetch a token now rather than with the first call; nothing without credentials."""
-        if self._needs_token:
-            self._new_token(self._token, _end_ns(self._or_default(timeout_s)))
+        self._login(_end_ns(self._or_default(timeout_s)))
 
     def renew(self) -> bool:
         """Fetch a new token in place of the present one; False without credentials."""
-        if self.options.user is None:
+        self.expire(self._token)
+        self.login()
+        return self.options.user is not None
+
+    def expire(self, token: str | None) -> bool:
+        """Have a refused token replaced before the next attempt. False if that is done already."""
+        if self.options.user is None or token != self._token:
             return False
-        self._new_token(self._token, _end_ns(self.options.timeout_s))
+        self._needs_token = True
         return True
 
     def learn(self, endpoints: Iterable[str]) -> None:
-        """These are the ways to the cluster, besides those that the session was given.
+        """Use these endpoints besides those that the session was given.
 
         Endpoints that were learnt earlier and are not among them are dropped.
         """
@@ -318,15 +336,19 @@ class Session:
         return self._stream(index, method, sink)
 
     def _stream(self, index: int, method: Method[T], sink: Sink | None = None) -> Stream:
-        metadata = (*self._metadata, HAS_LEADER)
+        token = self._token
+        metadata = (*_metadata(token), HAS_LEADER)
         stream = self._network.stream(self._channel(index), method.path, metadata, sink)
-        stream.index = index
+        stream.index, stream.token = index, token
         return stream
 
     def stream_ended(self, stream: Stream, error: RpcError) -> ClientError | None:
         """Handle the end of a stream. Returns the error for its user, or None to retry."""
-        decision = retry.decide(error.code, error.text, repeatable=True, renewable=False)
-        if decision != retry.ELSEWHERE:
+        renewable = self.options.user is not None
+        decision = retry.decide(error.code, error.text, repeatable=True, renewable=renewable)
+        if decision == retry.NEW_TOKEN:
+            self.expire(stream.token)
+        elif decision == retry.FAIL:
             return from_status(error.code, error.text)
         try:
             self._failed(stream.index, error, self.trouble)
@@ -407,23 +429,24 @@ class Session:
             sleep(wait_ns / NS_PER_S)
         return index
 
-    def _new_token(self, refused: str | None, end_ns: int) -> None:
-        """Authenticate, unless another caller has replaced the refused token meanwhile."""
+    def _login(self, end_ns: int) -> None:
+        """Authenticate if a token is needed, once for all callers.
+
+        Other calls keep the old token meanwhile: without one they would act as the user of the
+        client certificate.
+        """
+        if not self._needs_token:
+            return
         with self._token_lock:
-            if self._token != refused:
+            if not self._needs_token:
                 return
-            self._needs_token = False
-            self._token, self._metadata = None, ()
             try:
-                self._token = self._authenticate(end_ns)
-                self._metadata = _metadata(self._token)
+                token = self._authenticate(end_ns)
             except FailedPrecondition as error:
                 if error.text != AUTH_DISABLED_TEXT:
-                    self._needs_token = True
                     raise
-            except ClientError:
-                self._needs_token = True
-                raise
+                token = None
+            self._token, self._metadata, self._needs_token = token, _metadata(token), False
 
     def _authenticate(self, end_ns: int) -> str:
         from corum.pb import rpc

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import sys
+from collections import deque
 from time import monotonic_ns
 from typing import TYPE_CHECKING
 
@@ -11,8 +13,7 @@ from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, ClientError, f
 from corum.client.lease_clock import NS_PER_S
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
+    from corum.client._sync.runtime import Work
     from corum.client._sync.session import Session
     from corum.client.results import Event
     from corum.client.watch_state import WatchState
@@ -31,7 +32,21 @@ class Watch:
         self._state = state
         self._session = session
         self._watching = Watching(session, state)
-        self._events: Iterator[Event] = iter(())
+        self._events: deque[Event] = deque()
+
+    def __del__(self) -> None:
+        if not sys.is_finalizing():
+            self._watching.abandon()
+
+    def follows_read(self, on_resume: Work | None = None) -> Watch:
+        """Declare that the caller has read the revision before this watch's first one.
+
+        A cluster without that revision then counts as restored. `on_resume` runs after each
+        interruption, before further events, so that a cache can check itself.
+        """
+        self._state.seen_revision = self._state.next_revision - 1
+        self._watching.on_resume = on_resume
+        return self
 
     @property
     def next_revision(self) -> int:
@@ -57,14 +72,16 @@ class Watch:
 
     def __next__(self) -> Event:
         while True:
-            for event in self._events:
-                return event
+            try:
+                return self._events.popleft()
+            except IndexError:
+                pass
             if not self._session.was_reached:
                 self._open(self._session.options.timeout_s)
             response = self._watching.receive()
             if response is None:
                 raise StopIteration
-            self._events = iter(response.events)
+            self._events.extend(tuple(response.events))
 
     def receive(self, timeout_s: float | None = None) -> tuple[Event, ...]:
         """Return the next events; all events of a revision come together.
@@ -75,7 +92,9 @@ class Watch:
         end_ns = None if timeout_s is None else monotonic_ns() + int(timeout_s * NS_PER_S)
         if timeout_s is None and not self._session.was_reached:
             self._open(self._session.options.timeout_s)
-        while not (events := tuple(self._events)):
+        rest, self._events = self._events, deque()
+        events = tuple(rest)
+        while not events:
             left_s = None if end_ns is None else max(end_ns - monotonic_ns(), 0) / NS_PER_S
             try:
                 response = self._watching.receive(left_s)
@@ -85,7 +104,7 @@ class Watch:
                 raise TimeoutError(self._nothing(timeout_s)) from None
             if response is None:
                 return ()
-            self._events = iter(response.events)
+            events = tuple(response.events)
         return events
 
     def _open(self, timeout_s: float | None) -> None:
@@ -97,7 +116,7 @@ class Watch:
             raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=why) from None
 
     def _nothing(self, timeout_s: float | None) -> str:
-        key = self._state.request().key.decode(errors="backslashreplace")
+        key = self._state.key.decode(errors="backslashreplace")
         trouble = str(self._session.trouble)
         message = f"waited {timeout_s:g} s for a change of {key}"
         return f"{message} ({trouble})" if trouble else message

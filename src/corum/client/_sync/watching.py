@@ -11,23 +11,37 @@ from __future__ import annotations
 from time import monotonic_ns
 from typing import TYPE_CHECKING
 
-from corum.client import retry
-from corum.client._sync.runtime import Mailbox
+from corum.client import methods, retry
+from corum.client._sync.runtime import Mailbox, sleep
 from corum.client._sync.watches import Watches
-from corum.client.errors import INTERNAL, ClientError, WatchCanceled, from_status
+from corum.client.errors import (
+    INTERNAL,
+    ClientError,
+    Compacted,
+    DeadlineExceeded,
+    Unavailable,
+    WatchCanceled,
+    compacted,
+    from_status,
+)
 from corum.client.lease_clock import NS_PER_S
+from corum.errors import FUTURE_REV
+from corum.pb import rpc
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from corum.client._sync.runtime import Work
     from corum.client._sync.session import Session
     from corum.client.results import RawEvent
     from corum.client.watch_state import Response, WatchState
-    from corum.pb import rpc
 
     Arrival = tuple[rpc.WatchResponse, Sequence[RawEvent], int]  # events apart, and bytes
 
 KEPT_BYTES_MAX = 64 * 1024 * 1024  # not read yet, of one watch
+LOGINS_MAX = 5  # in a row, while the server refuses each new token
+RETRY_S = 0.1
+RESTORED = "the cluster was restored to an earlier revision: read the keys again"
 
 
 class Watching:
@@ -41,7 +55,12 @@ class Watching:
         self.state = state
         self.closed = False
         self._session = session
-        self._renewed = False
+        self.on_resume: Work | None = None
+        """Runs after each interruption, before further events. Its ClientError ends the watch."""
+        self._logins = 0
+        self._token: str | None = None
+        self._was_interrupted = False
+        self._unverified: int | None = None  # revision of the member that has created the watch
         self._failure: ClientError | None = None
         self._first: Response | None = None
         self._begin()
@@ -50,9 +69,9 @@ class Watching:
         """On no stream yet; in a forked child again, which has a session of its own."""
         self._life = self._session.life
         self._watches = self._session.part(Watches)
-        self._mailbox: Mailbox[
-            tuple[rpc.WatchResponse, Sequence[RawEvent], int] | ClientError | None
-        ] = Mailbox()
+        self._mailbox: Mailbox[Arrival | ClientError | None] = Mailbox()
+        self._turn: Mailbox[None] = Mailbox()  # a lock with a timeout: one reader at a time
+        self._turn.put(None)
         self._kept_bytes = 0
         self._joined = False
 
@@ -68,6 +87,12 @@ class Watching:
             return  # the parent's
         self._watches.leave(self)
         self._mailbox.put(None)
+
+    def abandon(self) -> None:
+        """End a watch that has no reader left. Safe in a finalizer."""
+        if not self.closed and self._life == self._session.life:
+            self.closed = True
+            self._watches.abandon(self)
 
     def __iter__(self) -> Watching:
         return self
@@ -113,7 +138,7 @@ class Watching:
     def arrived(self, head: rpc.WatchResponse, events: Sequence[RawEvent], size_bytes: int) -> bool:
         """Keep a response until it is read. Returns False if it does not fit, and must come
         again."""
-        if self._kept_bytes > KEPT_BYTES_MAX:
+        if self.closed or self._kept_bytes > KEPT_BYTES_MAX:
             return False
         self._kept_bytes += size_bytes
         self._mailbox.put((head, events, size_bytes))
@@ -126,42 +151,88 @@ class Watching:
     # Inside ----------------------------------------------------------------------------------
 
     def _step(self, end_ns: int) -> Response | None:
-        """One thing that happens to the watch, and the response if it is one to hand out."""
-        if self._failure is not None:
-            raise self._failure
+        """Handle one thing that happens to the watch. Returns a response if there is one."""
         if self._life != self._session.life:
             self._begin()
-        if not self._joined:
-            self._watches.join(self)
-            self._joined = True
-        item = self._mailbox.get(_left_s(end_ns))
+        turn = self._turn
+        turn.get(_left_s(end_ns))
+        try:
+            if self._failure is not None:
+                raise self._failure
+            if self.closed or not self._resume(end_ns):
+                return None
+            return self._handle(self._mailbox.get(_left_s(end_ns)))
+        except ClientError as failure:
+            if self._joined:  # a failed login may be tried again
+                self._failure = failure
+                self._watches.leave(self)
+            raise
+        finally:
+            turn.put(None)
+
+    def _resume(self, end_ns: int) -> bool:
+        """Get onto a stream, and verify the cluster's history. False if no member answers."""
+        try:
+            if not self._joined:
+                self._token = self._watches.join(self._session, self)
+                self._joined = True
+            if self._unverified is not None:
+                self._verify(self._unverified)
+                self._unverified = None
+        except (Unavailable, DeadlineExceeded):
+            if not self._session.was_reached:
+                raise
+            if monotonic_ns() >= end_ns:
+                raise TimeoutError from None
+            sleep(RETRY_S)
+            return False
+        return True
+
+    def _verify(self, member_revision: int) -> None:
+        """Raise Compacted if the cluster has lost revisions that this watch has passed.
+
+        A member with a lower revision may only be lagging, so a linearizable read decides.
+        """
+        needed = self.state.base_revision
+        if member_revision < needed:
+            probe = rpc.RangeRequest(key=self.state.key or b"\0", revision=needed, count_only=True)
+            try:
+                self._session.call(methods.RANGE, probe)
+            except FUTURE_REV:
+                restored = compacted()
+                restored.detail = RESTORED
+                raise restored from None
+            except Compacted:
+                pass  # the cluster is past that revision
+        if self._was_interrupted and self.on_resume is not None:
+            self.on_resume()
+
+    def _handle(self, item: Arrival | ClientError | None) -> Response | None:
         if item is None:
-            self._joined = False
+            self._joined, self._was_interrupted = False, True
             return None
         if isinstance(item, ClientError):
-            self._failure = item
             raise item
         head, events, size_bytes = item
         self._kept_bytes -= size_bytes
         try:
-            return self.state.received(head, events)
+            response = self.state.received(head, events)
         except WatchCanceled as refusal:
-            if self._renewed or not retry.may_need_token(refusal.text):
-                raise self._failed(refusal) from None
-        except ClientError as failure:
-            raise self._failed(failure) from None
+            if not self._may_log_in_again(refusal.text):
+                raise
+            self._logins += self._session.expire(self._token)
+            self._watches.restart(self._token)
+            return self._handle(None)
         except ValueError as error:
-            raise self._failed(from_status(INTERNAL, f"not a watch response: {error}")) from None
-        self._renewed = True  # once: a second refusal is meant
-        if not self._session.renew():
-            raise self._failed(WatchCanceled(head.cancel_reason))
-        self._watches.restart()
-        self._joined = False
-        return None
+            raise from_status(INTERNAL, f"not a watch response: {error}") from None
+        if head.created:
+            self._logins, self._unverified = 0, head.header.revision
+        return response
 
-    def _failed(self, failure: ClientError) -> ClientError:
-        self._failure = failure
-        return failure
+    def _may_log_in_again(self, reason: str) -> bool:
+        if self._session.options.user is None or not retry.may_need_token(reason):
+            return False
+        return self._logins < (LOGINS_MAX if retry.is_token_error(reason) else 1)
 
 
 def _end_ns(timeout_s: float | None) -> int:

@@ -6,6 +6,7 @@ from contextlib import aclosing
 from time import time_ns
 from typing import TYPE_CHECKING
 
+from corum.client.errors import Compacted
 from corum.client.requests import create_revision, delete, get, put, to_bytes, version
 from corum.client.results import RangeResult
 from corum.errors import LEASE_NOT_FOUND
@@ -80,8 +81,11 @@ class AsyncDoubleBarrier:
         await self.enter()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.leave()
+    async def __aexit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
+        if kind is None or issubclass(kind, Exception):
+            await self.leave()
+        else:  # cancelled or interrupted: do not wait for the others
+            await shielded(self._withdraw)
 
     async def enter(self, timeout_s: float | None = None) -> None:
         """Wait until all are there. Raises TooMany, TimeoutError, SessionExpired."""
@@ -156,10 +160,19 @@ class AsyncDoubleBarrier:
 
     async def _wait(self, key: bytes, after: int, deadline: Deadline, *, puts: bool) -> int:
         """Until `key` is put (or deleted) after a revision; when."""
-        watch = await self.session.watch(key, revision=after + 1, puts=puts, deletes=not puts)
-        async with aclosing(watch):
-            events = await self.session.events_of(watch, deadline)
-        return events[0].kv.mod_revision
+        since = after
+        while True:
+            watch = await self.session.watch(key, revision=since + 1, puts=puts, deletes=not puts)
+            try:
+                async with aclosing(watch):
+                    return (await self.session.events_of(watch, deadline))[0].kv.mod_revision
+            except Compacted:
+                found = await self.session.client.range(key)
+            since = found.header.revision
+            if puts and found.kvs and found.kvs[0].mod_revision > after:
+                return found.kvs[0].mod_revision
+            if not puts and not found.kvs:
+                return since
 
     async def _withdraw(self) -> None:
         key, self._key = self._key, None

@@ -9,6 +9,7 @@ from corum.client.requests import put, to_bytes
 from corum.recipes._async.runtime import Guard
 from corum.recipes._async.session import retrying
 from corum.recipes._async.wait_queue import AsyncWaitQueue
+from corum.recipes._async.waiting import require_real_time
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import NotHeld
 
@@ -69,7 +70,7 @@ class AsyncElection:
     @property
     def is_leader(self) -> bool:
         """Whether this object leads, as far as this process can know."""
-        return self._place is not None and not self.session.lost
+        return (place := self._place) is not None and not place.is_lost
 
     def condition(self) -> Condition:
         """A transaction condition that holds while this candidate leads. Raises NotHeld when never
@@ -122,6 +123,7 @@ class AsyncLeaders:
     """
 
     def __init__(self, client: AsyncClient, prefix: bytes) -> None:
+        require_real_time(client)
         self._client = client
         self._prefix = prefix
         self._guard = Guard()
@@ -191,7 +193,7 @@ class AsyncLeaders:
         key = found.kvs[0].key if found.kvs else self._prefix
         watch = self._client.watch(key, prefix=not found.kvs, revision=found.header.revision + 1)
         with self._guard:
-            self._watch = watch
+            self._watch = watch.follows_read()
             closed = self._closed
         if closed:
             await watch.aclose()

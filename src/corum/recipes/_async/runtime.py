@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from asyncio import sleep
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, ParamSpec, TypeVar
 
-from corum.client._async.runtime import Background
+from corum.client._async.runtime import Background, Waiters
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -33,23 +34,15 @@ class Notifier:
 
     def __init__(self) -> None:
         self.version = 0
-        self._waiters: set[asyncio.Future[None]] = set()
+        self._waiters = Waiters()
 
     def notify(self) -> None:
         self.version += 1
-        for waiter in self._waiters:
-            if not waiter.done():
-                waiter.set_result(None)
+        self._waiters.wake()
 
     async def wait(self, seen: int, timeout_s: float | None = None) -> None:
         """Wait until `version` exceeds `seen`. Raises TimeoutError."""
-        while self.version <= seen:
-            waiter = asyncio.get_running_loop().create_future()
-            self._waiters.add(waiter)
-            try:
-                await asyncio.wait_for(waiter, timeout_s)
-            finally:
-                self._waiters.discard(waiter)
+        await self._waiters.wait_until(lambda: self.version > seen, timeout_s)
 
 
 async def shielded(work: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs) -> T:
@@ -62,8 +55,15 @@ async def shielded(work: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.k
             await asyncio.wait((task,))
         except asyncio.CancelledError as error:
             cancelled = error
+    handled, current = sys.exception(), asyncio.current_task()
+    is_failed = not task.cancelled() and task.exception() is not None
+    if (
+        is_failed
+        and isinstance(handled, asyncio.CancelledError)
+        and current
+        and current.cancelling()
+    ):
+        raise handled  # a clean-up that fails must not replace the cancellation that caused it
     if cancelled is not None:
-        if not task.cancelled():
-            task.exception()  # seen; the cancellation is what is told
         raise cancelled
     return task.result()

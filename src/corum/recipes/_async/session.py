@@ -6,11 +6,13 @@ TTL or is cut off from the cluster, the server deletes the session's keys and ot
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 from weakref import WeakSet
 
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.recipes._async.runtime import Background, Guard, Notifier, shielded, sleep
+from corum.recipes._async.waiting import require_real_time
 from corum.recipes.deadline import Deadline
 from corum.recipes.errors import SessionExpired
 
@@ -42,6 +44,9 @@ class AsyncSession:
     right after looking at `lost`. An action that must not happen twice therefore has to be guarded
     where it happens, by the condition or the fencing token that the recipes give.
 
+    A lost session stays `lost` until it is opened again, so that no holder misses the loss. Locks
+    that are acquired meanwhile use a replacement lease, which ends when this session is closed.
+
     One session may be shared by all threads (tasks) and recipes of a program, not by its forked
     children: there it is `lost`, with all that is held on it, and closing it does nothing. The
     parent goes on holding; a child opens a session of its own.
@@ -49,10 +54,13 @@ class AsyncSession:
 
     def __init__(self, client: AsyncClient, ttl_s: int = TTL_S) -> None:
         """ttl_s: how long others wait when this process dies. The lease is granted by `open`."""
+        require_real_time(client)
         self.client = client
         self._ttl_s = ttl_s
         self._lease: AsyncLease | None = None
         self._ended = False
+        self._closed = False
+        self._replacement: AsyncSession | None = None
         self._end = Notifier()
         self._guard = Guard()
         self._watches: WeakSet[AsyncWatch] = WeakSet()
@@ -61,17 +69,25 @@ class AsyncSession:
         self._sweeper: Background | None = None
 
     async def open(self) -> AsyncSession:
-        """Grant the lease and keep it alive from now on."""
-        assert self._lease is None, "opened twice"
+        """Grant the lease and keep it alive. A lost or closed session gets a new lease."""
+        if self.is_left:
+            self.check()
+        if self._lease is not None and not self.lost:
+            return self
+        previous = self._lease
+        if previous is not None:
+            await self._end_lease(previous)
+            await previous.release()
         try:
-            await shielded(self._grant)
+            await shielded(self._grant, previous)
         except BaseException:
-            await shielded(self.aclose)
+            if previous is None:
+                await shielded(self.aclose)
             raise
         return self
 
     async def __aenter__(self) -> AsyncSession:
-        return await self.open() if self._lease is None else self
+        return self if self.is_left else await self.open()
 
     async def __aexit__(self, *_: object) -> None:
         try:
@@ -100,14 +116,19 @@ class AsyncSession:
 
     async def wait_lost(self, timeout_s: float | None = None) -> None:
         """Return when the session has ended. Raises TimeoutError."""
-        with Deadline(timeout_s, "the end of the session"):
-            while not (self._ended or self.is_left):
-                await self._end.wait(0, timeout_s)
+        seen = self._end.version
+        if not (self._ended or self.is_left):
+            with Deadline(timeout_s, "the end of the session"):
+                await self._end.wait(seen, timeout_s)
 
     async def aclose(self) -> None:
         """Revoke the lease: all keys of the session vanish now. Idempotent."""
         if self._lease is not None and not self.is_left:
-            await self._over()
+            self._closed = True
+            await self._end_lease(self._lease)
+            await self._lease.release()
+            if self._replacement is not None:
+                await self._replacement.aclose()
             await self._lease.revoke()
             await self._stop_sweeping()
 
@@ -115,25 +136,33 @@ class AsyncSession:
         """Stop renewing but leave the lease: its keys stay until the TTL has passed."""
         if self.is_left:
             return
-        await self._over()
+        self._closed = True
+        await self._end_lease(self._granted())
         await self._granted().release()
+        if self._replacement is not None:
+            await self._replacement.orphan()
         await self._stop_sweeping()
 
-    async def _grant(self) -> None:
-        self._lease = await self.client.lease(self._ttl_s)
-        self._lease.keep_alive(self._over)
+    async def _grant(self, previous: AsyncLease | None) -> None:
+        lease = await self.client.lease(self._ttl_s)
+        with self._guard:
+            if self._lease is previous:  # else another caller was faster, and this lease expires
+                self._lease, self._ended, self._closed = lease, False, False
+                lease.keep_alive(partial(self._end_lease, lease))
 
     def _granted(self) -> AsyncLease:
         if self._lease is None:
             raise SessionExpired("the session is not open yet: use `with`, or call open()")
         return self._lease
 
-    async def _over(self) -> None:
-        """Mark the session as ended and wake its waiters."""
+    async def _end_lease(self, lease: AsyncLease) -> None:
+        """Mark the session as ended and wake its waiters, unless it has a newer lease."""
         with self._guard:
+            if lease is not self._lease:
+                return
             self._ended = True
             watches = list(self._watches)
-        self._end.notify()
+            self._end.notify()
         for watch in watches:
             await watch.aclose()
 
@@ -143,6 +172,30 @@ class AsyncSession:
             await sweeper.aclose()
 
     # For recipes -----------------------------------------------------------------------------
+
+    async def _usable(self) -> AsyncSession:
+        """Return this session or, if it has expired, a replacement that is opened as needed."""
+        if not self.lost or self.is_left:
+            return self
+        with self._guard:
+            if self._closed:
+                return self
+            current = self._replacement
+        if current is not None and not current.lost:
+            return current
+        fresh = await AsyncSession(self.client, self._ttl_s).open()
+        with self._guard:
+            if self._replacement is current and not self._closed:
+                self._replacement = fresh
+                return fresh
+        await shielded(fresh.__aexit__)  # another caller was faster
+        return self._replacement or self
+
+    async def _lease_not_found(self, lease_id: int) -> None:
+        """End the session because the server does not know its lease."""
+        lease = self._granted()
+        if lease.lease_id == lease_id:
+            await self._end_lease(lease)
 
     def check(self) -> None:
         """Raises SessionExpired."""
@@ -206,9 +259,10 @@ class AsyncSession:
 
     async def _sweep(self) -> None:
         """Retry deletions that failed earlier."""
-        while not self.lost:
+        while True:
+            seen = self._end.version
             with self._guard:
-                leftover = self._leftovers[-1] if self._leftovers else None
+                leftover = self._leftovers[-1] if self._leftovers and not self.lost else None
                 if leftover is None:
                     self._sweeper = None
                     return
@@ -216,7 +270,7 @@ class AsyncSession:
                 await self.client.delete(leftover[1])
             except ClientError:
                 try:
-                    await self._end.wait(0, SWEEP_WAIT_S)
+                    await self._end.wait(seen, SWEEP_WAIT_S)
                 except TimeoutError:
                     pass
                 continue

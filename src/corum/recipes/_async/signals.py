@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from corum.client.errors import Canceled, Compacted
 from corum.client.requests import to_bytes
+from corum.recipes._async.waiting import require_real_time
 from corum.recipes.deadline import Deadline, shown
 from corum.values import value
 
@@ -47,6 +48,7 @@ class AsyncSignal:
 
     async def wait(self, after: int | None = None, timeout_s: float | None = None) -> Notice:
         """The first notice after a revision; None: from now on. Raises TimeoutError, Compacted."""
+        require_real_time(self.client)
         deadline = Deadline(timeout_s, f"a notice of {shown(self._key)}")
         if after is None:
             after = (await self.client.range(self._key)).header.revision

@@ -57,13 +57,15 @@ class AsyncStanding(Generic[T]):
 
     async def open(self) -> AsyncStanding[T]:
         """Begin. Raises ClientError when the cluster does not let us."""
-        assert self._background is None, "opened twice"
+        if self._background is not None and not self._closed:
+            return self
         self._session = await AsyncSession(self.client, self._ttl_s).open()
+        self._held, self._closed = None, False
         self._background = Background(self._run)
         return self
 
     async def __aenter__(self) -> AsyncStanding[T]:
-        return await self.open() if self._background is None else self
+        return await self.open()
 
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()

@@ -6,6 +6,7 @@ from contextlib import aclosing
 from time import time_ns
 from typing import TYPE_CHECKING
 
+from corum.client.errors import Compacted
 from corum.client.requests import (
     create_revision,
     delete,
@@ -89,11 +90,12 @@ class AsyncTasks:
             if task is not None:
                 return task
             watch = await session.watch(self._all, prefix=True, revision=revision + 1)
-            async with aclosing(watch):
-                while True:
-                    events = await session.events_of(watch, deadline)
-                    if any(self._may_free(event) for event in events):
-                        break
+            async with aclosing(watch.follows_read()):
+                try:
+                    while not any(map(self._may_free, await session.events_of(watch, deadline))):
+                        pass
+                except Compacted:
+                    continue
 
     def _may_free(self, event: Event) -> bool:
         """Whether a task may have become available: it is new, or its claim has ended."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 from contextlib import aclosing
 from typing import TYPE_CHECKING
 
-from corum.client.errors import Compacted
+from corum.client.errors import Compacted, DeadlineExceeded, Unavailable
 from corum.client.requests import create_revision, get, put
 from corum.client.results import RangeResult
 from corum.errors import LEASE_NOT_FOUND
@@ -32,6 +32,13 @@ class Place:
 
     key: bytes
     revision: int
+    session: AsyncSession
+    lease_id: int
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the key's lease has ended, even if its session was opened again since."""
+        return self.session.lost or self.session.lease_id != self.lease_id
 
     def condition(self) -> Condition:
         """A transaction condition that holds while we have this place."""
@@ -83,7 +90,7 @@ class AsyncWaitQueue:
 
     async def leave(self, place: Place) -> None:
         """Give the place up, also when the caller is being cancelled."""
-        await shielded(self._session.withdraw, self._own, place.key)
+        await shielded(place.session.withdraw, self._own, place.key)
 
     async def _put(self, key: bytes, content: bytes) -> tuple[Place, bool]:
         """Make the key; whether it is one's turn already.
@@ -98,12 +105,13 @@ class AsyncWaitQueue:
                 lambda: client.txn([create_revision(key) == 0], [look, make], [get(key)])
             )
         except LEASE_NOT_FOUND:
+            await self._session._lease_not_found(lease)
             raise SessionExpired("the session has ended") from None
         found = done.results[0]
         assert isinstance(found, RangeResult), "a range comes first in both branches"
         if done.succeeded:
-            return Place(key, done.header.revision), found.count < self._limit
-        return Place(key, found.kvs[0].create_revision), False
+            return Place(key, done.header.revision, self._session, lease), found.count < self._limit
+        return Place(key, found.kvs[0].create_revision, self._session, lease), False
 
     async def _look(self, place: Place) -> tuple[tuple[KeyValue, ...], int]:
         """The keys of `ahead` older than ours, newest first, and the revision seen.
@@ -128,7 +136,14 @@ class AsyncWaitQueue:
 
     async def _wait(self, place: Place, deadline: Deadline) -> None:
         while True:
-            older, revision = await self._look(place)
+            if place.is_lost:
+                raise SessionExpired("the session has ended")
+            try:
+                older, revision = await self._look(place)
+            except (Unavailable, DeadlineExceeded):
+                if deadline.left_s() == 0:
+                    raise
+                continue  # a waiter outlasts an outage as long as its session does
             if len(older) < self._limit:
                 return
             try:
@@ -142,7 +157,7 @@ class AsyncWaitQueue:
     async def _wait_deleted(self, key: bytes, revision: int, deadline: Deadline) -> None:
         """Only the next one ahead is watched, so one release wakes one waiter."""
         watch = await self._session.watch(key, revision=revision + 1, puts=False)
-        async with aclosing(watch):
+        async with aclosing(watch.follows_read()):
             await self._session.events_of(watch, deadline)
 
     async def _wait_for_place(self, older: set[bytes], revision: int, deadline: Deadline) -> None:
@@ -150,7 +165,7 @@ class AsyncWaitQueue:
         watch = await self._session.watch(
             self._ahead, prefix=True, revision=revision + 1, puts=False
         )
-        async with aclosing(watch):
+        async with aclosing(watch.follows_read()):
             while len(older) >= self._limit:
                 events = await self._session.events_of(watch, deadline)
                 older.difference_update(event.key for event in events)

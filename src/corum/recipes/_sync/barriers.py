@@ -7,6 +7,7 @@ from contextlib import closing
 from time import time_ns
 from typing import TYPE_CHECKING
 
+from corum.client.errors import Compacted
 from corum.client.requests import create_revision, delete, get, put, to_bytes, version
 from corum.client.results import RangeResult
 from corum.errors import LEASE_NOT_FOUND
@@ -81,8 +82,11 @@ class DoubleBarrier:
         self.enter()
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.leave()
+    def __exit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
+        if kind is None or issubclass(kind, Exception):
+            self.leave()
+        else:  # cancelled or interrupted: do not wait for the others
+            shielded(self._withdraw)
 
     def enter(self, timeout_s: float | None = None) -> None:
         """Wait until all are there. Raises TooMany, TimeoutError, SessionExpired."""
@@ -157,10 +161,19 @@ class DoubleBarrier:
 
     def _wait(self, key: bytes, after: int, deadline: Deadline, *, puts: bool) -> int:
         """Until `key` is put (or deleted) after a revision; when."""
-        watch = self.session.watch(key, revision=after + 1, puts=puts, deletes=not puts)
-        with closing(watch):
-            events = self.session.events_of(watch, deadline)
-        return events[0].kv.mod_revision
+        since = after
+        while True:
+            watch = self.session.watch(key, revision=since + 1, puts=puts, deletes=not puts)
+            try:
+                with closing(watch):
+                    return (self.session.events_of(watch, deadline))[0].kv.mod_revision
+            except Compacted:
+                found = self.session.client.range(key)
+            since = found.header.revision
+            if puts and found.kvs and found.kvs[0].mod_revision > after:
+                return found.kvs[0].mod_revision
+            if not puts and not found.kvs:
+                return since
 
     def _withdraw(self) -> None:
         key, self._key = self._key, None

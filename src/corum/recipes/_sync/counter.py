@@ -3,14 +3,34 @@
 
 from __future__ import annotations
 
+from random import SystemRandom
+from time import monotonic
 from typing import TYPE_CHECKING
+from weakref import WeakValueDictionary
 
+from corum.client._sync.runtime import Lock, sleep
+from corum.client.errors import ClientError, DeadlineExceeded
 from corum.client.requests import get, mod_revision, put, to_bytes
 from corum.client.results import RangeResult
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client
     from corum.client.requests import Bytes
+
+BACKOFF_MAX_S = 1.0
+_rng = SystemRandom()
+
+
+class _Callers:
+    """The concurrent callers of one client and key. They take turns instead of conflicting."""
+
+    def __init__(self, last_seen: tuple[int, int]) -> None:
+        self.lock = Lock()
+        self.last_seen = last_seen
+        self.timeout: ClientError | None = None
+
+
+_callers: WeakValueDictionary[tuple[int, bytes], _Callers] = WeakValueDictionary()
 
 
 class Counter:
@@ -19,7 +39,8 @@ class Counter:
     Guarantees: no addition is lost and none takes place twice; `add` returns what the number was
     right after it, so numbers from `add(1)` are unique and grow: a source of ids. When the answer
     to an `add` is lost (Unavailable, DeadlineExceeded) it may or may not have taken place, and is
-    not repeated. Nothing blocks; under contention each call takes as many tries as others overtake.
+    not repeated. Callers that share a client take turns, so each `add` costs one log entry.
+    Different clients back off after a conflict.
     """
 
     def __init__(self, client: Client, key: Bytes) -> None:
@@ -34,19 +55,38 @@ class Counter:
 
     def add(self, amount: int = 1) -> int:
         """Add `amount`, which may be negative, and return the new value."""
-        value, revision = self._guess
+        callers = _callers.setdefault((id(self.client), self._key), _Callers(self._guess))
+        earlier = callers.timeout
+        with callers.lock:
+            if callers.timeout is not None and callers.timeout is not earlier:
+                # Otherwise the n-th caller of an outage would wait for n timeouts.
+                raise DeadlineExceeded(callers.timeout.text, detail=callers.timeout.detail)
+            try:
+                self._guess = callers.last_seen = self._add(amount, *callers.last_seen)
+            except DeadlineExceeded as error:
+                callers.timeout = error
+                raise
+            return callers.last_seen[0]
+
+    def _add(self, amount: int, value: int, revision: int) -> tuple[int, int]:
+        """Compare and swap until it succeeds. Returns the new value and its revision."""
+        backoff_s = 0.0
         while True:
-            total = value + amount
+            began_s = monotonic()
             done = self.client.txn(
                 [mod_revision(self._key) == revision],
-                [put(self._key, str(total))],
+                [put(self._key, str(value + amount))],
                 [get(self._key)],
             )
             if done.succeeded:
-                self._guess = (total, done.header.revision)
-                return total
+                return value + amount, done.header.revision
+            took_s = monotonic() - began_s
             found = done.results[0]
             assert isinstance(found, RangeResult), "a range answers a range"
+            if backoff_s:  # the first conflict only shows that the guess was old
+                sleep(_rng.uniform(0, backoff_s))
+                found = self.client.range(self._key)
+            backoff_s = min(4 * max(backoff_s, took_s), BACKOFF_MAX_S)
             kv = found.kvs[0] if found.kvs else None
             value, revision = (int(kv.value), kv.mod_revision) if kv else (0, 0)
 

@@ -10,6 +10,7 @@ from corum.client.requests import put, to_bytes
 from corum.recipes._sync.runtime import Guard
 from corum.recipes._sync.session import retrying
 from corum.recipes._sync.wait_queue import WaitQueue
+from corum.recipes._sync.waiting import require_real_time
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import NotHeld
 
@@ -70,7 +71,7 @@ class Election:
     @property
     def is_leader(self) -> bool:
         """Whether this object leads, as far as this process can know."""
-        return self._place is not None and not self.session.lost
+        return (place := self._place) is not None and not place.is_lost
 
     def condition(self) -> Condition:
         """A transaction condition that holds while this candidate leads. Raises NotHeld when never
@@ -123,6 +124,7 @@ class Leaders:
     """
 
     def __init__(self, client: Client, prefix: bytes) -> None:
+        require_real_time(client)
         self._client = client
         self._prefix = prefix
         self._guard = Guard()
@@ -192,7 +194,7 @@ class Leaders:
         key = found.kvs[0].key if found.kvs else self._prefix
         watch = self._client.watch(key, prefix=not found.kvs, revision=found.header.revision + 1)
         with self._guard:
-            self._watch = watch
+            self._watch = watch.follows_read()
             closed = self._closed
         if closed:
             watch.close()

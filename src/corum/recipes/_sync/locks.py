@@ -17,6 +17,7 @@ next one already holds. Therefore:
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from corum.client.requests import to_bytes
@@ -35,15 +36,17 @@ class Lock:
     """The common part of all locks. Create an Mutex, Semaphore or ReadWriteLock.
 
     May be shared by threads (tasks): each `acquire` stands in line for itself, and as with
-    `threading.Lock`, any of them may release. Use it as a context manager.
+    `threading.Lock`, any of them may release. Use it as a context manager. After its session has
+    expired, `acquire` continues on a new lease.
     """
 
     def __init__(self, session: Session, own: bytes, ahead: bytes, limit: int = 1) -> None:
         self.session = session
         self._own = own
-        self._queue = WaitQueue(session, own, ahead, limit)
+        self._queue = partial(WaitQueue, own=own, ahead=ahead, limit=limit)
         self._guard = Guard()
         self._places: dict[int, Place] = {}  # by token, the latest last
+        self._holders: dict[int, int] = {}  # the thread or task that acquired, by token
         self._entered: dict[int, list[int]] = {}  # tokens of `with` blocks, by thread or task
 
     def acquire(self, timeout_s: float | None = None) -> int:
@@ -52,11 +55,12 @@ class Lock:
         Raises TimeoutError after `timeout_s` seconds of waiting, SessionExpired, ClientError.
         """
         deadline = Deadline(timeout_s, f"the lock {shown(self._own)}")
-        return self._hold(self._queue.enter(b"", deadline))
+        queue = self._queue(self.session._usable())
+        return self._hold(queue.enter(b"", deadline))
 
     def try_acquire(self) -> int | None:
         """The fencing token if it can be held at once, else None."""
-        place = self._queue.try_enter(b"")
+        place = self._queue(self.session._usable()).try_enter(b"")
         return None if place is None else self._hold(place)
 
     def release(self, token: int | None = None) -> None:
@@ -66,24 +70,37 @@ class Lock:
         When the cluster does not answer, the session goes on trying in the background.
         """
         with self._guard:
-            place = self._places.pop(self._latest() if token is None else token, None)
+            token = self._default_token() if token is None else token
+            place = self._places.pop(token, None)
+            self._holders.pop(token, None)
         if place is None:
             raise NotHeld("released without being held")
-        self._queue.leave(place)
+        self._queue(place.session).leave(place)
 
     @property
     def held(self) -> bool:
         """Whether this object holds, as far as this process can know."""
-        return bool(self._places) and not self.session.lost
+        with self._guard:
+            place = self._places.get(self._default_token())
+        return place is not None and not place.is_lost
+
+    def wait_lost(self, token: int | None = None, timeout_s: float | None = None) -> None:
+        """Return when the lease behind a hold has ended. Raises NotHeld, TimeoutError."""
+        place = self._place(token)
+        if not place.is_lost:
+            place.session.wait_lost(timeout_s)
 
     def condition(self, token: int | None = None) -> Condition:
         """A transaction condition that holds while the lock is held (see `release` for the token).
         Raises NotHeld."""
+        return self._place(token).condition()
+
+    def _place(self, token: int | None) -> Place:
         with self._guard:
-            place = self._places.get(self._latest() if token is None else token)
+            place = self._places.get(self._default_token() if token is None else token)
         if place is None:
             raise NotHeld("not held")
-        return place.condition()
+        return place
 
     def __enter__(self) -> int:
         token = self.acquire()
@@ -102,10 +119,20 @@ class Lock:
     def _hold(self, place: Place) -> int:
         with self._guard:
             self._places[place.revision] = place
+            self._holders[place.revision] = caller_id()
         return place.revision
 
-    def _latest(self) -> int:
-        return next(reversed(self._places), 0)
+    def _default_token(self) -> int:
+        """Return the token that a caller means by None.
+
+        The holder of a lost lock must never be handed its successor's hold. So while a lost hold
+        is not released, callers get their own hold, or else the lost one.
+        """
+        tokens = [token for token, place in self._places.items() if place.is_lost]
+        if tokens:
+            caller = caller_id()
+            tokens += [token for token, holder in self._holders.items() if holder == caller]
+        return next(reversed(tokens or self._places), 0)
 
 
 class Mutex(Lock):

@@ -7,9 +7,10 @@ from contextlib import closing
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakSet
 
-from corum.client.errors import Compacted, DeadlineExceeded, Unavailable
+from corum.client.errors import DeadlineExceeded, OutOfRange, Unavailable, compacted
 from corum.client.requests import key_range, to_bytes
 from corum.recipes._sync.runtime import Background, Guard, Notifier, sleep
+from corum.recipes._sync.waiting import require_real_time
 from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import RecipeError
 from corum.recipes.range_state import Change, RangeState, Unseen
@@ -31,13 +32,15 @@ class Mirror:
     manager.
 
     Guarantees: the copy is the exact state of the cluster at `revision`. It never shows part of a
-    transaction and never goes back, even after broken connections and compactions. It may be older
+    transaction and never goes back, even after broken connections and compactions. After a
+    restore from a backup it loads the restored state, even at a lower revision. It may be older
     than the cluster's newest state, by one message or for as long as the cluster is unreachable.
     After a write, `wait_revision` waits until the copy contains it. A forked child must open the
     mirror again; until then, reading raises an error.
     """
 
     def __init__(self, client: Client, prefix: Bytes) -> None:
+        require_real_time(client)
         self.client = client
         self.prefix = to_bytes(prefix)
         self._ranges = RangeState()
@@ -52,7 +55,8 @@ class Mirror:
 
     def open(self) -> Mirror:
         """Read the range and follow it from now on."""
-        assert not self.is_open, "opened twice"
+        if self.is_open and not self._closed:
+            return self
         self._watch, self._closed, self._failure = None, False, None
         self._load()
         self._background = Background(self._follow)
@@ -64,7 +68,7 @@ class Mirror:
         return self._background is not None and self._life == self.client.session.life
 
     def __enter__(self) -> Mirror:
-        return self if self.is_open else self.open()
+        return self.open()
 
     def __exit__(self, *_: object) -> None:
         self.close()
@@ -163,7 +167,7 @@ class Mirror:
             while not self._closed:
                 try:
                     self._follow_on()
-                except Compacted:
+                except OutOfRange:  # compacted, or restored to an earlier revision
                     self._reload()
         except Exception as error:  # whatever it is, it is for those who wait
             self._failure = error
@@ -173,7 +177,7 @@ class Mirror:
         """Apply the watch's events until it ends."""
         watch = self.client.watch(self.prefix, prefix=True, revision=self._ranges.revision + 1)
         with self._guard:
-            self._watch = watch
+            self._watch = watch.follows_read(self._verify)
             closed = self._closed
         if closed:
             watch.close()
@@ -182,6 +186,21 @@ class Mirror:
                 with self._guard:
                     self._notify_readers(self._ranges.apply(events))
                 self._changed.notify()
+
+    def _verify(self) -> None:
+        """Raise OutOfRange unless the cluster's history contains the state of this copy.
+
+        A restored cluster may have reached our revision again through other writes. Comparing the
+        number of keys and the newest ones notices that without transferring the range.
+        """
+        kvs = self._ranges.kvs
+        newest = max((kv.mod_revision for kv in kvs.values()), default=0)
+        found = self.client.range(
+            self.prefix, prefix=True, revision=self._ranges.revision, min_mod_revision=newest
+        )
+        expected = {kv for kv in kvs.values() if kv.mod_revision == newest}
+        if found.count != len(kvs) or set(found.kvs) != expected:
+            raise compacted()
 
     def _reload(self) -> None:
         """Until the cluster answers."""
@@ -204,7 +223,7 @@ class Mirror:
                     after = kvs[-1].key + b"\0"
                     page = self.client.range(after, end, limit=PAGE_KEYS, revision=revision)
                     kvs += page.kvs
-            except Compacted:
+            except OutOfRange:
                 continue  # between two pages
             break
         with self._guard:

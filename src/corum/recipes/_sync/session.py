@@ -7,11 +7,13 @@ TTL or is cut off from the cluster, the server deletes the session's keys and ot
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 from weakref import WeakSet
 
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.recipes._sync.runtime import Background, Guard, Notifier, shielded, sleep
+from corum.recipes._sync.waiting import require_real_time
 from corum.recipes.deadline import Deadline
 from corum.recipes.errors import SessionExpired
 
@@ -43,6 +45,9 @@ class Session:
     right after looking at `lost`. An action that must not happen twice therefore has to be guarded
     where it happens, by the condition or the fencing token that the recipes give.
 
+    A lost session stays `lost` until it is opened again, so that no holder misses the loss. Locks
+    that are acquired meanwhile use a replacement lease, which ends when this session is closed.
+
     One session may be shared by all threads (tasks) and recipes of a program, not by its forked
     children: there it is `lost`, with all that is held on it, and closing it does nothing. The
     parent goes on holding; a child opens a session of its own.
@@ -50,10 +55,13 @@ class Session:
 
     def __init__(self, client: Client, ttl_s: int = TTL_S) -> None:
         """ttl_s: how long others wait when this process dies. The lease is granted by `open`."""
+        require_real_time(client)
         self.client = client
         self._ttl_s = ttl_s
         self._lease: Lease | None = None
         self._ended = False
+        self._closed = False
+        self._replacement: Session | None = None
         self._end = Notifier()
         self._guard = Guard()
         self._watches: WeakSet[Watch] = WeakSet()
@@ -62,17 +70,25 @@ class Session:
         self._sweeper: Background | None = None
 
     def open(self) -> Session:
-        """Grant the lease and keep it alive from now on."""
-        assert self._lease is None, "opened twice"
+        """Grant the lease and keep it alive. A lost or closed session gets a new lease."""
+        if self.is_left:
+            self.check()
+        if self._lease is not None and not self.lost:
+            return self
+        previous = self._lease
+        if previous is not None:
+            self._end_lease(previous)
+            previous.release()
         try:
-            shielded(self._grant)
+            shielded(self._grant, previous)
         except BaseException:
-            shielded(self.close)
+            if previous is None:
+                shielded(self.close)
             raise
         return self
 
     def __enter__(self) -> Session:
-        return self.open() if self._lease is None else self
+        return self if self.is_left else self.open()
 
     def __exit__(self, *_: object) -> None:
         try:
@@ -101,14 +117,19 @@ class Session:
 
     def wait_lost(self, timeout_s: float | None = None) -> None:
         """Return when the session has ended. Raises TimeoutError."""
-        with Deadline(timeout_s, "the end of the session"):
-            while not (self._ended or self.is_left):
-                self._end.wait(0, timeout_s)
+        seen = self._end.version
+        if not (self._ended or self.is_left):
+            with Deadline(timeout_s, "the end of the session"):
+                self._end.wait(seen, timeout_s)
 
     def close(self) -> None:
         """Revoke the lease: all keys of the session vanish now. Idempotent."""
         if self._lease is not None and not self.is_left:
-            self._over()
+            self._closed = True
+            self._end_lease(self._lease)
+            self._lease.release()
+            if self._replacement is not None:
+                self._replacement.close()
             self._lease.revoke()
             self._stop_sweeping()
 
@@ -116,25 +137,33 @@ class Session:
         """Stop renewing but leave the lease: its keys stay until the TTL has passed."""
         if self.is_left:
             return
-        self._over()
+        self._closed = True
+        self._end_lease(self._granted())
         self._granted().release()
+        if self._replacement is not None:
+            self._replacement.orphan()
         self._stop_sweeping()
 
-    def _grant(self) -> None:
-        self._lease = self.client.lease(self._ttl_s)
-        self._lease.keep_alive(self._over)
+    def _grant(self, previous: Lease | None) -> None:
+        lease = self.client.lease(self._ttl_s)
+        with self._guard:
+            if self._lease is previous:  # else another caller was faster, and this lease expires
+                self._lease, self._ended, self._closed = lease, False, False
+                lease.keep_alive(partial(self._end_lease, lease))
 
     def _granted(self) -> Lease:
         if self._lease is None:
             raise SessionExpired("the session is not open yet: use `with`, or call open()")
         return self._lease
 
-    def _over(self) -> None:
-        """Mark the session as ended and wake its waiters."""
+    def _end_lease(self, lease: Lease) -> None:
+        """Mark the session as ended and wake its waiters, unless it has a newer lease."""
         with self._guard:
+            if lease is not self._lease:
+                return
             self._ended = True
             watches = list(self._watches)
-        self._end.notify()
+            self._end.notify()
         for watch in watches:
             watch.close()
 
@@ -144,6 +173,30 @@ class Session:
             sweeper.close()
 
     # For recipes -----------------------------------------------------------------------------
+
+    def _usable(self) -> Session:
+        """Return this session or, if it has expired, a replacement that is opened as needed."""
+        if not self.lost or self.is_left:
+            return self
+        with self._guard:
+            if self._closed:
+                return self
+            current = self._replacement
+        if current is not None and not current.lost:
+            return current
+        fresh = Session(self.client, self._ttl_s).open()
+        with self._guard:
+            if self._replacement is current and not self._closed:
+                self._replacement = fresh
+                return fresh
+        shielded(fresh.__exit__)  # another caller was faster
+        return self._replacement or self
+
+    def _lease_not_found(self, lease_id: int) -> None:
+        """End the session because the server does not know its lease."""
+        lease = self._granted()
+        if lease.lease_id == lease_id:
+            self._end_lease(lease)
 
     def check(self) -> None:
         """Raises SessionExpired."""
@@ -207,9 +260,10 @@ class Session:
 
     def _sweep(self) -> None:
         """Retry deletions that failed earlier."""
-        while not self.lost:
+        while True:
+            seen = self._end.version
             with self._guard:
-                leftover = self._leftovers[-1] if self._leftovers else None
+                leftover = self._leftovers[-1] if self._leftovers and not self.lost else None
                 if leftover is None:
                     self._sweeper = None
                     return
@@ -217,7 +271,7 @@ class Session:
                 self.client.delete(leftover[1])
             except ClientError:
                 try:
-                    self._end.wait(0, SWEEP_WAIT_S)
+                    self._end.wait(seen, SWEEP_WAIT_S)
                 except TimeoutError:
                     pass
                 continue

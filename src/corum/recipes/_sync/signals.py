@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from corum.client.errors import Canceled, Compacted
 from corum.client.requests import to_bytes
+from corum.recipes._sync.waiting import require_real_time
 from corum.recipes.deadline import Deadline, shown
 from corum.values import value
 
@@ -48,6 +49,7 @@ class Signal:
 
     def wait(self, after: int | None = None, timeout_s: float | None = None) -> Notice:
         """The first notice after a revision; None: from now on. Raises TimeoutError, Compacted."""
+        require_real_time(self.client)
         deadline = Deadline(timeout_s, f"a notice of {shown(self._key)}")
         if after is None:
             after = (self.client.range(self._key)).header.revision

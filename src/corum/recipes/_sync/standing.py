@@ -58,13 +58,15 @@ class Standing(Generic[T]):
 
     def open(self) -> Standing[T]:
         """Begin. Raises ClientError when the cluster does not let us."""
-        assert self._background is None, "opened twice"
+        if self._background is not None and not self._closed:
+            return self
         self._session = Session(self.client, self._ttl_s).open()
+        self._held, self._closed = None, False
         self._background = Background(self._run)
         return self
 
     def __enter__(self) -> Standing[T]:
-        return self.open() if self._background is None else self
+        return self.open()
 
     def __exit__(self, *_: object) -> None:
         self.close()

@@ -7,6 +7,7 @@ from contextlib import closing
 from time import time_ns
 from typing import TYPE_CHECKING
 
+from corum.client.errors import Compacted
 from corum.client.requests import (
     create_revision,
     delete,
@@ -88,11 +89,12 @@ class Tasks:
             if task is not None:
                 return task
             watch = session.watch(self._all, prefix=True, revision=revision + 1)
-            with closing(watch):
-                while True:
-                    events = session.events_of(watch, deadline)
-                    if any(self._may_free(event) for event in events):
-                        break
+            with closing(watch.follows_read()):
+                try:
+                    while not any(map(self._may_free, session.events_of(watch, deadline))):
+                        pass
+                except Compacted:
+                    continue
 
     def _may_free(self, event: Event) -> bool:
         """Whether a task may have become available: it is new, or its claim has ended."""

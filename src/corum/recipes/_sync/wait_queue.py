@@ -11,7 +11,7 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from corum.client.errors import Compacted
+from corum.client.errors import Compacted, DeadlineExceeded, Unavailable
 from corum.client.requests import create_revision, get, put
 from corum.client.results import RangeResult
 from corum.errors import LEASE_NOT_FOUND
@@ -33,6 +33,13 @@ class Place:
 
     key: bytes
     revision: int
+    session: Session
+    lease_id: int
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the key's lease has ended, even if its session was opened again since."""
+        return self.session.lost or self.session.lease_id != self.lease_id
 
     def condition(self) -> Condition:
         """A transaction condition that holds while we have this place."""
@@ -84,7 +91,7 @@ class WaitQueue:
 
     def leave(self, place: Place) -> None:
         """Give the place up, also when the caller is being cancelled."""
-        shielded(self._session.withdraw, self._own, place.key)
+        shielded(place.session.withdraw, self._own, place.key)
 
     def _put(self, key: bytes, content: bytes) -> tuple[Place, bool]:
         """Make the key; whether it is one's turn already.
@@ -99,12 +106,13 @@ class WaitQueue:
                 lambda: client.txn([create_revision(key) == 0], [look, make], [get(key)])
             )
         except LEASE_NOT_FOUND:
+            self._session._lease_not_found(lease)
             raise SessionExpired("the session has ended") from None
         found = done.results[0]
         assert isinstance(found, RangeResult), "a range comes first in both branches"
         if done.succeeded:
-            return Place(key, done.header.revision), found.count < self._limit
-        return Place(key, found.kvs[0].create_revision), False
+            return Place(key, done.header.revision, self._session, lease), found.count < self._limit
+        return Place(key, found.kvs[0].create_revision, self._session, lease), False
 
     def _look(self, place: Place) -> tuple[tuple[KeyValue, ...], int]:
         """The keys of `ahead` older than ours, newest first, and the revision seen.
@@ -129,7 +137,14 @@ class WaitQueue:
 
     def _wait(self, place: Place, deadline: Deadline) -> None:
         while True:
-            older, revision = self._look(place)
+            if place.is_lost:
+                raise SessionExpired("the session has ended")
+            try:
+                older, revision = self._look(place)
+            except (Unavailable, DeadlineExceeded):
+                if deadline.left_s() == 0:
+                    raise
+                continue  # a waiter outlasts an outage as long as its session does
             if len(older) < self._limit:
                 return
             try:
@@ -143,13 +158,13 @@ class WaitQueue:
     def _wait_deleted(self, key: bytes, revision: int, deadline: Deadline) -> None:
         """Only the next one ahead is watched, so one release wakes one waiter."""
         watch = self._session.watch(key, revision=revision + 1, puts=False)
-        with closing(watch):
+        with closing(watch.follows_read()):
             self._session.events_of(watch, deadline)
 
     def _wait_for_place(self, older: set[bytes], revision: int, deadline: Deadline) -> None:
         """Any of them may go, so all are watched. Events update the count without a new read."""
         watch = self._session.watch(self._ahead, prefix=True, revision=revision + 1, puts=False)
-        with closing(watch):
+        with closing(watch.follows_read()):
             while len(older) >= self._limit:
                 events = self._session.events_of(watch, deadline)
                 older.difference_update(event.key for event in events)

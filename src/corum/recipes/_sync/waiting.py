@@ -7,11 +7,21 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from corum.client.errors import Canceled, Compacted
+from corum.recipes.errors import RecipeError
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client
     from corum.client.results import Event
     from corum.recipes.deadline import Deadline
+
+
+def require_real_time(client: object) -> None:
+    """Raise RecipeError for a SimulatedEtcd, on which nothing can wait or run in the background."""
+    if any(kind.__name__ == "SimulatedEtcd" for kind in type(client).__mro__):
+        raise RecipeError(
+            "this recipe waits or runs in the background, but time in a simulated cluster passes "
+            "only inside its calls: test it with corum.Member or corum.LocalCluster"
+        )
 
 
 def wait_change(
@@ -28,8 +38,9 @@ def wait_change(
 
     Raises TimeoutError.
     """
+    require_real_time(client)
     watch = client.watch(key, prefix=prefix, revision=after + 1, puts=puts, deletes=deletes)
-    with closing(watch):
+    with closing(watch.follows_read()):
         try:
             with deadline:
                 events = watch.receive(deadline.left_s())
