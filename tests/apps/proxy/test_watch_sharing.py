@@ -226,20 +226,11 @@ def test_requests_are_answered_in_their_order(world: World) -> None:
     assert responses == [(-1, True, True), (0, True, False)]
 
 
-def test_a_line_is_asked_for_again_as_somebody_else(world: World) -> None:
-    """Its first watcher's token has expired; the others go on."""
-    world.open(20, "old")
-    world.open(21, "new")
-    world.create(20, b"a")
-    world.create(21, b"a")
-    (broadcast,) = world.broadcasts.values()
-    assert broadcast.token == "old"
-    refusal = rpc.WatchResponse(canceled=True, cancel_reason="etcdserver: invalid auth token")
-    world.sharing.refused(broadcast, refusal, refusal.SerializeToString())
-    world.settle()
-    world.write((b"a", b"1"))
-    assert world.got[20][-1].cancel_reason == "etcdserver: invalid auth token"
-    assert world.events(21) == [(2, b"a")]
+def test_different_callers_never_share_a_watch(world: World) -> None:
+    for call, token in ((20, "one"), (21, "other"), (22, "one"), (23, None)):
+        world.open(call, token)
+        world.create(call, b"a")
+    assert [each.spec.token for each in world.broadcasts.values()] == ["one", "other", None]
 
 
 class Sharers(RuleBasedStateMachine):

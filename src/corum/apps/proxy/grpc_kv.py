@@ -12,7 +12,7 @@ from corum.api.grpc.methods import METHODS
 from corum.apps.proxy.grpc_leasing import LeasingKV
 from corum.apps.proxy.grpc_parts import DEADLINE, Parts, decoded, token_of
 from corum.apps.proxy.leasing import Plan
-from corum.apps.proxy.range_cache import Question, RangeCache, end_of
+from corum.apps.proxy.range_cache import Confirmations, Question, RangeCache, end_of
 from corum.apps.proxy.upstream import UnaryCall
 from corum.pb import rpc
 from corum.server.callers import Meta
@@ -42,6 +42,7 @@ class KeyValues:
         """
         self.leasing = leasing
         self.cache = RangeCache()
+        self.confirmations = Confirmations()
         self.handlers = {
             f"{_KV}Range": self._range,
             f"{_KV}Put": self._write,
@@ -51,7 +52,7 @@ class KeyValues:
         }
         self.parts = parts
         self._ordered = ordered
-        self.newest = 0  # revision of any answer, when `ordered`
+        self.newest = 0  # revision of any answer that was decoded
         self._is_used = False
         self._unnoticed: list[UnaryCall] = []  # of before it was used: writes may be among them
         gauges = parts.metrics.grpc_proxy
@@ -64,17 +65,16 @@ class KeyValues:
         if self.leasing is not None or may_keep:
             request = decoded(rpc.RangeRequest, message)
             question = _question(request, token_of(meta))
+            is_confirmed = self.confirmations.covers(question, self.parts.upstream.now_ns)
             if self.leasing is not None and not request.serializable:
-                answer = self.leasing.known(question)
+                answer = self.leasing.known(question) if is_confirmed else None
                 if answer is not None:
                     self.parts.answer(call, method, answer)
                     return
             elif may_keep and request.serializable:
                 self._use()
-                if self.cache.is_compacted(question):
-                    self._hits.add()
-                    raise errors.COMPACTED()
-                answer = self.cache.get(question)
+                is_usable = is_confirmed and not self.cache.is_compacted(question)
+                answer = self.cache.get(question) if is_usable else None
                 if answer is not None:
                     self._hits.add()
                     self.parts.answer(call, method, answer)
@@ -105,11 +105,16 @@ class KeyValues:
     def answered(self, passing: _Passing, revision: int, answer: bytes) -> None:
         """A member has answered; it may have to be asked again."""
         parts = self.parts
-        if self._ordered:
-            if revision < passing.newest:
+        if revision < min(passing.newest, self.newest):
+            if passing.is_linearizable():  # only a restore from a backup explains that
+                self.cache, self.newest = RangeCache(), revision
+                self.cache.wrote(revision)
+            elif self._ordered:
                 passing.again()
                 return
-            self.newest = max(revision, self.newest)
+        self.newest = max(revision, self.newest)
+        if passing.question is not None:
+            self.confirmations.add(passing.question, passing.began_ns)
         if passing.question is not None and self._is_used and self._notices_all():
             self.cache.add(passing.question, answer, revision)
         parts.answer(passing.call, passing.method, answer)
@@ -156,8 +161,18 @@ class _Passing:
     """A call whose answer is looked at."""
 
     __slots__ = (
-        "_began_ns", "_is_plain", "_kv", "_meta", "_path", "_plan", "_stale", "call", "message",
-        "method", "newest", "question",
+        "_is_plain",
+        "_kv",
+        "_meta",
+        "_path",
+        "_plan",
+        "_stale",
+        "began_ns",
+        "call",
+        "message",
+        "method",
+        "newest",
+        "question",
     )  # fmt: skip
 
     def __init__(
@@ -177,7 +192,7 @@ class _Passing:
         self.question = question
         self.newest = kv.newest
         self._stale = 0
-        self._began_ns = kv.parts.upstream.now_ns
+        self.began_ns = kv.parts.upstream.now_ns
         self._path = METHODS[method][0]  # of what is sent, which `_plan` may have changed
         self._plan: Plan | None = None
         self._is_plain = False  # nothing is to be owned by it
@@ -196,7 +211,7 @@ class _Passing:
     def _try_again(self) -> None:
         """Retry a write that met a key owned by another proxy."""
         now_ns, deadline_ns = self._kv.parts.upstream.now_ns, self._meta[DEADLINE]
-        if now_ns >= (deadline_ns or self._began_ns + GIVE_UP_NS):
+        if now_ns >= (deadline_ns or self.began_ns + GIVE_UP_NS):
             text = "context deadline exceeded"
             self._kv.parts.refuse(self.call, self.method, errors.DEADLINE_EXCEEDED, text)
         else:
@@ -213,9 +228,12 @@ class _Passing:
             plan, self._plan = self._plan, None
             if code:
                 leasing.failed(plan)
-                if plan.kind == "acquire" and code == errors.UNAVAILABLE:
+                if plan.kind == "acquire" and code in (
+                    errors.UNAVAILABLE,
+                    errors.PERMISSION_DENIED,
+                ):
                     self._is_plain = True
-                    self.send()  # as the range it is, which finds another member
+                    self.send()  # a plain range is repeatable and needs no permission to write
                     return
             else:
                 found = leasing.answered(plan, answer, revision, self._try_again)
@@ -228,14 +246,28 @@ class _Passing:
         else:
             self._kv.answered(self, revision, answer)
 
+    def is_linearizable(self) -> bool:
+        """Whether the answer must reflect all writes that ended before the call began."""
+        path = METHODS[self.method][0]
+        if path == f"{_KV}Range":
+            return not rpc.RangeRequest.FromString(self.message).serializable
+        if path == f"{_KV}Txn":
+            txn = rpc.TxnRequest.FromString(self.message)
+            return not all(op.request_range.serializable for op in (*txn.success, *txn.failure))
+        return True
+
     def again(self) -> None:
         """Repeat a read at another member, because this one answered with an older revision."""
         self._stale += 1
         parts = self._kv.parts
         if self._stale > STALE_ROUNDS * len(parts.upstream.endpoints):
-            parts.refuse(self.call, self.method, errors.UNKNOWN, NO_GREATER)
-        else:
-            self.send()
+            if self._path != f"{_KV}Range":
+                parts.refuse(self.call, self.method, errors.UNKNOWN, NO_GREATER)
+                return
+            request = rpc.RangeRequest.FromString(self.message)
+            request.serializable = False  # waits for a lagging member, and reveals a restore
+            self.message = request.SerializeToString()
+        self.send()
 
 
 def _question(request: Any, token: str | None) -> Question:

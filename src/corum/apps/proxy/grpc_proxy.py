@@ -161,6 +161,7 @@ class GrpcProxy:
         """Pass on a call of the Auth service. It can change who may read cached answers, so the
         cache is cleared."""
         self._kv.cache.clear()
+        self._kv.confirmations.clear()
         self._pass(call, method, message, meta)
 
     def _pass_stripped(self, call: int, method: int, message: bytes, meta: Meta) -> None:

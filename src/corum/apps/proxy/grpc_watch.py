@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from corum import errors
 from corum.apps.proxy.grpc_parts import Parts, decoded, needs_leader, token_of
+from corum.apps.proxy.upstream import Ended, Metadata
 from corum.apps.proxy.watch_sharing import QUEUE_MAX, Broadcast, Request, Sharing, parts
 from corum.apps.proxy.watch_sharing import Stream as Client
 from corum.client.retry import may_need_token
@@ -27,10 +28,11 @@ RANGE: Final = "/etcdserverpb.KV/Range"
 CHECK_NS: Final = 10 * NS_PER_S
 REOPEN_NS: Final = 100 * NS_PER_MS
 """Between two attempts to open a feed."""
+RESTORED: Final = "the cluster was restored to an earlier revision; canceling all watchers"
 FeedKey = tuple[str | None, bool]
 
 
-class UpstreamStream:
+class Feed:
     """One Watch call to a member. `asked`: broadcasts whose creation it has not confirmed yet."""
 
     __slots__ = ("_watches", "asked", "broadcasts", "call", "index", "key", "progress")
@@ -43,6 +45,12 @@ class UpstreamStream:
         self.broadcasts: dict[int, Broadcast] = {}
         self.asked: deque[Broadcast] = deque()
         self.progress: list[Progress] = []
+
+    @property
+    def metadata(self) -> Metadata:
+        token, leader = self.key
+        metadata = [("token", token)] if token is not None else []
+        return [*metadata, ("hasleader", "true")] if leader else metadata
 
     def received(self, message: bytes) -> None:
         """A WatchResponse."""
@@ -73,9 +81,10 @@ class Watches:
         self._parts = parts
         self._method = method
         self._sharing = Sharing()
-        self._feeds: dict[FeedKey, UpstreamStream] = {}
-        self._reopen: dict[UpstreamStream, int] = {}  # when
+        self._feeds: dict[FeedKey, Feed] = {}
+        self._reopen: dict[Feed, int] = {}  # when
         self._meta: dict[int, Meta] = {}  # of clients' calls
+        self._restores = 0
         gauges = parts.metrics.grpc_proxy
         sharing = self._sharing
         gauges.watchers_coalescing_total.source = lambda: (
@@ -103,17 +112,31 @@ class Watches:
         if request is None:
             return
         wanted = request.message.create_request
-        key, end = self._mapped(wanted.key or b"\0", wanted.range_end)
-        question = rpc.RangeRequest(
-            key=key, range_end=end, serializable=True, count_only=True, limit=1
-        )
-        self._parts.own(
-            RANGE,
-            question.SerializeToString(),
-            CHECK_NS,
-            partial(self._checked, request),
-            self._parts.metadata(self._meta[call]),
-        )
+        probe = self._probe(wanted.key or b"\0", wanted.range_end)
+        probe.serializable = True
+        self._read(probe, self._parts.metadata(self._meta[call]), partial(self._checked, request))
+
+    def _probe(self, key: bytes, end: bytes) -> rpc.RangeRequest:
+        key, end = self._mapped(key, end)
+        return rpc.RangeRequest(key=key, range_end=end, count_only=True, limit=1)
+
+    def _read(self, probe: rpc.RangeRequest, metadata: Metadata, then: Ended) -> None:
+        """Send a read, and notice by its revision whether the cluster was restored."""
+        known, restores = self._sharing.revision, self._restores
+
+        def ended(code: int, text: str, answer: bytes) -> None:
+            revision = rpc.RangeResponse.FromString(answer).header.revision
+            if not code and revision < known and restores == self._restores:
+                if probe.serializable:  # this member may only be lagging
+                    probe.serializable = False
+                    self._read(probe, metadata, then)
+                    return
+                self._restores += 1
+                self._parts.logger("warn", RESTORED, revision=revision, known_revision=known)
+                self._sharing.restored(parts(answer)[0], revision)
+            then(code, text, answer)
+
+        self._parts.own(RANGE, probe.SerializeToString(), CHECK_NS, ended, metadata)
 
     def _checked(self, request: Request, code: int, text: str, answer: bytes) -> None:
         if code in (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED):
@@ -147,7 +170,7 @@ class Watches:
 
     # ---- members
 
-    def received(self, feed: UpstreamStream, message: bytes) -> None:
+    def received(self, feed: Feed, message: bytes) -> None:
         """A member's WatchResponse."""
         response = rpc.WatchResponse.FromString(message)
         self._parts.upstream.served(feed.index)
@@ -168,12 +191,23 @@ class Watches:
             feed.broadcasts.pop(broadcast.id, None)
             if response.compact_revision:  # or the member keeps it, and tells the feed no progress
                 self._cancel(feed, broadcast)
-            if may_need_token(response.cancel_reason):
-                self._sharing.refused(broadcast, response, message)
+            if response.created and may_need_token(response.cancel_reason):
+                self._disconnect(broadcast, errors.UNAVAILABLE, response.cancel_reason)
                 return
+        elif response.created and response.header.revision < min(
+            broadcast.next - 1, self._sharing.revision
+        ):
+            probe = self._probe(broadcast.spec.key, b"")
+            self._read(probe, feed.metadata, partial(self._disconnect, broadcast))
         self._sharing.received(broadcast, response, message)
 
-    def lost(self, feed: UpstreamStream, code: int, text: str) -> None:
+    def _disconnect(self, broadcast: Broadcast, code: int, text: str, _: bytes = b"") -> None:
+        """After an error, make the clients of a broadcast reconnect: only they can log in again."""
+        if code:
+            for watcher in broadcast.watchers:
+                self._end(watcher.stream.call, errors.UNAVAILABLE, text)
+
+    def lost(self, feed: Feed, code: int, text: str) -> None:
         """A feed has ended: open it anew, unless its clients want to know that."""
         upstream = self._parts.upstream
         upstream.failed(feed.index)
@@ -229,23 +263,20 @@ class Watches:
 
     # ---- inside
 
-    def _feed_of(self, broadcast: Broadcast) -> UpstreamStream:
-        key = (broadcast.token, broadcast.spec.needs_leader)
+    def _feed_of(self, broadcast: Broadcast) -> Feed:
+        key = (broadcast.spec.token, broadcast.spec.needs_leader)
         found = self._feeds.get(key)
         if found is None:
-            found = self._feeds[key] = UpstreamStream(self, key)
+            found = self._feeds[key] = Feed(self, key)
         return found
 
-    def _ask(self, feed: UpstreamStream, broadcast: Broadcast) -> None:
+    def _ask(self, feed: Feed, broadcast: Broadcast) -> None:
         """Have a broadcast created, from where it is."""
         if feed in self._reopen:
             return  # with all the others
         upstream = self._parts.upstream
         if not feed.call:
-            token, leader = feed.key
-            metadata = [("token", token)] if token is not None else []
-            metadata += [("hasleader", "true")] if leader else []
-            feed.call, feed.index = upstream.open(PATH, metadata)
+            feed.call, feed.index = upstream.open(PATH, feed.metadata)
             self._parts.streams[feed.call] = feed
         feed.asked.append(broadcast)
         spec = broadcast.spec
@@ -270,11 +301,11 @@ class Watches:
         elif feed.call and is_there:
             self._cancel(feed, broadcast)
 
-    def _cancel(self, feed: UpstreamStream, broadcast: Broadcast) -> None:
+    def _cancel(self, feed: Feed, broadcast: Broadcast) -> None:
         cancel = rpc.WatchCancelRequest(watch_id=broadcast.id)
         self._send(feed, rpc.WatchRequest(cancel_request=cancel))
 
-    def _send(self, feed: UpstreamStream, request: Any) -> None:
+    def _send(self, feed: Feed, request: Any) -> None:
         self._parts.transport.stream_send(feed.call, request.SerializeToString())
 
     def _mapped(self, key: bytes, end: bytes) -> tuple[bytes, bytes]:
@@ -294,7 +325,7 @@ class Watches:
             feed.progress.append(progress)
             self._send(feed, rpc.WatchRequest(progress_request=rpc.WatchProgressRequest()))
 
-    def _progressed(self, feed: UpstreamStream, revision: int, message: bytes) -> None:
+    def _progressed(self, feed: Feed, revision: int, message: bytes) -> None:
         """All broadcasts of a feed are at `revision`."""
         asked, feed.progress = feed.progress, []
         for progress in asked:

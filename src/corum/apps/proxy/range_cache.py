@@ -14,12 +14,14 @@ from typing import Final
 
 from corum.mvcc.watch_ranges import RangeIndex
 from corum.mvcc.watch_streams import Group
-from corum.values import value
+from corum.values import NS_PER_S, value
 
 ENTRIES_MAX: Final = 2_048  # as etcd
 BYTES_MAX: Final = 256 << 20
 SHARE_MAX: Final = 8
 """One answer takes at most this part of the cache."""
+CONFIRMED_NS: Final = NS_PER_S
+"""How long a member's answer counts as proof that the caller may read it."""
 
 
 @value
@@ -39,6 +41,28 @@ class Question:
 def end_of(key: bytes, range_end: bytes) -> bytes | None:
     """`Question.end` of a request's `range_end`."""
     return None if not range_end else b"" if range_end == b"\0" else range_end
+
+
+class Confirmations:
+    """Requests that a member has answered recently. Only these may be served from memory.
+
+    Permissions change and tokens expire without the proxy seeing it.
+    """
+
+    def __init__(self) -> None:
+        self._sent_ns: dict[Question, int] = {}
+
+    def add(self, question: Question, sent_ns: int) -> None:
+        if len(self._sent_ns) >= 4 * ENTRIES_MAX:
+            self._sent_ns.clear()
+        self._sent_ns[question] = sent_ns
+
+    def covers(self, question: Question, now_ns: int) -> bool:
+        sent_ns = self._sent_ns.get(question)
+        return sent_ns is not None and now_ns - sent_ns < CONFIRMED_NS
+
+    def clear(self) -> None:
+        self._sent_ns.clear()
 
 
 class RangeCache:
@@ -69,6 +93,7 @@ class RangeCache:
 
     def add(self, question: Question, answer: bytes, revision: int) -> None:
         """Keep an answer that was true at `revision`, unless something has changed since."""
+        self._forget(question)
         if question.revision:
             if question.revision <= self.compacted:
                 return
@@ -76,7 +101,6 @@ class RangeCache:
             return
         if len(answer) > BYTES_MAX // SHARE_MAX:
             return
-        self._forget(question)
         self._answers[question] = answer
         self._size += len(answer)
         if not question.revision:

@@ -46,24 +46,25 @@ class Spec:
     shared.
 
     `end` as in requests: b"" for the key alone. `options`: the encoded fields of the request that
-    change its events. `needs_leader`: it is to end when its member has none.
+    change its events. `needs_leader`: it is to end when its member has none. `token`: the caller.
+    Different callers never share, so that the member checks the permissions of each of them.
     """
 
     key: bytes
     end: bytes
     options: bytes
     needs_leader: bool
+    token: str | None
 
 
 class Broadcast:
-    """One watch at etcd. `next`: the revision that it tells next; `token`: as whom it was asked."""
+    """One watch at etcd. `next`: the revision that it delivers next."""
 
-    __slots__ = ("ahead", "id", "level", "next", "spec", "target", "token")
+    __slots__ = ("ahead", "id", "level", "next", "spec", "target")
 
-    def __init__(self, number: int, spec: Spec, token: str | None, start: int, target: int) -> None:
+    def __init__(self, number: int, spec: Spec, start: int, target: int) -> None:
         self.id = number
         self.spec = spec
-        self.token = token
         self.next = start
         self.target = (
             target  # etcd's revision when the broadcast began: beyond it, it is up to date
@@ -148,7 +149,7 @@ class Sharing:
         self.watchers_total = 0  # on them
         self.events_shared = 0
         self._groups: dict[Spec, Group] = {}
-        self._revision = 0  # newest one seen in any answer
+        self.revision = 0  # newest one seen in any answer
         self._head = b"\x0a\x00"  # the header that came with it; Go's client needs one
         self._numbers = 0
         self._blocked = 0
@@ -182,8 +183,8 @@ class Sharing:
 
     def checked(self, request: Request, head: bytes, revision: int, error: str = "") -> None:
         """etcd's word on a creation: `revision` is its newest, `error` says why not."""
-        if revision >= self._revision:
-            self._revision, self._head = revision, head
+        if revision >= self.revision:
+            self.revision, self._head = revision, head
         request.error = error
         request.is_ready = True
         self._take_turns(request.stream)
@@ -211,8 +212,8 @@ class Sharing:
     def received(self, broadcast: Broadcast, response: Any, data: bytes) -> None:
         """A WatchResponse for `broadcast`; `data` are its bytes."""
         head, body = parts(data)
-        if response.header.revision >= self._revision:
-            self._revision, self._head = response.header.revision, head
+        if response.header.revision >= self.revision:
+            self.revision, self._head = response.header.revision, head
         if response.canceled:
             self._ended(broadcast, head, body, response.compact_revision)
         elif response.events:
@@ -227,16 +228,16 @@ class Sharing:
                     self.responses.append((watcher.stream.call, head + watcher.field))
             self._arrive(broadcast)
 
-    def refused(self, broadcast: Broadcast, response: Any, data: bytes) -> None:
-        """Retry with another client's token, if there is one, after etcd refused
-        `broadcast.token`."""
-        head, body = parts(data)
-        others = [each for each in broadcast.watchers if each.stream.token != broadcast.token]
-        for watcher in others:
-            self._leave(watcher)
-        self._ended(broadcast, head, body, response.compact_revision)
-        for watcher in others:
-            self._place(watcher)
+    def restored(self, head: bytes, revision: int) -> None:
+        """The cluster has gone back to `revision`. Cancel all watchers as compacted, which makes
+        their clients read again."""
+        self.revision, self._head = revision, head
+        body = canceled_body(revision)
+        for stream in self.streams.values():
+            for watcher in stream.watchers.values():
+                self._leave(watcher)
+                self.responses.append((stream.call, head + watcher.field + body))
+            stream.watchers.clear()
 
     # ---- requests, when it is their turn
 
@@ -273,10 +274,10 @@ class Sharing:
                 stream.next_id += 1
             number = stream.next_id
             stream.next_id += 1
-        spec = Spec(key, end, options_of(wanted), stream.needs_leader)
+        spec = Spec(key, end, options_of(wanted), stream.needs_leader, stream.token)
         watcher = Watcher(stream, number, spec, wanted.progress_notify)
         stream.watchers[number] = watcher
-        watcher.next = wanted.start_revision or self._revision + 1
+        watcher.next = wanted.start_revision or self.revision + 1
         self.responses.append((stream.call, self._head + watcher.field + created_body()))
         if not stream.is_blocked:
             self._place(watcher)
@@ -295,12 +296,11 @@ class Sharing:
         broadcast = group.main
         if broadcast is None or broadcast.next > watcher.next:
             fits = (late for late in group.late if late.next <= watcher.next)
-            broadcast = next(fits, None) if watcher.next <= self._revision else None
+            broadcast = next(fits, None) if watcher.next <= self.revision else None
         if broadcast is None:
             self._numbers += 1
-            token = watcher.stream.token
-            broadcast = Broadcast(self._numbers, watcher.spec, token, watcher.next, self._revision)
-            if watcher.next == self._revision + 1 and group.main is None:
+            broadcast = Broadcast(self._numbers, watcher.spec, watcher.next, self.revision)
+            if watcher.next == self.revision + 1 and group.main is None:
                 group.main = broadcast
             else:
                 group.late.append(broadcast)
@@ -361,7 +361,7 @@ class Sharing:
                 self._leave(watcher)
                 self._join(watcher, main)
 
-    # ---- telling
+    # ---- sending
 
     def _send_events(self, broadcast: Broadcast, response: Any, head: bytes, body: bytes) -> None:
         """Send events to all watchers on the broadcast. Watchers with equal ids share the whole
