@@ -59,7 +59,7 @@ def _switch(name: str, help: str, *others: str) -> Any:
     "(CONFD_PREFIX for --prefix) or in the config file. If none of these gives members or a "
     "domain, ETCDCTL_ENDPOINTS and etcdctl's other variables are used.",
 )
-@click.option("--backend", help="etcdv3 (default), or etcd for the keys of the v2 API")
+@click.option("--backend", help="etcdv3 (default), etcdv2, or etcd: v2 keys if they exist, else v3")
 @click.option(
     "--node",
     "--endpoints",

@@ -7,7 +7,9 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
+from queue import SimpleQueue
 from types import SimpleNamespace
 
 import dns.resolver
@@ -89,6 +91,48 @@ def test_settings_from_flags_environment_and_file(etc: Etc) -> None:
     assert etc.dest.read_text() == "name = shop under test\n"
     assert etc.run(*words, "-noop=false", "-prefix=/", environment=environment).exit_code == 0
     assert etc.dest.read_text() == "name = shop\n"
+
+
+def test_backend_etcd_reads_v3_where_v2_has_no_keys(etc: Etc) -> None:
+    assert etc.run("-onetime", "-backend", "etcdv2", "-prefix", "/test").exit_code == 1
+    assert etc.run("-onetime", "-backend", "etcd", "-prefix", "/test").exit_code == 0
+    assert etc.dest.read_text() == "name = shop under test\n"
+
+
+def test_backend_etcd_follows_both_stores_and_stays_with_v2(endpoint: str) -> None:
+    changes = SimpleQueue()
+    with (
+        closing(
+            settings.open_source(settings.Settings(backend="etcd", nodes=[endpoint]))
+        ) as source,
+        corum.Client(endpoint) as v3,
+        corum.v2.Client(port=int(endpoint.rpartition(":")[2])) as v2,
+    ):
+        source.watch(["/both"], source.read(["/both"]).revision, changes.put)
+        v3.put("/both/k", "3")
+        assert changes.get(timeout=60).keys == ["/both/k"]
+        assert source.read(["/both"]).values == {"/both/k": "3"}
+        v2.write("/both/k", "2")
+        assert changes.get(timeout=60).keys == ["/both/k"]
+        assert source.read(["/both"]).values == {"/both/k": "2"}
+        source.stop()
+        v2.delete("/both", recursive=True)
+        assert source.read(["/both"]).values == {}
+
+
+@pytest.mark.parametrize("keys", ["", "keys = []"])
+def test_a_resource_needs_no_keys(etc: Etc, keys: str) -> None:
+    resource = etc.folder / "conf.d/app.toml"
+    resource.write_text(resource.read_text().replace('keys = ["/app"]', keys))
+    (etc.folder / "templates/app.tmpl").write_text('{{getenv "SITE"}}')
+    assert etc.run("-onetime", environment={"SITE": "north"}).exit_code == 0
+    assert etc.dest.read_text() == "north"
+
+
+def test_json_fractions_print_as_in_go(etc: Etc) -> None:
+    (etc.folder / "templates/app.tmpl").write_text('{{jsonArray "[1.0, 1.50, 1e3, 0.00001]"}}')
+    assert etc.run("-onetime").exit_code == 0
+    assert etc.dest.read_text() == "[1 1.5 1000 1e-05]"
 
 
 def test_the_v2_api(etc: Etc) -> None:

@@ -49,7 +49,7 @@ def test_what_a_resource_leaves_open_is_none() -> None:
         ("x = 1", r"no \[template\]"),
         ('[template]\ndest = "/a"\nkeys = ["/a"]', "src is missing"),
         ('[template]\nsrc = "a"\nkeys = ["/a"]', "dest is missing"),
-        ('[template]\nsrc = "a"\ndest = "/a"', "keys must be a list"),
+        ('[template]\nsrc = "a"\ndest = "/a"\nkeys = [1]', "keys must be a list"),
         ('[template]\nsrc = "a"\ndest = "/a"\nkeys = "/a"', "keys must be a list"),
         (LEAST + "mode = 644", "mode = 644 must be a string"),
         (LEAST + 'mode = "rw"', "octal"),

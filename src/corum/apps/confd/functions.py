@@ -154,7 +154,6 @@ def _map(*values: Value) -> Map:
 
 
 def _from_json(text: str) -> Value:
-    """Numbers come out as they are written."""
     try:
         found: object = json.loads(
             raw(text).decode("utf-8-sig", "replace"),

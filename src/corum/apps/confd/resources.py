@@ -100,10 +100,10 @@ class _Table:
         return number
 
     def key_list(self) -> list[str]:
-        found = self._found.pop("keys", None)
-        keys = cast("list[object]", found) if isinstance(found, list) else []
-        if not keys or not all(isinstance(key, str) for key in keys):
-            raise self.fail('keys must be a list of at least one key, as ["/nginx"]')
+        found = self._found.pop("keys", [])
+        keys = cast("list[object]", found) if isinstance(found, list) else [None]
+        if not all(isinstance(key, str) for key in keys):
+            raise self.fail('keys must be a list of strings, as ["/nginx"]')
         return cast("list[str]", keys)
 
     def rest(self) -> list[str]:

@@ -74,7 +74,7 @@ class Schedule:
 
     def all_due(self, now_ns: int) -> None:
         for turn in self._turns.values():
-            turn.due_ns = now_ns
+            turn.due_ns, turn.revision = now_ns, 0  # a restored cluster counts lower
 
     def changed(self, keys: Iterable[str], revision: int, now_ns: int) -> None:
         """These keys changed, the last of them at `revision`."""
@@ -82,7 +82,11 @@ class Schedule:
         for turn in self._turns.values():
             if revision <= turn.revision:
                 continue
-            if any(is_below(key, root) for key in keys for root in turn.resource.keys):
+            if any(
+                is_below(key, root) or is_below(root, key)
+                for key in keys
+                for root in turn.resource.keys
+            ):
                 turn.wake(now_ns)
 
     def due(self, now_ns: int) -> list[str]:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from corum.apps.confd.sources import Source, V2Source
 
 log: Final = logging.getLogger("corum.confd")
+V2_ONLY: Final = "etcdv2"
 V3: Final = "etcdv3"
 V2: Final = "etcd"
 _ELSEWHERE: Final = frozenset(
@@ -91,7 +92,7 @@ def settled(
             setattr(settings, name, value)
     if not (settings.nodes or settings.srv_domain or settings.srv_record):
         _reach_as_etcdctl(settings, environment or {})
-    if settings.backend not in (V2, V3):
+    if settings.backend not in (V2, V2_ONLY, V3):
         text = f"backend {settings.backend!r} is not etcd: {V3} reads v3 keys, {V2} the v2 API's"
         raise SettingsError(text)
     return settings
@@ -159,10 +160,7 @@ def load_resources(settings: Settings) -> tuple[list[Resource], int]:
 
 
 def open_source(settings: Settings) -> Source:
-    """A connection to the etcd that is meant. Raises SettingsError.
-
-    confd's newer versions read v3 keys as backend "etcd", too: so do we where there are no others.
-    """
+    """A connection to the etcd that is meant. Raises SettingsError."""
     nodes = nodes_of(settings)
     log.info("Backend set to %s, nodes to %s", settings.backend, ", ".join(nodes))
     for file in (settings.client_cakeys, settings.client_cert, settings.client_key):
@@ -175,21 +173,34 @@ def open_source(settings: Settings) -> Source:
 
 
 def _connected(settings: Settings, nodes: Sequence[str]) -> Source:
+    from corum.apps.confd.fallback_source import FallbackSource
+
+    if settings.backend == V2_ONLY:
+        return _v2_source(settings, nodes)
     if settings.backend == V2:
         source = _v2_source(settings, nodes)
         if source.is_served():
-            return source
+            return FallbackSource(source, _v3_source(settings, _urls(settings, nodes)))
         source.close()
         log.info("This etcd does not serve the v2 API: reading v3 keys")
+    return _v3_source(settings, nodes)
+
+
+def _urls(settings: Settings, nodes: Sequence[str]) -> list[str]:
+    return [parse(node, USUAL_PORT).url(settings.scheme) for node in nodes]
+
+
+def _v3_source(settings: Settings, nodes: Sequence[str]) -> Source:
     from corum import Client, Tls
     from corum.apps.confd.sources import V3Source
 
     secured = settings.client_cakeys or settings.client_cert or settings.client_insecure
+    combined = settings.client_cert if settings.backend == V2 else ""  # v2 takes both in one file
     try:
         tls = Tls(
             ca_file=settings.client_cakeys or None,
             cert_file=settings.client_cert or None,
-            key_file=settings.client_key or None,
+            key_file=settings.client_key or combined or None,
             skip_verify=settings.client_insecure,
         )
     except ValueError as error:
@@ -235,8 +246,7 @@ def nodes_of(settings: Settings) -> list[str]:
 
 
 def _from_dns(settings: Settings) -> list[str]:
-    import dns.exception
-    import dns.resolver
+    from corum import srv
 
     domain = settings.srv_domain.rstrip(".")
     services = (settings.backend, "etcd-client-ssl", "etcd-client")
@@ -248,11 +258,10 @@ def _from_dns(settings: Settings) -> list[str]:
     problem = ""
     for record in asked:
         try:
-            answer = dns.resolver.resolve(record, "SRV")
-        except dns.exception.DNSException as error:
+            rows = srv.resolve(record)
+        except srv.NoRecords as error:
             problem = problem or str(error)
             continue
-        rows = sorted(list[Any](answer), key=lambda row: (row.priority, -row.weight))
         scheme = "https" if "-ssl." in record else settings.scheme
-        return [f"{scheme}://{str(row.target).rstrip('.')}:{row.port}" for row in rows]
+        return [f"{scheme}://{row.host}:{row.port}" for row in rows]
     raise SettingsError(f"Cannot get nodes from SRV records {', '.join(asked)}: {problem}")

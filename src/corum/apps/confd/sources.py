@@ -1,6 +1,6 @@
 """Where keys come from: etcd's v3 store, or its v2 tree.
 
-Both read all keys of one revision at once, and tell changes from the next one on, so that nothing
+Both read all keys of one revision at once, and report changes from the next one on, so that nothing
 is missed between reading and watching.
 """
 
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from corum.apps.confd.gotemplate.paths import is_below
@@ -33,8 +34,8 @@ RANGES_MAX: Final = 100
 """Ranges in one transaction; etcd allows 128 by default."""
 WAIT_S: Final = 60.0
 """Timeout of one long poll of the v2 API."""
-
-
+ANY_REVISION: Final = 1 << 62
+"""The revision of a change that is newer than every snapshot."""
 _NO_API: Final = "HTTP 404"
 
 
@@ -70,7 +71,7 @@ Notify = Callable[[Change], None]
 
 
 class Source(Protocol):
-    """`watch` tells changes from other threads, until `stop`; after an error begin anew."""
+    """`watch` reports changes from other threads, until `stop`; after an error begin anew."""
 
     def read(self, roots: Sequence[str]) -> Snapshot: ...
     def watch(self, roots: Sequence[str], revision: int, notify: Notify) -> None: ...
@@ -106,6 +107,8 @@ class V3Source:
         """One watcher for each root, all in one stream."""
         for root in roots:
             watch = self._client.watch(*_range(root), revision=revision + 1)
+            # The cluster may have been restored while the watch was interrupted.
+            watch.follows_read(partial(notify, Change([root], ANY_REVISION)))
             self._watches.append(watch)
             _in_thread(self._follow, watch, root, notify)
 
@@ -133,7 +136,7 @@ def _range(root: str) -> tuple[bytes, bytes]:
 
 
 def _advice(error: ClientError, roots: Sequence[str]) -> str:
-    text = error.text
+    text = str(error)
     if isinstance(error, DeadlineExceeded | Unavailable):
         text = f"etcd does not answer: {error.detail or error.text}"
     if isinstance(error, PermissionDenied):
@@ -147,6 +150,8 @@ class V2Source:
     def __init__(self, client: V2Client) -> None:
         self._client = client
         self._watching = threading.Event()
+        self.found: set[str] = set()
+        """The roots that have existed at some read, even as empty directories."""
 
     def is_served(self) -> bool:
         """False if a member says that it knows no such API."""
@@ -167,10 +172,14 @@ class V2Source:
                 indexes.append(int(error.payload.get("index", 0)))
                 continue
             except EtcdException as error:
-                kind = Refused if isinstance(error, EtcdInsufficientPermissions) else SourceError
+                is_refused = isinstance(error, EtcdInsufficientPermissions) or _NO_API in str(error)
+                kind = Refused if is_refused else SourceError
                 raise kind(_v2_advice(error)) from None
             indexes.append(found.etcd_index)
-            values |= dict(_leaves(found))
+            leaves = dict(_leaves(found))
+            if leaves or root != "/":
+                self.found.add(root)
+            values |= leaves
         return Snapshot(min(indexes, default=0), values)
 
     def watch(self, roots: Sequence[str], revision: int, notify: Notify) -> None:

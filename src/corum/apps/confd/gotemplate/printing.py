@@ -177,6 +177,8 @@ def _format(spec: _Spec, verb: str, value: Value) -> str:
         text = spec.pad("true" if value else "false") if verb in "tv" else None
     elif isinstance(value, Named) and verb in "vsqxX":
         text = _string(spec, verb, value.name)
+    elif isinstance(value, JsonFloat) and verb in "vs" and abs(value) < 1e6:
+        text = _float(spec, "v", float(value))
     elif isinstance(value, JsonInt | JsonFloat) and verb in "vs":
         text = spec.pad(str(value))
     elif isinstance(value, int) and not (isinstance(value, JsonInt) and verb in "eEfFgG"):

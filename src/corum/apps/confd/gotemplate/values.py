@@ -58,7 +58,7 @@ class JsonInt(int):
 
 
 class JsonFloat(float):
-    """Another number of a JSON text: it prints as it was written."""
+    """Any other JSON number. It prints as in Go below a million, and as written from there on."""
 
     __slots__ = ("written",)
     go_type: ClassVar[str] = "float64"
