@@ -11,10 +11,11 @@ import pytest
 
 import corum
 from corum import errors
-from corum.api.grpc.bounds import LIGHT_BYTES, check_operations
+from corum.api.grpc.bounds import check_operations
 from corum.api.grpc.dispatch import VERSIONS_MAX
 from corum.api.http.bodies import check_json
 from corum.pb.wire import bytes_field
+from corum.server.admission import LIGHT_BYTES
 from support.rpc import Client, Refused
 from support.talk import Talk
 

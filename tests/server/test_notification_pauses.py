@@ -3,6 +3,8 @@
 import pytest
 
 from corum.pb import rpc
+from corum.server.services.assembly import services_of
+from corum.server.services.calls import Rpc
 from corum.server.writes import operations as op
 from corum.server.writes.apply import MANY_MESSAGES, READER_NS
 from corum.values import NS_PER_MS
@@ -58,8 +60,6 @@ def test_changes_gather_while_many_read() -> None:
 @pytest.mark.parametrize("kind", ["create", "progress"])
 def test_requests_see_what_was_applied(kind: str) -> None:
     """A watch that begins in a pause begins after what was answered before it: no old events."""
-    from corum.api.grpc.watch import WatchService
-
     lone = watched(MANY_MESSAGES)
     put(lone)
     put(lone)
@@ -70,8 +70,8 @@ def test_requests_see_what_was_applied(kind: str) -> None:
         request.create_request.key = b"k"
     else:
         request.progress_request.SetInParent()
-    service = WatchService(lone.node)
-    lone.turn(0, lambda: service.message(STREAM, request.SerializeToString(), (None,) * 7))
+    service = services_of(lone.node).watch
+    lone.turn(0, lambda: service.message(Rpc(STREAM, b"", request, (None,) * 7, b"")))
     answers = [rpc.WatchResponse.FromString(message) for _, message in lone.transport.sent]
     assert len(answers) == MANY_MESSAGES + 1
     assert answers[-1].header.revision == revision

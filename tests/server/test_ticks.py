@@ -1,37 +1,30 @@
 """When a member's clock moves."""
 
-from types import SimpleNamespace
-from typing import Any
-
-import pytest
-
 from corum.server.ticks import Ticks
 from corum.values import NS_PER_MS
-
-pytestmark = pytest.mark.interpreted
+from support.lone_node import Lone
 
 INTERVAL_NS = 100 * NS_PER_MS
 
 
 class Ticked:
-    """Stands for Raft, and counts."""
+    """A part of the node that counts its ticks."""
 
     def __init__(self) -> None:
         self.count = 0
 
-    def tick(self) -> None:
+    def tick(self, now_ns: int) -> None:
         self.count += 1
 
 
 def follower() -> tuple[Ticks, Ticked]:
-    raft: Any = Ticked()
-    state: Any = SimpleNamespace(is_leader=False)
-    return Ticks(INTERVAL_NS, state, raft, None, ()), raft  # type: ignore[arg-type]  # leaders only
+    node, part = Lone(elect=False).node, Ticked()
+    return Ticks(INTERVAL_NS, node.state, node.raft, node.slowness, (part,)), part
 
 
 def test_a_follower_ticks_in_the_turn_of_the_leaders_heartbeat() -> None:
     """And needs no turn of its own, even when heartbeats come somewhat late."""
-    ticks, raft = follower()
+    ticks, part = follower()
     now_ns = INTERVAL_NS
     ticks.tick(now_ns)
     for late_ms in (0, 20, -10, 5, 24, 0):
@@ -40,7 +33,7 @@ def test_a_follower_ticks_in_the_turn_of_the_leaders_heartbeat() -> None:
         ticks.join(now_ns)
         assert now_ns >= ticks.next_ns
         ticks.tick(now_ns)
-    assert raft.count == 7
+    assert part.count == 7
 
 
 def test_ticks_go_on_without_heartbeats() -> None:
@@ -57,10 +50,10 @@ def test_ticks_go_on_without_heartbeats() -> None:
 
 def test_frequent_heartbeats_do_not_make_time_pass_faster() -> None:
     """A leader with a shorter interval than ours."""
-    ticks, raft = follower()
+    ticks, part = follower()
     for now_ms in range(0, 10_000, 10):
         now_ns = now_ms * NS_PER_MS
         ticks.join(now_ns)
         if now_ns >= ticks.next_ns:
             ticks.tick(now_ns)
-    assert raft.count <= 134
+    assert part.count <= 134

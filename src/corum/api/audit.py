@@ -7,7 +7,7 @@ transaction, `TEXT_MAX` characters of a key.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import islice
@@ -22,9 +22,9 @@ from corum.api.v2.callers import basic
 from corum.pb import lenient, rpc
 from corum.pb.methods import methods
 from corum.server.auth.logins import address_of
-from corum.server.callers import PEER, Meta
-from corum.server.node import Node
+from corum.server.callers import PEER, Meta, http_meta
 from corum.server.outbox import GRPC_OK, Message, Outbox, whole
+from corum.server.services.interface import Services
 from corum.telemetry.audit_file import AuditFile
 from corum.values import NS_PER_S
 
@@ -71,8 +71,6 @@ UNSURE: Final = (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)
 DONE, REFUSED, UNKNOWN = "done", "refused", "unknown"
 V2_READS: Final = ("GET", "HEAD", "OPTIONS")
 
-Handler = Callable[[int, bytes, Meta], None]
-
 
 class OpenCall:
     """A call without an answer yet."""
@@ -91,34 +89,31 @@ class OpenCall:
 class Audit:
     """See the module's docstring. Owned by the loop."""
 
-    def __init__(self, node: Node, file: AuditFile) -> None:
-        self._node = node
+    def __init__(self, services: Services, file: AuditFile) -> None:
+        self._admission = services.admission
+        self._clock = services.clock
+        self._logger = services.logger
+        self._ops_max = services.config.txn_ops_max
         self._file = file
         self._open: dict[int, OpenCall] = {}
         self._lost_reported = 0
         self._next_warning_ns = 0
-        node.out.watcher = self._answered
+        services.out.subscribe(self._answered)
 
     # ---- questions
 
-    def noting(self, path: str, handler: Handler) -> Handler:
-        """The handler of a gRPC method, with its calls noted."""
+    def note(self, call: int, path: str, message: bytes, meta: Meta) -> None:
+        """A gRPC request, or a message of a stream, has arrived."""
         changes = path not in READS
-
-        def handle(call: int, message: bytes, meta: Meta) -> None:
-            user = self._user(meta) if changes else ""  # a change can end its own token
-            self._note(call, OpenCall(path, message, meta, user, changes))
-            handler(call, message, meta)
-
-        return handle
+        user = self._user(meta) if changes else ""  # a change can end its own token
+        self._note(call, OpenCall(path, message, meta, user, changes))
 
     def note_v2(
         self, call: int, verb: str, path: str, headers: Mapping[str, str], peer: object
     ) -> None:
         """A request of the v2 API begins."""
         header = headers.get("authorization", "")
-        token = header.removeprefix("Bearer ") or None
-        meta = (None, token, None, None, 0, peer, None)
+        meta = http_meta(header, peer)
         is_basic = header.partition(" ")[0].lower() == BASIC
         user = basic(header)[0] if is_basic else self._user(meta)
         self._note(call, OpenCall(f"{verb} {path}", b"", meta, user, verb not in V2_READS))
@@ -140,10 +135,7 @@ class Audit:
             self._write(OpenCall(path, b"", meta, "", changes=False), REFUSED)
 
     def _user(self, meta: Meta) -> str:
-        try:
-            return self._node.auth.identify(meta).user
-        except errors.EtcdError:
-            return ""
+        return self._admission.client(meta).user
 
     # ---- answers
 
@@ -162,12 +154,12 @@ class Audit:
                 self._paged(call, status)
         if (
             self._file.lost > self._lost_reported
-            and self._node.state.now_ns >= self._next_warning_ns
+            and self._clock.clock_ns() >= self._next_warning_ns
         ):
-            self._next_warning_ns = self._node.state.now_ns + WARN_NS
+            self._next_warning_ns = self._clock.clock_ns() + WARN_NS
             lost, self._lost_reported = self._file.lost - self._lost_reported, self._file.lost
             text = "lines of the audit log are lost: its disk is full or too slow"
-            self._node.ports.logger("error", text, count=lost)
+            self._logger("error", text, count=lost)
 
     def _failed(self, call: int, code: int, text: str) -> None:
         pending = self._open.pop(call, None)
@@ -239,7 +231,7 @@ class Audit:
             return methods()[pending.method].request_class().FromString(pending.message)
         if pending.method == TXN:
             with suppress(errors.EtcdError):
-                deep = read_deep(pending.message, self._node.config.txn_ops_max)
+                deep = read_deep(pending.message, self._ops_max)
                 return None if deep is None else deep[0]
         return None
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from corum import _transport
 from corum.api.grpc.dispatch import Calls, Handler
-from corum.server.node import Node
+from corum.server.services.interface import Services
 from corum.telemetry import handshakes
 from corum.values import TransportEvent
 
@@ -77,8 +77,8 @@ class HttpPort(Protocol):
 class Router:
     """Events in."""
 
-    def __init__(self, node: Node, calls: Calls, http: HttpPort, port: PeerPort) -> None:
-        self._node = node
+    def __init__(self, services: Services, calls: Calls, http: HttpPort, port: PeerPort) -> None:
+        self._services = services
         self._calls = calls
         self._http = http
         self._port = port
@@ -123,7 +123,7 @@ class Router:
         if peers is not None and peers.writable(call):
             return
         if not self._http.writable(call):
-            self._node.streams.writable(call)
+            self._services.streams.writable(call)
 
     def _http_request(self, event: TransportEvent) -> None:
         if event[2] in self._port.peer_listeners:
@@ -144,11 +144,11 @@ class Router:
 
     def _handshake_failed(self, event: TransportEvent) -> None:
         port = "peer" if event[1] in self._port.peer_listeners else "client"
-        handshakes.tell(self._node.ports.logger, port, event)
+        handshakes.tell(self._services.logger, port, event)
 
     def _synced(self, event: TransportEvent) -> None:
         _, token, error, took_ns = event
-        self._node.driver.synced(token, error, took_ns)
+        self._services.log_synced(token, error, took_ns)
 
 
 def _ignored(event: TransportEvent) -> None:

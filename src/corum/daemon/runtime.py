@@ -23,8 +23,7 @@ from typing import TYPE_CHECKING, Final, cast
 from corum import _transport, versions
 from corum.api.grpc.dispatch import Calls
 from corum.api.grpc.methods import METHODS
-from corum.api.grpc.services import services_of
-from corum.api.http.routes import Front
+from corum.api.http.routes import HttpRouter
 from corum.api.router import Router
 from corum.backend.backend import Backend
 from corum.backend.lmdb_backend import LmdbBackend
@@ -46,6 +45,7 @@ from corum.server.callers import METADATA_KEYS
 from corum.server.cluster.peering import NoPeers, Peering
 from corum.server.node import Node
 from corum.server.ports import NodeConfig
+from corum.server.services.assembly import services_of
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Metrics
 from corum.values import NS_PER_MS
@@ -155,9 +155,10 @@ class Runtime:
             from corum.daemon import initial_check
 
             initial_check.check(self.node, self._dial_tls, self._logger)
-        self.calls = Calls(self.node, services_of(self.node), self.metrics, self._audit())
-        self.front = Front(
-            self.node,
+        self.services = services_of(self.node)
+        self.calls = Calls(self.services, self.metrics, self._audit())
+        self.http = HttpRouter(
+            self.services,
             self.calls,
             self.transport,
             versions.EMULATED[settings.emulate_version],
@@ -165,7 +166,7 @@ class Runtime:
             self.metrics,
             self._metrics_listeners,
         )
-        self.router = Router(self.node, self.calls, self.front, self)
+        self.router = Router(self.services, self.calls, self.http, self)
         self.members_changed()
         self._next_purge_ns = time.monotonic_ns() + PURGE_NS
         self._descriptors = descriptors.Watch(self.transport, self._logger)
@@ -178,7 +179,7 @@ class Runtime:
 
         file = AuditFile(self.settings.audit_log)
         self._cleanup.append(file.close)
-        return Audit(self.node, file)
+        return Audit(self.services, file)
 
     def _wire(self) -> _transport.Transport:
         settings = self.settings
@@ -326,7 +327,7 @@ class Runtime:
         """Where the node keeps snapshots: with the log."""
         return self.log
 
-    def logger(self, level: str, message: str, **fields: object) -> None:
+    def logger(self, level: str, message: str, /, **fields: object) -> None:
         """A line for operators."""
         self._logger(level, message, **fields)
 
@@ -478,7 +479,7 @@ class Runtime:
         if events:
             self.router.dispatch(events)
         node.loop.end()
-        self.front.keys.tell()
+        self.http.end_turn()
         if self._peers is not None:
             self._peers.turn()
 

@@ -1,19 +1,59 @@
-"""Checks that every call passes before any work is done for it."""
+"""The entrance for clients' requests of every protocol: gRPC, JSON gateway, websockets and v2.
+
+    admit       may this member serve the method now? Runs before the request is decoded.
+    client      who calls, and from where?
+    authorize   may the caller do this? Runs before the service gets the request.
+
+`policies` states what each method requires.
+"""
 
 from __future__ import annotations
 
+from typing import Any, Final
+
+from google.protobuf.message import DecodeError
+
 from corum import errors
-from corum.server.auth.authenticator import NotCaughtUp
-from corum.server.callers import HAS_LEADER, Meta
+from corum.membership.members import Members
+from corum.pb import rpc
+from corum.server.auth.authenticator import Auth, EarlyToken
+from corum.server.auth.logins import address_of
+from corum.server.callers import HAS_LEADER, PEER, Again, Meta, Postponed
+from corum.server.policies import Policy
+from corum.server.readiness import NotReady, Readiness
 from corum.server.state import NodeState
 from corum.server.upkeep.space import Alarms, Space
 from corum.server.writes.proposals import APPLY_GAP_MAX
+from corum.values import value
+
+LIGHT_BYTES: Final = 4_096
+"""Shorter messages are cheap to decode, whatever is in them."""
+
+
+@value
+class Client:
+    """The origin of a request. `user` is empty without valid credentials."""
+
+    user: str
+    address: str
 
 
 class Admission:
-    """Refuses calls that this member cannot serve now."""
+    """Its checks raise EtcdError to refuse a call, or Postponed; see `wait`."""
 
-    def __init__(self, state: NodeState, alarms: Alarms, space: Space) -> None:
+    def __init__(
+        self,
+        state: NodeState,
+        members: Members,
+        readiness: Readiness,
+        auth: Auth,
+        alarms: Alarms,
+        space: Space,
+    ) -> None:
+        self._members = members
+        self._readiness = readiness
+        self._auth = auth
+        self._serves_all = False
         self._state = state
         self._alarms = alarms
         self._space = space
@@ -26,8 +66,62 @@ class Admission:
         state = self._state
         self._writable = not (
             state.stopping or state.log_full or state.backend_full or self._alarms.corrupt
-        ) and (state.published and state.committed - state.applied_index <= APPLY_GAP_MAX)
+        ) and (state.committed - state.applied_index <= APPLY_GAP_MAX)
+        self._serves_all = state.published and not (
+            state.stopping or not state.leader or self._members.is_learner
+        )
         self._free_bytes = self._space.free_bytes()
+
+    def admit(self, policy: Policy, message: bytes, meta: Meta) -> None:
+        """Let a request in, or a new stream, whose `message` is empty."""
+        if not self._serves_all:
+            self._check_member(policy, message, meta)
+        self.admit_message(policy, message, meta)
+
+    def admit_message(self, policy: Policy, message: bytes, meta: Meta) -> None:
+        """Let a message of an admitted stream in."""
+        if len(message) > LIGHT_BYTES and not policy.is_cheap:
+            self.check_user(policy, meta)
+
+    def _check_member(self, policy: Policy, message: bytes, meta: Meta) -> None:
+        if self._members.is_learner and not _learner_serves(policy, message):
+            raise errors.NOT_SUPPORTED_FOR_LEARNER()
+        self.check_open(meta)
+        if not self._readiness.is_ready(policy.is_local):
+            if policy.writes and (self._state.log_full or self._state.backend_full):
+                raise errors.NO_SPACE()
+            raise NotReady(policy.is_local)
+
+    def check_user(self, policy: Policy, meta: Meta) -> None:
+        """Refuse unauthenticated clients before a long request is decoded for them."""
+        if not policy.is_public:
+            self._auth.authorizer.any_user(meta)
+
+    def user(self, meta: Meta) -> str:
+        """Return the caller's name, or "" without credentials. Raises for a bad token."""
+        return self._auth.identify(meta).user
+
+    def client(self, meta: Meta) -> Client:
+        """Describe the caller for records and accounting. Never raises."""
+        try:
+            user = self.user(meta)
+        except errors.EtcdError:
+            user = ""
+        return Client(user, address_of(meta[PEER]))
+
+    def authorize(self, policy: Policy, request: Any, meta: Meta) -> bytes:
+        """Check a decoded request, and return the caller's fields for its log entry."""
+        if policy.writes:
+            self.check_writable(meta)
+        return policy.permission(self._auth.authorizer, meta, request)
+
+    def wait(self, reason: Postponed, again: Again, size_bytes: int = 0) -> None:
+        """Call `again` when a postponed request of this size can be decided, or is overdue."""
+        if isinstance(reason, NotReady):
+            self._readiness.wait(reason.is_local, size_bytes, again)
+        else:
+            assert isinstance(reason, EarlyToken)
+            self._auth.wait(reason, again)
 
     def check_open(self, meta: Meta | None) -> None:
         """A call that needs a running member. Raises STOPPED, and NO_LEADER if the client demands a
@@ -39,7 +133,7 @@ class Admission:
 
     def check_writable(self, meta: Meta | None) -> None:
         """A call that will be proposed. Raises as `check_open`, CORRUPT, NO_SPACE,
-        TOO_MANY_REQUESTS, NotCaughtUp."""
+        TOO_MANY_REQUESTS."""
         self.check_open(meta)
         state = self._state
         if self._alarms.corrupt:
@@ -48,12 +142,6 @@ class Admission:
             raise errors.NO_SPACE()
         if state.committed - state.applied_index > APPLY_GAP_MAX:
             raise errors.TOO_MANY_REQUESTS()
-        self.check_caught_up()
-
-    def check_caught_up(self) -> None:
-        """Requests about the whole cluster need up-to-date rights. Raises NotCaughtUp."""
-        if not self._state.published:
-            raise NotCaughtUp()
 
     def check_growth(self, meta: Meta, cost_bytes: int) -> None:
         """`check_writable` and `Space.admit`, quick while there is no reason to refuse."""
@@ -61,3 +149,12 @@ class Admission:
             self.check_writable(meta)
         if cost_bytes > self._free_bytes:
             self._space.admit(cost_bytes)
+
+
+def _learner_serves(policy: Policy, message: bytes) -> bool:
+    if policy.method != "/etcdserverpb.KV/Range":
+        return policy.learner_serves
+    try:
+        return bool(rpc.RangeRequest.FromString(message).serializable)
+    except DecodeError:
+        return True  # its handler refuses it

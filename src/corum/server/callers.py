@@ -7,7 +7,10 @@ constant index costs less than any attribute.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final, TypeAlias
+
+from corum.errors import EtcdError
 
 METADATA_KEYS: Final = ("token", "authorization", "hasleader", "client-api-version")
 """The headers that the transport passes on; they come first in `meta`, and are None if absent."""
@@ -23,3 +26,19 @@ DEADLINE: Final = 6
 """Monotonic ns, or None."""
 
 Meta: TypeAlias = tuple[Any, ...]
+
+HTTP_CONNECTION: Final = -1
+"""The `CONNECTION` of requests that did not come as gRPC."""
+
+
+def http_meta(token: str, peer: object) -> Meta:
+    """Describe the caller of a plain HTTP request."""
+    return (None, token or None, None, None, HTTP_CONNECTION, peer, None)
+
+
+class Postponed(EtcdError):
+    """The call cannot be decided yet; `Admission.wait` repeats it when it can."""
+
+
+Again: TypeAlias = Callable[[EtcdError | None], None]
+"""`again(None)` repeats a postponed call, `again(error)` refuses it."""

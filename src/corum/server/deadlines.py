@@ -4,17 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from corum.server.state import TurnClock
+
 
 class Deadlines:
     """Looks at all of them once per tick. Holds nothing for calls that are over, so there are never
     more than open calls."""
 
-    def __init__(self) -> None:
+    def __init__(self, clock: TurnClock) -> None:
+        self._clock = clock
         self._open: dict[int, tuple[int, Callable[[], None]]] = {}
 
-    def set(self, call: int, at_ns: int, end: Callable[[], None]) -> None:
-        """Call `end()` at the first tick after `at_ns`, unless `forget` is called first."""
+    def set(self, call: int, timeout_ns: int, end: Callable[[], None]) -> int:
+        """Return the deadline. `end()` runs at the first tick after it, unless forgotten."""
+        at_ns = self._clock.now_ns + timeout_ns
         self._open[call] = at_ns, end
+        return at_ns
 
     def forget(self, call: int) -> None:
         """The call is over."""

@@ -1,4 +1,4 @@
-"""One node: makes its parts, and has them by name for the API and the peer port.
+"""Builds the parts of one node. The client port uses them through `services`.
 
 No part gets the node itself. Each gets the few others that it works with, through its constructor,
 so they are made from the bottom up: state machines, ways in, cluster, ways out, upkeep, and the
@@ -20,6 +20,7 @@ from corum.raft import MemoryStorage, RawNode
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
 from corum.server.auth.authorizer import own_mark
+from corum.server.auth.open_readers import OpenReaders
 from corum.server.cluster.cluster_info import ClusterInfo
 from corum.server.cluster.cluster_version import Versions
 from corum.server.cluster.disk_health import DiskHealth
@@ -39,6 +40,7 @@ from corum.server.headers import Headers
 from corum.server.leases import Leases
 from corum.server.outbox import Outbox
 from corum.server.ports import NodeConfig, Ports
+from corum.server.readiness import Readiness
 from corum.server.reads.linearizable import Reads
 from corum.server.reads.ranges import Ranges
 from corum.server.state import NodeState
@@ -101,7 +103,7 @@ class Node:
         self.ids = RequestIds(members.local, start_ms)
         self.state = NodeState(raft, storage.snapshot(), backend)
         self.out = Outbox()
-        self.deadlines = Deadlines()
+        self.deadlines = Deadlines(self.state)
         self._make_state_machines()
         self._make_ways_in()
         self._make_cluster()
@@ -152,13 +154,14 @@ class Node:
             self.alarm_requests.raise_no_space,
             reuses_pages=config.recovers_space,
         )
-        self.admission = Admission(state, self.alarms, self.space)
+        self.open_readers = OpenReaders(self.auth_store, self.watch, self.out)
         self.auth = Auth(
             config,
             state,
             self.tokens,
             self.auth_store,
             self.lessor,
+            self.open_readers,
             lambda: self.headers.at(self.store.revision),
             self.proposals,
             self.reads,
@@ -169,7 +172,10 @@ class Node:
             self.ports.secrets,
             self.members.cluster,
         )
-
+        self.readiness = Readiness(state, self.members, config.timeout_ns)
+        self.admission = Admission(
+            state, self.members, self.readiness, self.auth, self.alarms, self.space
+        )
         self.key_writes = KeyWrites(
             self.admission, self.space, self.alarms, self.auth, self.proposals
         )
@@ -471,6 +477,7 @@ class Node:
         return TurnLoop(
             state=self.state,
             admission=self.admission,
+            readiness=self.readiness,
             ticks=self._make_ticks(disk_health),
             raft=self.raft,
             driver=self.driver,

@@ -51,7 +51,7 @@ class Outbox:
     """`replies`, `failures`, `messages` and `pages` (whole HTTP answers, see
     `Transport.http_replies`) are filled by every part and flushed once per turn."""
 
-    __slots__ = ("converters", "failures", "messages", "pages", "replies", "watcher")
+    __slots__ = ("_observers", "converters", "failures", "messages", "pages", "replies")
 
     def __init__(self) -> None:
         self.replies: list[tuple[int, Message]] = []
@@ -59,8 +59,11 @@ class Outbox:
         self.messages: list[tuple[int, bytes]] = []
         self.pages: list[tuple[int, int, bytes, bytes]] = []
         self.converters: dict[int, Converter] = {}
-        self.watcher: Callable[[Outbox], None] | None = None
-        """Looks at all answers before they leave (the audit log)."""
+        self._observers: list[Callable[[Outbox], None]] = []
+
+    def subscribe(self, observer: Callable[[Outbox], None]) -> None:
+        """Show all answers to `observer` before they leave."""
+        self._observers.append(observer)
 
     def answer(self, call: int, result: object) -> None:
         """The result of a proposal: response bytes (or pieces), or the error."""
@@ -94,8 +97,8 @@ class Outbox:
 
         Returns the streams whose queue is over its high-water mark: they get no more messages until
         the transport reports them writable."""
-        if self.watcher is not None:
-            self.watcher(self)
+        for observer in self._observers:
+            observer(self)
         blocked: list[int] = self._convert() if self.converters else []
         # replies first: a client waits for each, while watch events go to thousands of watchers
         if self.replies:

@@ -70,6 +70,8 @@ class NodeConfig:
     """Makes the policy; None: nothing is compacted unless a client asks for it."""
     tokens: Callable[[], Tokens] = SimpleTokens
     bcrypt_cost: int = COST_DEFAULT
+    password_cache_ns: int = 60_000 * NS_PER_MS
+    """How long a successful password check is remembered; 0: not at all."""
     client_cert_auth: bool = False
     """The CN of a client's certificate names the user of calls without a token."""
 
@@ -224,7 +226,7 @@ class Ports(Clock, Protocol):
         """Unpredictable random numbers, for tokens."""
         ...
 
-    def logger(self, level: str, message: str, **fields: object) -> None:
+    def logger(self, level: str, message: str, /, **fields: object) -> None:
         """Write a line for operators."""
         ...
 

@@ -40,3 +40,8 @@ class Streams:
         long = self.long_calls.get(call)
         if long is not None:
             long.gone()
+
+    def leaderless(self) -> None:
+        """The member has had no leader for several election timeouts."""
+        for long in list(self.long_calls.values()):
+            long.leaderless()

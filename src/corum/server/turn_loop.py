@@ -22,6 +22,7 @@ from corum.server.cluster.disk_health import DiskHealth
 from corum.server.cluster.reconfiguration import Reconfiguration
 from corum.server.drive import Driver
 from corum.server.outbox import Answers, Outbox
+from corum.server.readiness import Readiness
 from corum.server.reads.linearizable import Reads
 from corum.server.reads.ranges import Ranges
 from corum.server.state import NodeState
@@ -41,6 +42,7 @@ class TurnLoop:
 
     state: NodeState
     admission: Admission
+    readiness: Readiness
     ticks: Ticks
     raft: RawNode
     driver: Driver
@@ -58,6 +60,8 @@ class TurnLoop:
     streams: Streams
     out: Outbox
     transport: Answers
+    wants_turn: bool = False
+    """The last turn left work that no event will announce."""
 
     def begin(self, now_ns: int) -> None:
         """A turn begins at `now_ns` (monotonic)."""
@@ -91,14 +95,22 @@ class TurnLoop:
         if now_ns >= self.ticks.next_ns:
             self.ticks.tick(now_ns)
         self._propose(now_ns)
+        applied = self.state.applied_index
         self.driver.pump(self.proposals)
         self.disk.look(self.commits)
+        queued = len(self.proposals.queued)
         self._answer(now_ns)
+        # A served read can queue a proposal (a login), and an applied entry can free waiting calls.
+        self.wants_turn = len(self.proposals.queued) > queued or (
+            self.state.applied_index > applied and self.readiness.waiting + len(self.auth.early) > 0
+        )
 
     def _propose(self, now_ns: int) -> None:
         """Ask Raft about all reads at once, and decide what is proposed in this turn."""
         if self.versions.due(now_ns):
             self.versions.tick(now_ns)
+        if self.readiness.waiting or not self.state.published:
+            self.readiness.resume(now_ns)
         if self.auth.early:
             self.auth.resume()
         context = self.reads.begin_round(now_ns)
@@ -120,7 +132,7 @@ class TurnLoop:
 
     def wait_ms(self, now_ns: int) -> int:
         """How long the loop may sleep when nothing arrives."""
-        if self.driver.wants_turn or self.versions.due(now_ns):
+        if self.wants_turn or self.driver.wants_turn or self.versions.due(now_ns):
             return 0
         next_ns = self.upkeep.next_ns(now_ns, self.ticks.next_ns)
         return max(0, -(-(next_ns - now_ns) // NS_PER_MS))
@@ -130,6 +142,7 @@ class TurnLoop:
         self.state.stopping = True
         for waiter in self.proposals.drop_all():
             self.out.refuse(waiter.call, errors.STOPPED())
+        self.readiness.stop()
         for call in self.streams.long_calls:
             self.out.error(call, errors.STOPPED())
         self.out.flush(self.transport)

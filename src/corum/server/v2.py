@@ -25,7 +25,7 @@ from corum.server.writes.operations import V2_REQUEST
 from corum.server.writes.proposals import Answer, Proposals, nobody_waits
 from corum.server.writes.request_ids import ID_AT
 from corum.telemetry.logger import Logger
-from corum.v2store import Event, Request, V2Error, Waiter
+from corum.v2store import Event, Request, V2Error
 from corum.values import NS_PER_MS
 
 SYNC_NS: Final = 500 * NS_PER_MS
@@ -118,10 +118,6 @@ class V2:
         request = Request("SYNC", time_ns=self._clock.unix_time_ns())
         with contextlib.suppress(errors.EtcdError):  # the next tick repeats it
             self.propose(request, None, nobody_waits)
-
-    def told(self) -> list[Waiter]:
-        """Return the waiters that have new events."""
-        return self.store.hub.take_told()
 
 
 _METHODS: Final = {

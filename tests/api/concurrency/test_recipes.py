@@ -12,8 +12,10 @@ import grpc
 import pytest
 
 import corum
-from corum.api.grpc.concurrency import UNSENT_MAX, Errand
 from corum.errors import EtcdError
+from corum.server.services.assembly import services_of
+from corum.server.services.multi_step import UNSENT_MAX, MultiStepCall
+from support.lone_node import Lone
 from support.rpc import Refused
 from support.talk import Talk
 
@@ -260,16 +262,16 @@ def test_a_member_that_stops_lets_its_waiters_go(member: corum.Member) -> None:
     assert error.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
-def test_an_observer_that_does_not_read_is_bounded(member: corum.Member) -> None:
+def test_an_observer_that_does_not_read_is_bounded() -> None:
     """So much is kept for it in order; then its call ends."""
-    node = member._runtime.node
-    errand = Errand(node, 1, None)
-    errand.blocked()
+    node = Lone().node
+    call = MultiStepCall(services_of(node).election.context, 1, None)
+    call.blocked()
     for number in range(UNSENT_MAX):
-        errand.send(b"%d" % number)
+        call.send(b"%d" % number)
     with pytest.raises(EtcdError, match="observe closed early"):
-        errand.send(b"one too many")
+        call.send(b"one too many")
     node.out.messages, sent = [], node.out.messages
-    errand.writable()
+    call.writable()
     node.out.messages, kept = sent, node.out.messages
     assert kept == [(1, b"%d" % number) for number in range(UNSENT_MAX)]

@@ -8,8 +8,8 @@ import pytest
 
 from corum import _transport, errors
 from corum.api.grpc.dispatch import Calls
-from corum.api.grpc.services import services_of
 from corum.pb import rpc
+from corum.server.services.assembly import services_of
 from corum.server.writes import operations as op
 from support.build import delete, get, method_of, put, txn
 from support.lone_node import Lone
@@ -24,7 +24,8 @@ class Port:
     def __init__(self, **options: Any) -> None:
         self.lone = Lone(**options)
         self.node = self.lone.node
-        self.calls = Calls(self.node, services_of(self.node), self.lone.metrics)
+        self.services = services_of(self.node)
+        self.calls = Calls(self.services, self.lone.metrics)
         self._call = 1_000
 
     def ask(self, request: Any, *, token: str | None = None, method: str = "") -> Any:

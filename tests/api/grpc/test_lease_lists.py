@@ -4,32 +4,30 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
-from corum.api.grpc import lease as lease_service
-from corum.api.grpc.lease import LeaseService
 from corum.pb import rpc
+from corum.server.services.assembly import services_of
+from corum.server.services.calls import Rpc
+from corum.server.services.lease import INLINE_LEASES_MAX
 from corum.server.writes import operations as op
 from support.lone_node import Lone
 
 NOBODY = (None, None, None, None, 0, None, None)
 
 
-def test_many_leases_are_listed_by_one_worker(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_leases_are_listed_by_one_worker() -> None:
     """Calls that come while it works share the next list; few leases are listed at once."""
-    monkeypatch.setattr(lease_service, "INLINE_LEASES_MAX", 2)
     lone = Lone()
-    service = LeaseService(lone.node)
+    service = services_of(lone.node).lease
     jobs: list[int] = []
 
     def ask() -> None:
         for call in (1, 2, 3):
-            service.leases(call, b"", NOBODY)
+            service.leases(Rpc(call, b"", None, NOBODY, b""))
         jobs.append(len(lone.jobs.queue))
 
-    for number, queued in ((2, 0), (3, 1)):
+    for number, queued in ((INLINE_LEASES_MAX, 0), (INLINE_LEASES_MAX + 1, 1)):
         while len(lone.node.lessor) < number:
-            ttl_s = 100 - 10 * len(lone.node.lessor)
+            ttl_s = 9_999 - len(lone.node.lessor)
             lone.propose(op.LEASE_GRANT, rpc.LeaseGrantRequest(ID=ttl_s, TTL=ttl_s))
         lone.transport.replies.clear()
         lone.turn(0, ask)
@@ -37,4 +35,4 @@ def test_many_leases_are_listed_by_one_worker(monkeypatch: pytest.MonkeyPatch) -
         answers: list[Any] = [lone.transport.replies[call] for call in (1, 2, 3)]
         for answer in answers:
             leases = rpc.LeaseLeasesResponse.FromString(answer).leases
-            assert [lease.ID for lease in leases] == [80, 90, 100][-number:]
+            assert [lease.ID for lease in leases] == list(range(10_000 - number, 10_000))

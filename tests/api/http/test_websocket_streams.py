@@ -285,7 +285,7 @@ def test_unfinished_messages_have_a_bound_together(
 
         for number in range(3):
             half(number)
-        until(lambda: member._runtime.front._sockets._held_bytes == 3 * BIG)
+        until(lambda: member._runtime.http._sockets._held_bytes == 3 * BIG)
         half(3)
         with pytest.raises(ConnectionClosed) as closed:
             wires[3].recv(timeout=30)
@@ -294,4 +294,4 @@ def test_unfinished_messages_have_a_bound_together(
         with open_socket(member.endpoint) as other:
             other.send(CREATE)
             assert heard(other)["result"]["created"]
-    until(lambda: member._runtime.front._sockets._held_bytes == 0)
+    until(lambda: member._runtime.http._sockets._held_bytes == 0)

@@ -13,17 +13,20 @@ from corum.backend.memory_backend import MemoryBackend
 from corum.lease import Lessor
 from corum.pb import raft_internal, rpc
 from corum.server.auth.authorizer import Authorizer, mark, own_mark
+from corum.server.callers import Meta
 from corum.server.writes import operations as op
 from corum.values import LeaseId
 from support.talk import delete, get, nested, put
 
-pytestmark = pytest.mark.interpreted
-
 MINE, YOURS = LeaseId(7), LeaseId(8)
 
 
-class Doors:
-    """A gate over real users; meta is the caller's name, None for nobody."""
+def meta(name: str | None) -> Meta:
+    return (name,)
+
+
+class Users:
+    """An authorizer with real users; meta holds the caller's name, None for nobody."""
 
     def __init__(self) -> None:
         tokens = SimpleNamespace(forget_user=lambda user: None, forget_all=lambda: None)
@@ -43,7 +46,8 @@ class Doors:
             self.lessor.grant(lease, 60, 0)
             self.lessor.attach(lease, key)
 
-    def who(self, name: str | None) -> Identity:
+    def who(self, caller: Meta) -> Identity:
+        (name,) = caller
         return NOBODY if name is None else Identity(name, self.store.revision)
 
     def refuse(self, call: Any, error: errors.EtcdError) -> None:
@@ -62,8 +66,8 @@ class Doors:
 
 
 @pytest.fixture
-def doors() -> Doors:
-    return Doors()
+def users() -> Users:
+    return Users()
 
 
 def txn(*ops: Any, **more: Any) -> Any:
@@ -99,46 +103,46 @@ FIELDS = {"put": "put", "delete": "delete_range", "txn": "txn"}
 
 
 @pytest.mark.parametrize(("question", "request_"), MAY)
-def test_what_is_covered_passes(doors: Doors, question: str, request_: Any) -> None:
+def test_what_is_covered_passes(users: Users, question: str, request_: Any) -> None:
     """A user's requests within their ranges carry their name, and pass again at apply."""
-    marked = getattr(doors.authorizer, question)("u", request_)
+    marked = getattr(users.authorizer, question)(meta("u"), request_)
     header = raft_internal.RequestHeader.FromString(marked)
-    assert (header.username, header.auth_revision) == ("u", doors.store.revision)
-    entry = doors.entry(FIELDS[question], request_, "u")
-    doors.authorizer.check_committed(OPERATIONS[question], entry)
+    assert (header.username, header.auth_revision) == ("u", users.store.revision)
+    entry = users.entry(FIELDS[question], request_, "u")
+    users.authorizer.check_committed(OPERATIONS[question], entry)
 
 
 @pytest.mark.parametrize(("question", "request_"), MAY_NOT)
-def test_what_is_not_covered_is_denied_twice(doors: Doors, question: str, request_: Any) -> None:
+def test_what_is_not_covered_is_denied_twice(users: Users, question: str, request_: Any) -> None:
     """Before it is proposed, and at apply, should another member have let it pass."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        getattr(doors.authorizer, question)("u", request_)
-    entry = doors.entry(FIELDS[question], request_, "u")
+        getattr(users.authorizer, question)(meta("u"), request_)
+    entry = users.entry(FIELDS[question], request_, "u")
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.authorizer.check_committed(OPERATIONS[question], entry)
+        users.authorizer.check_committed(OPERATIONS[question], entry)
 
 
 @pytest.mark.parametrize(("question", "request_"), [*MAY[:-1], *MAY_NOT])
-def test_root_may_everything_nobody_nothing(doors: Doors, question: str, request_: Any) -> None:
+def test_root_may_everything_nobody_nothing(users: Users, question: str, request_: Any) -> None:
     """Role root needs no permissions; a call without token has none."""
-    getattr(doors.authorizer, question)("root", request_)
+    getattr(users.authorizer, question)(meta("root"), request_)
     with pytest.raises(errors.USER_EMPTY):
-        getattr(doors.authorizer, question)(None, request_)
+        getattr(users.authorizer, question)(meta(None), request_)
 
 
-def test_rights_that_moved_meanwhile(doors: Doors) -> None:
-    """An entry proposed under an older auth revision is refused: its rights may be others now."""
+def test_permissions_that_moved_meanwhile(users: Users) -> None:
+    """An entry proposed under an older auth revision is refused."""
     request = rpc.PutRequest(key=b"s")
-    entry = doors.entry("put", request, "u", doors.store.revision - 1)
+    entry = users.entry("put", request, "u", users.store.revision - 1)
     with pytest.raises(errors.AUTH_OLD_REVISION):
-        doors.authorizer.check_committed(op.PUT, entry)
+        users.authorizer.check_committed(op.PUT, entry)
 
 
-def test_an_unsigned_entry_is_nobodys(doors: Doors) -> None:
+def test_an_unsigned_entry_is_nobodys(users: Users) -> None:
     """An entry that was proposed before authentication was on, and is applied afterwards, is
     refused."""
     with pytest.raises(errors.USER_EMPTY):
-        doors.authorizer.check_committed(op.PUT, doors.entry("put", rpc.PutRequest(key=b"s"), None))
+        users.authorizer.check_committed(op.PUT, users.entry("put", rpc.PutRequest(key=b"s"), None))
 
 
 @pytest.mark.parametrize(
@@ -152,61 +156,61 @@ def test_an_unsigned_entry_is_nobodys(doors: Doors) -> None:
     ],
 )
 def test_members_ask_no_more_than_etcd_at_apply(
-    doors: Doors, operation: int, field: str, request_: Any
+    users: Users, operation: int, field: str, request_: Any
 ) -> None:
     """Go members carry these out unasked; one that refused them would differ from the others."""
-    doors.authorizer.check_committed(operation, doors.entry(field, request_, None))
+    users.authorizer.check_committed(operation, users.entry(field, request_, None))
 
 
-def test_revoking_needs_write_on_every_key(doors: Doors) -> None:
-    """At the door and at apply; the member's own expiries are signed by root and pass."""
-    doors.authorizer.lease("u", MINE)
+def test_revoking_needs_write_on_every_key(users: Users) -> None:
+    """At admission and at apply; the member's own expiries are signed by root and pass."""
+    users.authorizer.lease(meta("u"), MINE)
     revoke = rpc.LeaseRevokeRequest(ID=YOURS)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.authorizer.lease("u", YOURS)
+        users.authorizer.lease(meta("u"), YOURS)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.authorizer.check_committed(op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "u"))
-    doors.authorizer.check_committed(op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "root"))
-    header = raft_internal.RequestHeader.FromString(own_mark(doors.store))
+        users.authorizer.check_committed(op.LEASE_REVOKE, users.entry("lease_revoke", revoke, "u"))
+    users.authorizer.check_committed(op.LEASE_REVOKE, users.entry("lease_revoke", revoke, "root"))
+    header = raft_internal.RequestHeader.FromString(own_mark(users.store))
     assert header.username == "root"
 
 
-def test_an_empty_lease_is_its_owners(doors: Doors) -> None:
+def test_an_empty_lease_is_its_owners(users: Users) -> None:
     """Only who granted it and root may end it; apply asks nothing of it, as in etcd."""
     grant, revoke = rpc.LeaseGrantRequest(ID=9, TTL=60), rpc.LeaseRevokeRequest(ID=9)
-    doors.authorizer.check_committed(op.LEASE_GRANT, doors.entry("lease_grant", grant, "u"))
-    doors.lessor.grant(LeaseId(9), 60, 0)
-    doors.authorizer.check_committed(op.LEASE_GRANT, doors.entry("lease_grant", grant, "thief"))
-    doors.store.user_add("thief", b"", no_password=True)
+    users.authorizer.check_committed(op.LEASE_GRANT, users.entry("lease_grant", grant, "u"))
+    users.lessor.grant(LeaseId(9), 60, 0)
+    users.authorizer.check_committed(op.LEASE_GRANT, users.entry("lease_grant", grant, "thief"))
+    users.store.user_add("thief", b"", no_password=True)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.authorizer.lease("thief", 9)
-    doors.authorizer.check_committed(op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "thief"))
-    doors.authorizer.lease("u", 9)
-    doors.authorizer.lease("root", 9)
-    doors.authorizer.forget_owners()
-    doors.authorizer.lease("thief", 9)
+        users.authorizer.lease(meta("thief"), 9)
+    users.authorizer.check_committed(op.LEASE_REVOKE, users.entry("lease_revoke", revoke, "thief"))
+    users.authorizer.lease(meta("u"), 9)
+    users.authorizer.lease(meta("root"), 9)
+    users.authorizer.forget_owners()
+    users.authorizer.lease(meta("thief"), 9)
 
 
-def test_an_expiry_is_not_stopped_by_changed_rights(doors: Doors) -> None:
+def test_an_expiry_is_not_stopped_by_changed_permissions(users: Users) -> None:
     """An admin's revision may be old where only leases are concerned, as in etcd."""
     revoke = rpc.LeaseRevokeRequest(ID=YOURS)
-    doors.authorizer.check_committed(
-        op.LEASE_REVOKE, doors.entry("lease_revoke", revoke, "root", 1)
+    users.authorizer.check_committed(
+        op.LEASE_REVOKE, users.entry("lease_revoke", revoke, "root", 1)
     )
 
 
-def test_seeing_leases_needs_read_on_their_keys(doors: Doors) -> None:
+def test_seeing_leases_needs_read_on_their_keys(users: Users) -> None:
     """Reading one lease needs the permission for its keys, and listing all leases that for all
     their keys. Root may do both, a caller without a token neither."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.authorizer.all_leases("u")
-    doors.authorizer.all_leases("root")
-    doors.lessor.revoke(YOURS)
-    doors.authorizer.all_leases("u")
-    doors.authorizer.lease("u", MINE, write=False)
-    for ask in (doors.authorizer.all_leases, doors.authorizer.any_user):
+        users.authorizer.all_leases(meta("u"))
+    users.authorizer.all_leases(meta("root"))
+    users.lessor.revoke(YOURS)
+    users.authorizer.all_leases(meta("u"))
+    users.authorizer.lease(meta("u"), MINE, write=False)
+    for ask in (users.authorizer.all_leases, users.authorizer.any_user):
         with pytest.raises(errors.USER_EMPTY):
-            ask(None)
+            ask(meta(None))
 
 
 @pytest.mark.parametrize(
@@ -218,45 +222,45 @@ def test_seeing_leases_needs_read_on_their_keys(doors: Doors) -> None:
         (op.AUTH_ROLE_GET, "auth_role_get", rpc.AuthRoleGetRequest(role="root"), "u"),
     ],
 )
-def test_admins_only(doors: Doors, operation: int, field: str, request_: Any, who: str) -> None:
+def test_admins_only(users: Users, operation: int, field: str, request_: Any, who: str) -> None:
     """Changes of users and roles, and looking at those of others."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        doors.authorizer.check_committed(operation, doors.entry(field, request_, who))
-    doors.authorizer.check_committed(operation, doors.entry(field, request_, "root"))
+        users.authorizer.check_committed(operation, users.entry(field, request_, who))
+    users.authorizer.check_committed(operation, users.entry(field, request_, "root"))
 
 
-def test_everybody_may_look_at_themselves(doors: Doors) -> None:
+def test_everybody_may_look_at_themselves(users: Users) -> None:
     """One's own user, and a role one has."""
-    user = doors.entry("auth_user_get", rpc.AuthUserGetRequest(name="u"), "u")
-    role = doors.entry("auth_role_get", rpc.AuthRoleGetRequest(role="u"), "u")
-    doors.authorizer.check_committed(op.AUTH_USER_GET, user)
-    doors.authorizer.check_committed(op.AUTH_ROLE_GET, role)
+    user = users.entry("auth_user_get", rpc.AuthUserGetRequest(name="u"), "u")
+    role = users.entry("auth_role_get", rpc.AuthRoleGetRequest(role="u"), "u")
+    users.authorizer.check_committed(op.AUTH_USER_GET, user)
+    users.authorizer.check_committed(op.AUTH_ROLE_GET, role)
 
 
-def test_reads_are_asked_about_when_they_are_served(doors: Doors) -> None:
+def test_reads_are_asked_about_when_they_are_served(users: Users) -> None:
     """A right that was taken away while the read waited for its index is gone."""
     served: list[int] = []
-    read = (lambda call, request: served.append(call), 1, rpc.RangeRequest(key=b"r"), "u")
-    doors.authorizer.serve([read])
-    doors.store.user_revoke_role("u", "u")
-    doors.authorizer.serve([read])
+    read = (lambda call, request: served.append(call), 1, rpc.RangeRequest(key=b"r"), meta("u"))
+    users.authorizer.serve([read])
+    users.store.user_revoke_role("u", "u")
+    users.authorizer.serve([read])
     assert served == [1]
-    assert doors.refused == [(1, "etcdserver: permission denied")]
+    assert users.refused == [(1, "etcdserver: permission denied")]
 
 
-def test_a_refused_read_does_not_stop_the_next(doors: Doors) -> None:
+def test_a_refused_read_does_not_stop_the_next(users: Users) -> None:
     """One round serves reads of many callers; those that ask nothing of keys need no right."""
     served: list[int] = []
 
     def serve(call: int, request: Any) -> None:
         served.append(call)
 
-    bad = (serve, 1, rpc.RangeRequest(key=b"x"), "u")
-    doors.authorizer.serve(
-        [bad, (serve, 2, rpc.RangeRequest(key=b"r"), "u"), (serve, 3, None, None)]
+    bad = (serve, 1, rpc.RangeRequest(key=b"x"), meta("u"))
+    users.authorizer.serve(
+        [bad, (serve, 2, rpc.RangeRequest(key=b"r"), meta("u")), (serve, 3, None, ())]
     )
     assert served == [2, 3]
-    assert [call for call, _ in doors.refused] == [1]
+    assert [call for call, _ in users.refused] == [1]
 
 
 def test_the_mark_is_empty_for_nobody() -> None:

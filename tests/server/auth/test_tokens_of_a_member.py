@@ -15,15 +15,15 @@ from corum.backend.memory_backend import MemoryBackend
 from corum.lease import Lessor
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry, EntryType
-from corum.server.auth.authenticator import EARLY_MAX, Auth, EarlyToken, NotCaughtUp
+from corum.server.auth.authenticator import EARLY_MAX, Auth, EarlyToken
 from corum.server.outbox import Outbox
 from corum.server.ports import NodeConfig
 from corum.server.state import NodeState
 from corum.server.writes import operations as op
 from corum.server.writes.proposals import Proposals
 from corum.server.writes.request_ids import RequestIds
-from corum.values import NS_PER_MS, NS_PER_S
-from support.lone_node import HandJobs, Lone
+from corum.values import NS_PER_S
+from support.lone_node import HandJobs
 
 SECRET = b"a secret of more than thirty-two bytes"
 
@@ -50,6 +50,7 @@ class Member:
             tokens,
             store,
             Lessor(1),
+            SimpleNamespace(check=lambda: None),
             bytes,
             proposals,
             reads,
@@ -233,23 +234,3 @@ def test_an_early_token_is_an_invalid_one_to_who_does_not_wait() -> None:
     error = EarlyToken(5)
     kind = errors.INVALID_AUTH_TOKEN
     assert (error.code, error.text, error.index) == (kind.code, kind.text, 5)
-
-
-def test_who_asks_the_cluster_waits_until_this_member_has_caught_up() -> None:
-    """A member knows the users only when it has caught up. If it cannot catch up, the request fails
-    at its deadline."""
-    lone = Lone(elect=False, timeout_ns=1_000 * NS_PER_MS)
-    auth = lone.node.auth
-    heard: list[Any] = []
-    for _ in range(2):
-        with pytest.raises(NotCaughtUp) as early:
-            lone.node.admission.check_writable(None)
-        auth.wait(early.value, heard.append)
-        lone.turn(1_100)
-    assert isinstance(heard[0], errors.DEADLINE_PASSED)
-    lone.node.raft.campaign()
-    auth.wait(NotCaughtUp(), heard.append)
-    lone.turn()
-    lone.turn(100)
-    assert heard[-1] is None
-    lone.node.admission.check_writable(None)

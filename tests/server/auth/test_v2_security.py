@@ -292,7 +292,7 @@ def test_a_handler_that_fails_costs_its_request_only() -> None:
         log=lambda level, message, **fields: said.append((message, fields))
     ) as member:
         do = Talk(int(member.endpoint.rpartition(":")[2]))
-        admin = member._runtime.front._admin
+        admin = member._runtime.http._admin
         admin.request = lambda *_: 1 // 0
         do("GET", "/v2/machines")
         assert do.said[-1][4] == 500

@@ -11,26 +11,13 @@ from typing import Final
 
 from corum import errors
 from corum.pb.wire import BYTES, FIXED32, FIXED64, VARINT, read_varint
+from corum.server.admission import LIGHT_BYTES
 
-LIGHT_BYTES: Final = 4_096
-"""Shorter messages are cheap, whatever is in them."""
 NESTED_SHARE: Final = 16
 """A transaction with all that is nested in it has at most this many times --max-txn-ops operations
 (etcd bounds each list by itself)."""
 DEPTH_MAX: Final = 128
 """Levels of nested transactions; etcd's default --max-txn-ops allows no more."""
-FREE: Final = frozenset(
-    (
-        *("/etcdserverpb.Auth/Authenticate", "/etcdserverpb.Auth/AuthStatus"),
-        *("/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"),
-        "/grpc.health.v1.Health/List",
-    )
-)
-"""Methods that need no user, and are cheap at any length."""
-CHEAP: Final = FREE | {
-    *("/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Txn"),
-}
-"""The same, or methods that look at long messages themselves."""
 
 _TXN_FIELD: Final = 4
 """`request_txn` of a RequestOp."""

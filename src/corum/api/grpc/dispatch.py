@@ -1,28 +1,27 @@
-"""The gRPC methods of a member: which handler takes a call, and how it ends when the handler fails.
+"""Takes each gRPC call through admission to its handler, and ends the call if either fails.
 
 Handlers raise EtcdError to end a call. Any other exception is a bug, answered as Internal, so that
-one request cannot stop a member.
+one request cannot stop a member. Bound: `BACKLOG_BYTES_MAX`.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
-
-from google.protobuf.message import DecodeError
+from typing import TYPE_CHECKING, Final
 
 from corum import _transport, errors
-from corum.api.grpc.bounds import CHEAP, LIGHT_BYTES
-from corum.api.grpc.calls import Service
+from corum.api.grpc.decoding import OnMessage
+from corum.api.grpc.handlers import StreamService, message_handlers, stream_services
 from corum.api.grpc.methods import METHODS
-from corum.pb import rpc
-from corum.server.auth.authenticator import EarlyToken
-from corum.server.callers import CLIENT_VERSION, HAS_LEADER, Meta
-from corum.server.node import Node
+from corum.server.admission import Admission
+from corum.server.callers import CLIENT_VERSION, HAS_LEADER, Meta, Postponed
+from corum.server.outbox import Outbox
+from corum.server.policies import POLICIES, Policy
+from corum.server.services.interface import Services
 from corum.telemetry.metrics import Metrics
-from corum.values import TransportEvent
+from corum.values import MIB, TransportEvent
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit
@@ -32,67 +31,48 @@ Handler = Callable[[TransportEvent], None]
 VERSION: Final = re.compile(r"[0-9]{1,4}(\.[0-9]{1,4}){1,2}")
 VERSIONS_MAX: Final = 50
 AUTHENTICATE: Final = "/etcdserverpb.Auth/Authenticate"
-LEARNER_RANGE: Final = "/etcdserverpb.KV/Range"
-"""A learner serves it from its own state only."""
-LEARNER_OTHERS: Final = ("/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot")
-"""Other methods that a learner serves (as etcd)."""
+BACKLOG_BYTES_MAX: Final = 16 * MIB
+"""Limit for the messages of all postponed streams together."""
+MESSAGE_OVERHEAD_BYTES: Final = 64
+
+
+class _Stream:
+    """An open bidirectional call."""
+
+    def __init__(self, method: int, meta: Meta, service: StreamService) -> None:
+        self.method = method
+        self.meta = meta
+        self.service = service
+        self.is_admitted = False
+        self.is_postponed = False
+        self.is_half_closed = False
+        self.backlog: list[bytes] = []
+        """Messages that arrived while the stream was postponed."""
 
 
 class Calls:
     """Unary calls, and streams while they are open."""
 
-    def __init__(
-        self,
-        node: Node,
-        services: Iterable[Service],
-        metrics: Metrics,
-        audit: Audit | None = None,
-    ) -> None:
-        """Methods that no service here offers are answered Unimplemented."""
-        self.node = node
+    def __init__(self, services: Services, metrics: Metrics, audit: Audit | None = None) -> None:
+        self._services = services
+        self._admission: Admission = services.admission
+        self._out: Outbox = services.out
         self.audit = audit
         self.index = {path: n for n, (path, _) in enumerate(METHODS)}
-        self._unary: list[Any] = [_unimplemented(path) for path, _ in METHODS]
-        self._streams: list[Any] = [(one, None, None, None) for one in self._unary]
-        self._open: dict[int, tuple[int, Any]] = {}
-        for service in services:
-            self._register(service)
         self.grpc = metrics.serve_grpc(METHODS)
-        authenticate = self.index[AUTHENTICATE]
-        node.auth.refuse_login = lambda call, error: self.refuse(authenticate, call, error)
         self.versions: dict[str | None, int] = {None: 0}
         """Unary calls by the version that the client names; None: no version, or one too many."""
-
-    def _register(self, service: Service) -> None:
-        for name, handler in service.unary().items():
-            path = service.path + name
-            taken = handler if path in CHEAP else self._weighed(handler)
-            self._unary[self.index[path]] = self.audit.noting(path, taken) if self.audit else taken
-        for name, handlers in service.streams().items():
-            path, (opened, message, end) = service.path + name, handlers
-            if self.audit:
-                message = self.audit.noting(path, message)
-            self._streams[self.index[path]] = (
-                *(opened, message, end),
-                getattr(service, "closed", None),
-            )
-
-    def _weighed(self, handler: Callable[..., None]) -> Callable[..., None]:
-        """Wrap the handler so that long messages are decoded only after authentication."""
-
-        def handle(call: int, message: bytes, meta: Meta) -> None:
-            if len(message) > LIGHT_BYTES:
-                self.node.auth.authorizer.any_user(meta)
-            handler(call, message, meta)
-
-        return handle
+        self._policies: list[Policy] = [POLICIES[path] for path in self.index]
+        self._stream_services = stream_services(services)
+        self._open: dict[int, _Stream] = {}
+        self._postponed: set[int] = set()
+        self._backlog_bytes = 0
+        handlers = message_handlers(services, partial(self.refuse, self.index[AUTHENTICATE]))
+        self._handlers: list[OnMessage] = [handlers[path] for path in self.index]
 
     def dispatch(self, events: list[TransportEvent], others: Mapping[int, Handler]) -> None:
         """Take unary calls, and give every other event to the handler of its kind, in order."""
-        if not self.node.state.leader or self.node.members.is_learner:
-            events = self._admitted(events)
-        unary_kind, unary, started = _transport.UNARY, self._unary, self.grpc.started
-        versions = self.versions
+        unary_kind, started, versions = _transport.UNARY, self.grpc.started, self.versions
         for event in events:
             if event[0] == unary_kind:
                 _, call, method, message, meta = event
@@ -101,155 +81,161 @@ class Calls:
                     versions[meta[CLIENT_VERSION]] += 1
                 except KeyError:
                     versions[self._version_of(meta[CLIENT_VERSION])] += 1
-                try:
-                    unary[method](call, message, meta)
-                except EarlyToken as early:
-                    self._wait(early, method, call, partial(self.dispatch, [event], {}))
-                except errors.EtcdError as error:
-                    self.refuse(method, call, error)
-                except Exception as error:
-                    self._bug(method, call, error)
+                self._unary(call, method, message, meta)
             else:
                 others[event[0]](event)
 
+    def call(self, call: int, method: int, message: bytes, meta: Meta) -> None:
+        """Take a unary request that did not come as gRPC."""
+        self.dispatch([(_transport.UNARY, call, method, message, meta)], {})
+
+    def _unary(self, call: int, method: int, message: bytes, meta: Meta) -> None:
+        policy = self._policies[method]
+        try:
+            if self.audit is not None:
+                self.audit.note(call, policy.method, message, meta)
+            self._admission.admit(policy, message, meta)
+            self._handlers[method](call, message, meta)
+        except Postponed as reason:
+            retry = partial(self._unary, call, method, message, meta)
+            self._postpone(reason, method, call, retry, len(message))
+        except Exception as error:
+            self._fail(method, call, error)
+
     def _version_of(self, named: str) -> str | None:
-        """The name to count a new version under: clients may invent any number of them."""
+        """Return the label for a new version. Clients may invent any number of them."""
         if len(self.versions) > VERSIONS_MAX or not VERSION.fullmatch(named):
             return None
         self.versions[named] = 0
         return named
 
-    def _admitted(self, events: list[TransportEvent]) -> list[TransportEvent]:
-        """Filter out the calls that a learner or a member without a leader refuses."""
-        kept: list[TransportEvent] = []
-        for event in events:
-            if event[0] == _transport.UNARY:
-                _, call, method, message, meta = event
-                error = self._refusal(method, message, meta)
-                if error is not None:
-                    self.grpc.started[method] += 1
-                    self.refuse(method, call, error)
-                    continue
-            kept.append(event)
-        return kept
-
-    def _refusal(self, method: int, message: bytes, meta: Meta) -> errors.EtcdError | None:
-        """Checks for every call, whatever it wants; `message` is empty for a stream."""
-        node = self.node
-        if node.members.is_learner and not _learner_serves(METHODS[method][0], message):
-            return errors.NOT_SUPPORTED_FOR_LEARNER()
-        if not node.state.leader and meta[HAS_LEADER] == "true":
-            return errors.NO_LEADER()
-        return None
-
-    def no_leader(self) -> None:
-        """End the streams that require a leader, after a long time without one (as etcd does)."""
-        for call, (method, meta) in list(self._open.items()):
-            if meta[HAS_LEADER] == "true":
-                self._forget(call)
-                self.refuse(method, call, errors.NO_LEADER())
-        for long in list(self.node.streams.long_calls.values()):
-            long.leaderless()
-
-    def end_streams(self) -> None:
-        """End all streams because the member stops. Clients continue at another member."""
-        for call, (method, _) in list(self._open.items()):
-            self._forget(call)
-            self.refuse(method, call, errors.STOPPED())
-
-    def call(self, call: int, method: int, message: bytes, meta: Meta) -> None:
-        """One unary request that did not come as gRPC."""
-        self.dispatch([(_transport.UNARY, call, method, message, meta)], {})
-
-    def _wait(self, early: EarlyToken, method: int, call: int, retry: Callable[[], None]) -> None:
-        """Do a request again when its caller's token is known; a stream's keep their order."""
-
+    def _postpone(
+        self, reason: Postponed, method: int, call: int, retry: Callable[[], None], size_bytes: int
+    ) -> None:
         def again(error: errors.EtcdError | None) -> None:
-            if error is None:
-                retry()
-            else:
-                self._forget(call)
-                self.refuse(method, call, error)
+            if call in self._postponed:
+                self._postponed.remove(call)
+                if error is None:
+                    retry()
+                else:
+                    self._fail(method, call, error)
 
-        self.node.auth.wait(early, again)
+        self._postponed.add(call)
+        self._admission.wait(reason, again, size_bytes)
 
     def refuse(self, method: int, call: int, error: errors.EtcdError) -> None:
-        """End a call with an error of the table."""
+        """End a call with an error, and count it."""
         self.grpc.handled[method][error.code] += 1
-        self.node.out.failures.append((call, error.code, error.text))
+        self._out.error(call, error)
 
-    def _bug(self, method: int, call: int, error: Exception) -> None:
-        self.node.ports.bug(METHODS[method][0], error)
-        self.node.out.failures.append((call, errors.INTERNAL, f"{type(error).__name__}: {error}"))
+    def _fail(self, method: int, call: int, error: Exception) -> None:
+        self._forget(call)
+        if isinstance(error, errors.EtcdError):
+            self.refuse(method, call, error)
+        else:
+            self._services.report_bug(METHODS[method][0], error)
+            text = f"{type(error).__name__}: {error}"
+            self.refuse(method, call, errors.EtcdError(errors.INTERNAL, text))
+
+    def hang_up(self, call: int) -> None:
+        """The client has cancelled a call."""
+        if self.audit is not None:
+            self.audit.gone(call)
+        self._forget(call)
+        self._services.streams.gone(call)
 
     # ---- streams
 
     def open_stream(self, call: int, method: int, meta: Meta) -> None:
-        """A client-streaming or bidirectional call began."""
         self.grpc.started[method] += 1
-        refusal = self._refusal(method, b"", meta)
-        if refusal is not None:
-            self.refuse(method, call, refusal)
-            return
+        stream = _Stream(method, meta, self._stream_services[METHODS[method][0]])
+        self._open[call] = stream
+        self._admit_stream(call, stream)
+
+    def _admit_stream(self, call: int, stream: _Stream) -> None:
         try:
-            self._streams[method][0](call, meta)
-        except errors.EtcdError as error:
-            self.refuse(method, call, error)
-            return
-        self._open[call] = (method, meta)
+            self._admission.admit(self._policies[stream.method], b"", stream.meta)
+            stream.service.opened(call)
+            stream.is_admitted = True
+        except Postponed as reason:
+            self._postpone_stream(reason, call, stream)
+        except Exception as error:
+            self._fail(stream.method, call, error)
 
     def stream_message(self, call: int, message: bytes) -> None:
-        """A message of an open stream."""
-        found = self._open.get(call)
-        if found is None:
-            return  # this member has just ended the call
-        method, meta = found
-        self.grpc.received[method] += 1
+        stream = self._open.get(call)
+        if stream is not None:  # otherwise this member has just ended the call
+            self.grpc.received[stream.method] += 1
+            self._deliver(call, stream, message)
+
+    def _deliver(self, call: int, stream: _Stream, message: bytes) -> None:
+        if stream.is_postponed:
+            self._hold(call, stream, message)
+            return
+        policy = self._policies[stream.method]
         try:
-            if len(message) > LIGHT_BYTES:
-                self.node.auth.authorizer.any_user(meta)
-            self._streams[method][1](call, message, meta)
-        except EarlyToken as early:
-            self._wait(early, method, call, partial(self.stream_message, call, message))
-        except errors.EtcdError as error:
-            self._forget(call)
-            self.refuse(method, call, error)
+            if self.audit is not None:
+                self.audit.note(call, policy.method, message, stream.meta)
+            self._admission.admit_message(policy, message, stream.meta)
+            self._handlers[stream.method](call, message, stream.meta)
+        except Postponed as reason:
+            self._postpone_stream(reason, call, stream)
+            if call in self._open:
+                self._hold(call, stream, message)
         except Exception as error:
-            self._forget(call)
-            self._bug(method, call, error)
+            self._fail(stream.method, call, error)
+
+    def _postpone_stream(self, reason: Postponed, call: int, stream: _Stream) -> None:
+        stream.is_postponed = True
+        self._postpone(reason, stream.method, call, partial(self._resume, call, stream), 0)
+
+    def _hold(self, call: int, stream: _Stream, message: bytes) -> None:
+        stream.backlog.append(message)
+        self._backlog_bytes += len(message) + MESSAGE_OVERHEAD_BYTES
+        if self._backlog_bytes > BACKLOG_BYTES_MAX:
+            self._fail(stream.method, call, errors.TIMEOUT())
+
+    def _take_backlog(self, stream: _Stream) -> list[bytes]:
+        backlog, stream.backlog = stream.backlog, []
+        for message in backlog:
+            self._backlog_bytes -= len(message) + MESSAGE_OVERHEAD_BYTES
+        return backlog
+
+    def _resume(self, call: int, stream: _Stream) -> None:
+        """Replay what the client sent while the stream was postponed, in order."""
+        stream.is_postponed = False
+        if not stream.is_admitted:
+            self._admit_stream(call, stream)
+        for message in self._take_backlog(stream):
+            if call in self._open:
+                self._deliver(call, stream, message)
+        if stream.is_half_closed:
+            self.end_stream(call)
 
     def end_stream(self, call: int) -> None:
         """The client sends no more."""
-        found = self._open.get(call)
-        if found is not None and not self._streams[found[0]][2](call):
-            self._open.pop(call, None)
+        stream = self._open.get(call)
+        if stream is not None:
+            stream.is_half_closed = True
+            if not stream.is_postponed and not stream.service.half_closed(call):
+                del self._open[call]
+
+    def no_leader(self) -> None:
+        """End the streams that require a leader, after a long time without one (as etcd does)."""
+        for call, stream in list(self._open.items()):
+            if stream.meta[HAS_LEADER] == "true":
+                self._fail(stream.method, call, errors.NO_LEADER())
+        self._services.streams.leaderless()
+
+    def end_streams(self) -> None:
+        """End all streams because the member stops. Clients continue at another member."""
+        for call, stream in list(self._open.items()):
+            self._fail(stream.method, call, errors.STOPPED())
 
     def _forget(self, call: int) -> None:
-        found = self._open.pop(call, None)
-        if found is not None and self._streams[found[0]][3] is not None:
-            self._streams[found[0]][3](call)
-
-    def hang_up(self, call: int) -> None:
-        """A client wants no more of a call."""
-        if self.audit:
-            self.audit.gone(call)
-        self._forget(call)
-        self.node.streams.gone(call)
-
-
-def _learner_serves(path: str, message: bytes) -> bool:
-    if path != LEARNER_RANGE:
-        return path in LEARNER_OTHERS
-    try:
-        return bool(rpc.RangeRequest.FromString(message).serializable)
-    except DecodeError:
-        return True  # its handler refuses it
-
-
-def _unimplemented(path: str) -> Callable[..., None]:
-    service, _, name = path[1:].partition("/")
-
-    def refuse(*_: object) -> None:
-        raise errors.EtcdError(errors.UNIMPLEMENTED, f"unknown method {name} for service {service}")
-
-    return refuse
+        self._postponed.discard(call)
+        stream = self._open.pop(call, None)
+        if stream is not None:
+            self._take_backlog(stream)
+            if stream.is_admitted:
+                stream.service.closed(call)

@@ -2,63 +2,55 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from corum import errors
 from corum.api.grpc import reflection
-from corum.api.grpc.calls import OnMessage, Service, decoded
 from corum.pb import health
 from corum.server.callers import Meta
-from corum.server.node import Node
+from corum.server.outbox import Outbox
+from corum.server.services.calls import Rpc
 
 SERVING: Final = bytes((8, health.HealthCheckResponse.SERVING))
 """A HealthCheckResponse, on the wire."""
 SERVICE_UNKNOWN: Final = bytes((8, health.HealthCheckResponse.SERVICE_UNKNOWN))
 
 
-class HealthService(Service):
+class Health:
     """`grpc.health.v1.Health`. As in etcd, only the whole server ("") has a status."""
 
-    PATH = "/grpc.health.v1.Health/"
+    def __init__(self, out: Outbox) -> None:
+        self._out = out
 
-    def unary(self) -> dict[str, OnMessage]:
-        """Handlers by method name."""
-        return {"Check": self.check, "Watch": self.watch, "List": self.list}
-
-    def check(self, call: int, message: bytes, meta: Meta) -> None:
+    def check(self, call: Rpc) -> None:
         """SERVING, or NotFound for a service that is not known here."""
-        request = decoded(health.HealthCheckRequest, message)
-        if request.service:
+        if call.request.service:
             raise errors.EtcdError(errors.NOT_FOUND, "unknown service")
-        self.node.out.replies.append((call, SERVING))
+        self._out.replies.append((call.id, SERVING))
 
-    def watch(self, call: int, message: bytes, meta: Meta) -> None:
+    def watch(self, call: Rpc) -> None:
         """The status now; the stream stays open, also for an unknown service, which might come."""
-        request = decoded(health.HealthCheckRequest, message)
-        self.node.out.messages.append((call, SERVICE_UNKNOWN if request.service else SERVING))
+        self._out.messages.append((call.id, SERVICE_UNKNOWN if call.request.service else SERVING))
 
-    def list(self, call: int, message: bytes, meta: Meta) -> None:
+    def list(self, call: Rpc) -> None:
         """The status of everything that has one."""
-        decoded(health.HealthListRequest, message)
         serving = health.HealthCheckResponse.FromString(SERVING)
         answer = health.HealthListResponse(statuses={"": serving})
-        self.node.out.replies.append((call, answer.SerializeToString()))
+        self._out.replies.append((call.id, answer.SerializeToString()))
 
 
-class ReflectionService(Service):
-    """gRPC reflection for tools like grpcurl (Go etcd has none)."""
+class Reflection:
+    """gRPC reflection for tools like grpcurl (Go etcd has none). Its streams have no state."""
 
-    def __init__(self, node: Node, version: str) -> None:
-        super().__init__(node)
-        self.path = f"/grpc.reflection.{version}.ServerReflection/"
+    def __init__(self, out: Outbox) -> None:
+        self._out = out
 
-    def streams(self) -> dict[str, Any]:
-        """(open, message, end) by method name."""
-        return {"ServerReflectionInfo": (self.opened, self.asked, self.node.out.finish)}
+    def opened(self, call: int) -> None: ...
+    def closed(self, call: int) -> None: ...
 
-    def opened(self, call: int, meta: Meta) -> None:
-        """A stream began."""
+    def half_closed(self, call: int) -> bool:
+        self._out.finish(call)
+        return False
 
-    def asked(self, call: int, message: bytes, meta: Meta) -> None:
-        """One question."""
-        self.node.out.messages.append((call, reflection.answer(message)))
+    def message(self, call: int, message: bytes, meta: Meta) -> None:
+        self._out.messages.append((call, reflection.answer(message)))

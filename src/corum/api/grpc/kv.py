@@ -1,29 +1,26 @@
-"""The KV service (rpc §4): decode, validate, authorize; writes go to the log, reads to the
-store."""
+"""Decodes and validates the requests of the KV service (rpc §4)."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
 from corum import errors
-from corum.api.grpc.bounds import LIGHT_BYTES, check_operations
-from corum.api.grpc.calls import OnMessage, Service, decoded
+from corum.api.grpc.bounds import check_operations
+from corum.api.grpc.decoding import decoded
 from corum.api.grpc.deep_txn import read_deep
 from corum.mvcc.guarded import guarded_put
 from corum.mvcc.txn import (
-    Plan,
     check_delete,
     check_range,
     check_stream,
     check_txn,
     is_read_only,
-    steps_of,
 )
 from corum.pb import rpc
+from corum.server.admission import LIGHT_BYTES
 from corum.server.callers import Meta
+from corum.server.services.kv import KvService
 from corum.server.upkeep.space import plan_cost
-from corum.server.writes.operations import COMPACTION
 
 KEY_TAG: Final = b"\x0a"
 SERIALIZABLE: Final = b"\x38\x01"
@@ -36,59 +33,31 @@ ONE_BYTE: Final = 0x80
 TWO_BYTES: Final = 0x4000
 
 
-class KvService(Service):
-    """Range, RangeStream, Put, DeleteRange, Txn, Compact."""
+class KvHandlers:
+    """The busiest methods, written out in place of `Decoder`. The service checks their keys."""
 
-    PATH: ClassVar[str] = "/etcdserverpb.KV/"
-
-    def unary(self) -> dict[str, OnMessage]:
-        """Handlers by method name."""
-        return {
-            "Range": self.range,
-            "RangeStream": self.range_stream,
-            "Put": self.put,
-            "DeleteRange": self.delete_range,
-            "Txn": self.txn,
-            "Compact": self.compact,
-        }
+    def __init__(self, kv: KvService, txn_ops_max: int) -> None:
+        self._kv = kv
+        self._ops_max = txn_ops_max
 
     def range(self, call: int, message: bytes, meta: Meta) -> None:
-        """A read: of this member's state as it is (serializable), or behind a ReadIndex round."""
-        node, size = self.node, len(message)
+        size = len(message)
         # a message with only a short key is read without decoding it
         if message[:1] == KEY_TAG and 2 < size < ONE_BYTE:
             if message[1] == size - 2:
-                node.admission.check_open(meta)
-                node.reads.add(node.ranges.serve_key, call, message[2:], meta)
+                self._kv.get(call, message[2:], meta, serializable=False)
                 return
             if message[1] == size - 4 and message[-2:] == SERIALIZABLE and size > 4:
-                key = message[2:-2]
-                node.auth.authorizer.read(meta, key, b"")
-                node.admission.check_open(meta)
-                node.ranges.serve_key(call, key)
+                self._kv.get(call, message[2:-2], meta, serializable=True)
                 return
-        self._range(call, message, meta)
-
-    def range_stream(self, call: int, message: bytes, meta: Meta) -> None:
-        """The same result in chunks; header, more and count come with the last one."""
-        request = decoded(rpc.RangeRequest, message)
-        check_stream(request)
-        self._read(call, request, meta, self.node.ranges.stream)
-
-    def _range(self, call: int, message: bytes, meta: Meta) -> None:
         request = decoded(rpc.RangeRequest, message)
         check_range(request)
-        self._read(call, request, meta, self.node.ranges.serve)
+        self._kv.range(call, request, meta)
 
-    def _read(self, call: int, request: Any, meta: Meta, serve: Callable[[int, Any], None]) -> None:
-        node = self.node
-        if request.serializable:
-            node.auth.authorizer.read(meta, request.key, request.range_end)
-            node.admission.check_open(meta)
-            serve(call, request)
-        else:
-            node.admission.check_open(meta)
-            node.reads.add(serve, call, request, meta)
+    def range_stream(self, call: int, message: bytes, meta: Meta) -> None:
+        request = decoded(rpc.RangeRequest, message)
+        check_stream(request)
+        self._kv.range_stream(call, request, meta)
 
     def put(self, call: int, message: bytes, meta: Meta) -> None:
         """One key; the client's own bytes become the entry."""
@@ -101,56 +70,39 @@ class KvService(Service):
             raise errors.VALUE_PROVIDED()
         if not plain and request.ignore_lease and request.lease:
             raise errors.LEASE_PROVIDED()
-        self.node.key_writes.put(call, message, meta, request, key, value, plain)
+        self._kv.put(call, message, meta, request, key, value, plain)
 
     def delete_range(self, call: int, message: bytes, meta: Meta) -> None:
         """Delete a key or a range in one revision."""
         request = decoded(rpc.DeleteRangeRequest, message)
         check_delete(request)
-        self.node.key_writes.delete_range(call, _without_zeros(message, request), meta, request)
+        self._kv.delete_range(call, _without_zeros(message, request), meta, request)
 
     def txn(self, call: int, message: bytes, meta: Meta) -> None:
         """If / then / else; one without writes is served as a read."""
-        node = self.node
         if len(message) > LIGHT_BYTES:
-            node.auth.authorizer.any_user(meta)
-            check_operations(message, node.config.txn_ops_max)
+            check_operations(message, self._ops_max)
         try:
             request = decoded(rpc.TxnRequest, message)
         except errors.EtcdError:
-            deep = read_deep(message, node.config.txn_ops_max)
+            deep = read_deep(message, self._ops_max)
             if deep is None:
                 raise
-            plan = check_txn(deep[0], node.config.txn_ops_max)
-            node.key_writes.txn(call, deep[1], meta, plan, plan_cost(plan))
+            plan = check_txn(deep[0], self._ops_max)
+            self._kv.txn(call, deep[1], meta, plan, plan_cost(plan))
             return
-        guarded = None if node.auth.authorizer.enabled else guarded_put(request)
-        if guarded is not None and max(1, len(guarded.checks)) <= node.config.txn_ops_max:
+        guarded = guarded_put(request) if self._kv.takes_guarded_puts else None
+        if guarded is not None and max(1, len(guarded.checks)) <= self._ops_max:
             if COMPARE_END in message:
                 message = _without_zeros(message, request)
-            node.key_writes.guarded_put(call, message, meta, guarded)
+            self._kv.guarded_put(call, message, meta, guarded)
             return
-        plan = check_txn(request, node.config.txn_ops_max)
+        plan = check_txn(request, self._ops_max)
         cost = plan_cost(plan)
         if cost == 0 and is_read_only(plan):
-            if is_serializable(plan):
-                node.auth.authorizer.txn(meta, plan)
-                node.admission.check_open(meta)
-                node.ranges.read_txn(call, plan)
-            else:
-                node.admission.check_open(meta)
-                node.reads.add(node.ranges.read_txn, call, plan, meta)
+            self._kv.read_txn(call, plan, meta)
             return
-        node.key_writes.txn(call, _without_zeros(message, request), meta, plan, cost)
-
-    def compact(self, call: int, message: bytes, meta: Meta) -> None:
-        """Forget history up to a revision; physical ones answer when the rows are gone."""
-        request = decoded(rpc.CompactionRequest, message)
-        node = self.node
-        node.admission.check_writable(meta)
-        user = node.auth.authorizer.admin(meta)
-        answer = node.compactions.answer if request.physical else None
-        node.proposals.add(COMPACTION, message, request, call, answer=answer, prefix=user)
+        self._kv.txn(call, _without_zeros(message, request), meta, plan, cost)
 
 
 def _without_zeros(message: bytes, request: Any) -> bytes:
@@ -160,11 +112,6 @@ def _without_zeros(message: bytes, request: Any) -> bytes:
     on". It never writes one itself, so a client's must not get there.
     """
     return request.SerializeToString() if b"\0" in message else message
-
-
-def is_serializable(plan: Plan) -> bool:
-    """Every range of it may be served from this member's own state."""
-    return all(asked.serializable for _, asked in steps_of(plan))
 
 
 def plain_put_bytes(key: int, value: int) -> int:

@@ -10,16 +10,15 @@ import platform
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
 from corum import errors
 from corum._transport import Transport
-from corum.api.grpc.bounds import FREE, LIGHT_BYTES
 from corum.api.grpc.dispatch import Calls
 from corum.api.http import gateway, profiling, status
 from corum.api.http.bodies import check_json, check_size
-from corum.api.http.node_metrics import measure, refresh
 from corum.api.http.origins import OriginPolicy
 from corum.api.http.rules import (
     BAD_ESCAPE,
@@ -45,9 +44,11 @@ from corum.api.v2.keys import Keys
 from corum.api.v2.security import PREFIX as SECURITY
 from corum.api.v2.security import Security
 from corum.pb.methods import Method
-from corum.server.auth.authenticator import EarlyToken
-from corum.server.callers import Meta
-from corum.server.node import Node
+from corum.server import policies
+from corum.server.admission import LIGHT_BYTES, Admission
+from corum.server.callers import HTTP_CONNECTION, Meta, Postponed, http_meta
+from corum.server.outbox import Outbox
+from corum.server.services.interface import Services
 from corum.telemetry import process_metrics
 from corum.telemetry.metrics import Metrics
 from corum.values import KIB, value
@@ -96,12 +97,19 @@ def _is_metrics(path: str) -> bool:
     return path in ("/metrics", "/debug/vars") or path.startswith("/debug/pprof")
 
 
-class Front:
+def _authorization(headers: Headers) -> str:
+    for name, text in headers:
+        if name == "authorization":
+            return text
+    return ""
+
+
+class HttpRouter:
     """Gives each HTTP request to the handler of its path."""
 
     def __init__(
         self,
-        node: Node,
+        services: Services,
         calls: Calls,
         transport: Transport,
         emulated: Emulated,
@@ -110,27 +118,29 @@ class Front:
         metrics_listeners: frozenset[int] = frozenset(),
     ) -> None:
         """`metrics_listeners` serve nothing but metrics and health: they ask for no certificate."""
-        self._node = node
+        self._services = services
+        self._admission: Admission = services.admission
+        self._out: Outbox = services.out
+        self._monitoring = services.monitoring
         self._calls = calls
         self._metrics = metrics
         self._transport = transport
         self._emulated = emulated
-        self._streams: dict[int, _Call] = {}
         self._rules = rules
         self._metrics_listeners = metrics_listeners
         self._origin_policy = OriginPolicy(
-            rules.cors, rules.host_whitelist, self._client_urls, platform.node()
+            rules.cors, rules.host_whitelist, services.cluster.client_urls, platform.node()
         )
         self._cors = canonical(cors_headers(rules.cors, None))
         self._cors_lines = lines_of(self._cors)
         self._named_origins = bool(rules.cors) and "*" not in rules.cors
         self._origins: dict[int, str] = {}
-        self._access = Access(node, self, guests=rules.v2_guests)
-        self._security = Security(node, self, self._access)
-        self.keys = Keys(node, self, transport, self._access)
-        self._admin = Admin(node, self)
-        self._sockets = Sockets(calls, node.out, transport, emulated)
-        measure(metrics, node, emulated, rules.features)
+        self._access = Access(services, self, guests=rules.v2_guests)
+        self._security = Security(services.v2, self, self._access)
+        self._keys = Keys(services, self, transport, self._access)
+        self._admin = Admin(services, self)
+        self._sockets = Sockets(services, calls, transport, emulated)
+        services.monitoring.set_constants(emulated, rules.features)
 
     def request(
         self,
@@ -152,9 +162,12 @@ class Front:
             else:
                 self._route(call, verb, target, headers, body, peer)
         except Exception as error:
-            self._node.ports.bug(target, error)
-            self._node.out.converters.pop(call, None)
-            self.answer(call, text_answer(500, "Internal Server Error"))
+            self._bug(call, target, error)
+
+    def _bug(self, call: int, target: str, error: Exception) -> None:
+        self._services.report_bug(target, error)
+        self._out.converters.pop(call, None)
+        self.answer(call, text_answer(500, "Internal Server Error"))
 
     def _serves(self, listener: int, path: str) -> bool:
         if listener not in self._metrics_listeners:
@@ -193,11 +206,7 @@ class Front:
     def _console(self, call: int, verb: str, path: str, headers: dict[str, str]) -> None:
         from corum.api.console import app
 
-        self.answer(call, app.answer(verb, path, headers, self._client_urls()))
-
-    def _client_urls(self) -> list[str]:
-        """Client URLs of all members."""
-        return [url for member in self._node.members for url in member.client_urls]
+        self.answer(call, app.answer(verb, path, headers, self._services.cluster.client_urls()))
 
     def _v2(
         self,
@@ -213,10 +222,42 @@ class Front:
         self._metrics.v2.http_received_total.labels(method).add()
         if self._calls.audit:
             self._calls.audit.note_v2(call, verb, path, dict(headers), peer)
-        if path == KEYS or path.startswith(KEYS + "/"):
-            self.keys.request(call, verb, path, query, headers, body, peer)
+        self._admit_v2(call, verb, path, query, headers, body, peer)
+
+    def _admit_v2(
+        self, call: int, verb: str, path: str, query: str, headers: Headers, body: bytes, peer: Peer
+    ) -> None:
+        is_key = path == KEYS or path.startswith(KEYS + "/")
+        is_status = not is_key and verb in ("GET", "HEAD") and not path.startswith(SECURITY)
+        meta = http_meta(_authorization(headers), peer)
+        try:
+            self._admission.admit(policies.V2_STATUS if is_status else policies.V2, body, meta)
+        except Postponed as reason:
+            retry = partial(self._admit_v2, call, verb, path, query, headers, body, peer)
+            refuse = partial(self._refuse_v2, call, is_key)
+            self._access.wait(
+                call, reason, partial(self._retry, call, path, retry), refuse, len(body)
+            )
+            return
+        except errors.EtcdError as error:
+            self._refuse_v2(call, is_key, error)
+            return
+        if is_key:
+            self._keys.request(call, verb, path, query, headers, body, peer)
         else:
             self._v2_beside_keys(call, verb, path, dict(headers), body, peer)
+
+    def _retry(self, call: int, path: str, handle: Callable[[], None]) -> None:
+        try:
+            handle()
+        except Exception as error:
+            self._bug(call, path, error)
+
+    def _refuse_v2(self, call: int, is_key: bool, error: errors.EtcdError) -> None:
+        if is_key:
+            self._keys.refuse(call, error.text)
+        else:
+            self._access.error(call, error)
 
     def _v2_beside_keys(
         self,
@@ -262,7 +303,7 @@ class Front:
     def answer_with(self, call: int, status: int, lines: bytes, body: bytes) -> None:
         """The same for one whose headers are written already (see `lines_of`)."""
         lines += lines_of(self.cors(call)) if self._named_origins else self._cors_lines
-        self._node.out.pages.append((call, status, lines, body))
+        self._out.pages.append((call, status, lines, body))
 
     def cors(self, call: int) -> list[tuple[str, str]]:
         """The headers that let the page which sent this request read its answer."""
@@ -271,57 +312,35 @@ class Front:
         return canonical(cors_headers(self._rules.cors, self._origins.pop(call, None)))
 
     def _status(self, call: int, verb: str, path: str, query: str) -> None:
-        node, emulated = self._node, self._emulated
+        emulated = self._emulated
         if status.probe_named(path) is not None:
             status.probe(
                 verb,
                 path,
                 query,
-                facts=self._facts(),
-                read=self._read,
+                facts=self._monitoring.facts(),
+                read=self._monitoring.read,
                 done=lambda answer: self.answer(call, answer),
                 metrics=self._metrics.server,
                 emulated=emulated,
             )
         elif path == "/version":
-            found = node.members.version
+            found = self._services.cluster.version
             if not self._rules.storage_version:
                 emulated = replace(emulated, storage_version=False)
             self.answer(call, status.version(verb, emulated, found, found))
         elif path == "/metrics":
-            refresh(self._metrics, node, self._calls, self._transport.stats())
+            self._monitoring.refresh(self._calls.versions, self._transport.stats())
             page = status.metrics_page(self._metrics, process_metrics.lines)
             self.answer(call, page)
         elif path == "/debug/vars":
-            self.answer(call, status.debug_vars(sys.argv, {"raft.status": self._raft_status()}))
+            self.answer(
+                call, status.debug_vars(sys.argv, {"raft.status": self._monitoring.raft_status()})
+            )
         elif self._rules.pprof and path.startswith("/debug/pprof"):
             self.answer(call, profiling.answer(path))
         else:
             self.answer(call, not_found())
-
-    def _facts(self) -> status.Facts:
-        node = self._node
-        names = {1: "NOSPACE", 2: "CORRUPT"}
-        alarms = tuple(names.get(alarm, "UNKNOWN") for _, alarm in node.alarms.get(0, 0))
-        return status.Facts(alarms, node.state.leader != 0, node.members.is_learner)
-
-    def _read(self, serializable: bool, then: Callable[[str | None], None]) -> None:
-        if serializable:
-            then(None)
-            return
-        self._node.reads.add(lambda *_: then(None), _Probe(then), None)
-
-    def _raft_status(self) -> dict[str, object]:
-        found = self._node.raft.status()
-        return {
-            "id": f"{found.id:x}",
-            "term": found.term,
-            "vote": f"{found.vote:x}",
-            "commit": found.commit,
-            "lead": f"{found.leader:x}",
-            "raftState": f"State{found.role.name.title()}",
-            "applied": found.applied,
-        }
 
     # ---- the gateway
 
@@ -343,14 +362,17 @@ class Front:
         if refusal is not None:
             self.answer(call, refusal)
             return
-        node = self._node
-        if node.config.client_cert_auth and node.auth.authorizer.enabled and peer.common_name:
+        if (
+            self._services.config.client_cert_auth
+            and self._services.auth.enabled
+            and peer.common_name
+        ):
             self.answer(call, text_answer(400, NAME_IGNORED))
             return
         assert method is not None
         if asks_for_socket:
             self._origins.pop(call, None)
-            self._sockets.open(call, method, headers)
+            self._sockets.open(call, method, headers, peer)
             return
         try:
             timeout_ns = gateway.timeout_ns(headers)
@@ -359,13 +381,14 @@ class Front:
             return
         end_ns = None
         if timeout_ns:
-            end_ns = node.state.now_ns + timeout_ns
-            node.deadlines.set(call, end_ns, lambda: self._late(call, method))
-        self._ask(call, method, (*gateway.metadata(headers), 0, peer, end_ns), body)
+            end_ns = self._services.deadlines.set(
+                call, timeout_ns, lambda: self._late(call, method)
+            )
+        self._ask(call, method, (*gateway.metadata(headers), HTTP_CONNECTION, peer, end_ns), body)
 
     def _late(self, call: int, method: Method) -> None:
         """The client's time is over: it gets an error, and its call ends."""
-        converter = self._node.out.converters.pop(call, None) or _Call(call, method, self)
+        converter = self._out.converters.pop(call, None) or _Call(call, method, self)
         self._calls.hang_up(call)
         error = errors.DEADLINE_PASSED()
         converter.fail(error.code, error.text)
@@ -375,7 +398,7 @@ class Front:
         converter = _Call(call, method, self)
         try:
             if len(body) > LIGHT_BYTES:
-                self._weigh(method, meta, body)
+                self._check_long_body(method, meta, body)
             if method.kind == "bidi":
                 messages, broken = gateway.decode_stream(method, body)
                 if broken is not None and self._emulated.old_gateway and not messages:
@@ -384,13 +407,12 @@ class Front:
                 self._ask_stream(converter, meta, messages)
                 return
             message = gateway.decode(method, body)
-            check_size(len(message), self._node.config.message_bytes_max)
-            self._node.out.converters[call] = converter
+            check_size(len(message), self._services.config.message_bytes_max)
+            self._out.converters[call] = converter
             if method.kind == "server_stream":
                 converter.begin()
-                self._streams[call] = converter
             self._calls.call(call, self._calls.index[method.path], message, meta)
-        except EarlyToken as early:
+        except Postponed as reason:
 
             def again(error: errors.EtcdError | None) -> None:
                 if error is None:
@@ -398,25 +420,22 @@ class Front:
                 else:
                     self.fail(converter, error.code, error.text)
 
-            self._node.auth.wait(early, again)
+            self._admission.wait(reason, again, len(body))
         except errors.EtcdError as error:
             if self._calls.audit:
                 self._calls.audit.refused(method.path, meta, error)
-            self._node.out.converters.pop(call, None)
+            self._out.converters.pop(call, None)
             self.fail(converter, error.code, error.text)
 
-    def _weigh(self, method: Method, meta: Meta, body: bytes) -> None:
+    def _check_long_body(self, method: Method, meta: Meta, body: bytes) -> None:
         """Check the caller and the number of operations before a long body is parsed."""
-        node = self._node
-        if method.path not in FREE:
-            node.auth.authorizer.any_user(meta)
-        check_json(body, node.config.message_bytes_max, node.config.txn_ops_max)
+        self._admission.check_user(policies.POLICIES[method.path], meta)
+        check_json(body, self._services.config.message_bytes_max, self._services.config.txn_ops_max)
 
     def _ask_stream(self, converter: _Call, meta: Meta, messages: list[bytes]) -> None:
         call, method = converter.call, converter.method
         converter.begin()
-        self._streams[call] = converter
-        self._node.out.converters[call] = converter
+        self._out.converters[call] = converter
         self._calls.open_stream(call, self._calls.index[method.path], meta)
         for message in messages:
             self._calls.stream_message(call, message)
@@ -424,22 +443,21 @@ class Front:
 
     def reply(self, call: _Call, message: bytes) -> None:
         """The one answer of a unary call."""
-        self._node.deadlines.forget(call.call)
+        self._services.deadlines.forget(call.call)
         try:
             body = gateway.encode(call.method, message)
         except Exception as error:  # the request was carried out, so the member must not exit
-            self._node.ports.bug(call.method.path, error)
+            self._services.report_bug(call.method.path, error)
             self.fail(call, errors.INTERNAL, f"the answer cannot be written as JSON: {error}")
             return
         self.answer(call.call, Answer(200, gateway.SUCCESS_HEADERS, body))
 
     def fail(self, call: _Call, code: int, text: str) -> None:
         """The end of a call, with an error or (code 0) of a stream without one."""
-        self._node.deadlines.forget(call.call)
+        self._services.deadlines.forget(call.call)
         if not call.streaming:
             self.answer(call.call, gateway.failure(code, text, self._emulated))
             return
-        self._streams.pop(call.call, None)
         line = gateway.encode_failure(code, text, self._emulated) if code else b""
         if not call.started:  # nothing was sent: the status tells how it ended
             self.answer(call.call, gateway.end_of_stream(code, line, self._emulated))
@@ -464,13 +482,17 @@ class Front:
         """The client of a stream has said all it had to say."""
         self._calls.end_stream(call)
 
+    def end_turn(self) -> None:
+        """Send the events of this turn to the waiting v2 clients."""
+        self._keys.notify()
+
     def chunk(self, call: int, data: bytes) -> bool:
         """See `router.HttpPort`."""
         return self._sockets.chunk(call, data)
 
     def writable(self, call: int) -> bool:
         """See `router.HttpPort`."""
-        if self.keys.writable(call):
+        if self._keys.writable(call):
             return True
         self._sockets.writable(call)
         return False  # the handler of the request must be notified, too
@@ -478,25 +500,11 @@ class Front:
     def closed(self, call: int) -> None:
         """See `router.HttpPort`."""
         self._sockets.closed(call)
-        self._node.deadlines.forget(call)
-        self._streams.pop(call, None)
+        self._services.deadlines.forget(call)
         self._origins.pop(call, None)
-        self._node.out.converters.pop(call, None)
-        self.keys.closed(call)
+        self._out.converters.pop(call, None)
+        self._keys.closed(call)
         self._access.closed(call)
-
-
-class _Probe:
-    """Replaces the call id of a read, so that the probe learns of a failure."""
-
-    __slots__ = ("then",)
-
-    def __init__(self, then: Callable[[str | None], None]) -> None:
-        self.then = then
-
-    def fail(self, error: errors.EtcdError) -> None:
-        """Report that the read failed."""
-        self.then(error.text)
 
 
 class _Call:
@@ -504,7 +512,7 @@ class _Call:
 
     __slots__ = ("_http", "call", "method", "started", "streaming")
 
-    def __init__(self, call: int, method: Method, http: Front) -> None:
+    def __init__(self, call: int, method: Method, http: HttpRouter) -> None:
         self.call = call
         self.method = method
         self._http = http

@@ -12,23 +12,14 @@ from typing import Final
 from urllib.parse import parse_qs
 
 from corum.api.http.rules import JSON, TEXT, Answer, not_found, text_answer, wrong_verb
+from corum.server.services.monitoring import Facts
 from corum.telemetry.metrics import Metrics, Server
 from corum.telemetry.prometheus import CONTENT_TYPE
-from corum.values import value
 from corum.versions import Emulated
 
 Done = Callable[[Answer], None]
 Read = Callable[[bool, Callable[[str | None], None]], None]
 """`read(serializable, then)`: range over one key as root; `then(None)` or `then(error text)`."""
-
-
-@value
-class Facts:
-    """Facts that a member knows without asking others."""
-
-    alarms: tuple[str, ...]  # "NOSPACE", "CORRUPT"
-    has_leader: bool
-    is_learner: bool
 
 
 _CHECKS: Final[dict[str, tuple[str, ...]]] = {

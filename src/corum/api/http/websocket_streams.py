@@ -15,7 +15,8 @@ from corum.api.grpc.dispatch import Calls
 from corum.api.http import gateway, websocket
 from corum.api.http.bodies import check_json
 from corum.pb.methods import Method
-from corum.server.outbox import Outbox
+from corum.server.callers import HTTP_CONNECTION
+from corum.server.services.interface import Services
 from corum.values import KIB, MIB
 from corum.versions import Emulated
 
@@ -30,22 +31,25 @@ class Sockets:
     """All open websockets. If a client does not read its answers, its requests are read up to the
     transport's limit (1 MiB)."""
 
-    def __init__(self, calls: Calls, out: Outbox, transport: Transport, emulated: Emulated) -> None:
+    def __init__(
+        self, services: Services, calls: Calls, transport: Transport, emulated: Emulated
+    ) -> None:
         self._calls = calls
-        self._out = out
+        self._out = services.out
+        self._config = services.config
         self._transport = transport
         self.emulated = emulated
         self._open: dict[int, Socket] = {}
         self._held_bytes = 0
 
-    def open(self, call: int, method: Method, headers: Mapping[str, str]) -> None:
+    def open(self, call: int, method: Method, headers: Mapping[str, str], peer: object) -> None:
         """Answer a handshake that is none to refuse, and begin the RPC."""
         socket = self._open[call] = Socket(self, call, method)
         self._transport.http_start(call, 101, websocket.accepted(headers))
         self._out.converters[call] = socket
         metadata = gateway.metadata(websocket.authorization(headers))
         index = self._calls.index[method.path]
-        self._calls.open_stream(call, index, (*metadata, 0, None, None))
+        self._calls.open_stream(call, index, (*metadata, HTTP_CONNECTION, peer, None))
 
     def chunk(self, call: int, data: bytes) -> bool:
         """See `Router.http_chunk`."""
@@ -94,7 +98,7 @@ class Sockets:
 
     def weigh(self, data: bytes) -> None:
         """Raises EtcdError for JSON that would take long to read."""
-        config = self._calls.node.config
+        config = self._config
         check_json(data, config.message_bytes_max, config.txn_ops_max)
 
     def message(self, call: int, message: bytes) -> None:

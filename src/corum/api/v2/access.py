@@ -9,18 +9,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum, auto
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 from urllib.parse import unquote
 
 from corum import errors
 from corum.api.http.rules import JSON, Answer
 from corum.api.v2 import permissions
-from corum.api.v2.callers import Caller, Results, basic, hash_of
+from corum.api.v2.callers import Caller, basic, hash_of
 from corum.api.v2.permissions import INSUFFICIENT, ROOT, Document, Permissions, Refused
-from corum.auth import CheckPasswords, decoy
-from corum.server.auth.authenticator import EarlyToken
+from corum.auth import CheckPasswords, HashPassword, decoy
 from corum.server.auth.logins import LoginAttempt, address_of
-from corum.server.node import Node
+from corum.server.callers import Postponed, http_meta
+from corum.server.services.interface import Services
 from corum.server.v2 import AUTH_PREFIX
 from corum.v2store import NodeView, V2Error
 from corum.v2store import errors as v2_errors
@@ -56,30 +57,30 @@ Known: TypeAlias = Callable[[Caller], None]
 class Access:
     """The permissions of the v2 API as this member has them, and its callers."""
 
-    def __init__(self, node: Node, http: Answers, *, guests: bool = False) -> None:
+    def __init__(self, services: Services, http: Answers, *, guests: bool = False) -> None:
         """`guests`: requests without a login may use keys while v3 authentication is on."""
-        self._node = node
+        self._admission = services.admission
+        self._auth = services.auth
+        self._v2 = services.v2
+        self._config = services.config
         self._http = http
         self._guests = guests
-        self._cluster = ("x-etcd-cluster-id", f"{node.members.cluster:x}")
+        self._cluster = ("x-etcd-cluster-id", f"{services.cluster.id:x}")
         self._permissions = Permissions(False, {}, {})
-        self._results = Results(node.ports.secrets.getrandbits(256).to_bytes(32, "big"))
         self._open: set[int] = set()
         """Calls that wait for something; a client that leaves is taken out."""
 
     @property
     def permissions(self) -> Permissions:
         """The permissions as this member has them now."""
-        v2 = self._node.v2
-        if v2.permissions_changed:
-            v2.permissions_changed = False
+        if self._v2.take_permissions_changed():
             self._permissions = self._load()
         return self._permissions
 
     @property
     def enabled(self) -> bool:
         """Whether requests need credentials."""
-        return self._node.auth.authorizer.enabled or self.permissions.enabled
+        return self._auth.enabled or self.permissions.enabled
 
     def with_privilege(
         self,
@@ -98,27 +99,17 @@ class Access:
             else:
                 self.error(call, Refused(401, INSUFFICIENT))
 
-        def ask() -> None:
-            if self._node.auth.authorizer.enabled or (
-                self.permissions.enabled and privilege != Privilege.LOOK
-            ):
-                self._identify(call, headers, peer, known)
-            else:
-                then()
-
-        if privilege == Privilege.LOOK:
-            ask()
+        if self._auth.enabled or (self.permissions.enabled and privilege != Privilege.LOOK):
+            self._identify(call, headers, peer, known)
         else:
-            self.when_caught_up(call, ask, lambda error: self.error(call, error))
+            then()
 
     def _has(self, caller: Caller, privilege: Privilege) -> bool:
         if caller.is_root:
             return True
         if privilege == Privilege.LOOK:
             return bool(caller.user or caller.v2_user)
-        return caller.is_v2_root and (
-            privilege == Privilege.USERS or not self._node.auth.authorizer.enabled
-        )
+        return caller.is_v2_root and (privilege == Privilege.USERS or not self._auth.enabled)
 
     def with_key(
         self,
@@ -171,30 +162,28 @@ class Access:
             return not now.enabled or now.may(None, key, write=write, recursive=recursive)
         if not now.enabled or caller.is_wrong:
             return False
-        if caller.v2_user is None and self._node.auth.authorizer.enabled:
+        if caller.v2_user is None and self._auth.enabled:
             return False
         return now.may(caller.v2_user, key, write=write, recursive=recursive)
 
     def _is_guest(self, caller: Caller) -> bool:
         return self._guests and caller == Caller()
 
-    def when_caught_up(
-        self, call: int, then: Then, failed: Callable[[errors.EtcdError], None]
+    def wait(
+        self,
+        call: int,
+        reason: Postponed,
+        then: Then,
+        failed: Callable[[errors.EtcdError], None],
+        size_bytes: int = 0,
     ) -> None:
-        """`then()` as soon as this member knows the cluster's users, see `Admission`."""
-        auth = self._node.auth
-        try:
-            self._node.admission.check_caught_up()
-        except EarlyToken as early:
-            self._open.add(call)
-            auth.wait(
-                early,
-                lambda error: self.go_on(call, then if error is None else lambda: failed(error)),
-            )
-        except errors.EtcdError as error:
-            failed(error)
-        else:
-            then()
+        """Repeat a postponed request with `then()`, if its client is still there."""
+
+        def again(error: errors.EtcdError | None) -> None:
+            self.go_on(call, then if error is None else partial(failed, error))
+
+        self._open.add(call)
+        self._admission.wait(reason, again, size_bytes)
 
     def waiting(self, call: int) -> Waiting:
         """Return a stand-in for the call while it waits; see `go_on`."""
@@ -212,7 +201,7 @@ class Access:
     ) -> None:
         """`known(caller)`, perhaps later: by password, token or certificate."""
         header = headers.get("authorization", "")
-        guarded = self._node.auth.authorizer.enabled
+        guarded = self._auth.enabled
         if header.partition(" ")[0].lower() == BASIC or (header and not guarded):
             self._by_password(call, *basic(header), peer, known)
         elif guarded:
@@ -222,7 +211,7 @@ class Access:
 
     def _certified(self, peer: Peer | None) -> Document | None:
         """The v2 user that a client certificate names."""
-        name = peer.common_name if self._node.config.client_cert_auth and peer else None
+        name = peer.common_name if self._config.client_cert_auth and peer else None
         users = self.permissions.users if self.permissions.enabled else {}
         return permissions.with_root_role(users[name]) if name in users else None
 
@@ -235,67 +224,49 @@ class Access:
         def refuse() -> None:
             known(Caller(is_wrong=True))
 
-        auth = self._node.auth
         try:
-            name = auth.identify((None, token or None, None, None, 0, peer, None)).user
-        except EarlyToken as early:
-            self._open.add(call)
-            auth.wait(early, lambda error: self.go_on(call, again if error is None else refuse))
+            name = self._admission.user(http_meta(token, peer))
+        except Postponed as reason:
+            self.wait(call, reason, again, lambda _: refuse())
         except errors.EtcdError:
             refuse()
         else:
-            user = name if auth.store.has_user(name) else ""
+            user = name if self._auth.has_user(name) else ""
             v2_user = None if token else self._certified(peer)
-            known(Caller(user, auth.store.is_root(user), v2_user))
+            known(Caller(user, self._auth.is_root(user), v2_user))
 
     def _by_password(
         self, call: int, name: str, password: str, peer: Peer | None, known: Known
     ) -> None:
         """The password may be that of a user of the cluster, of the v2 API, or of both."""
-        store = self._node.auth.store
+        auth = self._auth
         users = self.permissions.users if self.permissions.enabled else {}
         v2_user = permissions.with_root_role(users[name]) if name in users else None
-        usual = store.password_hash(ROOT)
-        v3_hash = (store.password_hash(name) or decoy(usual)) if store.enabled else b""
+        usual = auth.password_hash(ROOT)
+        v3_hash = (auth.password_hash(name) or decoy(usual)) if auth.enabled else b""
         v2_hash = hash_of(v2_user) or decoy(usual or hash_of(users.get(ROOT)))
 
         def checked(matching: frozenset[bytes]) -> None:
             user = name if v3_hash in matching else ""
             proven = v2_user if v2_hash in matching else None
             is_wrong = not user and proven is None
-            known(Caller(user, store.is_root(user), proven, is_wrong))
+            known(Caller(user, auth.is_root(user), proven, is_wrong))
 
         if name:
-            hashes = tuple([v3_hash] * store.enabled + [v2_hash] * self.permissions.enabled)
-            self._check(call, LoginAttempt(name, address_of(peer)), password, hashes, checked)
+            hashes = tuple([v3_hash] * auth.enabled + [v2_hash] * self.permissions.enabled)
+            who, job = LoginAttempt(name, address_of(peer)), CheckPasswords(password, hashes)
+            self._work(call, partial(auth.check_password, who, job), checked)
         else:
             checked(frozenset())
 
-    def _check(
-        self,
-        call: int,
-        who: LoginAttempt,
-        password: str,
-        hashes: tuple[bytes, ...],
-        then: Callable[[frozenset[bytes]], None],
+    def hash_password(self, call: int, password: str, then: Callable[[Any], None]) -> None:
+        job = HashPassword(password, self._config.bcrypt_cost)
+        self._work(call, partial(self._auth.hash_password, job), then)
+
+    def _work(
+        self, call: int, start: Callable[[Callable[[Any], None]], None], then: Callable[[Any], None]
     ) -> None:
-        """`then(those of the hashes that the password belongs to)`."""
-        digest = self._results.digest(who.user, password, hashes)
-        found = self._results.get(digest)
-        if found is not None:
-            then(found)
-            return
-
-        def checked(found: frozenset[bytes]) -> None:
-            self._results.put(digest, found)
-            then(found)
-
-        self.work(call, who, CheckPasswords(password, hashes).run, checked)
-
-    def work(
-        self, call: int, who: LoginAttempt, job: Callable[[], object], then: Callable[[Any], None]
-    ) -> None:
-        """`then(result)` of a job about a password, by a worker."""
+        """Start a password job, and call `then(result)` if the client is still there."""
 
         def done(result: object) -> None:
             if isinstance(result, BaseException):
@@ -305,7 +276,7 @@ class Access:
 
         self._open.add(call)
         try:
-            self._node.auth.logins.start(who, job, done)
+            start(done)
         except errors.EtcdError as error:
             self.error(call, error)
 
@@ -339,9 +310,7 @@ class Access:
     def get(self, path: str) -> NodeView | None:
         """A node below `AUTH_PREFIX`; None when it is not there."""
         try:
-            event = self._node.v2.store.get(
-                AUTH_PREFIX + path, recursive=False, ordered=False, now_ns=0
-            )
+            event = self._v2.get(AUTH_PREFIX + path)
         except V2Error:
             return None
         return event.node
@@ -386,5 +355,5 @@ class Waiting:
         self._call = call
 
     def fail(self, error: errors.EtcdError) -> None:
-        """See `Node.refuse`."""
+        """See `Outbox.refuse`."""
         self._access.failed(self._call, error)

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 
 from corum import errors as grpc_errors
-from corum.api.grpc.bounds import LIGHT_BYTES
 from corum.api.http.rules import JSON, Answer, canonical, lines_of, wrong_verb
 from corum.api.v2 import forms
 from corum.api.v2.access import Access
-from corum.server.node import Node
+from corum.server.admission import LIGHT_BYTES
+from corum.server.services.interface import Services
 from corum.v2store import KEYS_PREFIX, Event, V2Error, Waiter, errors
 from corum.v2store.store import COMPONENTS_MAX
 
@@ -46,8 +46,10 @@ class Answers(Protocol):
 class Keys:
     """Requests to the v2 key space."""
 
-    def __init__(self, node: Node, http: Answers, streams: Streams, access: Access) -> None:
-        self._node = node
+    def __init__(self, services: Services, http: Answers, streams: Streams, access: Access) -> None:
+        self._v2 = services.v2
+        self._auth = services.auth
+        self._clock = services.clock
         self._access = access
         self._http = http
         self._streams = streams
@@ -55,7 +57,7 @@ class Keys:
         self._calls: dict[int, Waiter] = {}
         self._blocked: set[int] = set()
         self._last_line: tuple[Event | None, bytes] = (None, b"")
-        self._cluster = ("x-etcd-cluster-id", f"{node.members.cluster:x}")
+        self._cluster = ("x-etcd-cluster-id", f"{services.cluster.id:x}")
         self._fixed = lines_of(canonical((JSON, self._cluster)))
 
     def request(
@@ -72,7 +74,7 @@ class Keys:
         authentication."""
         if verb not in VERBS:
             self._http.answer(call, wrong_verb(*VERBS))
-        elif len(body) > LIGHT_BYTES and self._node.auth.authorizer.enabled:
+        elif len(body) > LIGHT_BYTES and self._auth.enabled:
             self._access.with_user(
                 call,
                 dict(headers),
@@ -95,29 +97,10 @@ class Keys:
         try:
             kind = "" if verb in READS else dict(headers).get("content-type", "")
             form = forms.form_of(query, kind, body, verb)
-            wanted = forms.parse(verb, path, form, self._node.ports.unix_time_ns())
+            wanted = forms.parse(verb, path, form, self._clock.unix_time_ns())
         except V2Error as error:
             self._refuse(call, error)
             return
-        if verb in READS or self._node.state.published:
-            self._admit(call, verb, path, headers, peer, wanted)
-            return
-        self._access.when_caught_up(
-            call,
-            lambda: self._admit(call, verb, path, headers, peer, wanted),
-            lambda error: self.refuse(call, error.text),
-        )
-
-    def _admit(
-        self,
-        call: int,
-        verb: str,
-        path: str,
-        headers: Sequence[tuple[str, str]],
-        peer: Peer | None,
-        wanted: forms.Wanted,
-    ) -> None:
-        """Carry a request out if its caller may do it."""
         if self._access.enabled:
             recursive = wanted.request.recursive
             self._access.with_key(
@@ -134,19 +117,16 @@ class Keys:
 
     def _carry_out(self, call: int, verb: str, wanted: forms.Wanted) -> None:
         try:
-            node = self._node
             if verb not in READS:
-                node.admission.check_open(None)
                 if wanted.request.path.count("/") > COMPONENTS_MAX and verb != "DELETE":
                     cause = f"more than {COMPONENTS_MAX} path components"
-                    raise V2Error(errors.RAFT_INTERNAL, cause, node.v2.store.index)
+                    raise V2Error(errors.RAFT_INTERNAL, cause, self._v2.index)
                 pending = Pending(self, call, wanted.no_value)
-                node.v2.propose(wanted.request, pending, self._proposed)
+                self._v2.propose(wanted.request, pending, self._proposed)
             elif wanted.wait and not wanted.quorum:
                 self._wait(call, wanted)
             elif wanted.quorum:
-                node.admission.check_open(None)
-                node.reads.add(self._read_latest, Pending(self, call), wanted)
+                self._v2.linearize(self._read_latest, Pending(self, call), wanted)
             else:
                 self._read(call, wanted)
         except V2Error as error:
@@ -156,12 +136,7 @@ class Keys:
 
     def _read(self, call: int, wanted: forms.Wanted) -> None:
         request = wanted.request
-        event = self._node.v2.store.get(
-            request.path,
-            recursive=request.recursive,
-            ordered=request.sorted,
-            now_ns=self._node.ports.unix_time_ns(),
-        )
+        event = self._v2.get(request.path, recursive=request.recursive, ordered=request.sorted)
         self._reply(call, event, wanted.no_value)
 
     def _read_latest(self, pending: Pending, wanted: forms.Wanted) -> None:
@@ -180,9 +155,8 @@ class Keys:
 
     def _reply(self, call: int, event: Event, no_value: bool) -> None:
         body = event.to_json(KEYS_PREFIX, no_value=no_value).encode("utf-8", "replace") + b"\n"
-        raft = self._node.raft.raft
         lines = b"%bX-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n" % (
-            self._fixed, event.etcd_index, raft.log.committed, raft.term
+            self._fixed, event.etcd_index, self._v2.raft_index, self._v2.raft_term
         )  # fmt: skip
         self._http.answer_with(call, 201 if event.created else 200, lines, body)
 
@@ -196,13 +170,12 @@ class Keys:
         self._http.answer(call, Answer(error.http_status, headers, body))
 
     def _headers(self, index: int) -> tuple[tuple[str, str], ...]:
-        node = self._node
         return (
             JSON,
             self._cluster,
             ("x-etcd-index", str(index)),
-            ("x-raft-index", str(node.state.committed)),
-            ("x-raft-term", str(node.state.term)),
+            ("x-raft-index", str(self._v2.raft_index)),
+            ("x-raft-term", str(self._v2.raft_term)),
         )
 
     # ---- waiting
@@ -211,18 +184,18 @@ class Keys:
         if len(self._waiters) >= WAITERS_MAX:
             raise V2Error(errors.RAFT_INTERNAL, "too many waiting requests")
         request = wanted.request
-        waiter = self._node.v2.store.watch(
+        waiter = self._v2.watch(
             request.path, recursive=request.recursive, stream=wanted.stream, since=wanted.since
         )
         self._waiters[waiter] = call
         self._calls[call] = waiter
         headers = canonical(self._headers(waiter.start_index)) + self._http.cors(call)
         self._streams.http_start(call, 200, headers)
-        self.tell()
+        self.notify()
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """Send the waiters their new events; called once per turn."""
-        for waiter in self._node.v2.told():
+        for waiter in self._v2.take_notified():
             call = self._waiters.get(waiter)
             if call is not None:
                 self._drain(call, waiter)
@@ -235,7 +208,7 @@ class Keys:
                 if self._streams.http_send(call, self._line(event)):
                     self._blocked.add(call)
         elif len(waiter.events) > BLOCKED_EVENTS_MAX:
-            self._node.v2.store.hub.remove(waiter)
+            self._v2.cancel(waiter)
         if waiter.removed:
             self._forget(call)
             self._streams.http_finish(call)
@@ -260,7 +233,7 @@ class Keys:
         """A client went away."""
         waiter = self._calls.get(call)
         if waiter is not None:
-            self._node.v2.store.hub.remove(waiter)
+            self._v2.cancel(waiter)
             self._forget(call)
 
     def _forget(self, call: int) -> None:
@@ -279,5 +252,5 @@ class Pending:
         self.no_value = no_value
 
     def fail(self, error: grpc_errors.EtcdError) -> None:
-        """See `Node.refuse`."""
+        """See `Outbox.refuse`."""
         self._keys.refuse(self.call, error.text)

@@ -16,10 +16,8 @@ from corum.api.http.rules import not_found, wrong_verb
 from corum.api.v2 import permissions
 from corum.api.v2.access import Access, Answers, Privilege, Then
 from corum.api.v2.permissions import ROOT, Document, Permissions, Refused, wrong
-from corum.auth import HashPassword
 from corum.auth.passwords import check_length
-from corum.server.auth.logins import LoginAttempt
-from corum.server.node import Node
+from corum.server.services.v2 import V2Service
 from corum.server.v2 import AUTH_PREFIX
 from corum.v2store import Event, Request, V2Error
 from corum.v2store import errors as v2_errors
@@ -37,8 +35,8 @@ Put: TypeAlias = tuple[Request, bool]
 class Security:
     """See the module's docstring."""
 
-    def __init__(self, node: Node, http: Answers, access: Access) -> None:
-        self._node = node
+    def __init__(self, v2: V2Service, http: Answers, access: Access) -> None:
+        self._v2 = v2
         self._http = http
         self._access = access
 
@@ -74,13 +72,12 @@ class Security:
 
         def read() -> None:
             waiting = self._access.waiting(call)
-            self._node.reads.add(
+            self._v2.linearize(
                 lambda *_: self._access.go_on(call, lambda: handle(call)), waiting, None
             )
 
         def begin() -> None:
             try:
-                self._node.admission.check_open(None)
                 read()
             except errors.EtcdError as error:
                 self._access.error(call, error)
@@ -230,8 +227,7 @@ class Security:
             check_length(password)
         except errors.EtcdError as error:
             raise wrong(400, error.text) from None
-        job = HashPassword(password, self._node.config.bcrypt_cost)
-        self._access.work(call, LoginAttempt(), job.run, hashed)
+        self._access.hash_password(call, password, hashed)
 
     def _create_user(self, call: int, name: str, asked: Document, status: int) -> None:
         user = permissions.with_root_role(asked)
@@ -293,4 +289,4 @@ class Security:
             else:
                 self._access.failed(call, result)
 
-        self._node.v2.propose(request, self._access.waiting(call), answer)
+        self._v2.propose(request, self._access.waiting(call), answer)

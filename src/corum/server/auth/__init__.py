@@ -1,1 +1,2 @@
-"""Who calls (`authenticator`, `logins`) and what they may do (`authorizer`)."""
+"""Identifies callers (`authenticator`, `logins`) and checks their permissions, for requests
+(`authorizer`) and for open streams (`open_readers`)."""

@@ -16,6 +16,7 @@ from corum import errors
 from corum.auth import (
     NOBODY,
     AuthStore,
+    CheckPasswords,
     HashPassword,
     Identity,
     JwtTokens,
@@ -26,6 +27,7 @@ from corum.auth import (
     pack_hash,
     unpack_hash,
 )
+from corum.auth.password_cache import KEY_BYTES, PasswordCache
 from corum.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, check_length
 from corum.auth.records import encode_permission
 from corum.backend.backend import Backend
@@ -35,7 +37,17 @@ from corum.pb.wire import bytes_field, bytes_of, int_field
 from corum.raft import Entry
 from corum.server.auth.authorizer import Authorizer, OpenAuthorizer
 from corum.server.auth.logins import LoginAttempt, Logins
-from corum.server.callers import AUTHORIZATION, PEER, TOKEN, Meta
+from corum.server.auth.open_readers import OpenReaders
+from corum.server.callers import (
+    AUTHORIZATION,
+    CONNECTION,
+    HTTP_CONNECTION,
+    PEER,
+    TOKEN,
+    Again,
+    Meta,
+    Postponed,
+)
 from corum.server.outbox import Outbox
 from corum.server.ports import Clock, Jobs, NodeConfig, Tokens
 from corum.server.reads.linearizable import Reads
@@ -50,11 +62,17 @@ if TYPE_CHECKING:
 
 EARLY_MAX: Final = 10_000
 REJECTED_MAX: Final = 1_000
-NEVER: Final = 1 << 64
-"""The index that calls wait for until the member has caught up."""
+_REVOKING: Final = (
+    op.AUTH_ENABLE,
+    op.AUTH_USER_DELETE,
+    op.AUTH_USER_REVOKE_ROLE,
+    op.AUTH_ROLE_DELETE,
+    op.AUTH_ROLE_GRANT_PERMISSION,
+    op.AUTH_ROLE_REVOKE_PERMISSION,
+)
+"""Operations that can take a read permission away. A grant replaces the one of the same range."""
 
-Again: TypeAlias = Callable[[errors.EtcdError | None], None]
-"""`again(None)` does a call anew, `again(error)` refuses it."""
+Refuse: TypeAlias = Callable[[int, errors.EtcdError], None]
 
 
 def token_of(meta: Meta) -> str | None:
@@ -63,7 +81,7 @@ def token_of(meta: Meta) -> str | None:
     return token if token is None or " " not in token else _without_scheme(token)
 
 
-class EarlyToken(errors.EtcdError):
+class EarlyToken(Postponed):
     """A token from a log entry that this member has not applied yet.
 
     The call is worth repeating once the entry is applied. Callers that do not repeat it treat the
@@ -79,16 +97,8 @@ class NewerToken(EarlyToken):
     """A web token of an auth revision that this member has not seen yet."""
 
     def __init__(self, token: str) -> None:
-        super().__init__(NEVER)
+        super().__init__(0)
         self.token = token
-
-
-class NotCaughtUp(EarlyToken):
-    """This member has just started and may have missed changes of users. Retry once it has
-    published itself, which proves that it has caught up."""
-
-    def __init__(self) -> None:
-        super().__init__(NEVER)
 
 
 class Auth:
@@ -101,6 +111,7 @@ class Auth:
         tokens: Tokens,
         store: AuthStore,
         lessor: Lessor,
+        readers: OpenReaders,
         header: Callable[[], bytes],
         proposals: Proposals,
         reads: Reads,
@@ -129,13 +140,9 @@ class Auth:
         """Decides what a caller may do. Replaced when authentication is turned on or off."""
         cost = config.bcrypt_cost
         self._cost = cost if COST_MIN <= cost <= COST_MAX else COST_DEFAULT
-        self.logins = Logins(state, jobs, logger)
-        self.refuse_login: Callable[[int, errors.EtcdError], None] = out.refuse
-        """Ends an Authenticate call; the router counts it."""
-        self.followers: list[Callable[[bool], None]] = []
-        """Called every tick with whether users, roles or the switch have changed since the last
-        one."""
-        self._followed = (self.store.enabled, self.store.revision)
+        cache = PasswordCache(secrets.randbytes(KEY_BYTES), config.password_cache_ns)
+        self.logins = Logins(state, jobs, logger, cache)
+        self._readers = readers
         self._rejected: dict[str, None] = {}
         """Web tokens of revisions that the cluster did not have."""
         self._index = 0
@@ -146,7 +153,9 @@ class Auth:
     def restore(self, backend: Backend) -> None:
         """Load the state from the backend."""
         self.store.restore(backend)
+        self._closed.forget_owners()
         self._choose_authorizer()
+        self._readers.check()
 
     def _choose_authorizer(self) -> None:
         self.authorizer = self._closed if self.store.enabled else self._open
@@ -174,15 +183,7 @@ class Auth:
                 self.store.role_revoke_permission(r.role, r.key, r.range_end)
             ),
         }
-        return {each: self._applied(do) for each, do in changes.items()}
-
-    def check_still_reads(self, user: str, key: bytes, range_end: bytes) -> None:
-        """Check that the user of an open stream may still read its keys. Raises
-        AUTH_PERMISSION_DENIED; and for nobody INVALID_AUTH_TOKEN, at which clients that know a user
-        log in and begin anew."""
-        if self.store.enabled and not user:
-            raise errors.INVALID_AUTH_TOKEN()
-        self.store.check_read(Identity(user, self.store.revision), key, range_end)
+        return {each: self._applied(do, each in _REVOKING) for each, do in changes.items()}
 
     # ---- callers
 
@@ -195,7 +196,7 @@ class Auth:
             return NOBODY
         token = token_of(meta)
         if token is None:
-            return self._certified(meta[PEER])
+            return self._certified(meta)
         tokens = self.tokens
         if isinstance(tokens, JwtTokens):
             who = tokens.identify(token, self._clock.unix_time_ns() // NS_PER_S)
@@ -209,11 +210,13 @@ class Auth:
             raise errors.INVALID_AUTH_TOKEN()
         return who
 
-    def _certified(self, peer: Peer | None) -> Identity:
-        if not self._config.client_cert_auth or peer is None:
+    def _certified(self, meta: Meta) -> Identity:
+        peer: Peer | None = meta[PEER]
+        name = peer.common_name if self._config.client_cert_auth and peer is not None else None
+        # As in etcd, an empty common name is an unknown user over gRPC, but no user over HTTP.
+        if name is None or (not name and meta[CONNECTION] == HTTP_CONNECTION):
             return NOBODY
-        name = peer.common_name
-        return NOBODY if name is None else Identity(name, self.store.revision)
+        return Identity(name, self.store.revision)
 
     def _may_be_early(self, token: str) -> None:
         """Another member has applied the token's entry before this one did."""
@@ -262,8 +265,6 @@ class Auth:
     def resume(self) -> None:
         """Calls whose token must be known by now; asked every turn while any wait."""
         applied = self._state.applied_index
-        if self._state.published:
-            self.early = [(0 if at == NEVER else at, end, go) for at, end, go in self.early]
         due = [again for index, _, again in self.early if index <= applied]
         if due:
             self.early = [each for each in self.early if each[0] > applied]
@@ -275,15 +276,11 @@ class Auth:
         if isinstance(self.tokens, SimpleTokens):
             self.tokens.expire(now_ns)
         self.logins.tick(now_ns)
-        state = (self.store.enabled, self.store.revision)
-        changed, self._followed = state != self._followed, state
-        for follow in self.followers:
-            follow(changed)
         if self.early:
             late = [each for each in self.early if each[1] <= now_ns]
             self.early = [each for each in self.early if each[1] > now_ns]
-            for index, _, again in late:
-                again(errors.DEADLINE_PASSED() if index == NEVER else errors.INVALID_AUTH_TOKEN())
+            for _, _, again in late:
+                again(errors.INVALID_AUTH_TOKEN())
 
     # ---- passwords
 
@@ -299,7 +296,7 @@ class Auth:
 
         self.logins.start(LoginAttempt(), HashPassword(password, self._cost).run, hashed)
 
-    def authenticate(self, call: int, request: Any, address: str) -> None:
+    def authenticate(self, call: int, request: Any, address: str, refuse: Refuse) -> None:
         """Answer an AuthenticateRequest: check the password, then have a token assigned by all.
 
         If the permissions change meanwhile, the password is checked anew.
@@ -307,7 +304,7 @@ class Auth:
         job = self.store.password_check(request.name, request.password)
 
         def checked(matches: object) -> None:
-            if not matches:
+            if not matches or isinstance(matches, BaseException):
                 raise errors.AUTH_FAILED()
             is_simple = isinstance(self.tokens, SimpleTokens)
             prefix = draw_prefix(self._secrets) if is_simple else ""
@@ -322,21 +319,16 @@ class Auth:
                 self._out.answer(call, result)
             else:
                 self._guarded(
-                    call, lambda: self.authenticate(call, request, address), self.refuse_login
+                    call, lambda: self.authenticate(call, request, address, refuse), refuse
                 )
 
-        self.logins.start(
+        self.logins.check(
             LoginAttempt(request.name, address),
-            job.run,
-            lambda result: self._guarded(call, lambda: checked(result), self.refuse_login),
+            CheckPasswords(job.password, (job.password_hash,)),
+            lambda result: self._guarded(call, lambda: checked(result), refuse),
         )
 
-    def _guarded(
-        self,
-        call: int,
-        do: Callable[[], None],
-        refuse: Callable[[int, errors.EtcdError], None],
-    ) -> None:
+    def _guarded(self, call: int, do: Callable[[], None], refuse: Refuse) -> None:
         """Run code outside of a handler. If it fails, the call ends with its error."""
         try:
             if self._state.stopping:
@@ -356,7 +348,7 @@ class Auth:
             return error
         return None
 
-    def _applied(self, change: Callable[[Any], bytes]) -> Callable[[Any], object]:
+    def _applied(self, change: Callable[[Any], bytes], revokes: bool) -> Callable[[Any], object]:
         """`change` as an operation of the applier: response bytes, or the error."""
         header = self._header
 
@@ -365,6 +357,8 @@ class Auth:
                 body = change(request)
             except errors.EtcdError as error:
                 return error
+            if revokes:
+                self._readers.check()
             return header() + body
 
         return apply

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from corum import errors
 from corum.auth import AuthStore, Identity
@@ -247,7 +247,7 @@ class Authorizer:
             self._owners_max = 2 * len(self._owners) + OWNERS_SPARE
 
     def forget_owners(self) -> None:
-        """Authentication goes off: ids of leases may go to others unseen."""
+        """Call this whenever grants go unseen: with authentication off, or in a snapshot."""
         self._owners.clear()
 
     def _may_empty_lease(self, who: Identity, lease: LeaseId) -> None:
@@ -269,6 +269,8 @@ class Authorizer:
             return False
         return True
 
+
+AnyAuthorizer: TypeAlias = Authorizer | OpenAuthorizer
 
 _OF_KIND: Final[dict[int, Callable[[Authorizer, Identity, Any], None]]] = {
     txn.RANGE: Authorizer._may_range,

@@ -1,8 +1,8 @@
 """Runs bcrypt in its own workers, shares them fairly, and slows down password guessing.
 
-A check takes 50 ms of a processor. The first of each user and address goes before the second of
-any, so that a guesser holds up nobody else. Right passwords are answered at once; wrong ones ever
-later, the more there were lately of the same user from the same address, or from the address.
+A check takes 50 ms of CPU time. The first check of each user and address runs before the second of
+any, so a guessing client delays no other. Correct passwords are answered at once. The delay for a
+wrong one grows with the recent failures of that user at that address, or of the whole address.
 Bounds: `CHECKS_MAX` checks and late answers, `SUSPECT_MAX` of an address that guesses,
 `REMEMBERED_MAX` failures, `LINES_MAX` lines in the log every `LINES_NS`.
 """
@@ -14,6 +14,8 @@ from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from corum import errors
+from corum.auth import CheckPasswords
+from corum.auth.password_cache import PasswordCache
 from corum.server.ports import Jobs
 from corum.server.state import TurnClock
 from corum.telemetry.logger import Logger
@@ -48,14 +50,24 @@ class LoginAttempt:
     address: str = ""
 
 
+@value
+class _Job:
+    who: LoginAttempt
+    run: Callable[[], object]
+    done: Done
+    digest: bytes = b""
+    """The key of a password check in the cache."""
+
+
 class Logins:
     """See the module's docstring. Owned by the loop."""
 
-    def __init__(self, clock: TurnClock, jobs: Jobs, logger: Logger) -> None:
+    def __init__(self, clock: TurnClock, jobs: Jobs, logger: Logger, cache: PasswordCache) -> None:
+        self._cache = cache
         self._clock = clock
         self._jobs = jobs
         self._logger = logger
-        self._queue: list[tuple[int, int, int, Callable[[], object], LoginAttempt, Done]] = []
+        self._queue: list[tuple[int, int, int, _Job]] = []
         """(jobs of this client before it, of this address, number, ...)."""
         self._number = 0
         self._running = 0
@@ -68,27 +80,56 @@ class Logins:
         self._lines = self._suppressed = 0
         self.failed_total = 0
 
+    def check(self, who: LoginAttempt, check: CheckPasswords, done: Done) -> None:
+        """Call `done(matching hashes)`, at once if they are cached. Raises TOO_MANY_REQUESTS."""
+        # The limits come first. Otherwise a client over its limit could test guesses against the
+        # cache without paying for bcrypt.
+        self._check_limits(who)
+        digest = self._cache.digest(who.user, check)
+        matching = self._cache.get(digest, self._clock.now_ns)
+        if matching:
+            self._cache.add(digest, matching, self._clock.now_ns)
+            self._failures.pop(who, None)
+            done(matching)
+        else:
+            self._enqueue(_Job(who, check.run, done, digest))
+
     def start(self, who: LoginAttempt, run: Callable[[], object], done: Done) -> None:
-        """`done(run())`; an empty result is a wrong password. Raises TOO_MANY_REQUESTS."""
-        everybody = LoginAttempt("", who.address)
-        mine, all_here = self._open.get(who, 0), self._open.get(everybody, 0)
-        is_suspect = self._failed(everybody) > FREE_OF_ADDRESS
-        if self._open.get(ANYBODY, 0) >= CHECKS_MAX or (is_suspect and all_here >= SUSPECT_MAX):
+        """Call `done(run())`; an empty result is a wrong password. Raises TOO_MANY_REQUESTS."""
+        self._check_limits(who)
+        self._enqueue(_Job(who, run, done))
+
+    def _check_limits(self, who: LoginAttempt) -> None:
+        address = LoginAttempt("", who.address)
+        if self._open.get(ANYBODY, 0) >= CHECKS_MAX or (
+            self._failed(address) > FREE_OF_ADDRESS and self._open.get(address, 0) >= SUSPECT_MAX
+        ):
             raise errors.TOO_MANY_REQUESTS()
+
+    def _enqueue(self, job: _Job) -> None:
+        address = LoginAttempt("", job.who.address)
         self._number += 1
-        for one in {who, everybody, ANYBODY}:
+        rank = (self._open.get(job.who, 0), self._open.get(address, 0), self._number)
+        for one in {job.who, address, ANYBODY}:
             self._open[one] = self._open.get(one, 0) + 1
-        heappush(self._queue, (mine, all_here, self._number, run, who, done))
+        heappush(self._queue, (*rank, job))
         self._next()
 
     def _next(self) -> None:
         while self._queue and self._running < WORKERS:
-            *_, run, who, done = heappop(self._queue)
-            self._running += 1
-            self._jobs.start_login(run, self._ended(who, done))
+            job = heappop(self._queue)[-1]
+            if matching := self._cache.get(job.digest, self._clock.now_ns):
+                self._answer(job.who, job.done, matching)  # an equal check ended meanwhile
+            else:
+                self._running += 1
+                self._jobs.start_login(job.run, self._ended(job))
 
-    def _ended(self, who: LoginAttempt, done: Done) -> Done:
-        def ended(result: object) -> None:
+    def _ended(self, job: _Job) -> Done:
+        who, done = job.who, job.done
+
+        def ended(result: Any) -> None:
+            if job.digest and not isinstance(result, BaseException):
+                self._cache.add(job.digest, result, self._clock.now_ns)
             self._running -= 1
             self._next()
             if result:
@@ -115,7 +156,8 @@ class Logins:
         done(result)
 
     def tick(self, now_ns: int) -> None:
-        """Answer those whose time has come."""
+        """Send the delayed answers that are due, and expire cached checks."""
+        self._cache.expire(now_ns)
         while self._late and self._late[0][0] <= now_ns:
             _, _, who, done, result = heappop(self._late)
             self._answer(who, done, result)
@@ -126,12 +168,12 @@ class Logins:
     # ---- failures
 
     def _failed(self, who: LoginAttempt) -> int:
-        """How often lately."""
+        """Return the number of recent failures."""
         count, last_ns = self._failures.get(who, (0, 0))
         return count if self._clock.now_ns - last_ns < FORGET_NS else 0
 
     def _fail(self, who: LoginAttempt) -> int:
-        """Note a failure; for how long its answer waits."""
+        """Record a failure, and return the delay of its answer in ns."""
         now_ns, failures = self._clock.now_ns, self._failures
         self.failed_total += 1
         excess = 0

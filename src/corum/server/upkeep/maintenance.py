@@ -93,12 +93,6 @@ VIEWS_MAX: Final = 64
 """Views that are open when clients' snapshots and hashes are refused."""
 
 
-def check_views(backend: Backend) -> None:
-    """Raises TOO_MANY_REQUESTS while the backend has `VIEWS_MAX` readers."""
-    if backend.open_views >= VIEWS_MAX:
-        raise errors.TOO_MANY_REQUESTS()
-
-
 class Hashing:
     """Hashes this member's data in workers, then calls `done(hash or exception)`."""
 

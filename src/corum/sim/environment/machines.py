@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any, Final, cast
 
 from corum._transport import POSTED, Transport
-from corum.api.http.routes import Front, Rules
+from corum.api.http.routes import HttpRouter, Rules
 from corum.api.router import HttpPort
 from corum.daemon import boot, received_databases
 from corum.daemon.log_files import LogFiles
@@ -91,14 +91,14 @@ class MangledPeers(Peers):
 
 
 class LateFront:
-    """The HTTP port of a machine, whose front may not be there yet; see `router.HttpPort`."""
+    """The HTTP port of a machine, whose http may not be there yet; see `router.HttpPort`."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
 
     def request(self, *request: Any) -> None:
         """A client's."""
-        self._machine.meet_front().request(*request)
+        self._machine.http_router().request(*request)
 
     def chunk(self, call: int, data: bytes, /) -> bool:
         """The simulator has no websockets."""
@@ -106,13 +106,13 @@ class LateFront:
 
     def writable(self, call: int, /) -> bool:
         """An answer may go on."""
-        front = self._machine.front
-        return front is not None and front.writable(call)
+        http = self._machine.http
+        return http is not None and http.writable(call)
 
     def closed(self, call: int, /) -> None:
         """A client went away."""
-        if self._machine.front is not None:
-            self._machine.front.closed(call)
+        if self._machine.http is not None:
+            self._machine.http.closed(call)
 
 
 class CheckedLog(LogFiles):
@@ -163,7 +163,7 @@ class Machine(SimMember):
         self.applied = invariants.applied
         self.promises = Promises()
         self._peer_port: Peers | None = None
-        self.front: Front | None = None
+        self.http: HttpRouter | None = None
         """HTTP for clients, from the first request on."""
         self.wire = PeerWire(fabric, self)
         self.databases = Databases(self)
@@ -273,7 +273,7 @@ class Machine(SimMember):
             incarnation = self.incarnation
             self.world.at(self.away_until_ns, lambda: self._restart(incarnation))
             return
-        self._peer_port = self.front = None
+        self._peer_port = self.http = None
         self._held, self._paused_until_ns = [], 0
         try:
             super().start()
@@ -348,12 +348,14 @@ class Machine(SimMember):
                 made.remember(member.id, member.peer_urls)
         return self._peer_port
 
-    def meet_front(self) -> Front:
+    def http_router(self) -> HttpRouter:
         """Create the part that answers HTTP at the first request, because most runs have none."""
-        if self.front is None:
+        if self.http is None:
             transport, emulated = cast(Transport, self.network), EMULATED[DEFAULT]
-            self.front = Front(self.node, self.calls, transport, emulated, Rules(), self.metrics)
-        return self.front
+            self.http = HttpRouter(
+                self.services, self.calls, transport, emulated, Rules(), self.metrics
+            )
+        return self.http
 
     def members_changed(self) -> None:
         """Like `Runtime.members_changed`."""
@@ -365,8 +367,8 @@ class Machine(SimMember):
     # ---- the loop
 
     def _turned(self) -> None:
-        if self.front is not None:
-            self.front.keys.tell()
+        if self.http is not None:
+            self.http.end_turn()
         if self._peer_port is not None:
             self._peer_port.turn()
         if not self._failure:
@@ -428,7 +430,7 @@ class Machine(SimMember):
         else:
             self.later(REMOVED_NS, self._go)
 
-    def logger(self, level: str, message: str, **fields: Any) -> None:
+    def logger(self, level: str, message: str, /, **fields: Any) -> None:
         """A line for operators."""
         self.world.trace(f"{self.name}: {level}: {message}")
 

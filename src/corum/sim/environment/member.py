@@ -11,7 +11,6 @@ from random import Random
 from typing import Any, Final
 
 from corum.api.grpc.dispatch import Calls
-from corum.api.grpc.services import services_of
 from corum.api.router import HttpPort, PeerEvents, Router
 from corum.backend import schema
 from corum.backend.backend import BackendError, BackendFull
@@ -24,6 +23,7 @@ from corum.raft import Entry, Message, RawNode, Snapshot
 from corum.server.cluster.peering import NoPeers, Peering
 from corum.server.node import Node
 from corum.server.ports import NodeConfig
+from corum.server.services.assembly import services_of
 from corum.sim.environment import log
 from corum.sim.environment.calls import Network
 from corum.sim.environment.disk import SYNC_ERRORS, Disk
@@ -188,8 +188,9 @@ class SimMember:
             self.metrics,
             start_ms=self.unix_time_ns() // NS_PER_MS,
         )
-        self.calls = Calls(self.node, services_of(self.node), self.metrics)
-        self.router = Router(self.node, self.calls, self._http_port(), self)
+        self.services = services_of(self.node)
+        self.calls = Calls(self.services, self.metrics)
+        self.router = Router(self.services, self.calls, self._http_port(), self)
         self._booted()
 
     def _http_port(self) -> HttpPort:
@@ -399,7 +400,7 @@ class SimMember:
         """`.snap` files of the log."""
         self.disk.save(snapshot)
 
-    def logger(self, level: str, message: str, **fields: object) -> None:
+    def logger(self, level: str, message: str, /, **fields: object) -> None:
         """A line for operators."""
         self.world.trace(f"{level}: {message}")
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from corum.api.grpc.dispatch import Calls
 from corum.server.node import Node
 from corum.server.writes.operations import DELETE_RANGE, PUT, RANGE, TXN
 from corum.telemetry.metrics import Metrics, Mvcc, Server
@@ -25,7 +24,9 @@ _V2_WRITES = {
 _ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
 
 
-def measure(metrics: Metrics, node: Node, emulated: Emulated, features: Mapping[str, bool]) -> None:
+def set_constants(
+    metrics: Metrics, node: Node, emulated: Emulated, features: Mapping[str, bool]
+) -> None:
     """Set the metrics that never change."""
     metrics.server.id.labels(f"{node.members.local:x}").set(1)
     metrics.server.version.labels(emulated.server).set(1)
@@ -100,7 +101,9 @@ def _peers(metrics: Metrics, node: Node) -> None:
         network.peer_received_failures_total.labels(address).value = count
 
 
-def refresh(metrics: Metrics, node: Node, calls: Calls, moved: Mapping[str, int]) -> None:
+def refresh(
+    metrics: Metrics, node: Node, versions: Mapping[str | None, int], moved: Mapping[str, int]
+) -> None:
     """Copy the node's counters into the metrics, just before they are shown.
 
     `moved`: the transport's statistics.
@@ -124,7 +127,7 @@ def refresh(metrics: Metrics, node: Node, calls: Calls, moved: Mapping[str, int]
     if node.members.version:
         minor = ".".join(node.members.version.split(".")[:2])
         server.cluster_version.labels(minor).set(1)
-    for version, count in calls.versions.items():
+    for version, count in versions.items():
         if not count:
             continue
         server.client_requests_total.labels("unary", version or "unknown").value = count

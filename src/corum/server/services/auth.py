@@ -1,0 +1,92 @@
+"""The Auth service (rpc §9). Every call goes through the log, passwords only as hashes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from corum import errors
+from corum.auth import CheckPasswords, HashPassword
+from corum.server.admission import Admission
+from corum.server.auth.authenticator import Auth
+from corum.server.auth.logins import LoginAttempt, address_of
+from corum.server.callers import PEER
+from corum.server.reads.linearizable import Reads
+from corum.server.services.calls import Rpc
+from corum.server.writes import operations as op
+from corum.server.writes.proposals import Proposals
+
+
+@dataclass(eq=False, repr=False)
+class AuthService:
+    """Logins, and the administration of users and roles."""
+
+    _admission: Admission
+    _auth: Auth
+    _proposals: Proposals
+    _reads: Reads
+
+    def propose(self, operation: int, call: Rpc) -> None:
+        """Replicate a request that holds no password."""
+        self._proposals.add(operation, call.message, call.request, call.id, prefix=call.user)
+
+    def user_add(self, call: Rpc) -> None:
+        if call.request.options.no_password:
+            self._propose_without_password(op.AUTH_USER_ADD, call)
+        else:
+            self._propose_hashed(op.AUTH_USER_ADD, call)
+
+    def user_change_password(self, call: Rpc) -> None:
+        self._propose_hashed(op.AUTH_USER_CHANGE_PASSWORD, call)
+
+    def _propose_hashed(self, operation: int, call: Rpc) -> None:
+        def hashed(password_hash: str) -> None:
+            call.request.hashedPassword = password_hash
+            self._propose_without_password(operation, call)
+
+        self._auth.hash_password(call.id, call.request.password, hashed)
+
+    def _propose_without_password(self, operation: int, call: Rpc) -> None:
+        request = call.request
+        request.password = ""
+        # The member's state and the caller's roles may have changed during the hashing.
+        self._admission.check_writable(call.meta)
+        user = self._auth.authorizer.admin(call.meta)
+        self._proposals.add(operation, request.SerializeToString(), request, call.id, prefix=user)
+
+    def authenticate(self, call: Rpc, refuse: Callable[[int, errors.EtcdError], None]) -> None:
+        """Issue a token. A read index comes first, so a changed password counts at once."""
+
+        def log_in(call_id: int, request: Any) -> None:
+            try:
+                self._auth.authenticate(call_id, request, address_of(call.meta[PEER]), refuse)
+            except errors.EtcdError as error:
+                refuse(call_id, error)
+
+        self._reads.add(log_in, call.id, call.request)
+
+    # ---- for HTTP's basic authentication
+
+    @property
+    def enabled(self) -> bool:
+        return self._auth.store.enabled
+
+    def has_user(self, name: str) -> bool:
+        return self._auth.store.has_user(name)
+
+    def is_root(self, name: str) -> bool:
+        return self._auth.store.is_root(name)
+
+    def password_hash(self, name: str) -> bytes:
+        return self._auth.store.password_hash(name)
+
+    def check_password(
+        self, who: LoginAttempt, job: CheckPasswords, done: Callable[[Any], None]
+    ) -> None:
+        """See `Logins.check`."""
+        self._auth.logins.check(who, job, done)
+
+    def hash_password(self, job: HashPassword, done: Callable[[Any], None]) -> None:
+        """Call `done(hash or exception)`. Raises TOO_MANY_REQUESTS."""
+        self._auth.logins.start(LoginAttempt(), job.run, done)

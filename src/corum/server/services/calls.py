@@ -1,0 +1,21 @@
+"""The argument of a service's methods."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from corum.server.callers import Meta
+from corum.values import value
+
+
+@value
+class Rpc:
+    """A decoded and authorized request."""
+
+    id: int
+    """The transport's id of the call."""
+    message: bytes
+    request: Any
+    meta: Meta
+    user: bytes
+    """The caller's fields for the header of a log entry; empty while authentication is off."""

@@ -1,0 +1,134 @@
+"""The Cluster service (rpc §7): membership changes go through the log, the list is in memory."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from corum import errors
+from corum.config import urls
+from corum.membership.members import Member, Members, member_id
+from corum.pb import raftpb, rpc
+from corum.server.auth.authenticator import token_of
+from corum.server.cluster.reconfiguration import Reconfiguration
+from corum.server.headers import Headers
+from corum.server.outbox import Call, Outbox
+from corum.server.ports import Clock
+from corum.server.reads.linearizable import Reads
+from corum.server.services.calls import Rpc
+from corum.server.state import NodeState
+from corum.server.writes.proposals import Answer
+from corum.values import NS_PER_S, MemberId
+
+
+@dataclass(eq=False, repr=False)
+class ClusterService:
+    """The `member_` methods answer gRPC calls. They share the others with the v2 API."""
+
+    _state: NodeState
+    _members: Members
+    _reconfiguration: Reconfiguration
+    _reads: Reads
+    _headers: Headers
+    _out: Outbox
+    _clock: Clock
+
+    @property
+    def id(self) -> int:
+        return self._members.cluster
+
+    @property
+    def version(self) -> str | None:
+        return self._members.version
+
+    def members(self) -> list[Member]:
+        return list(self._members)
+
+    def leader(self) -> Member | None:
+        return self._members.by_id.get(MemberId(self._state.leader))
+
+    def client_urls(self) -> list[str]:
+        return [url for member in self._members for url in member.client_urls]
+
+    def was_removed(self, member: int) -> bool:
+        return member in self._members.removed
+
+    def new_member(self, peer_urls: list[str], is_learner: bool = False) -> Member:
+        """Return a member whose id derives from its URLs and the time."""
+        now_s = self._clock.unix_time_ns() // NS_PER_S
+        return Member(member_id(peer_urls, "", now_s), peer_urls, is_learner)
+
+    def add(self, member: Member, call: Call, answer: Answer) -> None:
+        self._reconfiguration.check_add(member)
+        kind = raftpb.ConfChangeAddLearnerNode if member.is_learner else raftpb.ConfChangeAddNode
+        self._reconfiguration.propose(kind, member.id, member.to_json(promote=False), call, answer)
+
+    def remove(self, member: int, call: Call, answer: Answer) -> None:
+        self._reconfiguration.check_remove(member)
+        self._reconfiguration.propose(raftpb.ConfChangeRemoveNode, member, b"", call, answer)
+
+    def update(self, member: Member, call: Call, answer: Answer) -> None:
+        """Replace a member's peer URLs.
+
+        As in etcd, a lone member may have any URLs. In a larger cluster invalid ones are refused,
+        because Go's members crash when they apply them.
+        """
+        self._members.check_update(member)
+        if len(self._members) > 1:
+            member.peer_urls = checked_urls(member.peer_urls)
+        kind = raftpb.ConfChangeUpdateNode
+        self._reconfiguration.propose(kind, member.id, member.to_json(), call, answer)
+
+    def member_list(self, call: Rpc) -> None:
+        answer = partial(self._answer, rpc.MemberListResponse())
+        if call.request.linearizable:
+            self._reads.add(answer, call.id, None)
+        else:
+            answer(call.id, None)
+
+    def member_add(self, call: Rpc) -> None:
+        member = self.new_member(checked_urls(call.request.peerURLs), call.request.isLearner)
+        response = rpc.MemberAddResponse(member=_as_message(member))
+        self.add(member, call.id, partial(self._answer, response))
+
+    def member_remove(self, call: Rpc) -> None:
+        self.remove(call.request.ID, call.id, partial(self._answer, rpc.MemberRemoveResponse()))
+
+    def member_update(self, call: Rpc) -> None:
+        member = Member(MemberId(call.request.ID), list(call.request.peerURLs))
+        self.update(member, call.id, partial(self._answer, rpc.MemberUpdateResponse()))
+
+    def member_promote(self, call: Rpc) -> None:
+        done = partial(self._answer, rpc.MemberPromoteResponse(), call.id)
+        self._reconfiguration.promote(call.request.ID, done, token_of(call.meta))
+
+    def _answer(self, response: Any, call: int, result: object) -> None:
+        """Send the response with the current member list, unless `result` is an error."""
+        if isinstance(result, BaseException):
+            self._out.error(call, result)
+        else:
+            response.members.extend([_as_message(member) for member in self._members])
+            self._out.answer(call, self._headers.bare + response.SerializeToString())
+
+
+def _as_message(member: Member) -> rpc.Member:
+    return rpc.Member(
+        ID=member.id,
+        name=member.name,
+        peerURLs=member.peer_urls,
+        clientURLs=member.client_urls,
+        isLearner=member.is_learner,
+    )
+
+
+def checked_urls(given: Iterable[str]) -> list[str]:
+    """Return the URLs sorted. Raises MEMBER_BAD_URLS for an empty list or an invalid URL."""
+    try:
+        found = sorted([urls.check(url.strip()) for url in given])
+    except urls.BadUrl:
+        raise errors.MEMBER_BAD_URLS() from None
+    if not found:
+        raise errors.MEMBER_BAD_URLS()
+    return found

@@ -1,0 +1,208 @@
+"""The Lock and Election services (rpc §10): etcd's client recipes, done by the member.
+
+A waiter owns a key `<name>/<lease id in hex>`. The owner of the oldest key holds the lock, or
+leads.
+Each waiter waits for the next older key to vanish, so that one release wakes one waiter. A waiter
+reads older keys from this member's applied state. That state contains the waiter's own key, and
+therefore all older ones.
+
+All errors have the code Unknown, as in etcd.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from typing import Any
+
+from corum import errors
+from corum.pb import electionpb, rpc
+from corum.pb.wire import bytes_field
+from corum.server.services.calls import Rpc
+from corum.server.services.multi_step import MultiStepCall, Recipe, Step, StepContext
+
+
+def folder_of(name: bytes) -> bytes:
+    """Prefix of all keys of a lock or an election."""
+    return name + b"/"
+
+
+def created_at(key: bytes, revision: int) -> Any:
+    """The comparison that a key was created at this revision; at 0: it is not there."""
+    return rpc.Compare(
+        key=key,
+        target=rpc.Compare.CREATE,
+        result=rpc.Compare.EQUAL,
+        create_revision=revision,
+    )
+
+
+def _put(key: bytes, value: bytes, lease: int) -> Any:
+    return rpc.RequestOp(request_put=rpc.PutRequest(key=key, value=value, lease=lease))
+
+
+def _get(key: bytes) -> Any:
+    return rpc.RequestOp(request_range=rpc.RangeRequest(key=key))
+
+
+def _delete(key: bytes) -> Any:
+    return rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key=key))
+
+
+class _Recipes:
+    """A service whose calls have several steps."""
+
+    def __init__(self, context: StepContext) -> None:
+        self.context = context
+
+    def _start(
+        self, call: Rpc, recipe: Callable[[MultiStepCall, Any], Recipe], *, streams: bool = False
+    ) -> None:
+        steps = MultiStepCall(self.context, call.id, call.meta, streams=streams)
+        steps.start(recipe(steps, call.request))
+
+    def _enter(
+        self, call: MultiStepCall, name: bytes, lease: int, value: bytes
+    ) -> Generator[Step, Any, tuple[bytes, int, Any]]:
+        """Join the queue, and return (own key, its create revision, TxnResponse)."""
+        key = folder_of(name) + b"%x" % lease
+        request = rpc.TxnRequest(
+            compare=[created_at(key, 0)], success=[_put(key, value, lease)], failure=[_get(key)]
+        )
+        answer = yield from call.txn(request)
+        if answer.succeeded:
+            return key, answer.header.revision, answer
+        return key, answer.responses[0].response_range.kvs[0].create_revision, answer
+
+    def _leave(self, call: MultiStepCall, key: bytes, revision: int) -> Generator[Step, Any, Any]:
+        """Delete one's key, if it still is the one of this revision."""
+        request = rpc.TxnRequest(compare=[created_at(key, revision)], success=[_delete(key)])
+        return (yield from call.txn(request))
+
+
+class LockService(_Recipes):
+    """Lock, Unlock."""
+
+    def lock(self, call: Rpc) -> None:
+        """Wait for the lock as long as the client does."""
+        self._start(call, self._lock)
+
+    def _lock(self, call: MultiStepCall, request: Any) -> Recipe:
+        context = self.context
+        lease = request.lease or (yield from call.grant())
+        key, created, answer = yield from self._enter(call, request.name, lease, b"")
+        revision = answer.header.revision
+        try:
+            if (yield from call.older_gone(folder_of(request.name), created)):
+                if context.store.get(key) is None:
+                    raise errors.EtcdError(errors.UNKNOWN, "mutex: session is expired")
+                revision = context.store.revision
+            call.check_present()
+        except errors.EtcdError:
+            yield from self._leave(call, key, created)
+            raise
+        return context.headers.at(revision) + bytes_field(2, key)
+
+    def unlock(self, call: Rpc) -> None:
+        """Delete the key that `Lock` answered with."""
+        self._start(call, self._unlock)
+
+    def _unlock(self, call: MultiStepCall, request: Any) -> Recipe:
+        answer = yield from call.delete(request.key)
+        return self.context.headers.at(answer.header.revision)
+
+
+class ElectionService(_Recipes):
+    """Campaign, Proclaim, Leader, Observe, Resign."""
+
+    def campaign(self, call: Rpc) -> None:
+        """Wait to be elected as long as the client does."""
+        self._start(call, self._campaign)
+
+    def _campaign(self, call: MultiStepCall, request: Any) -> Recipe:
+        lease = request.lease or (yield from call.grant())
+        key, created, answer = yield from self._enter(call, request.name, lease, request.value)
+        try:
+            if not answer.succeeded and (
+                answer.responses[0].response_range.kvs[0].value != request.value
+            ):
+                yield from self._set_value(call, key, created, lease, request.value)
+            waited = yield from call.older_gone(folder_of(request.name), created)
+            if waited and self.context.store.get(key) is None:
+                raise errors.ELECTION_NOT_LEADER()
+            call.check_present()
+        except errors.EtcdError:
+            yield from self._leave(call, key, created)
+            raise
+        leader = electionpb.LeaderKey(name=request.name, key=key, rev=created, lease=lease)
+        header = self.context.headers.at(answer.header.revision)
+        return header + bytes_field(2, leader.SerializeToString())
+
+    def _set_value(
+        self, call: MultiStepCall, key: bytes, created: int, lease: int, value: bytes
+    ) -> Generator[Step, Any, Any]:
+        """A new value for one's key, if it still is the one of that revision."""
+        request = rpc.TxnRequest(
+            compare=[created_at(key, created)], success=[_put(key, value, lease)]
+        )
+        answer = yield from call.txn(request)
+        if not answer.succeeded:
+            raise errors.ELECTION_NOT_LEADER()
+        return answer
+
+    def proclaim(self, call: Rpc) -> None:
+        """Replace the leader's value."""
+        self._start(call, self._proclaim)
+
+    def _proclaim(self, call: MultiStepCall, request: Any) -> Recipe:
+        if not request.HasField("leader"):
+            raise errors.ELECTION_MISSING_LEADER_KEY()
+        leader = request.leader
+        lease = leader.lease or (yield from call.grant())
+        answer = yield from self._set_value(call, leader.key, leader.rev, lease, request.value)
+        return self.context.headers.at(answer.header.revision)
+
+    def resign(self, call: Rpc) -> None:
+        """A leader steps down; no error when it does not lead any more."""
+        self._start(call, self._resign)
+
+    def _resign(self, call: MultiStepCall, request: Any) -> Recipe:
+        if not request.HasField("leader"):
+            raise errors.ELECTION_MISSING_LEADER_KEY()
+        answer = yield from self._leave(call, request.leader.key, request.leader.rev)
+        return self.context.headers.at(answer.header.revision)
+
+    def leader(self, call: Rpc) -> None:
+        """The leader of an election, and its last value."""
+        self._start(call, self._leader)
+
+    def _leader(self, call: MultiStepCall, request: Any) -> Recipe:
+        found = yield from call.first(folder_of(request.name))
+        if found is None:
+            raise errors.ELECTION_NO_LEADER()
+        return self._leader_response(self.context.store.revision, found.SerializeToString())
+
+    def observe(self, call: Rpc) -> None:
+        """Stream the current leader's value, then every new one."""
+        self._start(call, self._observe, streams=True)
+
+    def _observe(self, call: MultiStepCall, request: Any) -> Recipe:
+        folder = folder_of(request.name)
+        store = self.context.store
+        found = yield from call.first(folder)
+        call.require_read_permission(folder)
+        while True:
+            revision = store.revision
+            if found is None:
+                revision, key, stored = yield from call.change(folder, revision, whole=False)
+                while stored is None:
+                    revision, key, stored = yield from call.change(folder, revision, whole=False)
+            else:
+                key, stored = found.key, found.SerializeToString()
+            while stored is not None:
+                call.send(self._leader_response(revision, stored))
+                revision, _, stored = yield from call.change(key, revision)
+            found = call.oldest(folder)
+
+    def _leader_response(self, revision: int, stored: bytes) -> bytes:
+        """A LeaderResponse."""
+        return self.context.headers.at(revision) + bytes_field(2, stored)

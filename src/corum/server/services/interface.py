@@ -1,0 +1,47 @@
+"""Everything that the client port may use of a node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from corum.server.admission import Admission
+from corum.server.deadlines import Deadlines
+from corum.server.outbox import Outbox
+from corum.server.ports import Clock, NodeConfig
+from corum.server.services.auth import AuthService
+from corum.server.services.cluster import ClusterService
+from corum.server.services.concurrency import ElectionService, LockService
+from corum.server.services.kv import KvService
+from corum.server.services.lease import LeaseService
+from corum.server.services.maintenance import MaintenanceService
+from corum.server.services.monitoring import Monitoring
+from corum.server.services.v2 import V2Service
+from corum.server.services.watch import WatchService
+from corum.server.streams import Streams
+from corum.telemetry.logger import Logger
+
+
+@dataclass(frozen=True, eq=False, repr=False, kw_only=True)
+class Services:
+    """A request passes `admission`, goes to a service, and its answer appears in `out`."""
+
+    admission: Admission
+    kv: KvService
+    watch: WatchService
+    lease: LeaseService
+    auth: AuthService
+    cluster: ClusterService
+    maintenance: MaintenanceService
+    lock: LockService
+    election: ElectionService
+    v2: V2Service
+    monitoring: Monitoring
+    out: Outbox
+    streams: Streams
+    deadlines: Deadlines
+    config: NodeConfig
+    clock: Clock
+    logger: Logger
+    report_bug: Callable[[str, Exception], None]
+    log_synced: Callable[[int, OSError | None, int], None]

@@ -1,0 +1,97 @@
+"""The KV service (rpc §4): writes go to the log, reads to the store.
+
+Permissions for a linearizable read are checked when it is served (`Authorizer.serve`). The busiest
+methods take plain arguments in place of an `Rpc`, which saves an object per request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from corum.mvcc.guarded import GuardedPut
+from corum.mvcc.txn import Plan, steps_of
+from corum.server.auth.authenticator import Auth
+from corum.server.callers import Meta
+from corum.server.reads.linearizable import Reads
+from corum.server.reads.ranges import Ranges
+from corum.server.services.calls import Rpc
+from corum.server.upkeep.compactions import Compactions
+from corum.server.writes import operations as op
+from corum.server.writes.key_writes import KeyWrites
+from corum.server.writes.proposals import Proposals
+
+
+@dataclass(eq=False, repr=False)
+class KvService:
+    """Range, RangeStream, Put, DeleteRange, Txn and Compact, for validated requests."""
+
+    _auth: Auth
+    _writes: KeyWrites
+    _reads: Reads
+    _ranges: Ranges
+    _proposals: Proposals
+    _compactions: Compactions
+
+    def get(self, call: int, key: bytes, meta: Meta, serializable: bool) -> None:
+        """Read one key without options."""
+        if serializable:
+            self._auth.authorizer.read(meta, key, b"")
+            self._ranges.serve_key(call, key)
+        else:
+            self._reads.add(self._ranges.serve_key, call, key, meta)
+
+    def range(self, call: int, request: Any, meta: Meta) -> None:
+        self._read(call, request, meta, self._ranges.serve)
+
+    def range_stream(self, call: int, request: Any, meta: Meta) -> None:
+        """Send a range in chunks; the last one carries header, `more` and `count`."""
+        self._read(call, request, meta, self._ranges.stream)
+
+    def _read(self, call: int, request: Any, meta: Meta, serve: Callable[[int, Any], None]) -> None:
+        if request.serializable:
+            self._auth.authorizer.read(meta, request.key, request.range_end)
+            serve(call, request)
+        else:
+            self._reads.add(serve, call, request, meta)
+
+    def read_txn(self, call: int, plan: Plan, meta: Meta) -> None:
+        """Serve a transaction without writes as a read."""
+        if all(request.serializable for _, request in steps_of(plan)):
+            self._auth.authorizer.txn(meta, plan)
+            self._ranges.read_txn(call, plan)
+        else:
+            self._reads.add(self._ranges.read_txn, call, plan, meta)
+
+    def put(
+        self,
+        call: int,
+        message: bytes,
+        meta: Meta,
+        request: Any,
+        key: bytes,
+        value: bytes,
+        plain: bool,
+    ) -> None:
+        """`plain`: the request has nothing but key and value."""
+        self._writes.put(call, message, meta, request, key, value, plain)
+
+    def delete_range(self, call: int, message: bytes, meta: Meta, request: Any) -> None:
+        self._writes.delete_range(call, message, meta, request)
+
+    @property
+    def takes_guarded_puts(self) -> bool:
+        """`guarded_put` checks no permissions, so it is off while authentication is on."""
+        return not self._auth.authorizer.enabled
+
+    def guarded_put(self, call: int, message: bytes, meta: Meta, request: GuardedPut) -> None:
+        self._writes.guarded_put(call, message, meta, request)
+
+    def txn(self, call: int, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> None:
+        self._writes.txn(call, message, meta, plan, cost_bytes)
+
+    def compact(self, call: Rpc) -> None:
+        """Drop history up to a revision. A physical compaction answers when the rows are gone."""
+        answer = self._compactions.answer if call.request.physical else None
+        self._proposals.add(op.COMPACTION, call.message, call.request, call.id, answer, call.user)

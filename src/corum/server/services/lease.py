@@ -1,0 +1,155 @@
+"""The Lease service (rpc §6): grants and revokes go through the log, renewals do not.
+
+A renewal is answered by the primary alone; on any other member it is forwarded to the leader.
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any, Final
+
+from corum.lease import Lessor
+from corum.mvcc.store import Store
+from corum.pb import rpc
+from corum.server.headers import Headers
+from corum.server.leases import Leases
+from corum.server.outbox import Outbox
+from corum.server.ports import Jobs
+from corum.server.reads.lease_list import lease_list
+from corum.server.services.calls import Rpc
+from corum.server.upkeep.space import Space
+from corum.server.writes.operations import LEASE_GRANT, LEASE_REVOKE
+from corum.server.writes.proposals import Proposals
+from corum.values import LeaseId
+
+INLINE_LEASES_MAX: Final = 1_000
+"""Leases that the loop lists itself (1 ms)."""
+
+
+class LeaseService:
+    """LeaseGrant, LeaseRevoke, LeaseKeepAlive, LeaseTimeToLive, LeaseLeases."""
+
+    def __init__(
+        self,
+        lessor: Lessor,
+        leases: Leases,
+        proposals: Proposals,
+        space: Space,
+        store: Store,
+        headers: Headers,
+        out: Outbox,
+        jobs: Jobs,
+        rng: Random,
+    ) -> None:
+        self._lessor = lessor
+        self._leases = leases
+        self._proposals = proposals
+        self._space = space
+        self._store = store
+        self._headers = headers
+        self._out = out
+        self._jobs = jobs
+        self._rng = rng
+        self._renewing: dict[int, int] = {}
+        """Renewals without an answer, by stream."""
+        self._ended: set[int] = set()
+        """Streams whose client sends no more, to be finished after their last answer."""
+        self._asking: list[int] = []
+        """Calls that ask for all leases while a worker lists them for others."""
+        self._listing = False
+        self._answer = rpc.LeaseKeepAliveResponse()
+        """The answer to a renewal. It is reused, because filling one costs half of making one."""
+
+    def grant(self, call: Rpc) -> None:
+        """A lease with the client's id, or a random positive one."""
+        request, message = call.request, call.message
+        self._space.admit(64)
+        if request.ID == 0:
+            request.ID = self._rng.getrandbits(63) or 1
+            while LeaseId(request.ID) in self._lessor:
+                request.ID = self._rng.getrandbits(63) or 1
+            message = request.SerializeToString()
+        self._proposals.add(LEASE_GRANT, message, request, call.id, prefix=call.user)
+
+    def revoke(self, call: Rpc) -> None:
+        """Delete the lease and every key attached to it, in one revision."""
+        self._proposals.add(LEASE_REVOKE, call.message, call.request, call.id, prefix=call.user)
+
+    def opened(self, call: int) -> None:
+        """A keep-alive stream has no state until its first renewal."""
+
+    def half_closed(self, call: int) -> bool:
+        """The client sends no more: finish when everything is answered."""
+        if call in self._renewing:
+            self._ended.add(call)
+        else:
+            self._out.finish(call)
+        return False
+
+    def closed(self, call: int) -> None:
+        """The client is gone."""
+        self._renewing.pop(call, None)
+        self._ended.discard(call)
+
+    def keep_alive(self, call: Rpc) -> None:
+        """One renewal; an unknown or expired lease is answered with TTL 0, not with an error."""
+        self._renewing[call.id] = self._renewing.get(call.id, 0) + 1
+        self._leases.renew(LeaseId(call.request.ID), self, call.id)
+
+    def renewed(self, call: int, lease: LeaseId, ttl_s: int) -> None:
+        """See `server.leases.Asker`."""
+        left = self._renewing.get(call)
+        if left is None:  # the stream has ended in the meantime
+            return
+        answer = self._answer
+        answer.ID, answer.TTL = lease, ttl_s
+        header = self._headers.at(self._store.revision)
+        self._out.messages.append((call, header + answer.SerializeToString()))
+        if left > 1:
+            self._renewing[call] = left - 1
+            return
+        del self._renewing[call]
+        if call in self._ended:
+            self._ended.discard(call)
+            self._out.finish(call)
+
+    def failed(self, call: int, error: BaseException) -> None:
+        """See `server.leases.Asker`."""
+        self.closed(call)
+        self._out.error(call, error)
+
+    def time_to_live(self, call: Rpc) -> None:
+        """Remaining and granted TTL; -1 for a lease that is not there."""
+        self._leases.time_to_live(call.request, lambda result: self._answer_ttl(call.id, result))
+
+    def _answer_ttl(self, call: int, result: Any) -> None:
+        if isinstance(result, BaseException):
+            self._out.error(call, result)
+            return
+        header = self._headers.at(self._store.revision)
+        self._out.replies.append((call, header + result.SerializeToString()))
+
+    def leases(self, call: Rpc) -> None:
+        """All leases, the first to expire first."""
+        self._asking.append(call.id)
+        if not self._listing:
+            self._list()
+
+    def _list(self) -> None:
+        """Answer the waiting LeaseLeases calls. A worker sorts long lists."""
+        calls, self._asking = self._asking, []
+        leases, header = self._lessor.all(), self._headers.at(self._store.revision)
+        if len(leases) <= INLINE_LEASES_MAX:
+            self._listed(calls, lease_list(leases, header))
+            return
+        self._listing = True
+        self._jobs.start(
+            lambda: lease_list(leases, header), lambda result: self._listed(calls, result)
+        )
+
+    def _listed(self, calls: list[int], result: object) -> None:
+        self._listing = False
+        for call in calls:
+            self._out.answer(call, result)
+        if self._asking:
+            self._list()

@@ -1,0 +1,154 @@
+"""The Maintenance service (rpc §8): alarms, status, hashes, defragmentation, snapshots."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from corum import errors
+from corum.backend.backend import Backend
+from corum.membership.members import Members
+from corum.mvcc.store import Store
+from corum.pb import rpc
+from corum.server.cluster.cluster_version import Versions
+from corum.server.cluster.handover import Handover
+from corum.server.headers import Headers
+from corum.server.outbox import Outbox
+from corum.server.ports import NodeConfig
+from corum.server.reads.linearizable import Reads
+from corum.server.services.calls import Rpc
+from corum.server.state import NodeState
+from corum.server.upkeep.maintenance import Defragmentation, Downloads, Hashing
+from corum.server.upkeep.space import CORRUPT, NOSPACE, Alarms, Space
+from corum.server.writes.operations import ALARM
+from corum.server.writes.proposals import Proposals
+
+_ALARM_NAMES = {NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}
+
+
+@dataclass(eq=False, repr=False)
+class MaintenanceService:
+    """Alarm, Status, Defragment, Hash, HashKV, Snapshot, MoveLeader, Downgrade."""
+
+    _config: NodeConfig
+    _state: NodeState
+    _members: Members
+    _backend: Backend
+    _store: Store
+    _space: Space
+    _alarms: Alarms
+    _hashing: Hashing
+    _defragmentation: Defragmentation
+    _downloads: Downloads
+    _handover: Handover
+    _versions: Versions
+    _proposals: Proposals
+    _reads: Reads
+    _headers: Headers
+    _out: Outbox
+
+    def alarm(self, call: Rpc) -> None:
+        """List, raise or clear alarms, through the log."""
+        self._proposals.add(ALARM, call.message, call.request, call.id, prefix=call.user)
+
+    def status(self, call: Rpc) -> None:
+        """The state of this member. Learners answer it, too, and no leader is needed."""
+        me = self._members.me
+        response = rpc.StatusResponse(
+            version=self._config.server_version,
+            dbSize=self._backend.size,
+            leader=self._state.leader,
+            raftIndex=self._state.committed,
+            raftTerm=self._state.term,
+            raftAppliedIndex=self._state.applied_index,
+            dbSizeInUse=self._backend.size_in_use,
+            isLearner=me is not None and me.is_learner,
+            errors=self._errors(),
+        )
+        if self._config.reports_storage:
+            response.storageVersion = self._config.cluster_version
+            response.dbSizeQuota = self._space.quota_bytes
+            target = self._members.downgrade_target
+            response.downgradeInfo.SetInParent()
+            if target:
+                response.downgradeInfo.enabled = True
+                response.downgradeInfo.targetVersion = target
+        self._reply(call.id, response)
+
+    def _errors(self) -> list[str]:
+        found = [] if self._state.leader else [errors.NO_LEADER.text]
+        for member, alarm in self._alarms.get(0, 0):
+            prefix = f"memberID:{member} " if member else ""
+            found.append(f"{prefix}alarm:{_ALARM_NAMES.get(alarm, alarm)}")
+        return found
+
+    def hash(self, call: Rpc) -> None:
+        """CRC-32C over the whole backend, by a worker."""
+        revision = self._store.revision
+
+        def done(result: Any) -> None:
+            if isinstance(result, BaseException):
+                self._out.error(call.id, result)
+            else:
+                body = rpc.HashResponse(hash=result).SerializeToString()
+                self._out.replies.append((call.id, self._headers.at(revision) + body))
+
+        self._hashing.whole(done)
+
+    def hash_kv(self, call: Rpc) -> None:
+        """CRC-32C over the keys up to a revision, by a worker."""
+        revision = self._store.revision
+
+        def done(result: Any) -> None:
+            if isinstance(result, BaseException):
+                self._out.error(call.id, result)
+                return
+            response = rpc.HashKVResponse(
+                hash=result.hash, compact_revision=result.compact_revision
+            )
+            if self._config.reports_storage:
+                response.hash_revision = result.hash_revision
+            body = response.SerializeToString()
+            self._out.replies.append((call.id, self._headers.at(revision) + body))
+
+        self._hashing.up_to(call.request.revision, done)
+
+    def defragment(self, call: Rpc) -> None:
+        """Rewrite this member's backend without holes."""
+        self._defragmentation.start(lambda error: self._finish(call.id, error))
+
+    def _finish(self, call: int, error: BaseException | None) -> None:
+        if error is None:
+            self._out.replies.append((call, b""))
+        else:
+            self._out.error(call, error)
+
+    def snapshot(self, call: Rpc) -> None:
+        """The whole backend as a bbolt file in pieces, its SHA-256 last."""
+        self._downloads.send_to_client(call.id)
+
+    def move_leader(self, call: Rpc) -> None:
+        """Hand leadership to another voter; only the leader can."""
+        request = call.request
+        if not self._state.is_leader:
+            raise errors.NOT_LEADER()
+        target = self._members.by_id.get(request.targetID)
+        if target is None or target.is_learner:
+            raise errors.BAD_LEADER_TRANSFEREE()
+        self._handover.start(request.targetID, lambda error: self._finish(call.id, error))
+
+    def downgrade(self, call: Rpc) -> None:
+        """Validate, begin or end a downgrade of the whole cluster by one minor version."""
+        request = call.request
+
+        def done(result: Any) -> None:
+            if isinstance(result, BaseException):
+                self._out.error(call.id, result)
+            else:
+                self._reply(call.id, rpc.DowngradeResponse(version=result))
+
+        self._reads.add(lambda *_: self._versions.downgrade(request, done), call.id, request)
+
+    def _reply(self, call: int, response: Any) -> None:
+        header = self._headers.at(self._store.revision)
+        self._out.replies.append((call, header + response.SerializeToString()))

@@ -1,0 +1,283 @@
+"""Runs calls that need several proposals and reads, such as taking a lock.
+
+A recipe is a generator that yields the steps it waits for. When the client goes away, the recipe
+gets an exception at its next step and cleans up.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Generator
+from dataclasses import dataclass
+from random import Random
+from typing import Any, Final, TypeAlias
+
+from corum import errors
+from corum.mvcc.store import Store
+from corum.mvcc.txn import plan_of
+from corum.pb import kv, rpc
+from corum.server.admission import Admission
+from corum.server.auth.authenticator import Auth
+from corum.server.auth.open_readers import Observer, OpenReaders
+from corum.server.callers import HAS_LEADER, Meta
+from corum.server.headers import Headers
+from corum.server.outbox import Outbox
+from corum.server.reads.key_waiters import Change, KeyWaiter
+from corum.server.reads.linearizable import Reads
+from corum.server.reads.ranges import Ranges
+from corum.server.streams import Streams
+from corum.server.upkeep.space import Space
+from corum.server.writes import operations as op
+from corum.server.writes.apply import Applier
+from corum.server.writes.proposals import Proposals
+
+SESSION_TTL_S: Final = 60
+"""TTL of the lease that a call without one gets. Nobody renews it."""
+CALLS_MAX: Final = 100_000
+"""Calls under way; beyond it TOO_MANY_REQUESTS."""
+UNSENT_MAX: Final = 1_000
+"""Messages for an observer that does not read; then its call ends."""
+
+Step: TypeAlias = Callable[["MultiStepCall"], None]
+"""Starts something that ends in `call.resume(result)`."""
+Recipe: TypeAlias = Generator[Step, Any, bytes | None]
+"""Its result answers the call; None ends a stream."""
+
+
+@dataclass(eq=False, repr=False)
+class StepContext:
+    """The parts of a node that steps work with."""
+
+    admission: Admission
+    auth: Auth
+    readers: OpenReaders
+    space: Space
+    proposals: Proposals
+    reads: Reads
+    ranges: Ranges
+    applier: Applier
+    store: Store
+    streams: Streams
+    headers: Headers
+    out: Outbox
+    rng: Random
+    report_bug: Callable[[str, Exception], None]
+
+
+class MultiStepCall:
+    """One call of several steps; see the module's docstring."""
+
+    def __init__(
+        self, context: StepContext, call: int, meta: Meta, *, streams: bool = False
+    ) -> None:
+        if len(context.streams.long_calls) >= CALLS_MAX:
+            raise errors.TOO_MANY_REQUESTS()
+        self.context = context
+        self.id = call
+        self.meta = meta
+        self.streams = streams
+        self._gone = self._notified = self._full = False
+        self._waiter: KeyWaiter | None = None
+        self._unsent: deque[bytes] = deque()
+
+    def start(self, recipe: Recipe) -> None:
+        """Run the recipe until it has to wait."""
+        self._recipe = recipe
+        self.context.streams.long_calls[self.id] = self
+        self.resume(None)
+
+    def resume(self, result: object) -> None:
+        """The step's result, or the error that came of it."""
+        try:
+            if isinstance(result, BaseException):
+                step = self._recipe.throw(result)
+            else:
+                step = self._recipe.send(result)
+            self._begin(step)
+        except StopIteration as end:
+            self._end(end.value)
+        except errors.EtcdError as error:
+            self._end(errors.EtcdError(errors.UNKNOWN, error.text))
+        except Exception as error:
+            self.context.report_bug(type(self).__name__, error)
+            self._end(errors.EtcdError(errors.INTERNAL, repr(error)))
+
+    def _begin(self, step: Step) -> None:
+        """A step that cannot even begin is an error inside the recipe, like one that failed."""
+        try:
+            self.check_present()
+            self.context.admission.check_open(None)
+            step(self)
+        except errors.EtcdError as error:
+            self.resume(error)
+
+    def check_present(self) -> None:
+        """Raise CLIENT_CANCELED once if the client has left; cleanup steps still run."""
+        if self._gone and not self._notified:
+            self._notified = True
+            raise errors.CLIENT_CANCELED()
+
+    def _end(self, result: object) -> None:
+        context = self.context
+        context.streams.long_calls.pop(self.id, None)
+        context.readers.observers.pop(self.id, None)
+        if self._gone:
+            return
+        if result is None:
+            context.out.finish(self.id)
+        else:
+            context.out.answer(self.id, result)
+
+    # ---- events
+
+    def fail(self, error: errors.EtcdError) -> None:
+        """See `Outbox.refuse`: a proposal or read of it was not decided."""
+        self.resume(error)
+
+    def gone(self) -> None:
+        """See `LongCall`. A pending proposal finishes before the recipe is notified."""
+        self._gone = True
+        if self._waiter is not None:
+            self.context.applier.listeners.drop(self._waiter)
+            self._waiter = None
+            self._notified = True
+            self.resume(errors.CLIENT_CANCELED())
+
+    def leaderless(self) -> None:
+        """See `LongCall`; ends streams only, and only of clients that demand a leader."""
+        if self.streams and self.meta[HAS_LEADER] == "true":
+            self.gone()
+            self.context.out.error(self.id, errors.NO_LEADER())
+
+    def require_read_permission(self, folder: bytes) -> None:
+        """End this stream as soon as its user may no longer read the folder."""
+
+        def cancel(error: errors.EtcdError) -> None:
+            self.gone()
+            self.context.out.error(self.id, errors.EtcdError(errors.UNKNOWN, error.text))
+
+        user = self.context.admission.client(self.meta).user
+        self.context.readers.observers[self.id] = Observer(user, folder, end_of(folder), cancel)
+
+    def blocked(self) -> None:
+        """See `LongCall`."""
+        self._full = True
+
+    def writable(self) -> None:
+        """See `LongCall`."""
+        self._full = False
+        unsent, self._unsent = self._unsent, deque()
+        self.context.out.messages += [(self.id, message) for message in unsent]
+
+    def send(self, message: bytes) -> None:
+        """A message of a stream. Raises when the client has left too many unread."""
+        if not self._full:
+            self.context.out.messages.append((self.id, message))
+        elif len(self._unsent) < UNSENT_MAX:
+            self._unsent.append(message)
+        else:
+            raise errors.EtcdError(errors.UNKNOWN, "election: observe closed early")
+
+    # ---- steps of recipes
+
+    def grant(self) -> Generator[Step, Any, int]:
+        """Grant a lease for this call, and return its id."""
+        context = self.context
+        context.admission.check_writable(None)
+        lease = context.rng.getrandbits(63) or 1
+        request = rpc.LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_S)
+        user = context.auth.authorizer.any_user(self.meta)
+        yield _proposed(op.LEASE_GRANT, request, request, user)
+        return lease
+
+    def txn(self, request: Any) -> Generator[Step, Any, Any]:
+        """A transaction through the log; its TxnResponse."""
+        context = self.context
+        context.admission.check_writable(None)
+        context.space.admit(request.ByteSize())
+        plan = plan_of(request)
+        user = context.auth.authorizer.txn(self.meta, plan)
+        return rpc.TxnResponse.FromString((yield _proposed(op.TXN, request, plan, user)))
+
+    def delete(self, key: bytes) -> Generator[Step, Any, Any]:
+        """Delete a key; its DeleteRangeResponse."""
+        if not key:
+            raise errors.EMPTY_KEY()
+        request = rpc.DeleteRangeRequest(key=key)
+        self.context.admission.check_writable(None)
+        user = self.context.auth.authorizer.delete(self.meta, request)
+        answer = yield _proposed(op.DELETE_RANGE, request, request, user)
+        return rpc.DeleteRangeResponse.FromString(answer)
+
+    def first(self, folder: bytes) -> Generator[Step, Any, Any]:
+        """The oldest key of a folder as the cluster has it now; None when there is none."""
+
+        def read(call: MultiStepCall) -> None:
+            asked = rpc.RangeRequest(key=folder, range_end=end_of(folder))
+            reads = call.context.reads
+            reads.add(lambda *_: call.resume(None), call, asked, call.meta)
+
+        yield read
+        return self.oldest(folder)
+
+    def oldest(self, folder: bytes) -> Any:
+        """The oldest key of a folder as this member has it; None when there is none."""
+        return self._one(folder, sort_order=rpc.RangeRequest.ASCEND)
+
+    def change(self, key: bytes, after: int, *, whole: bool = True) -> Generator[Step, Any, Change]:
+        """The first change after a revision, of a key or of a folder."""
+
+        def listen(call: MultiStepCall) -> None:
+            def changed(change: Change) -> None:
+                call._waiter = None
+                call.resume(change)
+
+            call._waiter = call.context.applier.listen(key, after, changed, whole=whole)
+
+        return (yield listen)
+
+    def older_gone(self, folder: bytes, revision: int) -> Generator[Step, Any, bool]:
+        """Wait until no key of the folder is older than `revision`; was there one?"""
+        waited = False
+        while True:
+            self.context.auth.authorizer.read(self.meta, folder, end_of(folder))
+            older = self._one(
+                folder, sort_order=rpc.RangeRequest.DESCEND, max_create_revision=revision - 1
+            )
+            if older is None:
+                return waited
+            waited = True
+            while (yield from self.change(older.key, self.context.store.revision))[2] is not None:
+                pass
+
+    def _one(self, folder: bytes, **more: Any) -> Any:
+        asked = rpc.RangeRequest(
+            key=folder,
+            range_end=end_of(folder),
+            limit=1,
+            sort_target=rpc.RangeRequest.CREATE,
+            **more,
+        )
+        found = self.context.ranges.now(asked).kvs
+        return kv.KeyValue.FromString(found[0]) if found else None
+
+
+def _proposed(operation: int, message: Any, request: Any, user: bytes) -> Step:
+    """Replicate a request; the result is its response's bytes."""
+
+    def propose(call: MultiStepCall) -> None:
+        call.context.proposals.add(
+            operation,
+            message.SerializeToString(),
+            request,
+            call,
+            answer=lambda _, result: call.resume(result),
+            prefix=user,
+        )
+
+    return propose
+
+
+def end_of(folder: bytes) -> bytes:
+    """The end of the range of a folder's keys."""
+    return folder[:-1] + b"0"  # what follows the slash
