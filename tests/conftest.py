@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import signal
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,6 +18,7 @@ from corum import native
 from support import servers
 from support.clusters import Cluster
 from support.production import Production, running
+from support.skips import Skips
 from support.small_disk import SmallDisk
 
 T = TypeVar("T")
@@ -37,6 +39,13 @@ settings.load_profile(os.environ.get("EXAMPLES") or ("ci" if os.environ.get("CI"
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--long", action="store_true", help="also what takes minutes")
+    parser.addoption("--require-tools", action="store_true", help="fail if a test lacks a tool")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(Skips(is_strict=config.getoption("--require-tools")))
+    # A shell starts background jobs with SIGINT ignored, and child processes would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_report_header() -> str:

@@ -22,7 +22,9 @@ from pathlib import Path
 REPOSITORY = Path(__file__).resolve().parents[2]
 READY_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 15.0
-PORTS = range(20_000, 32_000)  # below the ephemeral ports, which other programs get by chance
+_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+PORTS = range(10_000 + _WORKER, 32_000, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
+"""Below the ephemeral ports. Each test process has its own share."""
 LOG_TAIL_CHARS = 4_000
 
 

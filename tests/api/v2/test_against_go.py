@@ -46,7 +46,7 @@ class Two:
     def same(self, verb: str, target: str, form: str | None = None, kind: str = FORM) -> Said:
         go, ours = self.ask(verb, target, form, kind)
         if go[0] == 500 and KNOWN in json.dumps(go[2]):
-            pytest.skip("a directory's TTL")
+            pytest.skip("does not apply: Go's etcd fails on this directory's TTL")
         assert ours == go, f"{verb} {target} {form!r}\nours: {ours}\n  go: {go}"
         return go
 

@@ -1,0 +1,65 @@
+"""etcd's own end-to-end tests, run against corum's commands.
+
+e2e/go.mod pins their version. docs/compatibility.md lists the expected failures with their
+reasons. The output of each test is kept in .build/e2e/.
+"""
+
+import re
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from support import tools
+from support.servers import REPOSITORY, plain_environment
+
+pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.long, pytest.mark.timeout(7_200)]
+
+PACKAGE = "go.etcd.io/etcd/tests/v3/e2e"
+OUT = REPOSITORY / ".build/e2e"
+JOBS = 2
+
+
+def go(*words: str) -> str:
+    module = Path(__file__).with_name("e2e")
+    return subprocess.check_output([tools.need("go"), *words], cwd=module, text=True).strip()
+
+
+def listed(heading: str) -> set[str]:
+    page = (REPOSITORY / "docs/compatibility.md").read_text()
+    return set(re.findall(r"`(Test\w+)`", page.split(f"### {heading}\n")[1].split("\n#")[0]))
+
+
+def run(source: Path, name: str) -> str:
+    """Return PASS, FAIL or SKIP. Namespaces give the test its fixed ports and end its processes."""
+    isolate = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
+    isolate += ["sh", "-c", f'{tools.need("ip")} link set lo up && "$@"', "-"]
+    test = [OUT / "e2e.test", "-test.v", "-test.timeout=5m", f"-test.run=^{name}$"]
+    test += [f"-bin-dir={Path(sys.executable).parent}"]
+    log = OUT / f"{name}.log"
+    with tempfile.TemporaryDirectory() as folder, log.open("w") as out:
+        Path(folder, "fixtures").symlink_to(source.with_name("fixtures"))
+        work = Path(folder, "e2e")
+        work.mkdir()
+        environment = plain_environment({"TMPDIR": folder, "PYTHONWARNINGS": ""})
+        subprocess.run([*isolate, *test], cwd=work, env=environment, stdout=out, stderr=out, check=False)
+    result = re.search(rf"^--- (\w+): {name} ", log.read_text(errors="replace"), re.MULTILINE)
+    return result[1] if result else "FAIL"
+
+
+def test_only_the_listed_tests_fail(capsys: pytest.CaptureFixture[str]) -> None:
+    OUT.mkdir(parents=True, exist_ok=True)
+    go("test", "-c", "-trimpath", "-vet=off", "-o", str(OUT / "e2e.test"), PACKAGE)
+    source = Path(go("list", "-f", "{{.Dir}}", PACKAGE))
+    names = subprocess.check_output([OUT / "e2e.test", "-test.list=^Test"], text=True).split()
+    with ThreadPoolExecutor(JOBS) as pool:
+        results = dict(zip(names, pool.map(partial(run, source), names), strict=True))
+    with capsys.disabled():
+        print(f"\n{PACKAGE}: {dict(Counter(results.values()))}")
+    failed = {name for name, result in results.items() if result == "FAIL"}
+    assert failed - listed("Tests that depend on the machine's speed") == listed("Expected failures")

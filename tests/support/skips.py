@@ -1,0 +1,34 @@
+"""A pytest plugin that lists skipped tests, and can turn unexpected skips into a failure."""
+
+from collections import Counter
+
+import pytest
+
+EXPECTED = ("--long", "with CORUM_INTERPRETED=1", "does not apply: ")
+"""Reasons that no installed tool would remove."""
+
+
+class Skips:
+    def __init__(self, *, is_strict: bool) -> None:
+        self._is_strict = is_strict
+        self._counts: Counter[tuple[str, str]] = Counter()
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
+        if report.skipped and isinstance(report.longrepr, tuple):
+            self._counts[report.longrepr[2].removeprefix("Skipped: "), report.fspath] += 1
+
+    pytest_collectreport = pytest_runtest_logreport
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        if any(self._is_failure(reason) for reason, _ in self._counts):
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        lines = [
+            f"{'MUST NOT SKIP' if self._is_failure(reason) else 'skipped'} {count} in {file}: {reason}\n"
+            for (reason, file), count in sorted(self._counts.items())
+        ]
+        terminalreporter.write("".join(lines))
+
+    def _is_failure(self, reason: str) -> bool:
+        return self._is_strict and not any(words in reason for words in EXPECTED)

@@ -1,0 +1,20 @@
+"""--require-tools fails a run that skips a test for a missing tool."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(("reason", "status"), [("no nginx", 1), ("with --long", 0)])
+def test_only_expected_skips_pass(tmp_path: Path, reason: str, status: int) -> None:
+    file = tmp_path / "test_one.py"
+    file.write_text(f"import pytest\ndef test_one(): pytest.skip({reason!r})")
+    command = [sys.executable, "-m", "pytest", "-p", "conftest", "--require-tools", "-c", "/dev/null"]
+    done = subprocess.run(
+        [*command, f"--rootdir={tmp_path}", file], cwd=Path(__file__).parent, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == status, done.stdout + done.stderr
+    assert f"1 in test_one.py: {reason}" in done.stdout
