@@ -67,12 +67,16 @@ check: dev ## format, lint, import rules and the quick tests: what to run while 
 	$(BIN)/ruff format --check src tests tools benchmarks
 	$(BIN)/ruff check src tests tools benchmarks
 	$(BIN)/lint-imports
-	CORUM_INTERPRETED=1 $(BIN)/python -m pytest -q -m "$(QUICK)"
+	CORUM_INTERPRETED=1 $(PYTEST) -m "$(QUICK)"
 
-test: lint native ## lint, Rust's tests, all Python tests
+GO_PROGRAMS := $(if $(shell command -v go),.build/.go)
+PYTEST = $(BIN)/python -m pytest -q --numprocesses=$(or $(JOBS),2) --dist=loadfile
+
+# The compiled run comes last, because it ends with the list of skipped tests.
+test: lint native $(GO_PROGRAMS) ## lint, Rust's tests, all Python tests; JOBS=2
 	cargo test --manifest-path rust/Cargo.toml -q
-	$(BIN)/python -m pytest -m "not interpreted"
-	CORUM_INTERPRETED=1 $(BIN)/python -m pytest -m "interpreted or ($(QUICK))"
+	CORUM_INTERPRETED=1 $(PYTEST) $(TEST_FLAGS) -m "interpreted or ($(QUICK))"
+	$(PYTEST) $(TEST_FLAGS) -m "not interpreted"
 
 test-versions: dev native ## the quick tests on the newest Python, and with the lowest dependencies
 	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --release -q --out .build/wheel
@@ -82,9 +86,8 @@ test-versions: dev native ## the quick tests on the newest Python, and with the 
 	@mkdir -p .build/bin
 	@for tool in server:etcd etcdctl:etcdctl etcdutl:etcdutl; do \
 	  nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/$${tool#*:} go.etcd.io/etcd/$${tool%:*}/v3 || exit 1; done
-	@nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/loadgen ./loadgen
-	@nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/recipes ./recipes
-	@[ "$$(uname)" != Linux ] || nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/chaos ./chaos
+	@nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/ \
+	  $(if $(filter Linux,$(shell uname)),./...,./loadgen ./recipes)
 	@touch $@
 
 bench: dev native .build/.go ## Go etcd and ours side by side (needs Go); BENCH="--quick" etc.
@@ -122,9 +125,8 @@ soak: dev ## property tests with new examples, again and again; ROUNDS=10
 	@for round in $$(seq $(or $(ROUNDS),10)); do EXAMPLES=soak $(BIN)/python -m pytest -q -m "not process" \
 	  $$(grep -rlE '^@given|RuleBasedStateMachine' tests --include='test_*.py') || exit 1; done
 
-compat: dev native $(if $(shell command -v go),.build/.go) ## the long differential and process tests
-	@$(BIN)/python -m pytest tests/compat tests/processes tests/recipes tests/acceptance \
-	  tests/api/v2 tests/docs tests/cli/etcdutl tests/sim tests/install --long
+compat: dev native $(GO_PROGRAMS) ## all tests with the long ones, etcd's own end-to-end tests among them
+	@$(BIN)/python -m pytest -m "not interpreted" --long
 	@CORUM_INTERPRETED=1 $(BIN)/python -m pytest -m interpreted --long
 
 wheel: native ## one wheel that installs where there is no Rust

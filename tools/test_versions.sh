@@ -15,8 +15,8 @@ check() { # Python, name, constraints
   "$bin/python" tools/requirements.py test | sed 's/^grpcio-tools/grpcio/' |
     xargs -d '\n' "${install[@]}" -c "$3"
   "${install[@]}" --no-deps --force-reinstall "$wheel"
-  "$bin/python" -m pytest -q -m "$quick" --ignore tests/recipes
-  "$bin/python" -m pytest -q tests/recipes tests/install/test_commands.py
+  "$bin/python" -m pytest -q -n 2 --dist=loadfile -m "$quick" --ignore tests/recipes
+  "$bin/python" -m pytest -q -n 2 --dist=loadfile tests/recipes tests/install/test_commands.py
 }
 
 mkdir -p "$work"

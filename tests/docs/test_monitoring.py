@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +15,7 @@ import yaml
 from corum import Client
 from corum.errors import NO_SPACE
 from support.clusters import Cluster
+from support.tools import need
 from support.waiting import fill_quota, until
 
 FOLDER = Path(__file__).resolve().parents[2] / "docs" / "operating" / "monitoring"
@@ -43,9 +43,7 @@ def test_every_alert_says_what_to_do() -> None:
 
 
 def test_promtool_accepts_the_alerts() -> None:
-    promtool = shutil.which("promtool")
-    if promtool is None:
-        pytest.skip("promtool is not installed: it comes with Debian's package prometheus")
+    promtool = need("promtool")
     done = subprocess.run(
         [promtool, "check", "rules", str(FOLDER / "alerts.yml")],
         capture_output=True, text=True, check=False, timeout=60,
