@@ -29,14 +29,10 @@ from client_worker import EVENTS, EVENTS_PREFIX, RANGE_KEYS, RANGE_PREFIX, VALUE
 from plots import ratios  # noqa: E402
 from run import machine  # noqa: E402
 from support import servers  # noqa: E402
+from support.foreign_clients import PACKAGES, python_with  # noqa: E402
 
 HERE = Path(__file__).resolve().parent
 PAGE = ROOT / "docs" / "benchmarks.md"
-ENVIRONMENTS = ROOT / ".build" / "clients"
-PACKAGES = {
-    "etcd3": ["etcd3==0.12.0", "protobuf<4"],  # its generated code works with no newer protobuf
-    "aetcd": ["aetcd==1.0.0"],
-}
 NOTES = (
     "etcd3's generated code needs protobuf 3, which has no C code for Python 3.11.",
     "With Python 3.10, where it has (`--etcd3-python`), etcd3's CPU per operation in a short run "
@@ -91,15 +87,7 @@ class Row:
 
 def python_of(library: str, given: str | None) -> str:
     """The Python with the library; foreign ones get an environment of their own."""
-    if library not in PACKAGES:
-        return sys.executable
-    folder = ENVIRONMENTS / library
-    python = folder / "bin" / "python"
-    if not python.exists():
-        subprocess.run([given or sys.executable, "-m", "venv", str(folder)], check=True)
-        install = [str(python), "-m", "pip", "install", "-q", *PACKAGES[library]]
-        subprocess.run(install, check=True)
-    return str(python)
+    return str(python_with(library, given)) if library in PACKAGES else sys.executable
 
 
 def measure(python: str, library: str, load: Load, callers: int, seconds: float, port: int):

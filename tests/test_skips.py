@@ -12,9 +12,22 @@ import pytest
 def test_only_expected_skips_pass(tmp_path: Path, reason: str, status: int) -> None:
     file = tmp_path / "test_one.py"
     file.write_text(f"import pytest\ndef test_one(): pytest.skip({reason!r})")
-    command = [sys.executable, "-m", "pytest", "-p", "conftest", "--require-tools", "-c", "/dev/null"]
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-p",
+        "conftest",
+        "--require-tools",
+        "-c",
+        "/dev/null",
+    ]
     done = subprocess.run(
-        [*command, f"--rootdir={tmp_path}", file], cwd=Path(__file__).parent, capture_output=True, text=True, check=False
+        [*command, f"--rootdir={tmp_path}", file],
+        cwd=Path(__file__).parent,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert done.returncode == status, done.stdout + done.stderr
     assert f"1 in test_one.py: {reason}" in done.stdout

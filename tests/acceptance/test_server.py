@@ -4,7 +4,6 @@ import json
 import os
 import re
 import socket
-import time
 
 import pytest
 
@@ -246,7 +245,7 @@ def test_name_is_optional(t):
 
 
 def test_heartbeat_and_election(t):
-    """--heartbeat-interval and --election-timeout: a shorter timeout makes a quicker election."""
+    """--heartbeat-interval and --election-timeout: shorter values work, and too close ones are refused."""
     ms = t.cluster(3, flags=("--heartbeat-interval=50", "--election-timeout=500"))
     t.leader(ms).kill()
     rest = [m for m in ms if m.alive()]

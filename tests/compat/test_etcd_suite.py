@@ -47,7 +47,9 @@ def run(source: Path, name: str) -> str:
         work = Path(folder, "e2e")
         work.mkdir()
         environment = plain_environment({"TMPDIR": folder, "PYTHONWARNINGS": ""})
-        subprocess.run([*isolate, *test], cwd=work, env=environment, stdout=out, stderr=out, check=False)
+        subprocess.run(
+            [*isolate, *test], cwd=work, env=environment, stdout=out, stderr=out, check=False
+        )
     result = re.search(rf"^--- (\w+): {name} ", log.read_text(errors="replace"), re.MULTILINE)
     return result[1] if result else "FAIL"
 
@@ -62,4 +64,6 @@ def test_only_the_listed_tests_fail(capsys: pytest.CaptureFixture[str]) -> None:
     with capsys.disabled():
         print(f"\n{PACKAGE}: {dict(Counter(results.values()))}")
     failed = {name for name, result in results.items() if result == "FAIL"}
-    assert failed - listed("Tests that depend on the machine's speed") == listed("Expected failures")
+    assert failed - listed("Tests that depend on the machine's speed") == listed(
+        "Expected failures"
+    )

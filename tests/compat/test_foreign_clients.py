@@ -1,8 +1,4 @@
-"""Programs on other Python libraries, unmodified, against Go etcd 3.5.1 and ours.
-
-The libraries need environments of their own, as they want old versions of others; `make
-bench-client` makes them. (Go's clientv3 is what the load generator and Go's etcdctl are made of.)
-"""
+"""Programs on other Python libraries, unmodified, against Go etcd 3.5.1 and ours."""
 
 import subprocess
 from pathlib import Path
@@ -10,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from support import servers
+from support.foreign_clients import python_with
 
 pytestmark = [pytest.mark.compat, pytest.mark.process]
 
 PROGRAMS = Path(__file__).parent / "programs"
-ENVIRONMENTS = servers.REPOSITORY / ".build" / "clients"
 TIMEOUT_S = 100
 
 
@@ -22,9 +18,7 @@ TIMEOUT_S = 100
 @pytest.mark.parametrize("kind", ["go-3.5.1", "ours"])
 def test_program(library: str, kind: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     """It finds everything as it expects it."""
-    python = ENVIRONMENTS / library / "bin" / "python"
-    if not python.exists():
-        pytest.skip(f"no environment with {library}; make bench-client makes it")
+    python = python_with(library)
     program: servers.Program = request.getfixturevalue(
         "go_program" if kind == "go-3.5.1" else "our_program"
     )

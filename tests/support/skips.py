@@ -24,11 +24,9 @@ class Skips:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        lines = [
-            f"{'MUST NOT SKIP' if self._is_failure(reason) else 'skipped'} {count} in {file}: {reason}\n"
-            for (reason, file), count in sorted(self._counts.items())
-        ]
-        terminalreporter.write("".join(lines))
+        for (reason, file), count in sorted(self._counts.items()):
+            verdict = "MUST NOT SKIP" if self._is_failure(reason) else "skipped"
+            terminalreporter.write_line(f"{verdict} {count} in {file}: {reason}")
 
     def _is_failure(self, reason: str) -> bool:
         return self._is_strict and not any(words in reason for words in EXPECTED)
