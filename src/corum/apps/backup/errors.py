@@ -1,0 +1,33 @@
+"""Errors of backup and restore. Their texts are for the operator."""
+
+
+class BackupError(Exception):
+    """The command cannot do what was asked."""
+
+
+class StoreUnavailable(BackupError):
+    """The store cannot be read or written at the moment."""
+
+
+class Damaged(BackupError):
+    """A file of the store is missing or does not hold what was written."""
+
+    def __init__(self, name: str, problem: str = "is missing") -> None:
+        super().__init__(f"{name} {problem}")
+        self.name = name
+
+
+class Superseded(BackupError):
+    """Another agent has written the next log file."""
+
+
+class MemberFailed(BackupError):
+    """The member did not deliver what was asked; another attempt may succeed."""
+
+
+class HistoryBroken(BackupError):
+    """The cluster's history does not provably continue the saved one."""
+
+
+class WatchStalled(MemberFailed):
+    """The member has newer revisions but does not send them."""

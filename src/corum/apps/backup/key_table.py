@@ -1,0 +1,109 @@
+"""The keys and leases during a restore, in a temporary SQLite file so that memory stays bounded."""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from corum.backend.bbolt import Row
+from corum.mvcc.revision import REVISION_BYTES, stored_key
+from corum.pb.kv import KeyValue
+from corum.values import MIB
+
+_PENDING_BYTES_MAX: Final = 8 * MIB
+_ROW_OVERHEAD_BYTES: Final = 300
+_SCAN_ROWS: Final = 16
+_IS_LIVE: Final = f"length(stored) = {REVISION_BYTES}"
+# REPLACE gives a row a new, higher rowid, so the order of rowids is the order of revisions.
+_SCHEMA: Final = """
+    PRAGMA journal_mode = OFF;
+    PRAGMA temp_store = FILE;
+    PRAGMA page_size = 16384;
+    PRAGMA cache_size = -24000;
+    CREATE TABLE keys (key BLOB UNIQUE, lease INTEGER, stored BLOB, kv BLOB);
+    CREATE TABLE leases (id INTEGER PRIMARY KEY, ttl INTEGER, alive INTEGER);
+"""
+
+
+class KeyTable:
+    """Holds the last change of each key. Methods raise sqlite3.Error if the disk is full."""
+
+    def __init__(self) -> None:
+        self._db = sqlite3.connect("")  # an unnamed file in TMPDIR
+        self._db.executescript(_SCHEMA)
+        self._pending: dict[bytes, tuple[bytes, int, bytes, bytes]] = {}
+        self._pending_bytes = 0
+
+    def close(self) -> None:
+        self._db.close()
+
+    def add(self, stored: bytes, kv: bytes) -> None:
+        """Take the next row of etcd's bucket `key`."""
+        pair = KeyValue.FromString(kv)
+        key = pair.key
+        self._pending.pop(key, None)
+        self._pending[key] = key, pair.lease, stored, kv
+        self._pending_bytes += len(kv) + _ROW_OVERHEAD_BYTES
+        if self._pending_bytes >= _PENDING_BYTES_MAX:
+            self._flush()
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the encoded KeyValue of a key."""
+        found = self._query(f"SELECT kv FROM keys WHERE key = ? AND {_IS_LIVE}", key).fetchone()
+        return found[0] if found else None
+
+    def with_prefix(self, prefix: bytes) -> Iterator[bytes]:
+        """Yield the encoded KeyValues below a prefix, by key."""
+        query = f"SELECT key, kv FROM keys WHERE key >= ? AND {_IS_LIVE} ORDER BY key"
+        for key, kv in self._query(query, prefix):
+            if not key.startswith(prefix):
+                return
+            yield kv
+
+    def rows(self, revision: int) -> Iterator[list[Row]]:
+        """Yield the bucket `key` as a compaction at `revision` leaves it."""
+        query = f"SELECT stored, kv FROM keys WHERE {_IS_LIVE} OR stored >= ? ORDER BY rowid"
+        cursor = self._query(query, stored_key(revision, 0))
+        while rows := cursor.fetchmany(_SCAN_ROWS):
+            yield rows
+
+    def count(self) -> int:
+        return self._query(f"SELECT count(*) FROM keys WHERE {_IS_LIVE}").fetchone()[0]
+
+    def digest(self) -> bytes:
+        digest = hashlib.sha256()
+        for (kv,) in self._query(f"SELECT kv FROM keys WHERE {_IS_LIVE} ORDER BY rowid"):
+            digest.update(kv)
+        return digest.digest()
+
+    def grant(self, lease: int, ttl_s: int) -> None:
+        self._db.execute("REPLACE INTO leases VALUES (?, ?, 1)", (lease, ttl_s))
+
+    def end(self, lease: int) -> None:
+        """Keep the TTL: the deletion of the lease's keys may come later in the log."""
+        self._db.execute("UPDATE leases SET alive = 0 WHERE id = ?", (lease,))
+
+    def end_all_but(self, leases: Iterable[tuple[int]]) -> None:
+        self._db.execute("UPDATE leases SET alive = 0")
+        self._db.executemany("UPDATE leases SET alive = 1 WHERE id = ?", leases)
+
+    def revive_used_leases(self) -> set[int]:
+        """Keep every lease that a key has, and return those whose TTL is unknown."""
+        used = "SELECT lease FROM keys WHERE lease != 0"
+        self._query(f"UPDATE leases SET alive = 1 WHERE id IN ({used})")
+        return {lease for (lease,) in self._query(f"{used} EXCEPT SELECT id FROM leases")}
+
+    def leases(self) -> Iterator[tuple[int, int]]:
+        """Yield id and TTL, in the order of the ids as unsigned numbers."""
+        return self._query("SELECT id, ttl FROM leases WHERE alive ORDER BY id < 0, id")
+
+    def _query(self, query: str, *arguments: bytes) -> sqlite3.Cursor:
+        self._flush()
+        return self._db.execute(query, arguments)
+
+    def _flush(self) -> None:
+        self._db.executemany("REPLACE INTO keys VALUES (?, ?, ?, ?)", self._pending.values())
+        self._pending.clear()
+        self._pending_bytes = 0

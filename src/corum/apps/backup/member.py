@@ -1,0 +1,165 @@
+"""The agent's calls to one member.
+
+The client's own watch resumes silently after a broken connection, possibly in a restored cluster.
+The agent uses a plain stream instead, and checks the history each time it opens one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Generator, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Final
+
+from corum._transport import RpcError
+from corum.apps.backup.errors import HistoryBroken, MemberFailed
+from corum.apps.backup.log import Header
+from corum.client import methods
+from corum.client._sync.session import Session
+from corum.client.errors import Compacted, Unimplemented
+from corum.client.options import KEEPALIVE_MIN_S, Options
+from corum.pb import kv, rpc
+from corum.pb.wire import fields
+from corum.values import MIB, value
+
+COMPACTED: Final = "gap: the cluster compacted its history before it was saved"
+RESTORED: Final = "the cluster was restored, or has another history"
+
+_SNAPSHOT_SILENCE_MAX_S: Final = 300
+_EVENTS_FIELD: Final = 11
+
+
+@value
+class Position:
+    """How far the cluster is.
+
+    A Raft entry makes at most one revision, so the lead of the Raft index over the revision never
+    shrinks within one history. A restore keeps the revision and starts the index anew. The two
+    numbers cannot be read at the same instant, hence the bounds.
+    """
+
+    cluster_id: str
+    revision: int
+    term: int
+    index_lead_min: int
+    index_lead_max: int
+    drops_deletions: bool
+    """Whether a watch can miss the deletions of the very revision that was compacted."""
+
+    def check_continues(self, saved: Header) -> None:
+        """Raise HistoryBroken if this position cannot come after the saved one."""
+        if self.cluster_id != saved.timeline.cluster_id:
+            raise HistoryBroken("another cluster")
+        if (
+            self.revision < saved.revision
+            or self.term < saved.term
+            or self.index_lead_max < saved.index_lead
+        ):
+            raise HistoryBroken(RESTORED)
+
+
+class Member:
+    """A session with a single endpoint. Methods raise ClientError and MemberFailed."""
+
+    def __init__(self, endpoint: str, login: Mapping[str, Any], message_bytes_max: int) -> None:
+        self.options = Options(
+            endpoint, **login, keepalive_s=KEEPALIVE_MIN_S, recv_max_bytes=message_bytes_max
+        )
+        self.session = Session(self.options)
+
+    def close(self) -> None:
+        self.session.close()
+
+    def position(self) -> Position:
+        before = self.session.call(methods.STATUS, rpc.StatusRequest())
+        read = self.session.call(methods.RANGE, rpc.RangeRequest(key=b"\0", count_only=True)).header
+        after = self.session.call(methods.STATUS, rpc.StatusRequest())
+        return Position(
+            f"{read.cluster_id:x}",
+            read.revision,
+            after.raftTerm,
+            before.raftAppliedIndex - read.revision,
+            after.raftIndex - read.revision,
+            tuple(map(int, re.findall(r"\d+", after.version))) < (3, 6),
+        )
+
+    def is_compacted(self, revision: int) -> bool:
+        request = rpc.RangeRequest(key=b"\0", revision=revision, serializable=True, count_only=True)
+        try:
+            self.session.call(methods.RANGE, request)
+        except Compacted:
+            return True
+        return False
+
+    def auth_state(self) -> str:
+        """Return a text that changes whenever users or roles do."""
+        try:
+            status = self.session.call(methods.AUTH_STATUS, rpc.AuthStatusRequest())
+        except Unimplemented:  # etcd before 3.5
+            return ""
+        return f"{'on' if status.enabled else 'off'}/{status.authRevision}"
+
+    def leases(self) -> set[int]:
+        found = self.session.call(methods.LEASE_LEASES, rpc.LeaseLeasesRequest())
+        return {lease.ID for lease in found.leases}
+
+    def granted_ttl_s(self, lease: int) -> int:
+        """Return 0 if the lease has ended."""
+        request = rpc.LeaseTimeToLiveRequest(ID=lease)
+        return self.session.call(methods.LEASE_TIME_TO_LIVE, request).grantedTTL
+
+    def snapshot(self) -> Generator[bytes]:
+        stream = self.session.download(methods.SNAPSHOT, rpc.SnapshotRequest())
+        try:
+            while (message := stream.receive(_SNAPSHOT_SILENCE_MAX_S)) is not None:
+                yield methods.SNAPSHOT.decode(message).blob
+        except RpcError as error:
+            raise self.session.download_failure(stream, error) from None
+        except TimeoutError:
+            raise MemberFailed("the member has stopped sending its snapshot") from None
+        finally:
+            self.session.end_download(stream)
+
+
+class ChangeStream:
+    """A watch of all keys that ends with its connection. The member waits for a slow reader."""
+
+    def __init__(self, member: Member, revision: int, *, fragments: bool) -> None:
+        create = rpc.WatchCreateRequest(
+            key=b"\0", range_end=b"\0", start_revision=revision, fragment=fragments
+        )
+        self._session = member.session
+        self._stream = self._session.download(
+            methods.WATCH, rpc.WatchRequest(create_request=create)
+        )
+        self.is_between_revisions = True
+
+    def receive(self, timeout_s: float) -> bytes | None:
+        """Return the next message, or None after the timeout."""
+        try:
+            message = self._stream.receive(timeout_s)
+        except TimeoutError:
+            return None
+        except RpcError as error:
+            raise self._session.download_failure(self._stream, error) from None
+        if message is None:
+            raise MemberFailed("the member has ended the watch")
+        return message
+
+    def events(self, message: bytes) -> Iterator[kv.Event]:
+        """Decode one event at a time: a decoded large deletion takes many times its size."""
+        other, field_start = b"", 0
+        for field, _, start, end in fields(message):
+            if field == _EVENTS_FIELD:
+                self.is_between_revisions = False
+                yield kv.Event.FromString(message[start:end])
+            else:
+                other += message[field_start:end]
+            field_start = end
+        response = rpc.WatchResponse.FromString(other)
+        if response.compact_revision:
+            raise HistoryBroken(COMPACTED)
+        if response.canceled:
+            raise MemberFailed(f"the member has cancelled the watch: {response.cancel_reason}")
+        if len(other) < len(message):
+            self.is_between_revisions = not response.fragment

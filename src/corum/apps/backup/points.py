@@ -1,0 +1,178 @@
+"""Finds the log files and the snapshot for a revision or a time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import Final
+
+from corum.apps.backup.errors import BackupError, Damaged
+from corum.apps.backup.log import Header, Log, Snapshot, log_name
+from corum.values import NS_PER_S, value
+
+NO_LIMIT: Final = 2**63 - 1
+_QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file within this time
+
+
+@value
+class Span:
+    """The kept part of a timeline."""
+
+    first: Header
+    last: Header
+
+
+@value
+class Point:
+    """A state to restore: the log up to file `sequence`, but not past `revision` or `time_ns`."""
+
+    span: Span
+    snapshot: Snapshot
+    sequence: int
+    revision: int = NO_LIMIT
+    time_ns: int = NO_LIMIT
+
+
+def spans(log: Log) -> list[Span]:
+    """Return all timelines, oldest first. Raises BackupError if there is none."""
+    end = log.end()
+    if not end:
+        raise BackupError("the store holds no backup: check its name, or start `corum backup run`")
+    last = log.at_or_before(end) or log.header(end)
+    oldest = last.oldest
+    found: list[Span] = []
+    while last:
+        first = log.at_or_after(max(last.timeline.sequence, oldest), last.sequence)
+        found.append(Span(first or last, last))
+        last = log.at_or_before(last.timeline.sequence - 1, oldest)
+    return found[::-1]
+
+
+def snapshots(log: Log, span: Span, newest: Snapshot | None = None) -> Iterator[Snapshot]:
+    """Yield the snapshots of a timeline from `newest` back to its first."""
+    snapshot = newest or span.last.snapshot
+    yield snapshot
+    while header := log.at_or_before(snapshot.sequence - 1, span.first.sequence):
+        snapshot = header.snapshot
+        yield snapshot
+
+
+def find(
+    log: Log,
+    *,
+    revision: int | None = None,
+    time_ns: int | None = None,
+    timeline: int | None = None,
+) -> Point:
+    """Return the requested point, by default the newest. Raises BackupError."""
+    every = spans(log)
+    chosen = [span for span in every if timeline in (None, span.last.timeline.number)]
+    if not chosen:
+        raise _not_saved(f"timeline {timeline}", every)
+    if revision is not None:
+        return _at_revision(log, chosen, revision)
+    if time_ns is not None:
+        return _at_time(log, chosen, time_ns)
+    span = chosen[-1]
+    _check_end(log, span)
+    return Point(span, span.last.snapshot, span.last.sequence)
+
+
+def _at_revision(log: Log, chosen: list[Span], revision: int) -> Point:
+    holding = [span for span in chosen if span.first.revision <= revision <= span.last.revision]
+    if not holding:
+        _check_edges(log, chosen)
+        raise _not_saved(f"revision {revision}", chosen)
+    if len(holding) > 1:
+        numbers = " and ".join(str(span.last.timeline.number) for span in holding)
+        raise BackupError(
+            f"revision {revision} is in timelines {numbers}: choose one with --timeline "
+            "(see `corum backup list`)"
+        )
+    span = holding[0]
+    found = log.search(span.first.sequence, span.last.sequence, lambda h: h.revision <= revision)
+    header = found or span.first
+    sequence = header.sequence if header.revision == revision else header.sequence + 1
+    return Point(span, header.snapshot, sequence, revision=revision)
+
+
+def _at_time(log: Log, chosen: list[Span], time_ns: int) -> Point:
+    span = next((span for span in reversed(chosen) if span.first.time_ns <= time_ns), None)
+    if span is None or time_ns > span.last.time_ns + (_QUIET_NS if span is chosen[-1] else 0):
+        _check_edges(log, chosen)
+        raise _not_saved(f"the time {format_time(time_ns)}", chosen)
+    if time_ns > span.last.time_ns:
+        _check_end(log, span)
+    found = log.search(span.first.sequence, span.last.sequence, lambda h: h.time_ns <= time_ns)
+    header = found or span.first
+    sequence = min(header.sequence + 1, span.last.sequence)
+    return Point(span, header.snapshot, sequence, time_ns=time_ns)
+
+
+def _check_end(log: Log, span: Span) -> None:
+    """Raise Damaged if the timeline may be longer than its readable files say."""
+    log.head()
+    if span.last.sequence < log.end():
+        log.header(span.last.sequence + 1)
+
+
+def _check_edges(log: Log, chosen: list[Span]) -> None:
+    oldest = log.head().oldest
+    for span in chosen:
+        log.header(max(span.first.timeline.sequence, oldest))
+        _check_end(log, span)
+
+
+def _not_saved(what: str, chosen: list[Span]) -> BackupError:
+    lines = [
+        f"  timeline {span.last.timeline.number}: "
+        f"revisions {span.first.revision} to {span.last.revision}, "
+        f"{format_time(span.first.time_ns)} to {format_time(span.last.time_ns)}"
+        for span in chosen
+    ]
+    return BackupError("\n".join([f"{what} is not in the backup, which holds:", *lines]))
+
+
+def newest_intact(log: Log) -> str:
+    """Return a sentence that names the newest point whose files are all readable."""
+    try:
+        every = spans(log)
+    except Damaged:
+        every = []
+    for span in reversed(every):
+        for snapshot in snapshots(log, span):
+            header = _last_intact(log, span, snapshot)
+            if header and header.sequence >= snapshot.sequence:
+                timeline = f" --timeline {header.timeline.number}" if len(every) > 1 else ""
+                return (
+                    f"The newest point that can be restored is --revision {header.revision}"
+                    f"{timeline} ({format_time(header.time_ns)})."
+                )
+    return "No point can be restored."
+
+
+def _last_intact(log: Log, span: Span, snapshot: Snapshot) -> Header | None:
+    last = None
+    try:
+        log.check(snapshot.name)
+        first = first_to_replay(span, snapshot)
+        if first > snapshot.replay_from and span.first.revision == snapshot.revision:
+            last = span.first
+        for header, blocks in log.files(span.last.timeline, first, span.last.sequence):
+            for _ in blocks:
+                pass
+            last = header
+    except Damaged:
+        pass
+    return last
+
+
+def first_to_replay(span: Span, snapshot: Snapshot) -> int:
+    """The first file of a timeline has no records, so a restore does not depend on it."""
+    return max(snapshot.replay_from, span.first.timeline.sequence + 1)
+
+
+def format_time(time_ns: int) -> str:
+    """Round up to milliseconds, so that `--time` with the result includes the moment."""
+    seconds, milliseconds = divmod(-(-time_ns // 1_000_000), 1000)
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{milliseconds:03}Z"

@@ -1,0 +1,84 @@
+"""Polls what no watch reports: leases, changes of users, and the cluster's position.
+
+It has its own thread, so that changes are saved on time while the cluster has no leader.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from threading import Event
+from typing import Final
+
+from corum.apps.backup.member import Member, Position
+from corum.apps.backup.records import ALL_LEASES, INT, LEASE, LEASE_ENDED, Record
+
+QUEUE_MAX: Final = 50_000
+_PAUSE_S: Final = 0.05
+_LOOKUPS_PER_ROUND: Final = 200
+_LISTED_LEASES_PER_S: Final = 5_000  # long lists are fetched less often
+_POSITIONS_MAX: Final = 3_600
+
+
+class Poller:
+    """`run` fills `records` and `positions`; the recorder's thread empties them."""
+
+    def __init__(self, member: Member, interval_s: float) -> None:
+        self.records: deque[Record] = deque()
+        self.positions: deque[tuple[float, Position]] = deque(maxlen=_POSITIONS_MAX)
+        self.auth_state: tuple[int, str] = (0, "")  # with the time before it was asked for
+        self.stopped = Event()
+        self._member = member
+        self._interval_s = interval_s
+        self._used: deque[int] = deque(maxlen=QUEUE_MAX)  # the next list makes up for an overflow
+        self._ttls_s: dict[int, int] = {}  # 0: listed, but not looked up yet
+        self._listed: list[int] = []  # to look up
+        self._list_at_s = 0.0
+
+    def note_lease(self, lease: int) -> None:
+        """Look up a lease that a key was attached to, before the others."""
+        self._used.append(lease)
+
+    def run(self) -> None:
+        """Poll until `stopped` is set. Raises ClientError."""
+        poll_at_s = 0.0
+        while not self.stopped.wait(_PAUSE_S):
+            if time.monotonic() >= poll_at_s:
+                self.positions.append((time.time(), self._member.position()))
+                self.auth_state = time.time_ns(), self._member.auth_state()
+                poll_at_s = time.monotonic() + self._interval_s
+            if len(self.records) < QUEUE_MAX:
+                if time.monotonic() >= self._list_at_s:
+                    self._list_leases()
+                self._look_up_leases()
+
+    def _list_leases(self) -> None:
+        used = {self._used.popleft() for _ in range(len(self._used))}
+        alive = self._member.leases()
+        if not self._list_at_s:
+            self.records.append((ALL_LEASES, b"", b"".join(map(INT.pack, alive))))
+        for lease in (self._ttls_s.keys() | used) - alive:
+            self._ended(lease)
+        for lease in alive:
+            self._ttls_s.setdefault(lease, 0)
+        self._listed = [lease for lease in alive - used if not self._ttls_s[lease]]
+        self._used.extend(sorted(used & alive, key=self._ttls_s.__getitem__))  # unknown ones first
+        pause_s = max(self._interval_s, len(alive) / _LISTED_LEASES_PER_S)
+        self._list_at_s = time.monotonic() + pause_s
+
+    def _look_up_leases(self) -> None:
+        """A known lease is asked for again when it is used: clients may reuse an id."""
+        leases = {self._used.popleft() for _ in range(min(len(self._used), _LOOKUPS_PER_ROUND))}
+        leases.update(self._listed[-_LOOKUPS_PER_ROUND:])
+        del self._listed[-_LOOKUPS_PER_ROUND:]
+        for lease in leases:
+            ttl_s = self._member.granted_ttl_s(lease)
+            if ttl_s <= 0:
+                self._ended(lease)
+            elif ttl_s != self._ttls_s.get(lease):
+                self._ttls_s[lease] = ttl_s
+                self.records.append((LEASE, INT.pack(lease), INT.pack(ttl_s)))
+
+    def _ended(self, lease: int) -> None:
+        self._ttls_s.pop(lease, None)
+        self.records.append((LEASE_ENDED, INT.pack(lease), b""))

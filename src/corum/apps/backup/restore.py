@@ -1,0 +1,205 @@
+"""Rebuilds the state at a point from a snapshot and the log, and writes it as an etcd snapshot."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from tempfile import NamedTemporaryFile, TemporaryFile
+from typing import IO, Final
+
+from corum.apps.backup import points, records
+from corum.apps.backup.errors import BackupError, Damaged
+from corum.apps.backup.key_table import KeyTable
+from corum.apps.backup.log import Log, Snapshot, log_name
+from corum.apps.backup.points import Point
+from corum.apps.backup.records import ALL_LEASES, CHANGE, INT, LEASE, LEASE_ENDED, TIME, number
+from corum.apps.backup.snapshots import open_database
+from corum.apps.progress import Progress, no_progress
+from corum.backend import schema
+from corum.backend.bbolt import Database, Image, Row, Source, with_trailer
+from corum.lease import decode_lease, encode_lease
+from corum.mvcc.revision import main_of, stored_key
+from corum.values import LeaseId
+from corum.wal.snapshot_files import sync_directory
+
+UNKNOWN_TTL_S: Final = 60
+"""For a lease that ended before the agent could ask for its TTL."""
+_LOOK_AHEAD_FILES: Final = 120
+_RELEASE_PAGES: Final = 64
+
+
+@contextmanager
+def restored(log: Log, point: Point, progress: Progress = no_progress) -> Generator[State]:
+    """Yield the state at `point`. Raises BackupError, OSError."""
+    try:
+        with closing(KeyTable()) as table:
+            state = State(log, point, table, progress)
+            state.load_snapshot()
+            state.replay()
+            yield state
+    except sqlite3.OperationalError as error:
+        raise BackupError(f"temporary file: {error}. Set TMPDIR to a larger disk") from error
+
+
+def write_file(path: Path, chunks: Iterable[bytes]) -> None:
+    """Write a file that only its owner can read, whole or not at all."""
+    with NamedTemporaryFile(dir=path.parent, prefix=f"{path.name}.part", delete=False) as file:
+        try:
+            file.writelines(chunks)
+            file.flush()
+            os.fsync(file.fileno())
+            os.replace(file.name, path)
+        finally:
+            Path(file.name).unlink(missing_ok=True)
+    sync_directory(path.parent)
+
+
+class State:
+    """The database on its way to a point."""
+
+    def __init__(self, log: Log, point: Point, table: KeyTable, progress: Progress) -> None:
+        self.table = table
+        self.snapshot = point.snapshot
+        self.revision = 0
+        self.warnings: list[str] = []
+        self._log = log
+        self._point = point
+        self._progress = progress
+        self._small_buckets: dict[bytes, dict[bytes, bytes]] = {}
+
+    def load_snapshot(self) -> None:
+        """Load the point's snapshot, or an older one if that is damaged."""
+        damage: list[Damaged] = []
+        for snapshot in points.snapshots(self._log, self._point.span, self._point.snapshot):
+            with TemporaryFile() as file:
+                try:
+                    self._download(snapshot, file)
+                except Damaged as error:
+                    damage.append(error)
+                    continue
+                with open_database(file) as database:
+                    self._load(database)
+            self.snapshot, self.revision = snapshot, snapshot.revision
+            self.warnings += [
+                f"{error}. The keys are complete, but users, roles and v2 keys are those of "
+                f"{points.format_time(snapshot.time_ns)}"
+                for error in damage
+            ]
+            return
+        raise damage[0]
+
+    def _download(self, snapshot: Snapshot, file: IO[bytes]) -> None:
+        for block in self._log.read(snapshot.name):
+            file.write(block)
+            self._progress("Fetching the snapshot", file.tell(), snapshot.size_bytes)
+
+    def _load(self, database: Database) -> None:
+        done_bytes = 0
+        for bucket in database.buckets():
+            small = self._small_buckets[bucket.name] = {}
+            name = bucket.name.decode(errors="replace")
+            for page, rows in enumerate(bucket.scan()):
+                if name == schema.KEY:
+                    for stored, kv in rows:
+                        self.table.add(stored, kv)
+                        done_bytes += len(kv)
+                elif name == schema.LEASE:
+                    for _, row in rows:
+                        self.table.grant(*decode_lease(row)[:2])
+                elif name != schema.ALARM:  # alarms are about the old members
+                    small.update(rows)
+                if page % _RELEASE_PAGES == 0:
+                    database.release_memory()
+                    self._progress("Reading the snapshot", done_bytes, database.size)
+
+    def replay(self) -> None:
+        point, complete = self._point, self.revision
+        first = points.first_to_replay(point.span, self.snapshot)
+        try:
+            for header, blocks in self._log.files(point.span.last.timeline, first, point.sequence):
+                name = log_name(header.sequence)
+                if not self._apply(name, blocks):
+                    break
+                if self.revision < header.revision:
+                    raise Damaged(name, f"lacks revision {self.revision + 1}")
+                complete = self.revision
+                self._progress("Applying changes", header.sequence - first, point.sequence - first)
+        except Damaged as error:
+            if complete != point.revision:
+                raise
+            self.warnings.append(f"{error}. Revision {complete} does not need it")
+        if points.NO_LIMIT > point.time_ns > point.span.last.time_ns:
+            self.warnings.append(f"the backup ends {points.format_time(point.span.last.time_ns)}")
+
+    def _apply(self, name: str, blocks: Iterable[bytes]) -> bool:
+        """Apply the records of a log file. Returns False once the point is reached."""
+        table, point, base = self.table, self._point, self.snapshot.revision
+        for kind, key, value in records.decode(blocks):
+            if kind == CHANGE:
+                revision = main_of(key)
+                if revision > point.revision:
+                    return False
+                if revision > base:
+                    if not 0 <= revision - self.revision <= 1:
+                        raise Damaged(name, f"does not continue revision {self.revision}")
+                    self.revision = revision
+                    table.add(key, value)
+            elif kind == TIME:
+                if number(key) > point.time_ns:
+                    return False
+            elif kind == LEASE:
+                table.grant(number(key), number(value))
+            elif kind == LEASE_ENDED:
+                table.end(number(key))
+            elif kind == ALL_LEASES:
+                table.end_all_but(INT.iter_unpack(value))
+        return True
+
+    def etcd_snapshot(self) -> Iterator[bytes]:
+        """Yield a file as `etcdctl snapshot save` writes it, compacted at the revision."""
+        self._complete_leases()
+        if self.revision > 1:
+            marks = (schema.SCHEDULED_COMPACT, schema.FINISHED_COMPACT)
+            meta = self._small_buckets[schema.META.encode()]
+            meta.update(dict.fromkeys(marks, stored_key(self.revision, 0)))
+        large = [
+            Source(schema.KEY.encode(), lambda: self.table.rows(self.revision)),
+            Source(schema.LEASE.encode(), self._lease_rows),
+        ]
+        small = [
+            Source(name, [sorted(rows.items())].copy)
+            for name, rows in self._small_buckets.items()
+            if all(name != source.name for source in large)
+        ]
+        image, done_bytes = Image(large + small), 0
+        for chunk in with_trailer(image.chunks()):
+            done_bytes += len(chunk)
+            self._progress("Writing", done_bytes, image.size)
+            yield chunk
+
+    def _lease_rows(self) -> Iterator[list[Row]]:
+        for lease, ttl_s in self.table.leases():
+            yield [(INT.pack(lease), encode_lease(LeaseId(lease), ttl_s, 0))]
+
+    def _complete_leases(self) -> None:
+        """Find the TTLs that the agent learned only after the point."""
+        unknown, point = self.table.revive_used_leases(), self._point
+        for lease in unknown:
+            self.table.grant(lease, UNKNOWN_TTL_S)
+        last = min(point.span.last.sequence, point.sequence + _LOOK_AHEAD_FILES) if unknown else 0
+        guessed = len(unknown)
+        with suppress(Damaged):  # later files are not part of the point
+            for _, blocks in self._log.files(point.span.last.timeline, point.sequence, last):
+                for kind, key, value in records.decode(blocks):
+                    if kind in (LEASE, LEASE_ENDED) and number(key) in unknown:
+                        unknown.remove(number(key))
+                        if kind == LEASE:
+                            self.table.grant(number(key), number(value))
+                            guessed -= 1
+                if not unknown:
+                    break
+        if guessed:
+            self.warnings.append(f"leases with an unknown TTL, set to {UNKNOWN_TTL_S} s: {guessed}")

@@ -1,0 +1,37 @@
+"""Deletes the files that no point within the retention time needs."""
+
+from __future__ import annotations
+
+from itertools import chain, islice, takewhile
+from typing import Final
+
+from corum.apps.backup.log import Header, Log, Snapshot, log_name
+from corum.apps.backup.snapshots import SNAPSHOT_NAME
+
+_DELETIONS_PER_CALL: Final = 1_000
+
+
+def oldest_needed(log: Log, newest: Header, cutoff_ns: int) -> Snapshot | None:
+    """Return the snapshot that a restore to `cutoff_ns` starts from, if older files can go.
+
+    Raises Damaged if that snapshot cannot be read: then the older ones are still needed.
+    """
+    header = log.search(newest.oldest, newest.sequence, lambda found: found.time_ns <= cutoff_ns)
+    if header is None:
+        return None
+    if header.snapshot.sequence > newest.oldest:
+        log.check(header.snapshot.name)
+    return header.snapshot
+
+
+def delete_before(log: Log, kept: Snapshot) -> None:
+    """Delete older snapshots and the log files that lead up to `kept`."""
+    snapshots = (
+        name
+        for name in log.store.names("snapshots")
+        if (found := SNAPSHOT_NAME.fullmatch(name)) and int(found[1]) < kept.replay_from
+    )
+    sequences = takewhile(lambda sequence: sequence < kept.replay_from, log.sequences())
+    names = chain(snapshots, map(log_name, sequences))
+    while batch := list(islice(names, _DELETIONS_PER_CALL)):
+        log.store.delete(batch)

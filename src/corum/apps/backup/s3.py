@@ -1,0 +1,124 @@
+"""A store in an S3 bucket. Endpoint, region and credentials come from the AWS_* variables."""
+
+from __future__ import annotations
+
+import io
+import os
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from datetime import timedelta
+from itertools import chain, islice
+from typing import IO, TYPE_CHECKING, Final
+
+from obstore.exceptions import AlreadyExistsError, BaseError
+from obstore.store import S3Store
+
+from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
+from corum.values import MIB
+
+if TYPE_CHECKING:
+    from _typeshed import WriteableBuffer
+
+_PART_BYTES: Final = 5 * MIB  # S3's minimum; its 10,000 parts then hold 48 GiB
+_SMALL_CHUNKS_MAX: Final = 4
+_RETRIES_MAX: Final = 3
+
+
+class S3:
+    """Implements `Store`. The server must support conditional writes (If-None-Match)."""
+
+    def __init__(self, url: str) -> None:
+        self._url = url
+        bucket, _, prefix = url.removeprefix("s3://").partition("/")
+        if not bucket:
+            raise BackupError(f"{url} names no bucket: write s3://bucket/prefix")
+        self._prefix = prefix.strip("/") + "/" if prefix.strip("/") else ""
+        is_plain = any(
+            os.environ.get(name, "").startswith("http://")
+            for name in ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
+        )
+        with self._translated():
+            self._bucket = S3Store(
+                bucket,
+                client_options={"allow_http": is_plain},
+                retry_config={"max_retries": _RETRIES_MAX, "retry_timeout": timedelta(seconds=60)},
+            )
+
+    def open(self, name: str) -> IO[bytes]:
+        return io.BufferedReader(_Download(self._parts(name)))
+
+    def _parts(self, name: str) -> Iterator[bytes]:
+        """Download by ranges, so that no request outlasts its timeout."""
+        start, size = 0, 1
+        with self._translated():
+            while start < size:
+                try:
+                    span = (start, start + _PART_BYTES)
+                    answer = self._bucket.get(self._prefix + name, options={"range": span})
+                except FileNotFoundError:
+                    raise Damaged(name) from None
+                except BaseError as error:
+                    if "InvalidRange" in str(error):  # an empty file
+                        return
+                    raise
+                start, size = span[1], answer.meta["size"]
+                yield bytes(answer.bytes())
+
+    def exists(self, name: str) -> bool:
+        with self._translated():
+            try:
+                self._bucket.head(self._prefix + name)
+            except FileNotFoundError:
+                return False
+        return True
+
+    def create(self, name: str, chunks: Iterable[bytes]) -> bool:
+        data = b"".join(chunks)
+        with self._translated():
+            try:
+                self._bucket.put(self._prefix + name, data, mode="create", use_multipart=False)
+            except AlreadyExistsError:
+                return False
+        return True
+
+    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+        rest = iter(chunks)
+        first = list(islice(rest, _SMALL_CHUNKS_MAX + 1))
+        body = b"".join(first) if len(first) <= _SMALL_CHUNKS_MAX else chain(first, rest)
+        with self._translated():
+            self._bucket.put(self._prefix + name, body, chunk_size=_PART_BYTES, max_concurrency=2)
+
+    def names(self, folder: str, after: str = "") -> Iterator[str]:
+        offset = self._prefix + after if after else None
+        with self._translated():
+            for page in self._bucket.list(self._prefix + folder, offset=offset):
+                yield from (found["path"].removeprefix(self._prefix) for found in page)
+
+    def delete(self, names: Sequence[str]) -> None:
+        with self._translated():
+            self._bucket.delete([self._prefix + name for name in names])
+
+    @contextmanager
+    def _translated(self) -> Generator[None]:
+        try:
+            yield
+        except (BaseError, OSError) as error:
+            cause = " ".join(str(error).partition("Debug source:")[0].split())
+            raise StoreUnavailable(f"{self._url}: {cause}") from error
+
+
+class _Download(io.RawIOBase):
+    """A file over the parts of an object. The first part is fetched at once."""
+
+    def __init__(self, parts: Iterator[bytes]) -> None:
+        self._parts = parts
+        self._rest = memoryview(next(parts, b""))
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: WriteableBuffer, /) -> int:
+        rest, target = self._rest or memoryview(next(self._parts, b"")), memoryview(buffer)
+        size = min(len(rest), len(target))
+        target[:size], self._rest = rest[:size], rest[size:]
+        return size

@@ -1,0 +1,147 @@
+"""The place where backup files are kept: the interface, and a directory that implements it."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import time
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
+from pathlib import Path
+from typing import IO, Final, Protocol
+
+from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
+from corum.wal.snapshot_files import sync_directory
+
+_PART: Final = ".corum-part"
+_PART_AGE_MAX_S: Final = 600
+
+
+class Store(Protocol):
+    """Named files that appear whole or not at all. Every method may raise StoreUnavailable."""
+
+    def open(self, name: str) -> AbstractContextManager[IO[bytes]]:
+        """Open a file for reading. Raises Damaged if it is missing."""
+        ...
+
+    def exists(self, name: str) -> bool: ...
+
+    def create(self, name: str, chunks: Iterable[bytes]) -> bool:
+        """Write a file durably unless it exists, and return whether it was written."""
+        ...
+
+    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+        """Write or replace a file of any size durably."""
+        ...
+
+    def names(self, folder: str, after: str = "") -> Iterator[str]:
+        """Yield the files below `folder` whose names sort after `after`, in order."""
+        ...
+
+    def delete(self, names: Sequence[str]) -> None: ...
+
+
+def open_store(location: str, *, create: bool = False) -> Store:
+    """Return the store at a path or at s3://bucket/prefix. Raises BackupError."""
+    if location.startswith("s3://"):
+        try:
+            from corum.apps.backup.s3 import S3
+        except ModuleNotFoundError:
+            raise BackupError("S3 needs the package obstore: pip install 'corum[backup]'") from None
+        return S3(location)
+    if "://" in location or not location:
+        raise BackupError(f"{location!r} is not a store: give a directory or s3://bucket/prefix")
+    path = Path(location)
+    if create:
+        with _translated(path):
+            path.mkdir(mode=0o700, parents=True, exist_ok=True)
+            sync_directory(path.parent)
+    if not path.is_dir():
+        raise BackupError(f"{location} is not a directory")
+    return Directory(path)
+
+
+class Directory:
+    """A store on a file system that has hard links."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+
+    def open(self, name: str) -> IO[bytes]:
+        with _translated(self._root):
+            try:
+                return (self._root / name).open("rb")
+            except FileNotFoundError:
+                self._root.stat()
+                raise Damaged(name) from None
+
+    def exists(self, name: str) -> bool:
+        with _translated(self._root):
+            return (self._root / name).exists()
+
+    def create(self, name: str, chunks: Iterable[bytes]) -> bool:
+        with self._staged(name, chunks) as part:
+            try:
+                os.link(part, self._root / name)
+            except FileExistsError:
+                return False
+        return True
+
+    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+        with self._staged(name, chunks) as part:
+            part.replace(self._root / name)
+
+    def names(self, folder: str, after: str = "") -> Iterator[str]:
+        with _translated(self._root), suppress(FileNotFoundError):
+            with os.scandir(self._root / folder) as entries:
+                found = sorted((f"{folder}/{entry.name}", entry.is_dir()) for entry in entries)
+            for name, is_folder in found:
+                if is_folder and name >= after[: len(name)]:
+                    yield from self.names(name, after)
+                elif not is_folder and name > after:
+                    yield name
+
+    def delete(self, names: Sequence[str]) -> None:
+        paths = [self._root / name for name in names]
+        with _translated(self._root):
+            for path in paths:
+                path.unlink(missing_ok=True)
+        for folder in {path.parent for path in paths} - {self._root}:
+            with suppress(OSError):  # not empty
+                folder.rmdir()
+
+    @contextmanager
+    def _staged(self, name: str, chunks: Iterable[bytes]) -> Generator[Path]:
+        """Yield a synced temporary file, which the caller gives its final name."""
+        part = self._root / f".{secrets.token_hex(8)}{_PART}"
+        with _translated(self._root):
+            self._delete_abandoned_parts()
+            try:
+                with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+                    file.writelines(chunks)
+                    file.flush()
+                    os.fsync(file.fileno())
+                folder = self._root
+                for step in name.split("/")[:-1]:
+                    folder /= step
+                    with suppress(FileExistsError):
+                        folder.mkdir(mode=0o700)
+                        sync_directory(folder.parent)
+                yield part
+                sync_directory(folder)
+            finally:
+                part.unlink(missing_ok=True)
+
+    def _delete_abandoned_parts(self) -> None:
+        for part in self._root.glob(f".*{_PART}"):
+            with suppress(FileNotFoundError):
+                if time.time() - part.stat().st_mtime > _PART_AGE_MAX_S:
+                    part.unlink()
+
+
+@contextmanager
+def _translated(root: Path) -> Generator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise StoreUnavailable(f"{root}: {error.strerror or error}") from error

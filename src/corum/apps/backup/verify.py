@@ -1,0 +1,86 @@
+"""Checks a whole store: quickly for missing files, or thoroughly by restoring."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain, pairwise, takewhile
+from tempfile import TemporaryFile
+
+from corum.apps.backup import points
+from corum.apps.backup.errors import Damaged
+from corum.apps.backup.log import Log, Snapshot, log_name
+from corum.apps.backup.points import Point, Span
+from corum.apps.backup.restore import restored
+from corum.apps.backup.snapshots import open_database
+from corum.apps.progress import Progress, no_progress
+
+
+def missing_files(log: Log, spans: list[Span]) -> Iterator[Damaged]:
+    """Yield what can be found without reading the contents of all files."""
+    end = log.end()
+    for read in (log.head, lambda: log.header(end)):
+        try:
+            read()
+        except Damaged as error:
+            yield error
+    expected = _first_needed(spans)
+    for sequence in chain(takewhile(end.__ge__, log.sequences(expected)), [end + 1]):
+        if sequence == expected + 1:
+            yield Damaged(log_name(expected))
+        elif sequence > expected:
+            yield Damaged(log_name(expected), f"to {log_name(sequence - 1)} are missing")
+        expected = sequence + 1
+    yield from (Damaged(name) for name in _snapshot_files(log, spans) if not log.store.exists(name))
+
+
+def verify(log: Log, spans: list[Span], progress: Progress = no_progress) -> Iterator[Damaged]:
+    """Read every file, replay every change, and yield what is wrong, possibly more than once."""
+    yield from missing_files(log, spans)
+    first, end = _first_needed(spans), log.end()
+    log_files = map(log_name, takewhile(end.__ge__, log.sequences(first)))
+    for done, name in enumerate(chain(log_files, _snapshot_files(log, spans))):
+        progress("Checking files", done, end - first)
+        try:
+            log.check(name)
+        except Damaged as error:
+            yield error
+    for span in spans:
+        for newer, older in pairwise(chain([None], points.snapshots(log, span))):
+            try:
+                if newer and older:
+                    _compare(log, span, older, newer, progress)
+                else:
+                    _restore_end(log, span, progress)
+            except Damaged as error:
+                yield error
+
+
+def _first_needed(spans: list[Span]) -> int:
+    return min(spans[0].first.snapshot.replay_from, spans[-1].last.oldest)
+
+
+def _snapshot_files(log: Log, spans: list[Span]) -> Iterator[str]:
+    for span in spans:
+        for snapshot in points.snapshots(log, span):
+            yield from filter(None, (snapshot.name, snapshot.v2_name))
+
+
+def _compare(log: Log, span: Span, older: Snapshot, newer: Snapshot, progress: Progress) -> None:
+    """A snapshot with the changes after it must give the keys of the next snapshot."""
+    digests: set[bytes] = set()
+    for start in (older, newer):
+        with restored(log, Point(span, start, newer.sequence, newer.revision), progress) as state:
+            digests.add(state.table.digest())
+    if len(digests) > 1:
+        raise Damaged(newer.name, f"differs from {older.name} with the changes after it")
+
+
+def _restore_end(log: Log, span: Span, progress: Progress) -> None:
+    """Write the newest snapshot of a timeline, and read all its pages back."""
+    point = Point(span, span.last.snapshot, span.last.sequence)
+    with restored(log, point, progress) as state, TemporaryFile() as file:
+        file.writelines(state.etcd_snapshot())
+        with open_database(file) as database:
+            for bucket in database.buckets():
+                for _ in bucket.scan():
+                    database.release_memory()
