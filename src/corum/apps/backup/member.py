@@ -19,14 +19,14 @@ from corum.client._sync.session import Session
 from corum.client.errors import Compacted, Unimplemented
 from corum.client.options import KEEPALIVE_MIN_S, Options
 from corum.pb import kv, rpc
-from corum.pb.wire import fields
+from corum.pb.wire import BYTES, read_varint
 from corum.values import MIB, value
 
 COMPACTED: Final = "gap: the cluster compacted its history before it was saved"
 RESTORED: Final = "the cluster was restored, or has another history"
 
 _SNAPSHOT_SILENCE_MAX_S: Final = 300
-_EVENTS_FIELD: Final = 11
+_EVENT_TAG: Final = 11 << 3 | BYTES
 
 
 @value
@@ -80,7 +80,7 @@ class Member:
             after.raftTerm,
             before.raftAppliedIndex - read.revision,
             after.raftIndex - read.revision,
-            tuple(map(int, re.findall(r"\d+", after.version))) < (3, 6),
+            tuple(map(int, re.findall(r"\d+", after.version))) < (3, 5, 16),
         )
 
     def is_compacted(self, revision: int) -> bool:
@@ -149,8 +149,11 @@ class ChangeStream:
     def events(self, message: bytes) -> Iterator[kv.Event]:
         """Decode one event at a time: a decoded large deletion takes many times its size."""
         other, field_start = b"", 0
-        for field, _, start, end in fields(message):
-            if field == _EVENTS_FIELD:
+        while field_start < len(message):  # a WatchResponse has only varints and byte strings
+            tag, start = read_varint(message, field_start)
+            length, start = read_varint(message, start)
+            end = start + length if tag & 7 == BYTES else start
+            if tag == _EVENT_TAG:
                 self.is_between_revisions = False
                 yield kv.Event.FromString(message[start:end])
             else:

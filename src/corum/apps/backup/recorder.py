@@ -58,6 +58,7 @@ class Recorder:
         self._batch = Batch()
         self._batch_leases: set[int] = set()
         self._revision, self._sub = saved.revision, 0
+        self._checked, self._check_at_s = saved.revision, 0.0
         self._last_change = (b"", b"")
         self._time_ns = saved.time_ns
         self._saved_at_s = self._heard_at_s = time.monotonic()
@@ -71,6 +72,8 @@ class Recorder:
                 if not self._receive():
                     self._check_progress()
                 now_s = time.monotonic()
+                if now_s >= self._check_at_s:
+                    self._check_deletions()
                 is_full = self._batch.size_bytes >= self._settings.file_bytes
                 if (is_full or now_s >= save_at_s) and self._save():
                     save_at_s = now_s + self._settings.interval_s
@@ -142,13 +145,18 @@ class Recorder:
         """Whether the watch may have left out deletions of this revision or a later one."""
         return self._position.drops_deletions and self._member.is_compacted(revision - 1)
 
+    def _check_deletions(self) -> None:
+        """Called soon after changes arrive, so that a later compaction casts no doubt on them."""
+        if self._revision > self._checked and self._may_lack(self._checked + 1):
+            raise HistoryBroken(COMPACTED)
+        self._checked, self._check_at_s = self._revision, time.monotonic() + _WAIT_S
+
     def _save(self) -> bool:
         """Write a log file if there is news. Returns False if that is not possible yet."""
         if not (self._is_proven and self._stream.is_between_revisions):
             return False
         saved, batch = self._saved, self._batch
-        if self._revision > saved.revision and self._may_lack(saved.revision + 1):
-            raise HistoryBroken(COMPACTED)
+        self._check_deletions()
         complete_at_s = self._take_positions()
         plain = replace(
             saved,

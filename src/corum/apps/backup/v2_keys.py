@@ -68,11 +68,3 @@ class V2Keys:
         return True
 
 
-def nodes_of(root: JsonObject) -> Iterator[JsonObject]:
-    """Yield the nodes of a downloaded tree, each directory before its contents."""
-    stack = [root]
-    while stack:
-        node = stack.pop()
-        stack += node.get("nodes", ())
-        if node.get("key", "/") != "/":
-            yield node

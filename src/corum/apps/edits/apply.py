@@ -1,0 +1,62 @@
+"""Writes edits in transactions, each key guarded by its own comparison."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from corum.apps.edits.plans import CHANGED, LEASE_ENDED, TXN_KEYS_MAX, Edit
+from corum.client import requests
+from corum.client._sync.client import Client
+from corum.client.errors import ResourceExhausted
+from corum.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE, TOO_MANY_OPS
+from corum.values import MIB
+
+TXN_BYTES_MAX: Final = MIB  # servers allow 1.5 MiB by default
+
+
+def apply(client: Client, edits: Sequence[Edit]) -> Iterator[tuple[Edit, str]]:
+    """Yield each edit with the reason why it was skipped, or with "". Raises ClientError."""
+    batch: list[Edit] = []
+    batch_bytes = 0
+    for edit in edits:
+        if batch and (len(batch) == TXN_KEYS_MAX or batch_bytes + size_of(edit) > TXN_BYTES_MAX):
+            yield from _write(client, batch)
+            batch, batch_bytes = [], 0
+        batch.append(edit)
+        batch_bytes += size_of(edit)
+    if batch:
+        yield from _write(client, batch)
+
+
+def size_of(edit: Edit) -> int:
+    return 2 * len(edit.key) + (len(edit.wanted.value) if edit.wanted else 0)
+
+
+def rehearse(client: Client, edit: Edit) -> None:
+    """Have the server check an edit's size and permission, in a branch that never runs."""
+    client.txn([], [], [_guarded(edit)])
+
+
+def _write(client: Client, batch: list[Edit]) -> Iterator[tuple[Edit, str]]:
+    """Halve a transaction that the server refuses as a whole."""
+    try:
+        results = client.txn([], map(_guarded, batch)).results
+    except (LEASE_NOT_FOUND, TOO_MANY_OPS, REQUEST_TOO_LARGE, ResourceExhausted) as error:
+        if len(batch) > 1:
+            yield from _write(client, batch[: len(batch) // 2])
+            yield from _write(client, batch[len(batch) // 2 :])
+        elif isinstance(error, LEASE_NOT_FOUND):
+            yield batch[0], LEASE_ENDED
+        else:
+            raise
+    else:
+        for edit, succeeded in zip(batch, results, strict=True):
+            yield edit, "" if succeeded else CHANGED
+
+
+def _guarded(edit: Edit) -> requests.Operation:
+    key, wanted = edit.key, edit.wanted
+    is_unchanged = requests.mod_revision(key) == (edit.current.mod_revision if edit.current else 0)
+    write = requests.put(key, wanted.value, lease=wanted.lease) if wanted else requests.delete(key)
+    return requests.txn([is_unchanged], [write])

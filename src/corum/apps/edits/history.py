@@ -1,0 +1,134 @@
+"""Past revisions, as far as the cluster has not compacted them."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from itertools import groupby
+from typing import Final, Protocol
+
+from corum._transport import RpcError
+from corum.client import methods
+from corum.client._sync.client import Client
+from corum.client.errors import Compacted, Unavailable, WatchCanceled, compacted, from_status
+from corum.client.requests import key_range
+from corum.client.results import KeyValue, key_value
+from corum.pb import kv, rpc
+from corum.values import value
+
+_QUIET_S: Final = 0.5
+_QUIET_ROUNDS_MAX: Final = 240
+
+
+@value
+class Change:
+    """What a revision did to a key. None stands for a key that does not exist."""
+
+    key: bytes
+    before: KeyValue | None
+    after: KeyValue | None
+
+
+class History(Protocol):
+    """The past of the keys below one prefix."""
+
+    def keys_at(self, revision: int) -> Iterable[KeyValue]:
+        """Yield the keys in order."""
+        ...
+
+    def changes_of(self, revision: int) -> list[Change]: ...
+
+    def keys_changed_after(self, revision: int) -> Iterable[bytes]: ...
+
+
+class ClusterHistory:
+    """Implements `History`. Methods raise ClientError, such as Compacted."""
+
+    def __init__(self, client: Client, prefix: bytes) -> None:
+        self._client = client
+        self._prefix = prefix
+        self.newest = self._read_at(0)
+
+    def keys_at(self, revision: int) -> Iterator[KeyValue]:
+        return self._client.scan(self._prefix, prefix=True, revision=revision)
+
+    def changes_of(self, revision: int) -> list[Change]:
+        self._read_at(revision)
+        changes: dict[bytes, Change] = {}
+        for event in self._events(revision, revision, prev_kv=True):
+            before = key_value(event.prev_kv) if event.HasField("prev_kv") else None
+            after = key_value(event.kv) if event.type == kv.Event.PUT else None
+            changes[event.kv.key] = Change(event.kv.key, before, after)
+        self._read_at(revision - 1)  # after a compaction, events lack their previous values
+        return list(changes.values())
+
+    def keys_changed_after(self, revision: int) -> Iterator[bytes]:
+        return (event.kv.key for event in self._events(revision + 1, self.newest))
+
+    def recent(self, limit: int) -> tuple[list[list[KeyValue]], int]:
+        """Return the changes of the last revisions, newest first; a deletion has version 0.
+
+        The second result is the compacted revision if the search has reached it, otherwise 0.
+        """
+        found: list[list[KeyValue]] = []
+        last, width, oldest = self.newest, 10 * limit, 0
+        while len(found) < limit and last >= max(oldest, 2):
+            first = max(last - width, oldest, 2)
+            pairs = (key_value(event.kv) for event in self._events(first, last))
+            revisions = (list(same) for _, same in groupby(pairs, lambda pair: pair.mod_revision))
+            try:
+                found += reversed(deque(revisions, maxlen=limit - len(found)))
+            except Compacted as error:
+                oldest = max(error.revision, first + 1)
+            else:
+                last, width = first - 1, 10 * width
+        return found, oldest if len(found) < limit else 0
+
+    def _read_at(self, revision: int) -> int:
+        """Check that a revision can be read, and return the newest."""
+        key = self._prefix or b"\0"
+        return self._client.range(key, revision=revision, count_only=True).header.revision
+
+    def _events(self, first: int, last: int, *, prev_kv: bool = False) -> Iterator[kv.Event]:
+        if max(first, 2) > last:
+            return
+        key, end = key_range(self._prefix, None, prefix=True)
+        create = rpc.WatchCreateRequest(
+            key=key, range_end=end, start_revision=first, prev_kv=prev_kv
+        )
+        for response in self._responses(create):
+            events = response.events
+            yield from (event for event in events if event.kv.mod_revision <= last)
+            if (events[-1].kv.mod_revision if events else response.header.revision) >= last:
+                return
+
+    def _responses(self, create: rpc.WatchCreateRequest) -> Iterator[rpc.WatchResponse]:
+        """Yield responses with events, and ask for a progress notice whenever there are none.
+
+        The pause before asking matters: old releases of etcd answer before a watch has caught up.
+        """
+        progress = rpc.WatchRequest(progress_request=rpc.WatchProgressRequest())
+        stream, quiet_rounds = self._client.session.stream(methods.WATCH), 0
+        try:
+            stream.send(rpc.WatchRequest(create_request=create).SerializeToString())
+            while quiet_rounds < _QUIET_ROUNDS_MAX:
+                try:
+                    message = stream.receive(_QUIET_S)
+                except TimeoutError:
+                    quiet_rounds += 1
+                    stream.send(progress.SerializeToString())
+                    continue
+                if message is None:
+                    break
+                response, quiet_rounds = methods.WATCH.decode(message), 0
+                if response.compact_revision:
+                    raise compacted(response.compact_revision)
+                if response.canceled:
+                    raise WatchCanceled(response.cancel_reason)
+                if not response.created:
+                    yield response
+            raise Unavailable("the member did not send its history; try again")
+        except RpcError as error:
+            raise from_status(error.code, error.text) from None
+        finally:
+            stream.cancel()

@@ -1,0 +1,161 @@
+"""The files of `corum export` and `corum import`: one JSON object for each key."""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final, cast
+
+from corum import textfiles
+from corum.client.results import KeyValue
+from corum.values import JsonObject
+
+_FIELDS: Final = ("key", "key_base64", "value", "value_base64", "lease")
+_BETWEEN: Final = re.compile(rf"(?:[\s,{textfiles.ODD_BLANKS}]|(?:#|//|```).*|\x1a)*+")
+_BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1f\x7f]")
+
+
+def format_line(pair: KeyValue) -> str:
+    fields = _encoded("key", pair.key) | _encoded("value", pair.value)
+    if pair.lease:
+        fields["lease"] = f"{pair.lease:x}"
+    line = json.dumps(fields, ensure_ascii=False)
+    if line.isprintable():
+        return line
+    # Editors replace or drop invisible characters.
+    return "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in line)
+
+
+def _encoded(name: str, data: bytes) -> dict[str, str]:
+    if not _BINARY.search(data):
+        with suppress(UnicodeDecodeError):
+            return {name: data.decode()}
+    return {f"{name}_base64": b64encode(data).decode()}
+
+
+def parse(data: bytes) -> list[KeyValue]:
+    """Return all keys of a file. Raises ValueError, whose text names the line."""
+    found: dict[bytes, tuple[int, KeyValue]] = {}
+    for line, document in documents(data):
+        try:
+            for pair in _pairs(document):
+                if not pair.key:
+                    raise ValueError("the key is empty")
+                first_line, first = found.setdefault(pair.key, (line, pair))
+                if first != pair:
+                    key = pair.key.decode(errors="backslashreplace")
+                    raise ValueError(f"{key} has another value in line {first_line}: remove one")
+        except ValueError as error:
+            raise ValueError(f"line {line}: {error}") from None
+    return [pair for _, pair in found.values()]
+
+
+def documents(data: bytes) -> Iterator[tuple[int, object]]:
+    """Yield each JSON value, which may span lines, with the number of its first line."""
+    text = textfiles.decode(data).replace("\r\n", "\n").replace("\r", "\n")
+    decoder = json.JSONDecoder(object_pairs_hook=_without_repeats)
+    line, start, end = 1, 0, 0
+    while (between := _BETWEEN.match(text, end)) and between.end() < len(text):
+        line, start = line + text.count("\n", start, between.end()), between.end()
+        try:
+            document, end = decoder.raw_decode(text, start)
+        except json.JSONDecodeError as error:
+            near = text[error.pos : error.pos + 20]
+            raise ValueError(
+                f"line {error.lineno}, column {error.colno}: not JSON "
+                f"({error.msg.removesuffix(' at')} at {repr(near) if near else 'the end'})"
+            ) from None
+        except (ValueError, RecursionError) as error:
+            raise ValueError(f"line {line}: {error}") from None
+        yield line, document
+
+
+def _without_repeats(pairs: list[tuple[str, object]]) -> dict[str, object]:
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        raise ValueError("an object has the same field twice")
+    return fields
+
+
+def _pairs(document: object) -> Iterator[KeyValue]:
+    for fields in _objects(document):
+        if "kvs" in fields or "header" in fields:
+            yield from _of_etcdctl(fields)
+        elif "node" in fields:
+            raise ValueError("these are v2 keys: add --v2")
+        elif "mod_revision" in fields:
+            raise ValueError("this is a part of etcdctl's output: import the whole output")
+        elif unknown := sorted(fields.keys() - _FIELDS):
+            raise ValueError(f"unknown field {unknown[0]!r}: expected {', '.join(_FIELDS)}")
+        else:
+            lease = _lease(fields.get("lease"), 16)
+            yield KeyValue(_field(fields, "key"), _field(fields, "value"), 0, 0, 0, lease)
+
+
+def _objects(document: object) -> list[JsonObject]:
+    items = cast("list[object]", document) if isinstance(document, list) else [document]
+    if not all(isinstance(item, dict) for item in items):
+        raise ValueError('expected an object such as {"key": "/a", "value": "b"}')
+    return cast("list[JsonObject]", items)
+
+
+def _of_etcdctl(response: JsonObject) -> Iterator[KeyValue]:
+    """Read the output of `etcdctl get -w json`, which leaves out empty values."""
+    pairs = _objects(response.get("kvs") or [])
+    if pairs and not any("value" in fields for fields in pairs):
+        raise ValueError(
+            'no key has a value, as with --keys-only. If all values are empty, add "value": "" '
+            "to one key"
+        )
+    for fields in pairs:
+        key, data = (_base64(name, fields.get(name, "")) for name in ("key", "value"))
+        yield KeyValue(key, data, 0, 0, 0, _lease(fields.get("lease"), 10))
+
+
+def _field(fields: JsonObject, name: str) -> bytes:
+    binary = f"{name}_base64"
+    if (name in fields) == (binary in fields):
+        raise ValueError(f'expected either "{name}" or "{binary}"')
+    if binary in fields:
+        return _base64(binary, fields[binary])
+    return _string(name, fields[name]).encode()
+
+
+def _string(name: str, found: object) -> str:
+    if not isinstance(found, str):
+        raise ValueError(f'"{name}" must be a string in quotes, not {json.dumps(found)[:40]}')
+    return found
+
+
+def _base64(name: str, found: object) -> bytes:
+    text = _string(name, found)
+    try:
+        return b64decode("".join(text.split()), validate=True)
+    except ValueError:
+        raise ValueError(f'"{name}" is not base64: {text[:40]!r}') from None
+
+
+def _lease(found: object, base: int) -> int:
+    with suppress(ValueError):
+        lease = int(str(found or 0), base if isinstance(found, str) else 10)
+        if -(2**63) <= lease < 2**63:
+            return lease
+    raise ValueError(f'"lease" is not a lease id: {json.dumps(found)[:40]}')
+
+
+def parse_v2(data: bytes) -> list[JsonObject]:
+    """Return the nodes of a recursive v2 get, directories first. Raises ValueError."""
+    trees = [fields for _, document in documents(data) for fields in _objects(document)]
+    if not trees or not all("node" in tree for tree in trees):
+        raise ValueError("expected the .v2.json file of `corum backup restore`")
+    nodes = _objects([tree["node"] for tree in trees])
+    for node in nodes:  # grows, so that the tree is read breadth first
+        nodes.extend(_objects(node.get("nodes", [])))
+        _string("value", node.get("value", ""))
+        key = _string("key", node.setdefault("key", "/"))
+        if not key.startswith("/") or not isinstance(node.get("ttl", 0), int):
+            raise ValueError(f'{key!r}: a key must begin with "/" and a TTL must be a number')
+    return [node for node in nodes if node["key"] != "/"]

@@ -1,0 +1,255 @@
+"""`corum backup`: run the agent; list, verify and restore a store."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from contextlib import closing, contextmanager
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from corum.apps.backup.errors import BackupError, Damaged
+from corum.apps.backup.settings import Settings
+from corum.cli.connection import client_arguments, cluster_options
+from corum.cli.progress import progress_bar
+from corum.gotext import parse_duration
+from corum.values import NS_PER_S
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterable
+
+    from corum.apps.backup.agent import Agent
+    from corum.apps.backup.log import Log
+
+REVISION: Final = click.IntRange(1, 2**63 - 2)
+_STOP_TIMEOUT_S: Final = 10
+
+key_file_option = click.option(
+    "--key-file",
+    envvar="CORUM_BACKUP_KEY_FILE",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="file with the key that encrypts the store",
+)
+timeline_option = click.option(
+    "--timeline", type=int, metavar="N", help="timeline of the store; see `corum backup list`"
+)
+
+
+def duration(text: str) -> float:
+    """Return the seconds of one of Go's durations, which may also have days."""
+    try:
+        in_hours = re.sub(r"([\d.]+)d", lambda days: f"{24 * float(days[1])}h", text)
+        if (nanoseconds := parse_duration(in_hours)) > 0:
+            return nanoseconds / NS_PER_S
+    except ValueError:
+        pass
+    raise click.BadParameter(f"{text!r} is not a duration such as 500ms, 30m, 6h or 7d")
+
+
+def moment(text: str) -> int:
+    """Return nanoseconds since 1970. A time without a zone is local."""
+    if text.endswith(" ago"):
+        return time.time_ns() - int(duration(text.removesuffix(" ago")) * NS_PER_S)
+    try:
+        found = datetime.fromisoformat(text.strip().upper().replace(" UTC", "Z"))
+        return round(found.timestamp() * 1_000_000) * 1000
+    except (ValueError, OverflowError):
+        examples = "2026-03-01T14:30:00Z, '2026-03-01 15:30' or '10m ago'"
+        raise click.BadParameter(f"{text!r} is not a time such as {examples}") from None
+
+
+@contextmanager
+def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Generator[Log]:
+    """Open a store, and turn the errors of the work with it into messages."""
+    from corum.apps.backup.frames import read_key
+    from corum.apps.backup.log import Log
+    from corum.apps.backup.stores import open_store
+
+    try:
+        key = read_key(key_file) if key_file else None
+        log = Log(open_store(store, create=create), key)
+        try:
+            yield log
+        except Damaged as error:
+            _fail_if_damaged(log, [error])
+    except (BackupError, OSError) as error:
+        raise click.ClickException(str(error)) from None
+
+
+def _fail_if_damaged(log: Log, damage: Iterable[Damaged]) -> None:
+    from corum.apps.backup.points import newest_intact
+
+    if lines := dict.fromkeys(f"{error}." for error in damage):
+        raise click.ClickException("\n".join([*lines, newest_intact(log)]))
+
+
+def check_output(path: Path, *, force: bool) -> None:
+    if not path.parent.is_dir():
+        raise click.ClickException(f"the directory {path.parent} does not exist")
+    if path.exists() and not path.is_file():
+        raise click.ClickException(f"{path} is not a regular file")
+    if path.exists() and not force:
+        raise click.ClickException(f"{path} exists: choose another name, or add --force")
+
+
+@click.group()
+def backup() -> None:
+    """Save every change of a cluster, and restore any revision or time.
+
+    STORE is a directory or s3://bucket/prefix.
+    """
+
+
+@backup.command(context_settings={"show_default": True})
+@click.argument("store")
+@click.option("--interval", type=duration, default="1s", help="time between writes to the store")
+@click.option(
+    "--snapshot-interval", type=duration, default="6h", help="time between full snapshots"
+)
+@click.option("--retention", type=duration, default="7d", help="how far back restores can go")
+@click.option("--metrics-addr", metavar="HOST:PORT", help="serve /metrics and /health here")
+@click.option("--new-cluster", is_flag=True, help="continue a store of another cluster id")
+@key_file_option
+@cluster_options
+def run(store: str, key_file: Path | None, metrics_addr: str | None, **options: Any) -> None:
+    """Keep a snapshot and every later change in STORE, until stopped."""
+    import asyncio
+
+    from corum.apps.backup.agent import Agent
+
+    settings = Settings(
+        interval_s=options["interval"],
+        snapshot_interval_s=options["snapshot_interval"],
+        retention_s=options["retention"],
+        accepts_new_cluster=options["new_cluster"],
+    )
+    arguments = client_arguments(options)
+    with opened_log(store, key_file, create=True) as log:
+        try:
+            asyncio.run(_run_until_signal(Agent(log, arguments, settings), metrics_addr))
+        except ValueError as error:
+            raise click.ClickException(str(error)) from None
+
+
+async def _run_until_signal(agent: Agent, metrics_addr: str | None) -> None:
+    import asyncio
+    import signal
+
+    from corum.apps.backup.upkeep import in_thread
+    from corum.apps.http_server import HttpPort
+
+    signalled = asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(number, signalled.set)
+    with closing(HttpPort()) as port:
+        if metrics_addr:
+            port.listen(metrics_addr, agent.metrics.answer)
+        running = asyncio.wrap_future(in_thread(agent.run))
+        running.add_done_callback(lambda _: signalled.set())
+        await signalled.wait()
+        agent.stopped.set()
+        await asyncio.wait([running], timeout=_STOP_TIMEOUT_S)
+        if running.done():
+            running.result()
+
+
+@backup.command("list")
+@click.argument("store")
+@click.option("--json", "as_json", is_flag=True, help="print a JSON array of the timelines")
+@key_file_option
+def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
+    """Show the revisions and times that can be restored."""
+    from corum.apps.backup import points
+    from corum.apps.backup.verify import missing_files
+
+    form = (
+        "timeline {timeline}, cluster {cluster_id} ({reason})\n"
+        "  revisions  {first_revision} to {last_revision}\n"
+        "  times      {first_time} to {last_time}\n"
+        "  snapshots  {snapshots}"
+    )
+    with opened_log(store, key_file) as log:
+        spans = points.spans(log)
+        rows = [
+            {
+                "timeline": span.last.timeline.number,
+                "cluster_id": span.last.timeline.cluster_id,
+                "reason": span.last.timeline.reason,
+                "first_revision": span.first.revision,
+                "last_revision": span.last.revision,
+                "first_time": points.format_time(span.first.time_ns),
+                "last_time": points.format_time(span.last.time_ns),
+                "snapshots": len(list(points.snapshots(log, span))),
+            }
+            for span in spans
+        ]
+        click.echo(json.dumps(rows, indent=2) if as_json else "\n".join(map(form.format_map, rows)))
+        _fail_if_damaged(log, missing_files(log, spans))
+
+
+@backup.command("verify")
+@click.argument("store")
+@key_file_option
+def verify_store(store: str, key_file: Path | None) -> None:
+    """Check every file, and restore every timeline from its beginning to its end."""
+    from corum.apps.backup import points
+    from corum.apps.backup.verify import verify
+
+    with opened_log(store, key_file) as log, progress_bar() as progress:
+        spans = points.spans(log)
+        _fail_if_damaged(log, verify(log, spans, progress))
+        for span in spans:
+            revisions = f"revisions {span.first.revision} to {span.last.revision}"
+            click.echo(f"timeline {span.last.timeline.number}: {revisions} can be restored")
+
+
+@backup.command()
+@click.argument("store")
+@click.option(
+    "--output",
+    "-o",
+    required=True,
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="snapshot file to write",
+)
+@click.option("--revision", type=REVISION, metavar="N", help="default: the newest")
+@click.option(
+    "--time",
+    "time_ns",
+    type=moment,
+    metavar="TIME",
+    help="by the agent's clock: 2026-03-01T14:30:00Z, a local time, or '10m ago'",
+)
+@click.option("--force", is_flag=True, help="overwrite the output")
+@timeline_option
+@key_file_option
+def restore(
+    store: str, output: Path, force: bool, key_file: Path | None, **target: int | None
+) -> None:
+    """Write the state at a revision or time as a file for `etcdutl snapshot restore`."""
+    from corum.apps.backup import points
+    from corum.apps.backup.restore import restored, write_file
+
+    if target["revision"] is not None and target["time_ns"] is not None:
+        raise click.UsageError("give either --revision or --time")
+    v2_output = output.with_name(f"{output.name}.v2.json")
+    for path in (output, v2_output):
+        check_output(path, force=force)
+    with opened_log(store, key_file) as log:
+        point = points.find(log, **target)
+        with progress_bar() as progress, restored(log, point, progress) as state:
+            write_file(output, state.etcd_snapshot())
+            keys = state.table.count()
+        for warning in state.warnings:
+            click.echo(f"Warning: {warning}.", err=True)
+        timeline = point.span.last.timeline.number
+        click.echo(f"Wrote {output}: revision {state.revision} of timeline {timeline}, {keys} keys")
+        v2_output.unlink(missing_ok=True)
+        if state.snapshot.v2_name:
+            write_file(v2_output, log.read(state.snapshot.v2_name))
+            saved_at = points.format_time(state.snapshot.time_ns)
+            click.echo(f"Wrote {v2_output}: the v2 keys of {saved_at}, for `corum import --v2`")
