@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from bisect import bisect_right
 from collections.abc import Iterator
-from mmap import ACCESS_READ, mmap
+from mmap import ACCESS_READ, MADV_DONTNEED, mmap
 from pathlib import Path
 from struct import error as StructError
 from typing import Final, NamedTuple
@@ -149,6 +149,10 @@ class Database:
             else:
                 stack.append(iter([self._page(child) for _, child in _branches(page_or_none)]))
 
+    def release_memory(self) -> None:
+        """Unmap the pages read so far, so that a long scan does not grow the process."""
+        self._map.madvise(MADV_DONTNEED)
+
     def close(self) -> None:
         """Buckets of it can be used no more. Idempotent."""
         self._map.close()
@@ -183,6 +187,15 @@ class Bucket:
             children = _branches(page)
             place = bisect_right(children, key, key=lambda child: child[0])
             page = self._database._page(children[max(place - 1, 0)][1])
+        raise BboltError(f"page {page.id} is part of a cycle")
+
+    def last(self) -> Row | None:
+        """The row with the greatest key, or None."""
+        page = self._top()
+        for _ in range(_DEPTH_MAX):
+            if page.kind == LEAF:
+                return next(reversed(leaf_rows(page, self.name, None)), None)
+            page = self._database._page(_branches(page)[-1][1])
         raise BboltError(f"page {page.id} is part of a cycle")
 
     def scan(self) -> Iterator[list[Row]]:

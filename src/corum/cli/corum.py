@@ -6,10 +6,12 @@ import click
 from rich.console import Console
 from rich.table import Table
 
+from corum.cli.backup import backup
 from corum.cli.cluster import cluster
 from corum.cli.confd import confd
 from corum.cli.dns import dns
 from corum.cli.doctor import doctor
+from corum.cli.edits import export, history, import_keys, rollback, undo
 from corum.cli.member import member
 from corum.cli.metadata import metadata
 from corum.cli.run import run
@@ -23,6 +25,8 @@ def program() -> None:
 
 
 for command in (cluster, confd, copy_v2, discovery, dns, doctor, member, metadata, run):
+    program.add_command(command)
+for command in (backup, export, history, import_keys, rollback, undo):
     program.add_command(command)
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Generator, Iterator, Mapping
-from contextlib import contextmanager
 from typing import Any, Final
 
 from corum._transport import RpcError
@@ -20,7 +19,7 @@ from corum.client.errors import Compacted, Unimplemented
 from corum.client.options import KEEPALIVE_MIN_S, Options
 from corum.pb import kv, rpc
 from corum.pb.wire import BYTES, read_varint
-from corum.values import MIB, value
+from corum.values import value
 
 COMPACTED: Final = "gap: the cluster compacted its history before it was saved"
 RESTORED: Final = "the cluster was restored, or has another history"

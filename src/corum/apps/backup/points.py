@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from corum.apps.backup.errors import BackupError, Damaged
-from corum.apps.backup.log import Header, Log, Snapshot, log_name
+from corum.apps.backup.log import Header, Log, Snapshot
 from corum.values import NS_PER_S, value
 
 NO_LIMIT: Final = 2**63 - 1

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 import ssl
 from base64 import b64encode
-from collections.abc import Iterator
 from typing import IO, Final
 from urllib.error import HTTPError
 from urllib.parse import quote, urlencode
@@ -66,5 +65,3 @@ class V2Keys:
                 return False
             raise
         return True
-
-

@@ -45,7 +45,7 @@ class Plan:
             return
         lease = edit.wanted.lease if edit.wanted else 0
         if lease not in self._is_alive:
-            self._is_alive[lease] = self._client.time_to_live(lease).ttl_s >= 0
+            self._is_alive[lease] = self._client.time_to_live(lease).left_s >= 0
         if obstacle or not self._is_alive[lease]:
             self.skipped.append((edit.key, obstacle or LEASE_ENDED))
         else:

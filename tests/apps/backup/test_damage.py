@@ -1,0 +1,112 @@
+"""List, verify and restore on a store with missing or damaged files, and with bad arguments."""
+
+import json
+import re
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from corum import Client
+from corum.apps.backup.log import HEAD, Log, log_name
+from corum.apps.backup.stores import Directory
+from support.backups import agent_thread, command, restore, wait_saved
+from support.servers import Server
+from support.waiting import WAIT_S, until
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def original(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A store with two snapshots, and changes after each."""
+    log = Log(Directory(folder := tmp_path_factory.mktemp("store")))
+    with (
+        Client(server.endpoint, timeout_s=WAIT_S) as client,
+        agent_thread(log, server.endpoint, heartbeat_s=WAIT_S),
+    ):
+        for number in range(6):
+            client.put(f"key{number}", "precious")
+            wait_saved(log, client)
+            if number == 2:
+                client.auth.add_role("causes-a-snapshot")
+                until(lambda: log.head().snapshot.sequence > 1)
+    return folder
+
+
+@pytest.mark.parametrize("how", ["deleted", "emptied", "cut"])
+def test_the_loss_of_any_file_is_named_with_a_point_that_restores(
+    how: str, original: Path, store: Path, tmp_path: Path
+) -> None:
+    intact = Log(Directory(original))
+    newest = intact.head()
+    needed = {HEAD, *map(log_name, range(newest.snapshot.replay_from, newest.sequence + 1))}
+    for name in [HEAD, *intact.store.names("log"), *intact.store.names("snapshots")]:
+        shutil.copytree(original, store, dirs_exist_ok=True)
+        path = store / name
+        path.write_bytes(path.read_bytes()[:-1] if how == "cut" else b"")
+        if how == "deleted":
+            path.unlink()
+            assert name in command("backup", "list", store, status=1).output
+        report = command("backup", "verify", store, status=1).output
+        assert name in report
+        [revision] = map(int, re.findall(r"--revision (\d+)", report))
+        keys, _ = restore(Log(Directory(store)), revision=revision)
+        assert keys == restore(intact, revision=revision)[0]
+        (output := tmp_path / "db").unlink(missing_ok=True)
+        text = command("backup", "restore", store, "-o", output, status=name in needed).output
+        assert (name in text) == (name in needed or name == newest.snapshot.name)
+        assert output.exists() != (name in needed)
+        assert f"revision {revision if name in needed else newest.revision} " in text
+
+
+def test_verify_compares_the_changes_with_the_next_snapshot(original: Path, store: Path) -> None:
+    log = Log(Directory(shutil.copytree(original, store)))
+    for name in map(log_name, log.sequences()):
+        log.write(name, [block.replace(b"precious", b"replaced") for block in log.read(name)])
+    assert "differs from" in command("backup", "verify", store, status=1).output
+
+
+def test_a_file_of_another_store_is_refused(original: Path, store: Path) -> None:
+    log = Log(Directory(shutil.copytree(original, store)))
+    header = log.header(log.end() - 1)
+    foreign = replace(header, timeline=replace(header.timeline, id="other"))
+    log.write(log_name(header.sequence), [foreign.encode()])
+    text = command("backup", "restore", store, "-o", store / "db", status=1).output
+    assert "belongs to another backup" in text
+
+
+def test_the_listed_times_can_be_restored(original: Path, tmp_path: Path) -> None:
+    [listed] = json.loads(command("backup", "list", original, "--json").output)
+    for end in ("first", "last"):
+        words = ("-o", tmp_path / end, "--time", listed[f"{end}_time"])
+        text = command("backup", "restore", original, *words).output
+        assert f"revision {listed[f'{end}_revision']} " in text
+
+
+@pytest.mark.parametrize(
+    ("words", "status", "text"),
+    [
+        (["--revision", 10**9], 1, "is not in the backup"),
+        (["--time", "2001-01-01 10:00"], 1, "is not in the backup"),
+        (["--time", "2201-01-01T10:00:00Z"], 1, "is not in the backup"),
+        (["--time", "1d ago"], 1, "is not in the backup"),
+        (["--timeline", 2], 1, "is not in the backup"),
+        (["--time", "noon"], 2, "is not a time"),
+        (["--time", "1s ago", "--revision", 2], 2, "either"),
+    ],
+)
+def test_bad_points_are_explained(
+    words: list[object], status: int, text: str, original: Path, tmp_path: Path
+) -> None:
+    result = command("backup", "restore", original, "-o", tmp_path / "db", *words, status=status)
+    assert text in result.output
+    assert not list(tmp_path.iterdir())
+
+
+def test_bad_places_are_explained(original: Path, tmp_path: Path) -> None:
+    assert "holds no backup" in command("backup", "list", tmp_path, status=1).output
+    assert "not a directory" in command("backup", "list", tmp_path / "typo", status=1).output
+    (output := tmp_path / "db").touch()
+    assert "--force" in command("backup", "restore", original, "-o", output, status=1).output

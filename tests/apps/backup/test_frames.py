@@ -1,0 +1,53 @@
+"""Checksums and encryption of backup files."""
+
+import io
+import zlib
+from pathlib import Path
+
+import pytest
+
+from corum.apps.backup import frames
+from corum.apps.backup.errors import BackupError, Damaged
+
+KEY = b"k" * 32
+BLOCKS = [b"secret", b"a" * 5000]
+
+
+def decoded(data: bytes, key: bytes | None, name: str = "file") -> list[bytes]:
+    return list(frames.decode(name, key, io.BytesIO(data)))
+
+
+@pytest.mark.parametrize("key", [None, KEY])
+def test_every_change_of_a_file_is_noticed(key: bytes | None) -> None:
+    preamble, first, second, end = frames.encode("file", key, BLOCKS)
+    data = preamble + first + second + end
+    assert decoded(data, key) == BLOCKS
+    assert (b"secret" in data) == (key is None)
+    flipped = [data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :] for at in range(len(data))]
+    cut = [data[:at] for at in range(len(data))]
+    moved = [preamble + second + first + end, preamble + first + end, data + end]
+    for changed in flipped + cut + moved:
+        with pytest.raises(Damaged):
+            decoded(changed, key)
+    with pytest.raises(Damaged):
+        decoded(data, key, "renamed")
+
+
+@pytest.mark.parametrize(("written", "given"), [(KEY, None), (None, KEY), (KEY, b"x" * 32)])
+def test_a_wrong_key_is_not_taken_for_damage(written: bytes | None, given: bytes | None) -> None:
+    with pytest.raises(BackupError, match="--key-file"):
+        decoded(b"".join(frames.encode("file", written, BLOCKS)), given)
+
+
+def test_a_later_format_is_refused() -> None:
+    preamble = b"corumbak\0\2" + bytes(24)
+    with pytest.raises(BackupError, match="format 2"):
+        decoded(preamble + zlib.crc32(preamble).to_bytes(4), None)
+
+
+def test_a_key_file_may_have_any_line_end_but_must_be_long(tmp_path: Path) -> None:
+    (path := tmp_path / "key").write_bytes(KEY + b"\r\n")
+    assert frames.read_key(path) == KEY
+    path.write_bytes(b"password")
+    with pytest.raises(BackupError, match="openssl rand"):
+        frames.read_key(path)

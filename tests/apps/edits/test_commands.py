@@ -1,0 +1,137 @@
+"""history, undo, rollback, export and import, on a member of corum and one of Go's etcd."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from corum import Client
+from corum.apps.backup.log import Log
+from corum.apps.backup.stores import Directory
+from corum.apps.edits.apply import apply
+from corum.apps.edits.history import ClusterHistory
+from corum.apps.edits.plans import CHANGED, LEASE_ENDED, plan_undo
+from corum.client.requests import delete, put
+from support import servers
+from support.backups import agent_thread, cluster_keys, command, wait_saved
+from support.waiting import WAIT_S
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module", params=["our_program", "go_program"])
+def endpoint(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[str]:
+    program, folder = request.getfixturevalue(request.param), tmp_path_factory.mktemp("member")
+    with servers.running(program, folder, "--max-txn-ops=40") as member:
+        yield member.endpoint
+
+
+@pytest.fixture
+def client(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", endpoint)
+    with Client(endpoint, timeout_s=WAIT_S) as made:
+        made.delete("", prefix=True)
+        yield made
+
+
+def values(client: Client) -> dict[str, str]:
+    return {pair.key.decode(): pair.text for pair in cluster_keys(client)}
+
+
+@pytest.mark.parametrize("source", ["cluster", "store"])
+def test_undo_spares_newer_changes_and_ended_leases(
+    source: str, client: Client, endpoint: str, tmp_path: Path
+) -> None:
+    with agent_thread(log := Log(Directory(tmp_path)), endpoint):
+        alive, ended = client.lease(900).lease_id, client.lease(900).lease_id
+        client.txn([], [put(key, "old") for key in ("a", "b", "d/back", "d/again", "d/twice")])
+        client.txn([], [put("d/alive", "old", lease=alive), put("d/lock", lease=ended)])
+        writes = [put("a", "bad"), put("b", "bad"), put("c", "bad"), delete("d/", prefix=True)]
+        words = ["undo", client.txn([], writes).header.revision]
+        client.txn([], [put(key, "newer") for key in ("b", "d/again", "d/twice")])
+        client.delete("d/twice")
+        client.revoke(ended)
+        newest = wait_saved(log, client)
+    if source == "store":
+        client.compact(newest)
+        assert "--store" in command(*words, status=1).output
+        words += ["--store", tmp_path]
+    assert 'change a: "bad" -> "old"' in command(*words, "--dry-run").output
+    command(*words, stdin="n\n", status=1)
+    assert client.range("a").header.revision == newest
+    text = command(*words, stdin="y\n").output
+    assert f"d/lock: {LEASE_ENDED}" in text
+    assert f"d/twice: {CHANGED}" in text
+    restored = dict.fromkeys(("a", "d/back", "d/alive"), "old")
+    assert values(client) == {"b": "newer", "d/again": "newer", **restored}
+    assert client.get("d/alive").lease == alive
+    assert "0 to change, 4 skipped" in command(*words, "--yes").output
+
+
+def test_each_write_is_guarded_and_an_interrupted_undo_can_be_finished(client: Client) -> None:
+    lease = client.lease(900).lease_id
+    client.txn([], [put("a", "old"), put("b", lease=lease)])
+    for batch in range(5):
+        client.txn([], [put(f"c/{batch}/{number}") for number in range(30)])
+    revision = client.delete("", prefix=True).header.revision
+    plan = plan_undo(client, ClusterHistory(client, b""), revision)
+    client.put("a", "while the question is open")
+    client.revoke(lease)
+    outcomes = apply(client, plan.edits)
+    assert [next(outcomes)[1] for _ in range(3)] == [CHANGED, LEASE_ENDED, ""]
+    assert "2 skipped" in command("undo", revision, "--yes").output
+    assert len(values(client)) == 151
+    assert values(client)["a"] == "while the question is open"
+
+
+@pytest.mark.parametrize("source", ["cluster", "store"])
+def test_rollback_changes_only_the_prefix(
+    source: str, client: Client, endpoint: str, tmp_path: Path
+) -> None:
+    revision = client.txn([], [put(key, "old") for key in ("p/a", "p/b", "q")]).header.revision
+    with agent_thread(Log(Directory(tmp_path)), endpoint):
+        client.txn([], [delete("p/a"), *(put(key, "new") for key in ("p/b", "p/c", "q"))])
+    words = ["rollback", "p/", "--yes", *(["--store", tmp_path] if source == "store" else [])]
+    command(*words, "--revision", revision + 100, status=1)
+    assert "3 changed" in command(*words, "--revision", revision).output
+    assert values(client) == {"p/a": "old", "p/b": "old", "q": "new"}
+
+
+def test_history_looks_back_to_the_compaction(client: Client) -> None:
+    client.put("h/compacted", "")
+    first = client.put("h/a", "\x1b[2J").header.revision
+    client.compact(first, physical=True)
+    for _ in range(40):
+        client.put("other", "")
+    last = client.delete("h/", prefix=True).header.revision
+    lines = [f"revision {last}: 2 deleted", "  deleted h/a", "  deleted h/compacted"]
+    assert command("history", "h/", "--limit=1").output.splitlines() == lines
+    assert command("history", "h/", "--limit=3").output.splitlines() == [
+        *lines,
+        f"revision {first}: 1 created",
+        '  created h/a = "\\x1b[2J"',
+        f"Revisions before {first} are compacted.",
+    ]
+
+
+def test_an_export_is_imported_exactly(client: Client, tmp_path: Path) -> None:
+    lease = client.lease(900).lease_id
+    client.txn([], [put("a", "ä\r\n"), put(b"b\xff", bytes(range(256))), put("c", lease=lease)])
+    before = [(pair.key, pair.value) for pair in cluster_keys(client)]
+    command("export", "-o", file := tmp_path / "keys")
+    assert command("export", "a").stdout == '{"key": "a", "value": "ä\\r\\n"}\n'
+    client.delete("", prefix=True)
+    client.revoke(lease)
+    client.put("a", "other")
+    assert "1 changed, 2 skipped" in command("import", file, "--keep-existing").output
+    command("import", "--drop-leases", stdin=file.read_bytes())
+    assert [(pair.key, pair.value) for pair in cluster_keys(client)] == before
+
+
+@pytest.mark.parametrize("value", ["1", f'"{"x" * 1_700_000}"'], ids=["malformed", "too large"])
+def test_import_writes_nothing_if_the_last_line_is_bad(value: str, client: Client) -> None:
+    text = f'{{"key": "a", "value": ""}}\n{{"key": "b", "value": {value}}}'
+    assert "Nothing was written" in command("import", stdin=text, status=1).output
+    assert not values(client)

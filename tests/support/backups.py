@@ -1,0 +1,161 @@
+"""Backup agents for tests, and a comparison of restores with the cluster's own answers."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import random
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryFile
+
+from click.testing import CliRunner, Result
+
+import corum
+from corum.apps.backup import points
+from corum.apps.backup.agent import Agent
+from corum.apps.backup.errors import Damaged
+from corum.apps.backup.log import Header, Log
+from corum.apps.backup.restore import restored
+from corum.apps.backup.settings import Settings
+from corum.apps.backup.snapshots import open_database
+from corum.apps.backup.stores import open_store
+from corum.apps.backup.verify import verify
+from corum.cli.corum import program
+from corum.client.results import KeyValue, key_value
+from corum.pb import kv, leasepb
+from support.waiting import WAIT_S, beside, until
+
+QUICK = Settings(interval_s=0.05, retry_s=0.05, heartbeat_s=0.2)
+
+
+def command(*words: object, stdin: str | bytes = "", status: int = 0) -> Result:
+    """Run `corum WORDS` in this process, and check its exit status."""
+    result = CliRunner().invoke(program, list(map(str, words)), stdin, catch_exceptions=False)
+    assert result.exit_code == status, result.output
+    return result
+
+
+@contextlib.contextmanager
+def agent_thread(log: Log, endpoint: str, **settings: float) -> Iterator[Agent]:
+    """Run an agent with short intervals, from the moment it records or stands by."""
+    agent = Agent(log, {"endpoints": endpoint}, replace(QUICK, **settings))
+    running = beside(agent.run)
+    try:
+        until(lambda: agent.metrics.revision.value or agent.metrics.standby.value or running.done())
+        yield agent
+    finally:
+        agent.stopped.set()
+        running.result(WAIT_S)
+
+
+def newest_header(log: Log) -> Header | None:
+    with contextlib.suppress(Damaged):
+        return log.head()
+    return None
+
+
+def wait_saved(log: Log, client: corum.Client) -> int:
+    """Wait until the store holds the cluster's present revision, and return that."""
+    revision = client.range("any").header.revision
+    until(
+        lambda: (header := newest_header(log)) and header.revision >= revision,
+        complaint=lambda: f"revision {revision} is not saved: {newest_header(log)}",
+    )
+    return revision
+
+
+def cluster_keys(client: corum.Client, revision: int = 0) -> list[KeyValue]:
+    return list(client.scan("", prefix=True, revision=revision))
+
+
+def restore(log: Log, **target: int) -> tuple[list[KeyValue], dict[int, int]]:
+    """Write a snapshot file, and return the keys and the TTLs by lease that it holds."""
+    with restored(log, points.find(log, **target)) as state, TemporaryFile() as file:
+        file.writelines(state.etcd_snapshot())
+        with open_database(file) as database:
+            rows = {b.name: [row for page in b.scan() for row in page] for b in database.buckets()}
+    pairs = [key_value(kv.KeyValue.FromString(row)) for _, row in rows[b"key"]]
+    leases = [leasepb.Lease.FromString(row) for _, row in rows[b"lease"]]
+    ttls_s = {lease.ID: lease.TTL for lease in leases}
+    assert {pair.lease for pair in pairs} <= {0, *ttls_s}, "a key would never expire"
+    return sorted(pair for pair in pairs if pair.version), ttls_s
+
+
+class BackupCheck:
+    """`corum backup run` as a process. `environment` holds the ETCDCTL_* variables of root.
+
+    Call `sample` while the load runs, or afterwards if nothing compacts; then call `compare`.
+    """
+
+    def __init__(self, folder: Path, environment: Mapping[str, str], *flags: str) -> None:
+        self.store = folder / "store"
+        self.output = folder / "agent.log"
+        self.log = Log(open_store(str(self.store), create=True))
+        self._words = [Path(sys.executable).with_name("corum"), "backup", "run", self.store, *flags]
+        self._environment = environment
+        self._answers: dict[int, str] = {}
+        self._sampled_to = 0
+
+    def __enter__(self) -> BackupCheck:
+        self._spawn()
+        try:
+            first = until(lambda: newest_header(self.log), complaint=self.output.read_text)
+        except BaseException:
+            self._kill()
+            raise
+        self._sampled_to = first.revision
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._kill()
+
+    def crash(self) -> None:
+        """Kill the agent with SIGKILL, and start it again."""
+        assert self.process.poll() is None, self.output.read_text()
+        self._kill()
+        self._spawn()
+
+    def sample(self, client: corum.Client, rng: random.Random, count: int = 1) -> None:
+        """Note the cluster's keys at random revisions since the last call. Raises ClientError."""
+        newest = client.range("any").header.revision
+        revisions, self._sampled_to = range(self._sampled_to + 1, newest + 1), newest
+        for revision in rng.sample(revisions, min(count, len(revisions))):
+            self._answers[revision] = _digest(cluster_keys(client, revision))
+
+    def compare(self, client: corum.Client, rng: random.Random, count: int = 100) -> int:
+        """Restore up to `count` of the noted revisions outside gaps, and return how many."""
+        assert self.process.poll() is None, self.output.read_text()
+        wait_saved(self.log, client)
+        self.process.terminate()
+        assert self.process.wait(WAIT_S) == 0, self.output.read_text()
+        spans = points.spans(self.log)
+        reasons = [span.first.timeline.reason for span in spans[1:]]
+        assert all(reason.startswith("gap: the cluster") for reason in reasons), reasons
+        assert not (damage := list(verify(self.log, spans))), damage
+        timelines = {
+            revision: span.first.timeline.number
+            for span in spans
+            for revision in self._answers
+            if span.first.revision <= revision <= span.last.revision
+        }
+        chosen = rng.sample(sorted(timelines), min(count, len(timelines)))
+        for revision in chosen:
+            keys, _ = restore(self.log, revision=revision, timeline=timelines[revision])
+            assert _digest(keys) == self._answers[revision], f"{self.store} differs at {revision}"
+        return len(chosen)
+
+    def _spawn(self) -> None:
+        with self.output.open("ab") as output:
+            self.process = subprocess.Popen(self._words, env=self._environment, stderr=output)
+
+    def _kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+
+def _digest(pairs: Iterable[KeyValue]) -> str:
+    return hashlib.sha256(repr(list(map(tuple, pairs))).encode()).hexdigest()
