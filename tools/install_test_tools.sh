@@ -12,6 +12,7 @@ debian=(
 )
 conda=(
   kubernetes-helm
+  minio-server
 )
 
 if ! dpkg --status "${debian[@]}" > /dev/null 2>&1; then
