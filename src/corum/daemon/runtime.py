@@ -230,7 +230,7 @@ class Runtime:
         listen = partial(listen_all, self.transport, reuse_port=settings.reuse_port)
         clients = listen(settings.listen_client_urls, tls, limited=True)
         extra = listen(settings.listen_client_http_urls, tls, grpc=False, limited=True)
-        tls = client_tls and client_tls.server(ask_clients=False)
+        tls = client_tls and client_tls.server(ask_clients=settings.metrics_client_cert_auth)
         measuring = listen(settings.listen_metrics_urls, tls, grpc=False)
         extra += measuring
         self.peer_listeners = frozenset(listener.id for listener in peers)

@@ -45,6 +45,7 @@ class Settings:
     peer_tls: PortTls | None = None
     defragment_bytes: int = 0
     """Free space in the database that is worth rewriting it at a start; 0: never."""
+    metrics_client_cert_auth: bool = False
     audit_log: str = ""
     """Path; "" for none."""
     space_recovery: str = "auto"

@@ -25,7 +25,7 @@ SOCKET = {
     "Sec-WebSocket-Version": "13",
     "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
 }
-DOORS: list[tuple[str, str, str | None, Mapping[str, str], int]] = [
+ROUTES: list[tuple[str, str, str | None, Mapping[str, str], int]] = [
     ("GET", "/v2/keys/", None, {}, 200),
     ("POST", "/v2/keys/queue", "value=1", FORM, 201),
     ("PUT", "/v2/keys/a", "value=1", FORM, 201),
@@ -57,7 +57,7 @@ def ask(
     return found
 
 
-@pytest.mark.parametrize(("verb", "path", "body", "headers", "status"), DOORS)
+@pytest.mark.parametrize(("verb", "path", "body", "headers", "status"), ROUTES)
 def test_only_pages_of_others_are_refused(
     member: corum.Member,
     verb: str,
@@ -69,14 +69,14 @@ def test_only_pages_of_others_are_refused(
     """Pages of other origins are refused for every request. Programs may name any host, and this
     member's own page is served."""
     own = {"Origin": f"http://{member.endpoint}", "Accept-Language": "en"}
-    for visitor, wanted in (
+    for client, wanted in (
         (EVIL, 403),
         (REBOUND, 421),
         ({**REBOUND, "Origin": "http://evil.example:2379"}, 421),
         ({"Host": "any.example"}, status),
         (own, status - 1 if status == 201 and verb == "PUT" else status),
     ):
-        assert ask(member.endpoint, verb, path, body, {**headers, **visitor})[0] == wanted, visitor
+        assert ask(member.endpoint, verb, path, body, {**headers, **client})[0] == wanted, client
 
 
 def test_the_consoles_of_one_cluster_may_ask_each_other(member: corum.Member) -> None:
@@ -112,12 +112,31 @@ def test_the_v2_proxy_is_no_way_around(
     try:
         proxy.start()
         body = '{"key":"YQ=="}'
-        for visitor, status in (
+        for client, status in (
             (EVIL, 403),
             (REBOUND, 421),
             ({"Origin": proxy.client_url, "Accept-Language": "en"}, 200),
             ({}, 200),
         ):
-            assert ask(proxy.endpoint, "POST", "/v3/kv/range", body, visitor)[0] == status
+            assert ask(proxy.endpoint, "POST", "/v3/kv/range", body, client)[0] == status
     finally:
         proxy.kill()
+
+
+def test_websockets_work_behind_a_tls_proxy_that_replaces_the_host(member: corum.Member) -> None:
+    def handshake(origin: str, **more: str) -> int:
+        return ask(member.endpoint, "GET", "/v3/watch", None, {**SOCKET, "Origin": origin, **more})[
+            0
+        ]
+
+    def fetch(origin: str, site: str) -> int:
+        headers = {"Origin": origin, "Sec-Fetch-Site": site}
+        return ask(member.endpoint, "POST", "/v3/maintenance/status", "{}", headers)[0]
+
+    proxy, other = "https://etcd.example", "https://other.example"
+    forwarded = {"X-Forwarded-Host": "etcd.example"}
+    assert (handshake(proxy, **forwarded), handshake(other, **forwarded)) == (101, 403)
+    assert handshake(proxy) == 403
+    assert (fetch(proxy, "same-origin"), fetch(other, "cross-site")) == (200, 403)
+    assert (handshake(proxy), handshake(other)) == (101, 403)
+    assert fetch(proxy, "cross-site") == 403

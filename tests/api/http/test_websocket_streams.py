@@ -178,7 +178,9 @@ def test_frames_by_hand(member: corum.Member) -> None:
     assert json.loads(text)["result"]["created"]
     wire.socket.sendall(sent(9, b"here?") + b"\x81\x01x")
     assert wire.frame() == (0x8A, b"here?")
-    assert wire.frame() == (0x88, struct.pack(">H", 1002) + b"incorrect mask flag")
+    first, text = wire.frame()
+    assert (first, text[:2]) == (0x88, struct.pack(">H", 1002))
+    assert b"unmasked" in text
     with pytest.raises(EOFError):
         wire.frame()
     wire.socket.close()
@@ -254,6 +256,8 @@ def answers(endpoint: str) -> dict[str, list[Any]]:
 
 def shown(frame: tuple[int, bytes]) -> Any:
     first, data = frame
+    if first == 0x88:
+        return first, data[:2]  # the code; each library words the reason differently
     if first != 0x81:
         return frame
     message = json.loads(data)
@@ -269,29 +273,36 @@ def test_as_go_etcd(member: corum.Member, go_program: servers.Program, tmp_path:
         assert answers(member.endpoint) == answers(go.endpoint)
 
 
-def test_unfinished_messages_have_a_bound_together(
-    member: corum.Member, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unfinished_messages_have_a_bound_together(member: corum.Member) -> None:
     """A client that exceeds the common limit is disconnected. Clients with small or complete
     messages continue."""
-    monkeypatch.setattr(websocket_streams, "HELD_MAX", 3 * BIG)
+    size = websocket_streams.MESSAGE_BYTES_MAX
+    count = websocket_streams.HELD_MAX // size
     with contextlib.ExitStack() as open_ones:
-        wires = [open_ones.enter_context(open_socket(member.endpoint)) for _ in range(4)]
+        wires = [open_ones.enter_context(open_socket(member.endpoint)) for _ in range(count + 1)]
 
         def half(number: int) -> None:
             """A first fragment, and then nothing more."""
-            first = struct.pack(">BBQ", 0x01, 0x80 | 127, BIG) + bytes(4) + b"x" * BIG
+            first = struct.pack(">BBQ", 0x01, 0x80 | 127, size) + bytes(4) + b"x" * size
             wires[number].socket.sendall(first)
 
-        for number in range(3):
+        for number in range(count):
             half(number)
-        until(lambda: member._runtime.http._sockets._held_bytes == 3 * BIG)
-        half(3)
+        until(lambda: member._runtime.http._gateway._sockets.held_bytes == count * size)
+        wires[count].socket.sendall(sent(1, bytes(websocket_streams.SPARED_BYTES + 1), final=False))
         with pytest.raises(ConnectionClosed) as closed:
-            wires[3].recv(timeout=30)
+            wires[count].recv(timeout=30)
         assert closed.value.rcvd is not None
         assert closed.value.rcvd.code == 1009
         with open_socket(member.endpoint) as other:
             other.send(CREATE)
             assert heard(other)["result"]["created"]
-    until(lambda: member._runtime.http._sockets._held_bytes == 0)
+    until(lambda: member._runtime.http._gateway._sockets.held_bytes == 0)
+
+
+def test_a_message_over_the_limit_closes_the_socket(member: corum.Member) -> None:
+    size = websocket_streams.MESSAGE_BYTES_MAX + 1
+    wire = Raw(member.endpoint, struct.pack(">BBQ", 0x81, 0xFF, 1 << 40) + bytes(4))
+    with wire.socket:
+        wire.socket.sendall(bytes(size))
+        assert wire.frame() == (0x88, struct.pack(">H", 1009) + b"message too big")

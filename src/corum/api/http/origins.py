@@ -7,22 +7,25 @@ docs/operating/security.md has the rules.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from corum import browsers
 from corum.api.http.rules import Answer, host_refusal, hostname, text_answer
+from corum.api.http.websocket import is_upgrade
 
 if TYPE_CHECKING:
     from corum._transport import Peer
 
 ALL: Final = "*"
+PROXIES_MAX: Final = 64
 Headers = Sequence[tuple[str, str]]
 
 
 class OriginPolicy:
-    """Judges requests by their headers, most of them by a glance."""
+    """Checks the `Origin` and `Host` headers of requests."""
 
     def __init__(
         self,
@@ -38,6 +41,8 @@ class OriginPolicy:
         self._any_host = ALL in hosts
         self._own_urls = own_urls
         self._own_name = own_name.lower()
+        self._proxies: deque[str] = deque(maxlen=PROXIES_MAX)
+        """Origins at which browsers have reached this member through TLS."""
         self._accepted: Headers | None = None
         """Headers of a program; requests of one connection share them."""
 
@@ -65,8 +70,26 @@ class OriginPolicy:
             return _host_refusal(host)
         if ALL in self._cors:
             return None
+        self._note_proxy(headers)
         origin = browsers.foreign_origin(headers, allowed)
-        return _origin_refusal(origin) if origin else None
+        if not origin or (is_upgrade(headers) and self._is_proxy(origin, headers)):
+            return None
+        return _origin_refusal(origin)
+
+    def _note_proxy(self, headers: dict[str, str]) -> None:
+        origin = headers.get("origin", "")
+        is_own = origin.startswith("https://") and headers.get("sec-fetch-site") == "same-origin"
+        if is_own and origin not in self._proxies:
+            self._proxies.append(origin)
+
+    def _is_proxy(self, origin: str, headers: dict[str, str]) -> bool:
+        """Whether a websocket's origin is a TLS proxy in front of this member.
+
+        A proxy may replace `Host`, and Chromium omits `Sec-Fetch-Site` from websocket handshakes.
+        The page's earlier requests have that header, and a page can add none to a handshake.
+        """
+        forwarded = headers.get("x-forwarded-host", "").partition(",")[0].strip()
+        return origin in self._proxies or browsers.is_among(origin, [f"https://{forwarded}"])
 
     def _is_unknown_host(self, host: str) -> bool:
         """Is this a public name that is none of ours?"""

@@ -9,6 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from wsproto.connection import Connection, ConnectionType
+from wsproto.events import BytesMessage, CloseConnection, Event, Ping, TextMessage
+from wsproto.frame_protocol import CloseReason
+
 from corum import errors
 from corum._transport import Transport
 from corum.api.grpc.dispatch import Calls
@@ -20,187 +24,143 @@ from corum.server.services.interface import Services
 from corum.values import KIB, MIB
 from corum.versions import Emulated
 
+MESSAGE_BYTES_MAX: Final = 8 * MIB
+"""Limit for a message with all its fragments: gRPC's limit in base64, and a reserve."""
 HELD_MAX: Final = 64 * MIB
-"""Limit for the unfinished messages of all clients together. Beyond it, a client that sends more is
-disconnected,"""
+"""Limit for the unfinished messages of all clients. A client that exceeds it is disconnected,"""
 SPARED_BYTES: Final = 64 * KIB
 """unless its own unfinished message is no longer than this."""
 
 
 class Sockets:
-    """All open websockets. If a client does not read its answers, its requests are read up to the
-    transport's limit (1 MiB)."""
+    """All open websockets."""
 
     def __init__(
         self, services: Services, calls: Calls, transport: Transport, emulated: Emulated
     ) -> None:
-        self._calls = calls
         self._out = services.out
-        self._config = services.config
-        self._transport = transport
+        self.config = services.config
+        self.calls = calls
+        self.transport = transport
         self.emulated = emulated
-        self._open: dict[int, Socket] = {}
-        self._held_bytes = 0
+        self.by_call: dict[int, Socket] = {}
+        self.held_bytes = 0
 
     def open(self, call: int, method: Method, headers: Mapping[str, str], peer: object) -> None:
-        """Answer a handshake that is none to refuse, and begin the RPC."""
-        socket = self._open[call] = Socket(self, call, method)
-        self._transport.http_start(call, 101, websocket.accepted(headers))
-        self._out.converters[call] = socket
-        metadata = gateway.metadata(websocket.authorization(headers))
-        index = self._calls.index[method.path]
-        self._calls.open_stream(call, index, (*metadata, HTTP_CONNECTION, peer, None))
+        """Accept a valid handshake, and begin the RPC."""
+        self._out.converters[call] = self.by_call[call] = Socket(self, call, method)
+        self.transport.http_start(call, 101, websocket.accepted(headers))
+        meta = (*gateway.metadata(websocket.authorization(headers)), HTTP_CONNECTION, peer, None)
+        self.calls.open_stream(call, self.calls.index[method.path], meta)
 
     def chunk(self, call: int, data: bytes) -> bool:
-        """See `Router.http_chunk`."""
-        socket = self._open.get(call)
-        if socket is None:
-            return False
-        try:
+        """Take bytes from a client. Returns False if the call is no websocket."""
+        socket = self.by_call.get(call)
+        if socket is not None:
             socket.received(data)
-            self._count(socket)
-        except websocket.Broken as broken:
-            self._close(call, websocket.close(broken.code, broken.text))
-        else:
-            if socket.blocked:
-                socket.owed += len(data)
-            else:
-                self._transport.consume(call, len(data))
-        return True
+        return socket is not None
 
     def writable(self, call: int) -> None:
-        """The client takes answers again: so may it send."""
-        socket = self._open.get(call)
-        if socket is not None:
-            owed, socket.owed, socket.blocked = socket.owed, 0, False
-            self._transport.consume(call, owed)
+        if call in self.by_call:
+            self.by_call[call].writable()
 
     def closed(self, call: int) -> None:
-        """The client is gone."""
-        self._forget(call)
-
-    def _forget(self, call: int) -> None:
-        socket = self._open.pop(call, None)
-        if socket is not None:
-            self._held_bytes -= socket.counted_bytes
-
-    def _count(self, socket: Socket) -> None:
-        """Raises Broken when unfinished messages take too much."""
-        if socket.is_over:
-            return
-        held = socket.held_bytes
-        self._held_bytes += held - socket.counted_bytes
-        socket.counted_bytes = held
-        if self._held_bytes > HELD_MAX and held > SPARED_BYTES:
-            raise websocket.Broken(websocket.TOO_BIG, "too many unfinished messages")
-
-    # ---- for one of them
-
-    def weigh(self, data: bytes) -> None:
-        """Raises EtcdError for JSON that would take long to read."""
-        config = self._config
-        check_json(data, config.message_bytes_max, config.txn_ops_max)
-
-    def message(self, call: int, message: bytes) -> None:
-        """A request of the stream."""
-        self._calls.stream_message(call, message)
-
-    def send(self, call: int, opcode: int, data: bytes) -> bool:
-        """A frame; True when the client does not keep up."""
-        return self._transport.http_send(call, websocket.frame(opcode, data))
-
-    def end(self, call: int) -> None:
-        """The RPC is over: nothing more follows."""
-        self._forget(call)
-        self._transport.http_send(call, websocket.close(websocket.NORMAL))
-        self._transport.http_finish(call)
-
-    def refuse(self, call: int, text: bytes) -> None:
-        """The client's data cannot be read, so the stream ends."""
-        self.send(call, websocket.TEXT, text)
-        self._close(call, websocket.close(websocket.NORMAL))
-
-    def answer_close(self, call: int, code: bytes) -> None:
-        """The client closes: it gets its code back."""
-        self._close(call, websocket.frame(websocket.CLOSE, code))
-
-    def _close(self, call: int, last: bytes) -> None:
-        self._forget(call)
-        self._out.converters.pop(call, None)
-        self._transport.http_send(call, last)
-        self._transport.http_finish(call)
-        self._calls.hang_up(call)
+        if call in self.by_call:
+            self.by_call.pop(call).take_message()
+            self._out.converters.pop(call, None)
 
 
 class Socket:
-    """One call of a client, which receives its handler's answers."""
+    """One websocket; an `outbox.Converter`.
 
-    __slots__ = (
-        "_call", "_method", "_reader", "_sockets", "blocked", "counted_bytes", "is_over", "owed"
-    )  # fmt: skip
+    While its client does not read the answers, the transport accepts at most 1 MiB of requests.
+    """
 
     def __init__(self, sockets: Sockets, call: int, method: Method) -> None:
         self._sockets = sockets
+        self._transport = sockets.transport
         self._call = call
         self._method = method
-        self._reader = websocket.Reader()
-        self.blocked = False
-        self.counted_bytes = 0
-        """Bytes of unfinished messages, as `Sockets` has counted them."""
-        self.owed = 0
-        """Bytes that were taken from a client which does not keep up."""
-        self.is_over = False
-
-    @property
-    def held_bytes(self) -> int:
-        """See `websocket.Reader`."""
-        return self._reader.held_bytes
+        self._connection = Connection(ConnectionType.SERVER)
+        self._message = bytearray()
+        self._is_blocked = self._is_closed = False
+        self._unconsumed_bytes = 0
 
     def received(self, data: bytes) -> None:
-        """Raises Broken."""
-        for event in self._reader.feed(data):
-            if isinstance(event, websocket.Message):
-                self._message(event.data)
-            elif event.opcode == websocket.PING:
-                self.blocked |= self._sockets.send(self._call, websocket.PONG, event.data)
-            elif event.opcode == websocket.CLOSE:
-                self.is_over = True
-                self._sockets.answer_close(self._call, event.data)
-            if self.is_over:
+        self._connection.receive_data(data)
+        for event in self._connection.events():
+            if isinstance(event, TextMessage):
+                self._fragment(event.data.encode(), event.message_finished)
+            elif isinstance(event, BytesMessage):
+                self._fragment(bytes(event.data), event.message_finished)
+            elif isinstance(event, Ping):
+                self._send(event.response())
+            elif isinstance(event, CloseConnection):  # also wsproto's report of an invalid frame
+                self._close(event.code, event.reason)
+            if self._is_closed:
+                self._sockets.calls.hang_up(self._call)
                 return
+        self._unconsumed_bytes += len(data)
+        if not self._is_blocked:
+            self.writable()
 
-    def _message(self, data: bytes) -> None:
-        messages: list[bytes] = []
-        broken: errors.EtcdError | None
+    def writable(self) -> None:
+        """Let the client send more."""
+        self._transport.consume(self._call, self._unconsumed_bytes)
+        self._is_blocked, self._unconsumed_bytes = False, 0
+
+    def _fragment(self, data: bytes, is_last: bool) -> None:
+        self._message += data
+        self._sockets.held_bytes += len(data)
+        if len(self._message) > MESSAGE_BYTES_MAX:
+            self._close(CloseReason.MESSAGE_TOO_BIG, "message too big")
+        elif is_last:
+            self._request(self.take_message())
+        elif self._sockets.held_bytes > HELD_MAX and len(self._message) > SPARED_BYTES:
+            self._close(CloseReason.MESSAGE_TOO_BIG, "too many unfinished messages")
+
+    def take_message(self) -> bytes:
+        """Remove and return the fragments received so far."""
+        message, self._message = bytes(self._message), bytearray()
+        self._sockets.held_bytes -= len(message)
+        return message
+
+    def _request(self, data: bytes) -> None:
+        sockets = self._sockets
         try:
-            self._sockets.weigh(data)
-            messages, broken = gateway.decode_stream(self._method, data)
+            check_json(data, sockets.config.message_bytes_max, sockets.config.txn_ops_max)
+            messages, invalid = gateway.decode_stream(self._method, data)
+            if invalid is not None:
+                raise invalid
         except errors.EtcdError as error:
-            broken = error
-        if broken is not None:
-            self.is_over = True
-            answer = gateway.failure(errors.UNKNOWN, broken.text, self._sockets.emulated)
-            self._sockets.refuse(self._call, answer.body)
+            self._send_line(gateway.failure(errors.UNKNOWN, error.text, sockets.emulated).body)
+            self._close(CloseReason.NORMAL_CLOSURE)
             return
         for message in messages:
-            self._sockets.message(self._call, message)
+            sockets.calls.stream_message(self._call, message)
 
     def reply(self, message: bytes) -> None:
-        """See `outbox.Converter`."""
         self.send(message)
         self.fail(0, "")
 
     def send(self, message: bytes) -> bool:
-        """See `outbox.Converter`."""
-        line = gateway.encode_result(self._method, message)
-        over = self._sockets.send(self._call, websocket.TEXT, line.rstrip(b"\n"))
-        self.blocked |= over
-        return over
+        return self._send_line(gateway.encode_result(self._method, message))
 
     def fail(self, code: int, text: str) -> None:
-        """See `outbox.Converter`."""
-        self.is_over = True
         if code:
-            line = gateway.encode_failure(code, text, self._sockets.emulated)
-            self._sockets.send(self._call, websocket.TEXT, line.rstrip(b"\n"))
-        self._sockets.end(self._call)
+            self._send_line(gateway.encode_failure(code, text, self._sockets.emulated))
+        self._close(CloseReason.NORMAL_CLOSURE)
+
+    def _send_line(self, line: bytes) -> bool:
+        return self._send(TextMessage(line.rstrip(b"\n").decode()))
+
+    def _send(self, event: Event) -> bool:
+        is_blocked = self._transport.http_send(self._call, self._connection.send(event))
+        self._is_blocked |= is_blocked
+        return is_blocked
+
+    def _close(self, code: int, reason: str | None = None) -> None:
+        self._is_closed = True
+        self._sockets.closed(self._call)
+        self._send(CloseConnection(code, reason))
+        self._transport.http_finish(self._call)

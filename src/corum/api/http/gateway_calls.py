@@ -1,0 +1,264 @@
+"""Runs requests of the JSON gateway as gRPC calls.
+
+A request runs the handler of its gRPC method under the HTTP call's id. The outbox hands the answers
+to a `_Call`, which turns them into JSON.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, Protocol
+
+from corum import errors
+from corum._transport import Transport
+from corum.api.grpc.dispatch import Calls
+from corum.api.http import gateway
+from corum.api.http.bodies import check_json, check_size
+from corum.api.http.rules import (
+    Answer,
+    canonical,
+    text_answer,
+)
+from corum.api.http.websocket import is_upgrade
+from corum.api.http.websocket import refusal as websocket_refusal
+from corum.pb.methods import Method
+from corum.server import policies
+from corum.server.admission import LIGHT_BYTES, Admission
+from corum.server.callers import HTTP_CONNECTION, Meta, Postponed
+from corum.server.outbox import Outbox
+from corum.server.services.interface import Services
+from corum.versions import Emulated
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
+    from corum.api.http.websocket_streams import Sockets
+
+NAME_IGNORED: Final = (
+    "CommonName of client sending a request against gateway will be ignored "
+    "and not used as expected"
+)
+"""To a client whose certificate would name its user by gRPC; the gateway looks at tokens only."""
+
+
+class Answers(Protocol):
+    """Sends whole answers, and knows the CORS headers for streamed ones."""
+
+    def answer(self, call: int, answer: Answer) -> None: ...
+    def cors(self, call: int) -> list[tuple[str, str]]: ...
+
+
+class Gateway:
+    """Requests below /v3."""
+
+    def __init__(
+        self,
+        services: Services,
+        calls: Calls,
+        http: Answers,
+        transport: Transport,
+        emulated: Emulated,
+    ) -> None:
+        self._services = services
+        self._admission: Admission = services.admission
+        self._out: Outbox = services.out
+        self._calls = calls
+        self._http = http
+        self._transport = transport
+        self._emulated = emulated
+        self._sockets: Sockets | None = None
+
+    def request(
+        self,
+        call: int,
+        verb: str,
+        path: str,
+        headers: dict[str, str],
+        body: bytes,
+        peer: Peer,
+    ) -> None:
+        method = gateway.find(path)
+        asks_for_socket = method is not None and method.kind == "bidi" and is_upgrade(headers)
+        if asks_for_socket:
+            refusal = websocket_refusal(verb, headers)
+        else:
+            refusal = gateway.refusal(verb, path, self._emulated)
+        if refusal is not None:
+            self._http.answer(call, refusal)
+            return
+        if (
+            self._services.config.client_cert_auth
+            and self._services.auth.enabled
+            and peer.common_name
+        ):
+            self._http.answer(call, text_answer(400, NAME_IGNORED))
+            return
+        assert method is not None
+        if asks_for_socket:
+            self._http.cors(call)  # forgets the origin: a handshake needs no CORS headers
+            self._websockets().open(call, method, headers, peer)
+            return
+        try:
+            timeout_ns = gateway.timeout_ns(headers)
+        except errors.EtcdError as error:
+            self._http.answer(call, gateway.failure(error.code, error.text, self._emulated))
+            return
+        end_ns = None
+        if timeout_ns:
+            end_ns = self._services.deadlines.set(
+                call, timeout_ns, lambda: self._late(call, method)
+            )
+        self._ask(call, method, (*gateway.metadata(headers), HTTP_CONNECTION, peer, end_ns), body)
+
+    def _websockets(self) -> Sockets:
+        if self._sockets is None:
+            from corum.api.http import websocket_streams  # most members never need wsproto
+
+            self._sockets = websocket_streams.Sockets(
+                self._services, self._calls, self._transport, self._emulated
+            )
+        return self._sockets
+
+    def _late(self, call: int, method: Method) -> None:
+        """The client's time is over: it gets an error, and its call ends."""
+        converter = self._out.converters.pop(call, None) or _Call(call, method, self)
+        self._calls.hang_up(call)
+        error = errors.DEADLINE_PASSED()
+        converter.fail(error.code, error.text)
+
+    def _ask(self, call: int, method: Method, meta: Meta, body: bytes) -> None:
+        """Carry out an RPC; when its token is not known yet, it is asked again."""
+        converter = _Call(call, method, self)
+        try:
+            if len(body) > LIGHT_BYTES:
+                self._check_long_body(method, meta, body)
+            if method.kind == "bidi":
+                messages, broken = gateway.decode_stream(method, body)
+                if broken is not None and self._emulated.old_gateway and not messages:
+                    # a later broken message only ends the input
+                    raise errors.EtcdError(errors.UNKNOWN, broken.text)
+                self._ask_stream(converter, meta, messages)
+                return
+            message = gateway.decode(method, body)
+            check_size(len(message), self._services.config.message_bytes_max)
+            self._out.converters[call] = converter
+            if method.kind == "server_stream":
+                converter.begin()
+            self._calls.call(call, self._calls.index[method.path], message, meta)
+        except Postponed as reason:
+
+            def again(error: errors.EtcdError | None) -> None:
+                if error is None:
+                    self._ask(call, method, meta, body)
+                else:
+                    self.fail(converter, error.code, error.text)
+
+            self._admission.wait(reason, again, len(body))
+        except errors.EtcdError as error:
+            if self._calls.audit:
+                self._calls.audit.refused(method.path, meta, error)
+            self._out.converters.pop(call, None)
+            self.fail(converter, error.code, error.text)
+
+    def _check_long_body(self, method: Method, meta: Meta, body: bytes) -> None:
+        """Check the caller and the number of operations before a long body is parsed."""
+        self._admission.check_user(policies.POLICIES[method.path], meta)
+        check_json(body, self._services.config.message_bytes_max, self._services.config.txn_ops_max)
+
+    def _ask_stream(self, converter: _Call, meta: Meta, messages: list[bytes]) -> None:
+        call, method = converter.call, converter.method
+        converter.begin()
+        self._out.converters[call] = converter
+        self._calls.open_stream(call, self._calls.index[method.path], meta)
+        for message in messages:
+            self._calls.stream_message(call, message)
+        converter.half_close()
+
+    def reply(self, call: _Call, message: bytes) -> None:
+        """The one answer of a unary call."""
+        self._services.deadlines.forget(call.call)
+        try:
+            body = gateway.encode(call.method, message)
+        except Exception as error:  # the request was carried out, so the member must not exit
+            self._services.report_bug(call.method.path, error)
+            self.fail(call, errors.INTERNAL, f"the answer cannot be written as JSON: {error}")
+            return
+        self._http.answer(call.call, Answer(200, gateway.SUCCESS_HEADERS, body))
+
+    def fail(self, call: _Call, code: int, text: str) -> None:
+        """The end of a call, with an error or (code 0) of a stream without one."""
+        self._services.deadlines.forget(call.call)
+        if not call.streaming:
+            self._http.answer(call.call, gateway.failure(code, text, self._emulated))
+            return
+        line = gateway.encode_failure(code, text, self._emulated) if code else b""
+        if not call.started:  # nothing was sent: the status tells how it ended
+            self._http.answer(call.call, gateway.end_of_stream(code, line, self._emulated))
+            return
+        if code:
+            self._transport.http_send(call.call, line)
+        self._transport.http_finish(call.call)
+
+    def start(self, call: _Call) -> None:
+        """The head of a streamed answer."""
+        call.started = True
+        headers = canonical(gateway.SUCCESS_HEADERS) + self._http.cors(call.call)
+        self._transport.http_start(call.call, 200, headers)
+
+    def send(self, call: _Call, message: bytes) -> bool:
+        """A line of a streamed answer; True when the client does not keep up."""
+        if not call.started:
+            self.start(call)
+        return self._transport.http_send(call.call, gateway.encode_result(call.method, message))
+
+    def end(self, call: int) -> None:
+        """The client of a stream has said all it had to say."""
+        self._calls.end_stream(call)
+
+    def chunk(self, call: int, data: bytes) -> bool:
+        return self._sockets is not None and self._sockets.chunk(call, data)
+
+    def writable(self, call: int) -> None:
+        if self._sockets is not None:
+            self._sockets.writable(call)
+
+    def closed(self, call: int) -> None:
+        self._services.deadlines.forget(call)
+        if self._sockets is not None:
+            self._sockets.closed(call)
+
+
+class _Call:
+    """One gateway call, which receives its handler's answers."""
+
+    __slots__ = ("_owner", "call", "method", "started", "streaming")
+
+    def __init__(self, call: int, method: Method, owner: Gateway) -> None:
+        self.call = call
+        self.method = method
+        self._owner = owner
+        self.streaming = False
+        self.started = False
+
+    def begin(self) -> None:
+        """Its answer is a stream."""
+        self.streaming = True
+
+    def half_close(self) -> None:
+        """The body has been read: streams whose client only asks (keep-alive) end, watches stay."""
+        if self.method.name != "Watch":
+            self._owner.end(self.call)
+
+    def reply(self, message: bytes) -> None:
+        """See `outbox.Converter`."""
+        if self.streaming:
+            self._owner.send(self, message)
+            self._owner.fail(self, 0, "")
+        else:
+            self._owner.reply(self, message)
+
+    def fail(self, code: int, text: str) -> None:
+        """See `outbox.Converter`."""
+        self._owner.fail(self, code, text)
+
+    def send(self, message: bytes) -> bool:
+        """See `outbox.Converter`."""
+        return self._owner.send(self, message)
