@@ -12,12 +12,14 @@
 //! | `runtime` | the socket thread and its queues to and from Python |
 //! | `python` | exceptions and conversions |
 //! | `wire`, `x509` | wire formats and certificate rules, without I/O |
+//! | `system` | calls that differ between operating systems |
 
 mod client;
 mod log;
 mod python;
 mod runtime;
 mod server;
+mod system;
 mod tls;
 mod transport;
 mod wire;
@@ -67,5 +69,6 @@ fn _transport(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(log::crc::crc32c, module)?)?;
     module.add_function(wrap_pyfunction!(log::crc::crc32c_chain, module)?)?;
     module.add_function(wrap_pyfunction!(log::crc::log_records, module)?)?;
+    module.add_function(wrap_pyfunction!(tls::config::check_key_pair, module)?)?;
     python::forks::watch(module)
 }

@@ -37,6 +37,9 @@ pub struct Transport {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
+/// Closing does not wait longer for a worker, which may hang in a name lookup.
+const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The runtime thread, until the transport is closed.
 fn run(shared: Arc<Shared>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -53,8 +56,12 @@ fn run(shared: Arc<Shared>) {
     local.block_on(&runtime, async move {
         until.stop.notified().await;
     });
-    let _in_runtime = runtime.enter();
-    core.shut();
+    {
+        let _in_runtime = runtime.enter();
+        core.shut();
+        drop(local);
+    }
+    runtime.shutdown_timeout(WORKER_EXIT_TIMEOUT);
 }
 
 async fn flush_events(core: Rc<Core>) {

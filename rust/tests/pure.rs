@@ -12,3 +12,9 @@ mod log_records;
 
 #[path = "../src/runtime/rate.rs"]
 mod rate;
+
+#[path = "../src/system.rs"]
+mod system;
+
+#[path = "../src/client/proxy.rs"]
+mod proxy;

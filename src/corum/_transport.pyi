@@ -23,17 +23,17 @@ Events. `poll` returns tuples whose first item is one of the kinds below:
 | `WRITABLE` | call - its outbound bytes fell below `low_water_bytes` after a send told it was over |
 | `HTTP` | call, listener, verb, target, headers, body: bytes, peer: Peer - a whole request |
 | `HTTP_OPEN` | call, listener, verb, target, headers, peer - a request to a `streaming` prefix |
-| `HTTP_CHUNK` | call, data: bytes - a piece of its body, or of what follows an answer 101; give the room back with `consume` |
+| `HTTP_CHUNK` | call, data: bytes - a piece of its body, or of what follows an answer 101; reopen the window with `consume` |
 | `HTTP_END` | call, trailers |
 | `LOG_SYNCED` | token, error: TransportError, SyncFailed or None, nanoseconds the write and sync took |
 | `POSTED` | the object given to `post` |
 | `RESPONSE` | call, message: bytes, trailers - a unary gRPC call succeeded; the id is dead |
 | `RESPONSE_HEAD` | call, status: int, headers - of HTTP, or the first headers of a gRPC stream |
 | `RESPONSE_MESSAGE` | call, message: bytes - one message of a gRPC stream |
-| `RESPONSE_CHUNK` | call, data: bytes - a piece of an HTTP body; give the room back with `consume` |
+| `RESPONSE_CHUNK` | call, data: bytes - a piece of an HTTP body; reopen the window with `consume` |
 | `RESPONSE_END` | call, code: int, text: str, trailers - the end, 0 is success; the id is dead |
 | `DRAINED` | server calls left unanswered when the drain was over (0: all finished) |
-| `HANDSHAKE_FAILED` | listener, peer: Peer, reason: str, untold: int - a TLS handshake with a listener failed; `untold` others before it were too many to tell of |
+| `HANDSHAKE_FAILED` | listener, peer: Peer, reason: str, suppressed: int - a TLS handshake with a listener failed; `suppressed` earlier failures were not reported |
 
 Headers and trailers are `list[tuple[str, str]]`, names in lower case, bytes read as Latin-1;
 so they are written (what Latin-1 lacks becomes "?"). Headers of requests are a tuple instead, which
@@ -88,6 +88,7 @@ __all__ = [
     "SyncFailed",
     "Transport",
     "TransportError",
+    "check_key_pair",
     "crc32c",
     "crc32c_chain",
     "log_records",
@@ -114,16 +115,20 @@ DRAINED: Final[int]
 HANDSHAKE_FAILED: Final[int]
 
 class TransportError(OSError):
-    """The world refused: an address in use, a file missing, a bad certificate, a closed transport.
+    """An I/O failure: an address in use, a file missing, a bad certificate, a closed transport.
 
     `errno` is set when the operating system gave one.
     """
 
 class SyncFailed(TransportError):
-    """Nobody knows how much of a log write is on the disk: nothing may be written behind it."""
+    """A log write may be partly on disk, so nothing may be appended after it."""
 
 class RpcError(Exception):
-    """A gRPC call ended with a status that is not OK (or never reached the server: code 14)."""
+    """A gRPC call ended with a status that is not OK (or never reached the server: code 14).
+
+    Code 14 with a text that starts with "connection error" means that the server has certainly not
+    processed the call. After any other transport error it may have.
+    """
 
     code: int
     text: str
@@ -190,10 +195,11 @@ class Settings:
 
 @final
 class ServerTls:
-    """How a listener proves itself and whom it believes. Files are PEM.
+    """A listener's certificate and its rules for client certificates. Files are PEM.
 
     The files are looked at again (size, time, inode) before each handshake and re-read when they
     changed; when they cannot be read or do not fit, that handshake fails and the next tries again.
+    An unreadable CA file leaves its last good content in use, in `ClientTls` too.
     """
 
     def __new__(
@@ -212,7 +218,7 @@ class ServerTls:
         cipher_suites: Sequence[str] = ...,
     ) -> ServerTls:
         """
-        ca_file: signers of client certificates; needed unless `client_auth` is "none".
+        ca_file: signers of client certificates; None takes the system's.
         client_auth: "optional" verifies a certificate that is sent, "required" demands one.
         sni: (host name, cert_file, key_file) for clients that ask for that name.
         crl_file: revoked client certificates (PEM).
@@ -224,7 +230,7 @@ class ServerTls:
 
 @final
 class ClientTls:
-    """How a channel checks its server and proves itself. Files are PEM, read at each connect."""
+    """A channel's certificate and its rules for servers. Files are PEM, read at each connect."""
 
     def __new__(
         cls,
@@ -235,12 +241,15 @@ class ClientTls:
         server_name: str | None = None,
         other_name: str | None = None,
         skip_verify: bool = False,
+        allowed_common_names: Sequence[str] = ...,
+        allowed_host_names: Sequence[str] = ...,
         min_version: Literal["1.2", "1.3"] = "1.2",
         max_version: Literal["1.2", "1.3"] = "1.3",
         cipher_suites: Sequence[str] = ...,
     ) -> ClientTls:
         """
-        ca_file: None takes the system's bundle (SSL_CERT_FILE or the usual places).
+        ca_file: None takes the system's CAs (SSL_CERT_FILE, SSL_CERT_DIR or the usual places).
+        allowed_common_names, allowed_host_names: as in `ServerTls`, for the server's certificate.
         server_name: expected in the certificate and sent as SNI, instead of the target's host.
         other_name: a certificate for this name is accepted as well.
         """
@@ -264,6 +273,8 @@ class ChannelSettings:
         keepalive_permit_without_stream: bool = False,
         gzip: bool = False,
         idle_connections_max: int = 4,
+        handshake_timeout_ms: int = 5_000,
+        local_address: str | None = None,
     ) -> ChannelSettings:
         """
         tls: used for "https://" and "unixs://" targets; None means default `ClientTls`.
@@ -274,6 +285,10 @@ class ChannelSettings:
             `keepalive_timeout_ms` ends it.
         gzip: compress requests; answers may be compressed anyway.
         idle_connections_max: HTTP/1.1 connections kept open for the next `http_request`.
+        connect_timeout_ms: limits the name lookup and the dial, which tries all addresses. For gRPC
+            it also limits the TLS and HTTP/2 handshakes.
+        handshake_timeout_ms: limits the TLS handshake of an `http_request`.
+        local_address: the source IP address of connections to addresses of its IP version.
         """
 
 @final
@@ -413,7 +428,7 @@ class Transport:
         """Begin a streamed answer: chunked unless `headers` give a content-length.
 
         `is_direct`: `http_send` writes to the socket itself while that takes everything, which is
-        cheaper for small pieces, few at a time. Without effect on TLS and unix sockets.
+        cheaper for small pieces, few at a time.
         With status 101 (HTTP/1.1) both sides then send as they like: what arrives are `HTTP_CHUNK`s
         (see `consume`), `http_finish` closes the connection.
         """
@@ -474,10 +489,11 @@ class Transport:
 
 @final
 class Channel:
-    """A client's way to one target: one HTTP/2 connection for gRPC, a few HTTP/1.1 ones for HTTP.
+    """Connections to one target: one HTTP/2 connection for gRPC, a few HTTP/1.1 ones for HTTP.
 
     Connects at first use and again after a failure, with back-off. Safe from many threads.
     Losing the last reference closes it: keep it while its calls are open.
+    gRPC obeys HTTPS_PROXY and NO_PROXY, and resends calls that a server refuses unprocessed.
     """
 
     @property
@@ -580,6 +596,9 @@ class Records:
     def decode(self, message: bytes) -> tuple[list[tuple[Any, ...]], bytes]:
         """(records, the rest of the message unchanged). A record is a tuple of its fields in the
         order they were named in, absent ones b"" or 0. Raises ValueError for broken messages."""
+
+def check_key_pair(cert_file: str, key_file: str) -> None:
+    """Raise ValueError, with the file and the cause, unless the pair can be used."""
 
 def crc32c(data: bytes, crc: int = 0, /) -> int:
     """CRC-32C (Castagnoli) of `data`, continuing from the value `crc`."""

@@ -90,7 +90,7 @@ def test_files_that_do_not_fit(tmp_path: Path, authority: Authority) -> None:
     """A key of another certificate, a file that is none, a suite we lack: told at the start."""
     cert, key = authority.issue("one", "one")
     _, other = authority.issue("two", "two")
-    with pytest.raises(tls.TlsError, match="key values mismatch"):
+    with pytest.raises(tls.TlsError, match="private key does not match"):
         prepare(tmp_path, cert_file=cert, key_file=other)
     with pytest.raises(tls.TlsError, match="cannot be used"):
         prepare(tmp_path, cert_file=key, key_file=key)

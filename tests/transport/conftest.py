@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -130,3 +131,16 @@ def server(start_server: Callable[..., EchoServer]) -> EchoServer:
 @pytest.fixture
 def address(server: EchoServer) -> str:
     return server.transport.listen("http://127.0.0.1:0").address
+
+
+@pytest.fixture
+def client() -> Iterator[_transport.Transport]:
+    with _transport.Transport() as client:
+        yield client
+
+
+@pytest.fixture
+def listener() -> Iterator[socket.socket]:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(10)
+        yield listener

@@ -130,6 +130,29 @@ def constrained(permitted: Any, excluded: Any, *names: Any) -> Callable[[], Case
     return under(IS_CA, critical=[x509.NameConstraints(permitted, excluded)], below=(named,))
 
 
+def policy(oid: str) -> x509.CertificatePolicies:
+    return x509.CertificatePolicies([x509.PolicyInformation(ObjectIdentifier(oid), None)])
+
+
+def path(*levels: list[Any]) -> Callable[[], Case]:
+    """A chain with these extensions, from the first intermediate authority down to the leaf."""
+
+    def make() -> Case:
+        chain = [issue("root", None, IS_CA)]
+        for depth, extensions in enumerate(levels):
+            chain.insert(0, issue(f"level {depth}", chain[0], IS_CA, ADDRESS, *extensions))
+        return chain[-1:], chain[:-1]
+
+    return make
+
+
+URI, MAIL = x509.UniformResourceIdentifier, x509.RFC822Name
+REQUIRE: Final = x509.PolicyConstraints(0, None)
+ANY_POLICY, OTHER_POLICY = policy("2.5.29.32.0"), policy("1.2.3.5")
+MAP_TO_OTHER: Final = x509.UnrecognizedExtension(
+    ObjectIdentifier("2.5.29.33"), bytes.fromhex("300c 300a 06032a0304 06032a0305")
+)
+
 CASES: Final[dict[str, tuple[Callable[[], Case], str]]] = {
     "a certificate from a trusted authority": (leaf(), "client server"),
     "version 1": (leaf(version=1), "client"),
@@ -191,6 +214,34 @@ CASES: Final[dict[str, tuple[Callable[[], Case], str]]] = {
         "",
     ),
     "a name of another tree": (constrained(None, [x509.DNSName("cd.lan")], LAN), "client server"),
+    "a permitted URI": (
+        constrained([URI("lan")], None, URI("spiffe://a.LAN:1/app")),
+        "client server",
+    ),
+    "a URI that is not permitted": (
+        constrained([URI("lan")], None, URI("spiffe://lan@wan/lan")),
+        "",
+    ),
+    "an excluded URI": (constrained(None, [URI(".lan")], URI("spiffe://a.lan")), ""),
+    "a URI without a host": (constrained(None, [URI("lan")], URI("urn:a:b")), ""),
+    "a URI with an address": (constrained(None, [URI("lan")], URI("a://127.0.0.1/")), ""),
+    "a permitted mail domain": (constrained([MAIL("lan")], None, MAIL("ops@lan")), "client server"),
+    "a permitted mailbox": (constrained([MAIL("ops@lan")], None, MAIL("ops@LAN")), "client server"),
+    "another mailbox": (constrained([MAIL("ops@lan")], None, MAIL("Ops@lan")), ""),
+    "an excluded mail domain": (constrained(None, [MAIL("lan")], MAIL("ops@a.lan")), ""),
+    "the required policy": (path([REQUIRE, POLICIES], [POLICIES]), "client server"),
+    "another policy": (path([REQUIRE, POLICIES], [OTHER_POLICY]), ""),
+    "any policy above": (path([REQUIRE, ANY_POLICY], [POLICIES]), "client server"),
+    "any policy below": (path([REQUIRE, POLICIES], [ANY_POLICY]), "client server"),
+    "any policy inhibited": (path([REQUIRE, POLICIES, x509.InhibitAnyPolicy(0)], [ANY_POLICY]), ""),
+    "a policy required after one": (path([x509.PolicyConstraints(1, None)], []), ""),
+    "a policy required after two": (path([x509.PolicyConstraints(2, None)], []), "client server"),
+    "a mapped policy": (path([REQUIRE, POLICIES, MAP_TO_OTHER], [OTHER_POLICY]), "client server"),
+    "a policy that is mapped away": (path([REQUIRE, POLICIES, MAP_TO_OTHER], [POLICIES]), ""),
+    "mapping inhibited": (
+        path([x509.PolicyConstraints(0, 0), POLICIES], [POLICIES, MAP_TO_OTHER], [OTHER_POLICY]),
+        "",
+    ),
     "P-256 with SHA-512": (signed("P-256", hashes.SHA512), "client server"),
     "P-384 with SHA-384": (signed("P-384", hashes.SHA384), "client server"),
     "P-384 with SHA-512": (signed("P-384", hashes.SHA512), "client server"),

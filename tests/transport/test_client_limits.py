@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import pytest
 
@@ -16,6 +16,7 @@ from .test_http2 import (
     DATA,
     END_HEADERS,
     END_STREAM,
+    GOAWAY,
     HEADERS,
     PING,
     REFUSED_STREAM,
@@ -73,19 +74,6 @@ class Server(Wire):
         self.send(HEADERS, END_HEADERS | END_STREAM, stream, literal(b"grpc-status", b"0"))
 
 
-@pytest.fixture
-def client() -> Iterator[_transport.Transport]:
-    with _transport.Transport() as client:
-        yield client
-
-
-@pytest.fixture
-def listener() -> Iterator[socket.socket]:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        listener.settimeout(10)
-        yield listener
-
-
 def dial(client: _transport.Transport, listener: socket.socket) -> _transport.Channel:
     host, port = listener.getsockname()
     return client.connect(f"{host}:{port}")
@@ -94,14 +82,14 @@ def dial(client: _transport.Transport, listener: socket.socket) -> _transport.Ch
 def test_streams_wait_for_the_servers_limit(
     client: _transport.Transport, listener: socket.socket
 ) -> None:
-    """One call goes ahead; others wait until the server has said how many it takes."""
+    """Calls wait until the server has said how many it takes."""
     channel = dial(client, listener)
     calls = [channel.start_unary(UNARY, b"%d" % n) for n in range(5)]
     server = Server(listener)
     with server.socket:
+        server.allow(2)
         first = server.asked()
         assert server.message() == b"0"
-        server.allow(2)
         streams = [first, server.asked()]
         assert server.opened() == 0
         for n in range(5):
@@ -158,3 +146,53 @@ def test_many_calls_are_given_up_at_once(
     assert head[:3] == (_transport.RESPONSE_HEAD, chat, 200)
     assert message == (_transport.RESPONSE_MESSAGE, chat, b"still there")
     assert server.transport.stats()["accepted"] == 1
+
+
+def test_calls_above_a_goaway_move_to_a_new_connection(
+    client: _transport.Transport, listener: socket.socket
+) -> None:
+    channel = dial(client, listener)
+    calls = {channel.start_unary(UNARY, text): text for text in (b"taken", b"sent", b"queued")}
+    old = Server(listener)
+    with old.socket:
+        old.allow(2)
+        assert [old.asked(), old.asked()] == [1, 3]
+        old.send(GOAWAY, 0, 0, struct.pack(">II", 1, 0))
+        new = Server(listener)
+        with new.socket:
+            new.allow(2)
+            for _ in range(2):
+                new.answer(new.asked(), new.message())
+            old.answer(1, b"taken")
+            assert dict(client.poll(30_000, 1)[0][1:3] for _ in calls) == calls
+            assert new.opened() == 0
+
+
+@pytest.mark.parametrize("ending", [b"", b"HTTP/1.1 504 Gateway Time-out\r\n\r\n"])
+def test_only_unsent_calls_end_with_a_connection_error(
+    client: _transport.Transport, listener: socket.socket, ending: bytes
+) -> None:
+    channel = dial(client, listener)
+    sent, queued = channel.start_unaries([(UNARY, b"x", [], 0)] * 2)
+    server = Server(listener)
+    with server.socket:
+        server.allow(1)
+        server.message()
+        server.socket.sendall(ending)
+        server.socket.shutdown(socket.SHUT_WR)
+        events = [client.poll(30_000, 1)[0] for _ in range(2)]
+    is_repeatable = {event[1]: event[3].startswith("connection error") for event in events}
+    assert is_repeatable == {sent: False, queued: True}
+
+
+def test_no_call_is_sent_before_the_server_speaks(
+    client: _transport.Transport, listener: socket.socket
+) -> None:
+    channel = dial(client, listener)
+    channel.start_unary(UNARY, b"x")
+    server = Server(listener)
+    with server.socket:
+        server.socket.shutdown(socket.SHUT_WR)
+        with pytest.raises(EOFError):
+            server.asked()
+    assert client.poll(30_000, 1)[0][3].startswith("connection error")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import socket
+import sys
 import time
 from collections.abc import Callable
 from typing import Any
@@ -13,6 +14,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from corum import _transport
+from support.waiting import until
 
 from .conftest import EchoServer
 
@@ -350,3 +352,29 @@ def test_any_bytes(server: EchoServer, address: str, data: bytes) -> None:
         channel = client.connect(address)
         assert channel.unary("/test.Echo/Unary", b"alive", timeout_ms=5000) == b"alive"
     assert server.transport.stats()["partial_bytes"] == 0
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_half_closed_requests_are_answered(address: str, count: int) -> None:
+    with connect(address) as sock:
+        # MSG_MORE holds the requests back, so that they arrive together with the FIN.
+        sock.sendall(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n" * count, getattr(socket, "MSG_MORE", 0))
+        sock.shutdown(socket.SHUT_WR)
+        assert b"".join(iter(lambda: sock.recv(4096), b"")).count(b" 200 OK") == count
+
+
+def test_a_closed_connection_releases_its_peer() -> None:
+    with _transport.Transport() as transport:
+        with connect(transport.listen("http://127.0.0.1:0").address) as sock:
+            sock.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            _, call, *_, peer = transport.poll(30_000, 1)[0]
+            transport.http_reply(call, 200, [], b"")
+        unshared = object()
+        until(
+            lambda: not transport.poll(1, 1) and sys.getrefcount(peer) == sys.getrefcount(unshared)
+        )
+
+
+def test_an_empty_transfer_encoding_is_refused(address: str) -> None:
+    request = b"POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: ,\r\nConnection: close\r\n\r\n"
+    assert exchange(address, request).startswith(b"HTTP/1.1 400")

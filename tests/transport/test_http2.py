@@ -354,3 +354,21 @@ def test_too_many_resets(connect: Connect) -> None:
     _, _, _, payload = wire.next(GOAWAY)
     assert struct.unpack(">I", payload[4:8]) == (ENHANCE_YOUR_CALM,)
     server.wait_for(_transport.CANCELLED, 1000)
+
+
+def test_all_announced_streams_serve_http(connect: Connect) -> None:
+    server, wire = connect(streams_max=400)
+    server.http = lambda event: server.transport.http_start(event[1], 200, [])
+    for stream in range(1, 800, 2):
+        wire.send(HEADERS, END_HEADERS | END_STREAM, stream, request_block(b"/", GET, b"a/b"))
+        assert wire.next(HEADERS, RST_STREAM)[0] == HEADERS
+
+
+def test_unread_http_answers_are_bounded(connect: Connect) -> None:
+    server, wire = connect()
+    server.http = lambda event: server.transport.http_reply(event[1], 200, [], bytes(100_000))
+    wire.send(SETTINGS, 0, 0, struct.pack(">HI", 4, 0))  # a window of 0 bytes
+    for stream in range(1, 520, 2):
+        wire.send(HEADERS, END_HEADERS | END_STREAM, stream, request_block(b"/", GET, b"a/b"))
+    kinds = [wire.next(HEADERS, RST_STREAM)[0] for _ in range(260)]
+    assert kinds == [HEADERS] * 250 + [RST_STREAM] * 10

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import http.client
 import os
 import socket
 import ssl
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -23,12 +23,6 @@ from .conftest import EchoServer
 @pytest.fixture
 def authority(tmp_path: Path) -> Authority:
     return Authority(tmp_path, "ca")
-
-
-@pytest.fixture
-def client() -> Iterator[_transport.Transport]:
-    with _transport.Transport() as client:
-        yield client
 
 
 def serve(server: EchoServer, authority: Authority, **settings: Any) -> str:
@@ -259,8 +253,6 @@ def test_bad_settings(authority: Authority) -> None:
         _transport.ClientTls(cipher_suites=["TLS_NULL"])
     with pytest.raises(ValueError, match="version"):
         _transport.ClientTls(min_version="1.3", max_version="1.2")
-    with pytest.raises(ValueError, match="ca_file"):
-        _transport.ServerTls(cert_file="c", key_file="k", client_auth="required")
     with _transport.Transport() as server:
         tls = _transport.ServerTls(cert_file="/nowhere.crt", key_file="/nowhere.key")
         with pytest.raises(_transport.TransportError, match=r"/nowhere\.crt"):
@@ -333,3 +325,78 @@ def test_both_on_one_port(
     assert call(client.connect(f"http://{address}")) == b"secret"
     secure, plain = (event[4][3].tls for event in server.wait_for(_transport.UNARY, 2))
     assert (secure, plain) == (True, False)
+
+
+def test_allowed_names_apply_to_servers(
+    server: EchoServer, client: _transport.Transport, authority: Authority
+) -> None:
+    address = serve(server, authority)
+    for rule, name in (("allowed_common_names", "server"), ("allowed_host_names", "localhost")):
+        assert call(channel_to(client, address, ca_file=authority.file, **{rule: ["a", name]}))
+        with pytest.raises(_transport.RpcError, match="none of the allowed names"):
+            call(channel_to(client, address, ca_file=authority.file, **{rule: ["a"]}))
+
+
+def test_an_unreadable_ca_file_keeps_the_last_good_one(
+    server: EchoServer, client: _transport.Transport, authority: Authority
+) -> None:
+    address = serve(server, authority, ca_file=authority.file, client_auth="required")
+    cert, key = authority.issue("alice", "alice")
+    tls = _transport.ClientTls(ca_file=authority.file, cert_file=cert, key_file=key)
+    settings = _transport.ChannelSettings(tls=tls)
+    file, other = Path(authority.file), Path(Authority(authority.folder, "other").file).read_text()
+    for text in ("", other + file.read_text()[:100]):
+        file.write_text(text)
+        assert call(client.connect(f"https://{address}", settings))
+    file.unlink()
+    assert call(client.connect(f"https://{address}", settings))
+    file.write_text(other)
+    with pytest.raises(_transport.RpcError, match="UnknownCA"):
+        call(channel_to(client, address, skip_verify=True, cert_file=cert, key_file=key))
+
+
+def test_ssl_cert_dir_adds_authorities(
+    server: EchoServer,
+    client: _transport.Transport,
+    authority: Authority,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("SSL_CERT_DIR", f"{authority.folder}/missing:{authority.folder}")
+    assert call(channel_to(client, serve(server, authority)))
+
+
+def test_direct_writes_keep_their_order(server: EchoServer, authority: Authority) -> None:
+    server.http = lambda event: server.transport.http_start(event[1], 200, [], is_direct=True)
+    context = ssl.create_default_context(cafile=authority.file)
+    reader = http.client.HTTPSConnection(serve(server, authority), timeout=30, context=context)
+    reader.request("GET", "/")
+    answer = reader.getresponse()
+    stream = server.wait_for(_transport.HTTP)[0][1]
+    for sizes in ([1], [4096] * 3000, [2], [900_000, 3], [70_000] * 100, [1]):
+        pieces = [os.urandom(size) for size in sizes]
+        for piece in pieces:
+            server.transport.http_send(stream, piece)
+        assert answer.read(sum(sizes)) == b"".join(pieces)
+    server.transport.http_finish(stream)
+    assert answer.read() == b""
+    reader.close()
+
+
+def test_bytes_after_close_notify_do_not_hang_the_server(
+    server: EchoServer, client: _transport.Transport, authority: Authority
+) -> None:
+    address = serve(server, authority)
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    context = ssl.create_default_context(cafile=authority.file)
+    tls = context.wrap_bio(incoming, outgoing, server_hostname="localhost")
+    with socket.create_connection(("127.0.0.1", int(address.split(":")[1])), 30) as wire:
+        while not tls.version():
+            try:
+                tls.do_handshake()
+            except ssl.SSLWantReadError:
+                wire.sendall(outgoing.read())
+                assert incoming.write(wire.recv(1 << 16))
+        with pytest.raises(ssl.SSLWantReadError):
+            tls.unwrap()
+        wire.sendall(outgoing.read() + bytes(20_000))
+        assert call(channel_to(client, address, ca_file=authority.file))

@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use crate::client::target::Target;
-use crate::runtime::conn::{Ctx, Next, Protocol};
+use crate::runtime::conn::{Ctx, Next, Protocol, Times};
 use crate::runtime::core::{Core, Owner};
 use crate::runtime::inbox::{Event, Headers};
 use crate::runtime::outbound::{Command, OVERFULL};
-use crate::server::http1::STREAMED_BYTES_MAX;
+use crate::runtime::settings::{Rules, STREAMED_BYTES_MAX};
 use crate::wire::chunked::{self, Piece};
 use crate::wire::grpc::code;
 use crate::wire::hpack::latin1_bytes;
@@ -350,6 +350,10 @@ impl Protocol for HttpClient {
             self.queued = unsent;
             core.sent(self.call, left);
         }
+    }
+
+    fn is_late(&self, _: &Rules, times: &Times) -> bool {
+        times.is_handshaking && times.age >= self.target.settings.handshake_timeout
     }
 
     fn failed(&mut self, reason: String) {

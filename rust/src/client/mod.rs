@@ -2,6 +2,8 @@
 //! each drive one connection.
 
 pub mod channel;
+mod dial;
 pub mod http_client;
+mod proxy;
 pub mod rpc_client;
 pub mod target;

@@ -1,4 +1,7 @@
 //! The client's side of one HTTP/2 connection: gRPC calls of a channel.
+//!
+//! Callers repeat a write if its error text starts with "connection error". Only calls that the
+//! server has certainly not processed may end with that text.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -16,6 +19,12 @@ use crate::wire::grpc::{self, Assembler, Message, Status};
 use crate::wire::h2::{self, Connection, Input, Role};
 use crate::wire::hpack::Fields;
 use crate::wire::http;
+
+/// The channel of a connection.
+pub trait Redialer: Dialer {
+    /// Send unprocessed calls on the current connection, or on a new one.
+    fn send(self: Rc<Self>, core: &Rc<Core>, starts: Vec<Start>);
+}
 
 type Outcome = Result<Vec<u8>, (u32, String, Headers)>;
 
@@ -80,6 +89,11 @@ impl Start {
     }
 }
 
+/// The error text of a call that is safe to repeat.
+fn unprocessed(reason: &str) -> String {
+    format!("connection error: desc = {reason:?}")
+}
+
 /// The last event of a call; its id is dead from here on.
 fn finish(core: &Core, call: u64, sink: &Sink, outcome: Outcome) {
     core.release(call);
@@ -138,17 +152,19 @@ impl Request {
 
 pub struct RpcClient {
     h2: Connection<Stream, ()>,
-    channel: Rc<dyn Dialer>,
+    channel: Rc<dyn Redialer>,
     target: Rc<Target>,
     waiting: VecDeque<Start>, // beyond the server's limit of streams
     paused_until: Option<Instant>,
     ready: bool,
+    /// The server has accepted calls here, so a new connection is likely to make progress, too.
+    may_redial: bool,
     is_draining: bool, // GOAWAY seen, or ids used up: no new calls here
     reason: String,
 }
 
 impl RpcClient {
-    pub fn new(channel: Rc<dyn Dialer>, target: Rc<Target>, out: &mut Vec<u8>) -> Self {
+    pub fn new(channel: Rc<dyn Redialer>, target: Rc<Target>, out: &mut Vec<u8>) -> Self {
         RpcClient {
             h2: Connection::new(Role::Client, 0, 1 << 20, out),
             channel,
@@ -156,6 +172,7 @@ impl RpcClient {
             waiting: VecDeque::new(),
             paused_until: None,
             ready: false,
+            may_redial: false,
             is_draining: false,
             reason: "transport is closing".to_owned(),
         }
@@ -183,7 +200,8 @@ impl RpcClient {
             Ok(id) => id,
             Err(stream) => {
                 self.leave();
-                let text = "the connection's stream ids are used up".to_owned();
+                ctx.core.take_early(call);
+                let text = unprocessed("the connection's stream ids are used up");
                 let outcome = Err((grpc::code::UNAVAILABLE, text, Headers::new()));
                 return finish(ctx.core, call, &stream.sink, outcome);
             }
@@ -266,10 +284,16 @@ impl RpcClient {
             let Some(start) = self.waiting.pop_front() else { return };
             self.start(ctx, start);
         }
-        if self.is_draining {
-            for start in std::mem::take(&mut self.waiting) {
-                start.fail(ctx.core, grpc::code::UNAVAILABLE, self.reason.clone());
-            }
+        if self.may_redial && !self.waiting.is_empty() {
+            Rc::clone(&self.channel).send(ctx.core, self.waiting.drain(..).collect());
+        } else if self.is_draining {
+            self.fail_waiting(ctx.core);
+        }
+    }
+
+    fn fail_waiting(&mut self, core: &Core) {
+        for start in std::mem::take(&mut self.waiting) {
+            start.fail(core, grpc::code::UNAVAILABLE, unprocessed(&self.reason));
         }
     }
 
@@ -312,6 +336,11 @@ impl RpcClient {
         let max = self.target.settings.recv_max;
         while let Some(message) = stream.assembler.next(&mut data, max)? {
             let plain = match message {
+                Message::Borrowed(false, bytes) if !stream.is_unary => {
+                    let call = stream.call;
+                    core.push(|batch| Event::ResponseMessage { call, message: batch.store(bytes) });
+                    continue;
+                }
                 Message::Borrowed(false, bytes) => bytes.to_vec(),
                 Message::Owned(false, bytes) => bytes,
                 Message::Borrowed(true, bytes) if stream.gzip => grpc::gunzip(bytes, max)?,
@@ -359,21 +388,30 @@ impl RpcClient {
         finish(ctx.core, stream.call, &stream.sink, outcome);
     }
 
-    fn on_reset(&mut self, ctx: &mut Ctx<'_>, mut stream: Stream, code: u32) {
-        if code == h2::code::REFUSED_STREAM
-            && !self.is_draining
-            && let Some(request) = stream.request.take_if(|request| request.may_be_repeated())
-        {
-            return self.repeat(ctx, stream, request);
-        }
+    fn on_reset(&mut self, ctx: &mut Ctx<'_>, stream: Stream, code: u32) {
+        let text = format!("stream terminated by RST_STREAM with error code: {code}");
         let status = match code {
-            h2::code::REFUSED_STREAM => grpc::code::UNAVAILABLE,
+            h2::code::REFUSED_STREAM => return self.on_refused(ctx, stream, text),
             h2::code::CANCEL => grpc::code::CANCELLED,
             h2::code::ENHANCE_YOUR_CALM => grpc::code::RESOURCE_EXHAUSTED,
             _ => grpc::code::INTERNAL,
         };
-        let text = format!("stream terminated by RST_STREAM with error code: {code}");
         finish(ctx.core, stream.call, &stream.sink, Err((status, text, Headers::new())));
+    }
+
+    /// The server says that it has not processed the call (RFC 9113 §8.7).
+    fn on_refused(&mut self, ctx: &mut Ctx<'_>, mut stream: Stream, reason: String) {
+        let text = match stream.request.take() {
+            Some(request) if request.may_be_repeated() => return self.repeat(ctx, stream, request),
+            Some(_) => unprocessed(&reason),
+            None => reason, // it has begun to answer, so the claim is false
+        };
+        finish(
+            ctx.core,
+            stream.call,
+            &stream.sink,
+            Err((grpc::code::UNAVAILABLE, text, Headers::new())),
+        );
     }
 
     /// Ask again, after a pause: the call is as if it had not been sent yet.
@@ -387,7 +425,7 @@ impl RpcClient {
             ctx.core.shared.flows.adjust(call, data.len() as isize); // it counts once more
         }
         ctx.core.calls.borrow_mut().clients.remove(&call);
-        ctx.core.early_calls(call, Rc::clone(&self.channel), commands);
+        ctx.core.early_calls(call, self.channel.clone(), commands);
         let refusals = refusals + 1;
         self.waiting.push_back(Start { call, path, metadata, message, deadline, sink, refusals });
         self.pause(ctx);
@@ -412,15 +450,22 @@ impl RpcClient {
             _ => format!("received GOAWAY with error code {code}, debug data: {debug:?}"),
         };
         self.leave();
-        let unseen: Vec<u32> = self.h2.streams.keys().copied().filter(|id| *id > last_id).collect();
+        self.may_redial = last_id > 0;
+        let mut unseen: Vec<u32> =
+            self.h2.streams.keys().copied().filter(|id| *id > last_id).collect();
+        unseen.sort_unstable();
         for id in unseen {
-            self.end(ctx, id, grpc::code::UNAVAILABLE, self.reason.clone(), Headers::new());
+            if let Some(stream) = self.h2.streams.remove(&id) {
+                self.on_refused(ctx, stream.app, self.reason.clone());
+            }
         }
     }
 
+    /// Take no new calls. Only the first time counts: later, the target has another connection.
     fn leave(&mut self) {
-        self.is_draining = true;
-        self.target.disconnected(None);
+        if !std::mem::replace(&mut self.is_draining, true) {
+            self.target.disconnected((!self.ready).then(|| unprocessed(&self.reason)));
+        }
     }
 
     fn remember(&mut self, id: u32, command: Command, data: &[u8]) {
@@ -475,12 +520,12 @@ impl Protocol for RpcClient {
     }
 
     fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
-        if !rest.is_empty() && !self.ready {
-            self.ready = true;
-            self.target.connected();
-        }
         loop {
-            match self.h2.next(rest, ctx.out) {
+            let input = self.h2.next(rest, ctx.out);
+            if self.h2.settings_seen && !std::mem::replace(&mut self.ready, true) {
+                self.target.connected();
+            }
+            match input {
                 Ok(None) => break,
                 Ok(Some(Input::Headers { id, block, end })) => {
                     self.on_headers(ctx, id, &block.fields, end);
@@ -504,7 +549,7 @@ impl Protocol for RpcClient {
                 Ok(Some(Input::Ping | Input::Pong)) => {}
                 Err(h2::Fatal(code, text)) => {
                     count(&ctx.core.stats().protocol_errors, 1);
-                    self.reason = format!("connection error: {text}");
+                    self.reason = format!("error reading from server: {text}");
                     self.leave();
                     self.h2.goaway(0, code, text.as_bytes(), ctx.out);
                     return Next::Close;
@@ -594,33 +639,21 @@ impl Protocol for RpcClient {
 
     fn failed(&mut self, reason: String) {
         if !self.is_draining {
-            self.reason = if self.ready {
-                format!("error reading from server: {reason}")
-            } else {
-                format!("connection error: desc = {reason:?}")
-            };
+            self.reason =
+                if self.ready { format!("error reading from server: {reason}") } else { reason };
         }
     }
 
     fn gone(&mut self, core: &Core, _: u64) {
-        let failure = (!self.ready).then(|| self.reason.clone());
-        if !self.is_draining {
-            self.is_draining = true;
-            self.target.disconnected(failure);
-        }
+        self.leave();
         for (_, stream) in self.h2.streams.drain().collect::<Vec<_>>() {
             let outcome = Err((grpc::code::UNAVAILABLE, self.reason.clone(), Headers::new()));
             finish(core, stream.app.call, &stream.app.sink, outcome);
         }
-        for start in std::mem::take(&mut self.waiting) {
-            start.fail(core, grpc::code::UNAVAILABLE, self.reason.clone());
-        }
+        self.fail_waiting(core);
     }
 
-    fn is_late(&self, rules: &Rules, times: &Times) -> bool {
-        if times.is_closing {
-            return times.closes_too_slowly(rules);
-        }
+    fn is_late(&self, _: &Rules, times: &Times) -> bool {
         !self.ready && times.age >= self.target.settings.connect_timeout
     }
 }

@@ -1,17 +1,17 @@
 //! The server that a channel talks to: how to connect, the open connections, and the back-off.
 
 use std::cell::{Cell, RefCell};
-use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use tokio::net::{TcpStream, UnixStream};
-
+use crate::client::dial;
+use crate::client::proxy::Proxy;
 use crate::runtime::conn::Conn;
 use crate::runtime::inbox::lock;
-use crate::runtime::io::{Io, Socket};
+use crate::runtime::io::Io;
 use crate::runtime::url::{Address, Url};
 use crate::tls::config::ClientRules;
 
@@ -21,6 +21,8 @@ pub struct Settings {
     pub user_agent: String,
     pub recv_max: usize,
     pub connect_timeout: Duration,
+    pub handshake_timeout: Duration,
+    pub local_address: Option<IpAddr>,
     pub backoff_min: Duration,
     pub backoff_max: Duration,
     pub keepalive_time: Option<Duration>,
@@ -47,6 +49,8 @@ pub struct Status {
 /// Shared by a channel and the protocols of its connections.
 pub struct Target {
     pub url: Url,
+    /// For gRPC connections only.
+    pub proxy: Option<Proxy>,
     pub authority: String,
     pub settings: Arc<Settings>,
     status: Arc<Status>,
@@ -59,7 +63,12 @@ pub struct Target {
 }
 
 impl Target {
-    pub fn new(url: Url, settings: Arc<Settings>, status: Arc<Status>) -> Rc<Target> {
+    pub fn new(
+        url: Url,
+        proxy: Option<Proxy>,
+        settings: Arc<Settings>,
+        status: Arc<Status>,
+    ) -> Rc<Target> {
         let authority = settings.authority.clone().unwrap_or_else(|| match &url.address {
             Address::Tcp { host, port } if host.contains(':') => format!("[{host}]:{port}"),
             Address::Tcp { host, port } => format!("{host}:{port}"),
@@ -67,6 +76,7 @@ impl Target {
         });
         Rc::new(Target {
             url,
+            proxy,
             authority,
             status,
             rpc: RefCell::default(),
@@ -131,7 +141,7 @@ impl Target {
 
     // Connecting ------------------------------------------------------------------------------
 
-    pub async fn connect(&self, protocol: &[u8]) -> Result<Io, String> {
+    pub async fn connect(&self, protocol: &[u8], proxy: Option<&Proxy>) -> Result<Io, String> {
         let host = match &self.url.address {
             Address::Tcp { host, .. } => host.as_str(),
             Address::Unix(_) => "localhost",
@@ -147,50 +157,16 @@ impl Target {
             } else {
                 None
             };
-        let dialing = tokio::time::timeout(self.settings.connect_timeout, self.dial());
+        let dialing = tokio::time::timeout(
+            self.settings.connect_timeout,
+            dial::dial(&self.url.address, proxy, self.settings.local_address),
+        );
         let dialed = dialing.await.unwrap_or_else(|_| Err("i/o timeout".to_owned()));
         let socket = dialed.map_err(|text| describe(&format!("Error while dialing: {text}")))?;
         Ok(Io::new(socket, tls, false))
-    }
-
-    async fn dial(&self) -> Result<Socket, String> {
-        match &self.url.address {
-            Address::Unix(path) => {
-                let stream = UnixStream::connect(path).await;
-                let failed = |error| format!("dial unix {path}: connect: {}", os_text(&error));
-                stream.map(Socket::Unix).map_err(failed)
-            }
-            Address::Tcp { host, port } => {
-                let resolved = tokio::net::lookup_host((host.as_str(), *port)).await;
-                let resolved = resolved
-                    .map_err(|error| format!("dial tcp: lookup {host}: {}", os_text(&error)))?;
-                let mut last = format!("dial tcp: lookup {host}: no such host");
-                for address in resolved {
-                    match TcpStream::connect(address).await {
-                        Ok(stream) => {
-                            // Without it each small request may wait for an acknowledgement.
-                            let _ = stream.set_nodelay(true);
-                            return Ok(Socket::Tcp(stream));
-                        }
-                        Err(error) => {
-                            last = format!("dial tcp {address}: connect: {}", os_text(&error));
-                        }
-                    }
-                }
-                Err(last)
-            }
-        }
     }
 }
 
 fn describe(text: &str) -> String {
     format!("connection error: desc = \"transport: {text}\"")
-}
-
-/// "connection refused", as Go writes it.
-fn os_text(error: &io::Error) -> String {
-    let text = error.to_string();
-    let text = text.split_once(" (os error").map_or(text.as_str(), |(text, _)| text);
-    let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
 }

@@ -8,13 +8,14 @@ use std::time::Instant;
 
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use rustix::fs::{SeekFrom, fdatasync, ftruncate, seek};
+use rustix::fs::{SeekFrom, ftruncate, seek};
 use rustix::io::Errno;
 
 use crate::python::errors::{self, Failure, TransportError};
 use crate::python::forks::OwnerProcess;
 use crate::runtime::core::Shared;
 use crate::runtime::inbox::{Event, lock};
+use crate::system;
 use crate::transport::Transport;
 
 struct Job {
@@ -61,7 +62,7 @@ fn append(fd: i32, data: &[u8], sync: bool) -> Result<u64, Failure> {
         return Err(Failure::new(error, "write", is_final));
     }
     if sync {
-        fdatasync(file).map_err(|error| Failure::new(error, "fdatasync", true))?;
+        system::sync_data(file).map_err(|error| Failure::new(error, "fdatasync", true))?;
     }
     Ok(begun.elapsed().as_nanos() as u64)
 }

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use crate::runtime::buffers;
 use crate::runtime::core::{Connection, Core};
 use crate::runtime::handshakes;
 use crate::runtime::io::{Fill, Io};
@@ -77,6 +78,10 @@ pub trait Protocol: Any {
     }
     /// The peer has closed its half. Returns true if queued output should still be sent.
     fn on_end(&mut self, core: &Core) -> bool {
+        false
+    }
+    /// Whether a complete request awaits an answer that a half-closed client could still read.
+    fn owes_answer(&self) -> bool {
         false
     }
 
@@ -145,6 +150,7 @@ pub struct Times {
     pub age: Duration,
     pub silence: Duration,
     pub is_closing: bool,
+    pub is_handshaking: bool,
 }
 
 impl Times {
@@ -191,6 +197,11 @@ pub struct Conn {
 
 /// A silent client without an open call keeps its connection this long while others wait for one.
 pub const IDLE_GRACE: Duration = Duration::from_secs(1);
+/// TCP does not tell a half-close from a disconnect. An end this soon after the request counts as
+/// a half-close, as `nc -N` sends it; a later one cancels the call at once.
+const HALF_CLOSE_DELAY_MAX: Duration = Duration::from_millis(100);
+/// How long a half-closed connection waits for its answer, so that abandoned long polls end.
+const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(2);
 const LINGER: Duration = Duration::from_secs(1);
 /// More unsent bytes than this and we stop reading: the peer must take its answers first.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
@@ -280,6 +291,9 @@ impl Conn {
             if state.phase == Phase::Open && !state.input.is_empty() {
                 self.parse_input(core, state, &[]);
             }
+            if state.phase == Phase::Open && state.end_seen && !state.protocol.owes_answer() {
+                state.phase = Phase::Closing;
+            }
             let may_read = state.may_read();
             if may_read {
                 if core.inbox_full() {
@@ -297,7 +311,10 @@ impl Conn {
             }
             match state.phase {
                 Phase::Dead => return Poll::Ready(()),
-                Phase::Closing if state.io.unsent() == 0 => state.linger(core),
+                // A client closes only when its calls are over, so its unsent bytes are useless.
+                Phase::Closing if state.io.unsent() == 0 || state.protocol.is_client() => {
+                    state.linger(core)
+                }
                 _ if progress => {}
                 _ if !may_read && state.may_read() => {} // what was unsent kept it from reading
                 _ => return Poll::Pending,
@@ -372,6 +389,9 @@ impl Conn {
     fn end(&self, core: &Rc<Core>, state: &mut State) {
         state.handshake_failed(core, || "EOF".to_owned());
         if state.phase == Phase::Open {
+            if state.protocol.owes_answer() && state.last_read.elapsed() <= HALF_CLOSE_DELAY_MAX {
+                return;
+            }
             let sends_rest = state.protocol.on_end(core);
             state.protocol.failed("connection closed by the other side".to_owned());
             if sends_rest && state.io.unsent() > 0 {
@@ -393,6 +413,7 @@ impl Conn {
         let counter =
             if state.protocol.is_grpc() { &stats.grpc_sent_bytes } else { &stats.http_sent_bytes };
         loop {
+            buffers::acquire(&mut state.io.output);
             let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
             state.protocol.pump(&mut ctx);
             let all = match cx.as_deref_mut() {
@@ -451,6 +472,7 @@ impl Connection for Conn {
         if matches!(command, Command::Consume { .. } | Command::HttpStart { .. }) {
             state.wake(); // it may have stopped reading
         }
+        buffers::acquire(&mut state.io.output);
         let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
         let next = state.protocol.perform(&mut ctx, stream, call, command, arena);
         if next == Next::Close && state.phase == Phase::Open {
@@ -540,10 +562,12 @@ impl Connection for Conn {
             age: now - state.opened,
             silence: now - state.last_read,
             is_closing: state.phase == Phase::Closing,
+            is_handshaking: state.io.is_handshaking(),
         };
         let over = match state.phase {
             Phase::Lingering { until } => now >= until,
             Phase::Dead => false,
+            Phase::Open if state.end_seen => times.silence >= HALF_CLOSED_TIMEOUT,
             Phase::Open | Phase::Closing => state.protocol.is_late(&core.rules, &times),
         };
         if over {
@@ -584,7 +608,7 @@ impl State {
     }
 
     fn handshake_failed(&mut self, core: &Core, reason: impl FnOnce() -> String) {
-        if self.io.is_handshaking() {
+        if self.io.has_tls_begun && self.io.is_handshaking() {
             self.protocol.handshake_failed(core, &self.io, reason());
         }
     }

@@ -9,13 +9,15 @@
 //! The lock is held while a piece is written or handed over, so that no piece overtakes another.
 
 use std::collections::HashMap;
-use std::io::Write;
-use std::net::TcpStream;
+use std::io::{IoSlice, Write};
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Mutex, MutexGuard};
 
 use crate::runtime::inbox::lock;
+use crate::runtime::socket::{self, Session};
+use crate::system;
 
-type Handles = HashMap<u64, TcpStream>;
+type Handles = HashMap<u64, (OwnedFd, Option<Session>)>;
 
 /// Handles by call.
 #[derive(Default)]
@@ -26,7 +28,7 @@ pub struct Direct {
 /// How a piece left.
 pub enum Written {
     Whole,
-    /// These bytes, framed already, are for the runtime thread.
+    /// The runtime thread must send the queued TLS records, and then these framed bytes.
     Rest(Vec<u8>),
     /// There is no handle: hand the piece over.
     Refused,
@@ -34,10 +36,16 @@ pub enum Written {
 
 impl Direct {
     /// `is_idle` says, under the lock, that nothing is on its way to the runtime thread.
-    pub fn lend(&self, call: u64, socket: TcpStream, is_idle: impl FnOnce() -> bool) {
+    pub fn lend(
+        &self,
+        call: u64,
+        socket: OwnedFd,
+        session: Option<Session>,
+        is_idle: impl FnOnce() -> bool,
+    ) {
         let mut handles = lock(&self.handles);
         if is_idle() {
-            handles.insert(call, socket);
+            handles.insert(call, (socket, session));
         }
     }
 
@@ -62,20 +70,22 @@ pub struct Sending<'a> {
 impl Sending<'_> {
     /// Write a chunk (RFC 9112 §7.1); `data` is not empty.
     pub fn write(&mut self, call: u64, data: &[u8]) -> Written {
-        let Some(socket) = self.handles.get_mut(&call) else { return Written::Refused };
-        let mut bytes = Vec::with_capacity(data.len() + 12);
-        chunk(&mut bytes, data);
-        match socket.write(&bytes) {
-            Ok(sent) if sent == bytes.len() => Written::Whole,
-            Ok(sent) => {
-                self.handles.remove(&call);
-                Written::Rest(bytes.split_off(sent))
-            }
-            Err(_) => {
-                self.handles.remove(&call);
-                Written::Refused // full or broken: the connection finds out itself
-            }
+        let Some((fd, session)) = self.handles.get(&call) else { return Written::Refused };
+        let size = format!("{:x}\r\n", data.len());
+        let parts = [size.as_bytes(), data, b"\r\n"];
+        let progress = socket::write(session.as_ref(), &parts.map(IoSlice::new), |parts| {
+            system::send(fd.as_fd(), parts)
+        });
+        if progress.taken == size.len() + data.len() + 2 && progress.error.is_none() {
+            return Written::Whole;
         }
+        self.handles.remove(&call);
+        if progress.taken == 0 {
+            return Written::Refused; // full or broken: the connection finds out itself
+        }
+        let mut rest = parts.concat();
+        rest.drain(..progress.taken);
+        Written::Rest(rest)
     }
 }
 

@@ -2,86 +2,20 @@
 //!
 //! Reading goes through the caller's scratch buffer, so an idle connection holds no memory.
 
-use std::io::{self, Read, Write};
-use std::net::Shutdown;
+use std::io::{self, IoSlice, Read};
 use std::ops::RangeInclusive;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
+use crate::runtime::buffers;
+use crate::runtime::inbox::lock;
+use crate::runtime::socket::{Session, Socket, write};
 
-pub enum Socket {
-    Tcp(TcpStream),
-    Unix(UnixStream),
-}
-
-impl Socket {
-    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        let mut buffer = ReadBuf::new(buffer);
-        let done = match self {
-            Socket::Tcp(stream) => Pin::new(stream).poll_read(cx, &mut buffer),
-            Socket::Unix(stream) => Pin::new(stream).poll_read(cx, &mut buffer),
-        };
-        done.map_ok(|()| buffer.filled().len())
-    }
-
-    fn poll_write(&mut self, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        match self {
-            Socket::Tcp(stream) => Pin::new(stream).poll_write(cx, data),
-            Socket::Unix(stream) => Pin::new(stream).poll_write(cx, data),
-        }
-    }
-
-    pub fn try_write(&self, data: &[u8]) -> io::Result<usize> {
-        match self {
-            Socket::Tcp(stream) => stream.try_write(data),
-            Socket::Unix(stream) => stream.try_write(data),
-        }
-    }
-
-    /// A second handle.
-    fn duplicate(&self) -> Option<std::net::TcpStream> {
-        let Socket::Tcp(stream) = self else { return None };
-        socket2::SockRef::from(stream).try_clone().ok().map(Into::into)
-    }
-
-    fn shutdown(&self) {
-        // An error means that the connection is closed already.
-        let _ = match self {
-            Socket::Tcp(stream) => socket2::SockRef::from(stream).shutdown(Shutdown::Write),
-            Socket::Unix(stream) => socket2::SockRef::from(stream).shutdown(Shutdown::Write),
-        };
-    }
-}
-
-/// Bytes on their way out; `start` of them have left.
-#[derive(Default)]
-struct Pending {
-    bytes: Vec<u8>,
-    start: usize,
-}
-
-const KEPT_BUFFER_BYTES_MAX: usize = 32 << 10;
-
-impl Pending {
-    fn len(&self) -> usize {
-        self.bytes.len() - self.start
-    }
-
-    fn sent(&mut self, count: usize) {
-        self.start += count;
-        if self.start == self.bytes.len() {
-            self.start = 0;
-            if self.bytes.capacity() > KEPT_BUFFER_BYTES_MAX {
-                self.bytes = Vec::new();
-            } else {
-                self.bytes.clear();
-            }
-        }
-    }
-}
+/// The most bytes that are encrypted ahead of the socket.
+const ENCRYPTED_BYTES_MAX: usize = 256 << 10;
+/// Output that never runs empty drops its sent part from this size on.
+const COMPACTED_BYTES_MIN: usize = 1 << 20;
 
 /// First bytes of TLS records. A client that begins with anything else could not read an
 /// alert.
@@ -95,12 +29,12 @@ pub enum Fill {
 
 pub struct Io {
     socket: Arc<Socket>, // its only owner, except while it is lent
-    pub tls: Option<Box<rustls::Connection>>,
-    cipher: Pending,
+    pub session: Option<Session>,
     /// Plain bytes to send.
     pub output: Vec<u8>,
     output_start: usize,
-    has_tls_begun: bool,
+    /// The other side has sent its first bytes.
+    pub has_tls_begun: bool,
     /// Clients that do not begin with TLS are served without it.
     allows_plaintext: bool,
     /// Bytes that left the socket since the caller last looked.
@@ -115,8 +49,10 @@ impl Io {
     ) -> Self {
         Io {
             socket: Arc::new(socket),
-            tls,
-            cipher: Pending::default(),
+            session: tls.map(|mut tls| {
+                tls.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
+                Arc::new(Mutex::new(*tls))
+            }),
             output: Vec::new(),
             output_start: 0,
             has_tls_begun: false,
@@ -125,27 +61,30 @@ impl Io {
         }
     }
 
-    /// Has the other side begun a TLS handshake that is not over?
-    pub fn is_handshaking(&self) -> bool {
-        self.has_tls_begun && self.tls.as_ref().is_some_and(|tls| tls.is_handshaking())
+    pub fn tls(&self) -> Option<MutexGuard<'_, rustls::Connection>> {
+        self.session.as_deref().map(lock)
     }
 
-    /// Bytes that have not left yet.
+    pub fn is_handshaking(&self) -> bool {
+        self.tls().is_some_and(|tls| tls.is_handshaking())
+    }
+
+    /// Bytes that have not left yet. Queued TLS records count as one byte.
     pub fn unsent(&self) -> usize {
-        self.output.len() - self.output_start + self.cipher.len()
+        self.output.len() - self.output_start
+            + usize::from(self.tls().is_some_and(|tls| tls.wants_write()))
     }
 
     /// Lend the socket to another thread, with the bytes that must go first; None if it is busy.
     /// Only with the output as it is may it be lent: empty, or `small` and not begun.
     pub fn lend(&self, small: bool) -> Option<(Arc<Socket>, Vec<u8>)> {
         let ready = self.output.is_empty() || small && self.output_start == 0;
-        (ready && self.tls.is_none()).then(|| (Arc::clone(&self.socket), self.output.clone()))
+        ready.then(|| (Arc::clone(&self.socket), self.output.clone()))
     }
 
     /// Lend a handle to another thread while there is no output here; None if it is busy.
-    pub fn duplicate(&self) -> Option<std::net::TcpStream> {
-        let is_idle = self.unsent() == 0 && self.tls.is_none();
-        if is_idle { self.socket.duplicate() } else { None }
+    pub fn duplicate(&self) -> Option<OwnedFd> {
+        if self.unsent() == 0 { self.socket.duplicate() } else { None }
     }
 
     /// Another thread has written the output and its own bytes, except for `rest`.
@@ -161,7 +100,7 @@ impl Io {
         scratch: &mut [u8],
         cipher_scratch: &mut [u8],
     ) -> Poll<io::Result<Fill>> {
-        let Some(tls) = self.tls.as_mut() else {
+        let Some(session) = &self.session else {
             return only(&mut self.socket)?.poll_read(cx, scratch).map_ok(|count| match count {
                 0 => Fill::End,
                 count => Fill::Data(count),
@@ -179,23 +118,26 @@ impl Io {
             && !TLS_RECORDS.contains(&cipher_scratch[0])
         {
             if self.allows_plaintext {
-                self.tls = None;
+                self.session = None;
                 scratch[..count].copy_from_slice(&cipher_scratch[..count]);
                 return Poll::Ready(Ok(Fill::Data(count)));
             }
             let text = "tls: first record does not look like a TLS handshake";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
         }
+        let tls = &mut *lock(session);
         let mut cipher = &cipher_scratch[..count];
         let mut plain = 0;
         let mut ended = false;
         // Plain text is never longer than the cipher text it came in, so `scratch` is large enough,
         // except for what an earlier record left behind; that waits in `tls` for the next turn.
-        while !cipher.is_empty() {
+        // After close_notify, rustls takes no more bytes.
+        while !cipher.is_empty() && !ended {
             tls.read_tls(&mut cipher)?;
             let processed = tls.process_new_packets();
             if let Err(error) = processed {
-                self.encrypt_alert();
+                self.output.clear(); // only the alert may follow
+                self.output_start = 0;
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, error)));
             }
             ended |= read_plain(tls, scratch, &mut plain)?;
@@ -206,88 +148,44 @@ impl Io {
         Poll::Ready(Ok(Fill::Data(plain)))
     }
 
-    /// A fatal alert tells the other side why; it goes out with the last flush.
-    fn encrypt_alert(&mut self) {
-        if let Some(tls) = self.tls.as_mut() {
-            while tls.wants_write() && tls.write_tls(&mut self.cipher.bytes).is_ok_and(|n| n > 0) {}
-        }
-    }
-
-    /// Turn plain output into records.
-    fn encrypt(&mut self) -> io::Result<()> {
-        loop {
-            let Some(tls) = self.tls.as_mut() else { return Ok(()) };
-            while tls.wants_write() {
-                tls.write_tls(&mut self.cipher.bytes)?;
-            }
-            if self.output_start == self.output.len() || tls.is_handshaking() {
-                return Ok(());
-            }
-            let written = tls.writer().write(&self.output[self.output_start..])?;
-            self.output_left(written);
-        }
-    }
-
     fn output_left(&mut self, count: usize) {
         self.output_start += count;
         if self.output_start == self.output.len() {
             self.output_start = 0;
-            if self.output.capacity() > KEPT_BUFFER_BYTES_MAX {
-                self.output = Vec::new();
-            } else {
-                self.output.clear();
-            }
+            buffers::release(&mut self.output);
+        } else if self.output_start >= COMPACTED_BYTES_MIN.max(self.output.len() / 2) {
+            self.output.drain(..std::mem::take(&mut self.output_start));
         }
     }
 
-    /// Write as much as the socket takes. Ready: everything has left.
-    fn flush_with(
-        &mut self,
-        mut write: impl FnMut(&mut Socket, &[u8]) -> Poll<io::Result<usize>>,
-    ) -> Poll<io::Result<()>> {
-        self.encrypt()?;
-        let encrypted = self.tls.is_some();
-        loop {
-            let data = if encrypted {
-                &self.cipher.bytes[self.cipher.start..]
-            } else {
-                &self.output[self.output_start..]
-            };
-            if data.is_empty() {
-                return Poll::Ready(Ok(()));
-            }
-            match write(only(&mut self.socket)?, data) {
-                Poll::Ready(Ok(0)) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                Poll::Ready(Ok(count)) => {
-                    self.sent_bytes += count as u64;
-                    if encrypted { self.cipher.sent(count) } else { self.output_left(count) }
-                }
-                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-                Poll::Pending => return Poll::Pending,
-            }
-        }
-    }
-
-    /// From the connection's own task: it is woken when the socket takes more.
+    /// Flush from the connection's own task, which is woken when the socket takes more.
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.flush_with(|socket, data| socket.poll_write(cx, data))
+        while !self.try_flush()? {
+            ready!(self.socket.poll_writable(cx))?;
+        }
+        Poll::Ready(Ok(()))
     }
 
-    /// From anywhere else: false means the connection's task has to go on with it.
+    /// Write as much as the socket takes. False: it is full, and the connection's task must go on.
     pub fn try_flush(&mut self) -> io::Result<bool> {
-        let done = self.flush_with(|socket, data| match socket.try_write(data) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Poll::Pending,
-            other => Poll::Ready(other),
-        });
-        match done {
-            Poll::Ready(result) => result.map(|()| true),
-            Poll::Pending => Ok(false),
+        loop {
+            let parts = [IoSlice::new(&self.output[self.output_start..])];
+            let progress =
+                write(self.session.as_ref(), &parts, |parts| self.socket.try_send(parts));
+            self.sent_bytes += progress.sent as u64;
+            self.output_left(progress.taken);
+            match progress.error {
+                Some(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+                Some(error) => return Err(error),
+                None if progress.taken == 0 || self.output.is_empty() => return Ok(true),
+                None => {}
+            }
         }
     }
 
     /// Queue the TLS close_notify alert; it goes out with the next flush.
     pub fn close_notify(&mut self) {
-        if let Some(tls) = self.tls.as_mut() {
+        if let Some(mut tls) = self.tls() {
             tls.send_close_notify();
         }
     }

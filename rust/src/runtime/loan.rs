@@ -9,11 +9,12 @@
 //!
 //! There is one loan at most: with more calls than one the hand-over in batches is the better way.
 
+use std::io::IoSlice;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use crate::runtime::inbox::lock;
-use crate::runtime::io::Socket;
+use crate::runtime::socket::{self, Session, Socket};
 use crate::runtime::stats::{Stats, count};
 use crate::wire::grpc;
 use crate::wire::h2;
@@ -32,6 +33,7 @@ pub struct Loan {
     pub conn: u64,
     pub stream: u32,
     pub socket: Arc<Socket>,
+    pub session: Option<Session>,
     /// Bytes in front of the DATA frame: held-back acknowledgements, response headers.
     pub before: Vec<u8>,
     /// The trailers' frame.
@@ -97,19 +99,23 @@ impl LoanSlot {
         }
         let mut bytes = std::mem::take(&mut loan.before);
         let kept = bytes.len();
+        bytes.reserve(h2::FRAME_HEAD + data_bytes + loan.after.len());
         h2::data_frame(&mut bytes, loan.stream, &prefix, message);
         bytes.extend_from_slice(&loan.after);
-        let Ok(sent) = loan.socket.try_write(&bytes) else {
+        let progress = socket::write(loan.session.as_ref(), &[IoSlice::new(&bytes)], |parts| {
+            loan.socket.try_send(parts)
+        });
+        if progress.taken == 0 {
             bytes.truncate(kept);
             loan.before = bytes;
             return Answer::Refused; // full or broken: the connection finds out itself
-        };
-        let rest = bytes.split_off(sent);
-        let whole = rest.is_empty();
+        }
+        let rest = bytes.split_off(progress.taken);
+        let whole = rest.is_empty() && progress.error.is_none();
         loan.used = Some(Used { data_bytes, rest });
         self.call.store(0, SeqCst);
         // Counted before the lock is free: then the runtime thread counts for itself.
-        count(&stats.grpc_sent_bytes, sent as u64);
+        count(&stats.grpc_sent_bytes, progress.sent as u64);
         stats.calls.fetch_sub(1, SeqCst);
         if whole { Answer::Sent } else { Answer::Begun(loan.conn) }
     }

@@ -4,6 +4,7 @@
 //! reach Python through `inbox`, and commands come back through `outbound`. `loan` and `direct` let
 //! a Python thread write to a socket itself.
 
+mod buffers;
 pub mod calls;
 pub mod conn;
 pub mod core;
@@ -17,5 +18,6 @@ pub mod outbound;
 pub mod peer;
 pub mod rate;
 pub mod settings;
+pub mod socket;
 pub mod stats;
 pub mod url;

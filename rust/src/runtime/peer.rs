@@ -1,6 +1,6 @@
 //! The other end of a connection, as Python sees it.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -8,32 +8,35 @@ use pyo3::types::PyBytes;
 
 use crate::x509::{Certificate, Names};
 
+/// A connection's `Peer`, and its Python object once an event has needed it.
 pub struct PeerInfo {
-    pub address: String,
-    pub tls: bool,
-    pub server_name: Option<String>,
-    pub certificate: Option<Vec<u8>>,
-    names: OnceLock<Names>,
+    pub peer: Peer,
     object: PyOnceLock<Py<Peer>>,
 }
 
 impl PeerInfo {
     pub fn new(address: String) -> Self {
-        PeerInfo {
-            address,
-            tls: false,
-            server_name: None,
-            certificate: None,
-            names: OnceLock::new(),
-            object: PyOnceLock::new(),
-        }
+        PeerInfo { peer: Peer { address, ..Peer::default() }, object: PyOnceLock::new() }
     }
 
-    pub fn object<'py>(self: &Arc<Self>, py: Python<'py>) -> PyResult<Bound<'py, Peer>> {
-        let new = || Py::new(py, Peer { info: Arc::clone(self) });
+    /// The object holds a copy: a reference to `self` would be a cycle that Python cannot collect.
+    pub fn object<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, Peer>> {
+        let new = || Py::new(py, self.peer.clone());
         Ok(self.object.get_or_try_init(py, new)?.bind(py).clone())
     }
+}
 
+#[pyclass(frozen, module = "corum._transport")]
+#[derive(Clone, Default)]
+pub struct Peer {
+    address: String,
+    pub tls: bool,
+    pub server_name: Option<String>,
+    pub certificate: Option<Vec<u8>>,
+    names: OnceLock<Names>,
+}
+
+impl Peer {
     fn names(&self) -> &Names {
         self.names.get_or_init(|| {
             let certificate = self.certificate.as_deref().and_then(Certificate::read);
@@ -42,49 +45,44 @@ impl PeerInfo {
     }
 }
 
-#[pyclass(frozen, module = "corum._transport")]
-pub struct Peer {
-    info: Arc<PeerInfo>,
-}
-
 #[pymethods]
 impl Peer {
     #[getter]
     fn address(&self) -> &str {
-        &self.info.address
+        &self.address
     }
 
     #[getter]
     fn tls(&self) -> bool {
-        self.info.tls
+        self.tls
     }
 
     #[getter]
     fn server_name(&self) -> Option<&str> {
-        self.info.server_name.as_deref()
+        self.server_name.as_deref()
     }
 
     #[getter]
     fn common_name(&self) -> Option<&str> {
-        self.info.certificate.as_ref().map(|_| self.info.names().common_name.as_str())
+        self.certificate.as_ref().map(|_| self.names().common_name.as_str())
     }
 
     #[getter]
     fn dns_names(&self) -> Vec<String> {
-        self.info.names().dns.clone()
+        self.names().dns.clone()
     }
 
     #[getter]
     fn ip_addresses(&self) -> Vec<String> {
-        self.info.names().ips.iter().map(ToString::to_string).collect()
+        self.names().ips.iter().map(ToString::to_string).collect()
     }
 
     #[getter]
     fn certificate<'py>(&self, py: Python<'py>) -> Option<Bound<'py, PyBytes>> {
-        self.info.certificate.as_deref().map(|der| PyBytes::new(py, der))
+        self.certificate.as_deref().map(|der| PyBytes::new(py, der))
     }
 
     fn __repr__(&self) -> String {
-        format!("Peer({:?})", self.info.address)
+        format!("Peer({:?})", self.address)
     }
 }

@@ -9,6 +9,9 @@ use pyo3::prelude::*;
 
 use crate::runtime::calls::{CALLS_MAX, Marks};
 
+/// Bytes of a streamed body that Python has not consumed yet.
+pub const STREAMED_BYTES_MAX: usize = 1 << 20;
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MethodKind {
     Unary,

@@ -61,10 +61,10 @@ impl Protocol for Accepted {
 
 fn peer_info(io: &Io, address: String) -> PeerInfo {
     let mut info = PeerInfo::new(address);
-    if let Some(rustls::Connection::Server(tls)) = io.tls.as_deref() {
-        info.tls = true;
-        info.server_name = tls.server_name().map(str::to_owned);
-        info.certificate = tls.peer_certificates().and_then(|c| c.first()).map(|c| c.to_vec());
+    if let Some(rustls::Connection::Server(tls)) = io.tls().as_deref() {
+        info.peer.tls = true;
+        info.peer.server_name = tls.server_name().map(str::to_owned);
+        info.peer.certificate = tls.peer_certificates().and_then(|c| c.first()).map(|c| c.to_vec());
     }
     info
 }

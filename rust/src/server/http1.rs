@@ -16,15 +16,14 @@ use crate::runtime::inbox::{Event, Headers, HttpHead, SharedHeaders};
 use crate::runtime::io::Io;
 use crate::runtime::outbound::Command;
 use crate::runtime::peer::PeerInfo;
-use crate::runtime::settings::Rules;
+use crate::runtime::settings::{Rules, STREAMED_BYTES_MAX};
 use crate::runtime::stats::count;
 use crate::wire::chunked::{self, Piece};
 use crate::wire::grpc::code::{CANCELLED, RESOURCE_EXHAUSTED};
 use crate::wire::http;
+use crate::wire::http1::{Head, reason};
 
 const HEADERS_MAX: usize = 256;
-/// Bytes of a streamed body that Python has not consumed yet.
-pub const STREAMED_BYTES_MAX: usize = 1 << 20;
 const PIPELINED_BYTES_MAX: usize = 64 << 10;
 
 /// Longer header lines are not kept.
@@ -43,40 +42,9 @@ struct Fields {
 impl Fields {
     /// Err: the status to refuse the request with.
     fn of(request: &httparse::Request<'_, '_>, lines: &[u8]) -> Result<Self, u16> {
-        let is_http11 = request.version == Some(1);
-        let name = |name: &str| name.to_ascii_lowercase();
-        let headers = request.headers.iter();
-        let headers: Headers = headers.map(|h| (name(h.name), http::latin1(h.value))).collect();
-        let length = length_of(&headers, is_http11)?;
-        let hosts = headers.iter().filter(|header| header.0 == "host").count();
-        if hosts > 1 || (hosts == 0 && is_http11) {
-            return Err(400);
-        }
-        let has = |name, word| list_of(&headers, name).iter().any(|found| found == word);
-        let keep_alive = match is_http11 {
-            true => !has("connection", "close"),
-            false => has("connection", "keep-alive"),
-        };
-        let continues = has("expect", "100-continue");
+        let Head { is_http11, headers, keep_alive, length, continues } = Head::of(request)?;
         let (lines, headers) = (lines.to_owned(), SharedHeaders::new(headers));
         Ok(Fields { lines, is_http11, headers, keep_alive, length, continues })
-    }
-}
-
-/// How the body is framed (RFC 9112 §6), None: chunked. Err: the status to refuse it with.
-fn length_of(headers: &Headers, is_http11: bool) -> Result<Option<u64>, u16> {
-    let codings = list_of(headers, "transfer-encoding");
-    let mut lengths = headers.iter().filter(|header| header.0 == "content-length");
-    let length = lengths.next();
-    if !codings.is_empty() {
-        // Both, or anything but plain chunked, is how requests are smuggled.
-        let fine = is_http11 && length.is_none() && codings == ["chunked"];
-        return if fine { Ok(None) } else { Err(400) };
-    }
-    match length {
-        None => Ok(Some(0)),
-        Some(first) if lengths.any(|other| other.1 != first.1) => Err(400),
-        Some((_, value)) => http::content_length(value.as_bytes()).map(Some).ok_or(400),
     }
 }
 
@@ -251,12 +219,18 @@ impl Protocol for Server {
             && !core.shared.direct.is_lent(call)
             && let Some(socket) = io.duplicate()
         {
-            core.shared.direct.lend(call, socket, || core.shared.flows.is_empty(call));
+            core.shared
+                .direct
+                .lend(call, socket, io.session.clone(), || core.shared.flows.is_empty(call));
         }
     }
 
     fn on_end(&mut self, _: &Core) -> bool {
         self.call == 0
+    }
+
+    fn owes_answer(&self) -> bool {
+        self.call != 0 && matches!(self.reading, Reading::Done) && !self.is_direct
     }
 
     fn is_late(&self, rules: &Rules, times: &Times) -> bool {
@@ -598,52 +572,5 @@ impl Server {
             });
         }
         out.extend_from_slice(b"\r\n");
-    }
-}
-
-/// The comma-separated words of all headers of this name, in lower case.
-fn list_of(headers: &Headers, name: &str) -> Vec<String> {
-    let values = headers.iter().filter(|header| header.0 == name);
-    let words = values.flat_map(|header| header.1.split(','));
-    words.map(|word| word.trim().to_ascii_lowercase()).filter(|word| !word.is_empty()).collect()
-}
-
-fn reason(status: u16) -> &'static str {
-    match status {
-        100 => "Continue",
-        101 => "Switching Protocols",
-        200 => "OK",
-        201 => "Created",
-        202 => "Accepted",
-        204 => "No Content",
-        206 => "Partial Content",
-        301 => "Moved Permanently",
-        302 => "Found",
-        303 => "See Other",
-        304 => "Not Modified",
-        307 => "Temporary Redirect",
-        308 => "Permanent Redirect",
-        400 => "Bad Request",
-        401 => "Unauthorized",
-        403 => "Forbidden",
-        404 => "Not Found",
-        405 => "Method Not Allowed",
-        408 => "Request Timeout",
-        409 => "Conflict",
-        410 => "Gone",
-        411 => "Length Required",
-        412 => "Precondition Failed",
-        413 => "Request Entity Too Large",
-        414 => "Request URI Too Long",
-        415 => "Unsupported Media Type",
-        429 => "Too Many Requests",
-        431 => "Request Header Fields Too Large",
-        500 => "Internal Server Error",
-        501 => "Not Implemented",
-        502 => "Bad Gateway",
-        503 => "Service Unavailable",
-        504 => "Gateway Timeout",
-        505 => "HTTP Version Not Supported",
-        _ => "Status",
     }
 }

@@ -1,7 +1,7 @@
 //! Listening sockets: addresses, binding, accepting.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::mpsc;
@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{Notify, Semaphore};
 
@@ -17,8 +16,9 @@ use crate::python::errors;
 use crate::runtime::conn::{Conn, ListenerRules, Permit};
 use crate::runtime::core::{Core, Shared};
 use crate::runtime::inbox::lock;
-use crate::runtime::io::{Io, Socket};
+use crate::runtime::io::Io;
 use crate::runtime::peer::PeerInfo;
+use crate::runtime::socket::Socket;
 use crate::runtime::stats::count;
 use crate::runtime::url::{Address, Url};
 use crate::server::accepted::Accepted;
@@ -30,7 +30,6 @@ enum Bound {
 }
 
 const BACKLOG: i32 = 4096;
-const KEEPALIVE: Duration = Duration::from_secs(30);
 /// Interval of the search for idle connections while a new one waits.
 const EVICTION: Duration = Duration::from_secs(1);
 const OUT_OF_DESCRIPTORS: Duration = Duration::from_millis(50);
@@ -41,9 +40,10 @@ fn bind(address: &Address, unix_mode: u32, reuse_port: bool) -> io::Result<(Boun
             let host = if host.is_empty() { "::" } else { host };
             let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
             for resolved in std::net::ToSocketAddrs::to_socket_addrs(&(host, *port))? {
-                match bind_tcp(resolved, reuse_port) {
+                match bind_dual_stack(resolved, reuse_port) {
                     Ok(listener) => {
-                        let address = listener.local_addr()?.to_string();
+                        let address = SocketAddr::new(resolved.ip(), listener.local_addr()?.port())
+                            .to_string();
                         return Ok((Bound::Tcp(listener), address));
                     }
                     Err(error) => last = error,
@@ -64,6 +64,19 @@ fn bind(address: &Address, unix_mode: u32, reuse_port: bool) -> io::Result<(Boun
             listener.set_nonblocking(true)?;
             Ok((Bound::Unix(listener), path.clone()))
         }
+    }
+}
+
+/// As in Go, both `0.0.0.0` and `::` mean all addresses of the IP versions that the system has.
+fn bind_dual_stack(address: SocketAddr, reuse_port: bool) -> io::Result<std::net::TcpListener> {
+    if !address.ip().is_unspecified() {
+        return bind_tcp(address, reuse_port);
+    }
+    match bind_tcp((Ipv6Addr::UNSPECIFIED, address.port()).into(), reuse_port) {
+        Err(error) if address.is_ipv4() || error.kind() != io::ErrorKind::AddrInUse => {
+            bind_tcp((Ipv4Addr::UNSPECIFIED, address.port()).into(), reuse_port)
+        }
+        bound => bound,
     }
 }
 
@@ -247,19 +260,12 @@ async fn permit(core: &Rc<Core>, permits: &Arc<Semaphore>) -> Option<Permit> {
     }
 }
 
-/// Detects clients that vanished without closing their connection, as etcd's listeners do.
-fn keepalive() -> TcpKeepalive {
-    TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE)
-}
-
 async fn next_socket(listening: &Accepting) -> io::Result<(Socket, String)> {
     match listening {
         Accepting::Tcp(listener) => {
-            let (stream, address) = listener.accept().await?;
-            // Without it each small answer may wait for an acknowledgement.
-            stream.set_nodelay(true)?;
-            SockRef::from(&stream).set_tcp_keepalive(&keepalive())?;
-            Ok((Socket::Tcp(stream), address.to_string()))
+            let (stream, mut address) = listener.accept().await?;
+            address.set_ip(address.ip().to_canonical()); // IPv4 clients of a dual-stack socket
+            Ok((Socket::tcp(stream)?, address.to_string()))
         }
         Accepting::Unix(listener) => {
             let (stream, _) = listener.accept().await?;

@@ -17,8 +17,9 @@ use rustls::{
 };
 
 use crate::runtime::inbox::lock;
-use crate::tls::files::{Revoked, certified, roots, system_roots};
-use crate::tls::verifiers::{Clients, Servers};
+use crate::tls::files::{Revoked, Trust, certified};
+use crate::tls::verifiers::{AllowedNames, Clients, Servers};
+use crate::x509::chain::Roots;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ClientAuth {
@@ -99,8 +100,8 @@ struct ServerRules {
     client_auth: ClientAuth,
     sni: Vec<(String, String, String)>,
     crl_file: Option<String>,
-    allowed_common_names: Vec<String>,
-    allowed_host_names: Vec<String>,
+    trust: Trust,
+    names: AllowedNames,
     common: Common,
 }
 
@@ -141,19 +142,19 @@ impl ServerTls {
             "required" => ClientAuth::Required,
             _ => return Err(PyValueError::new_err(format!("unknown client_auth {client_auth:?}"))),
         };
-        if client_auth != ClientAuth::None && ca_file.is_none() {
-            return Err(PyValueError::new_err("client_auth needs a ca_file"));
-        }
         let common = Common::new(min_version, max_version, &cipher_suites)?;
         let rules = ServerRules {
+            trust: Trust::new(ca_file.clone()),
             cert_file,
             key_file,
             ca_file,
             client_auth,
             sni,
             crl_file,
-            allowed_common_names,
-            allowed_host_names,
+            names: AllowedNames {
+                common_names: allowed_common_names,
+                host_names: allowed_host_names,
+            },
             common,
         };
         Ok(ServerTls { rules: Arc::new(rules) })
@@ -173,16 +174,15 @@ impl Acceptor {
     /// Err: the files cannot be read or do not fit together.
     pub fn new(tls: &ServerTls) -> io::Result<Acceptor> {
         let rules = Arc::clone(&tls.rules);
-        let stamp = rules.stamp();
-        let config = Arc::new(rules.load()?);
-        Ok(Acceptor { rules, loaded: Mutex::new((stamp, config)) })
+        let loaded = Mutex::new(rules.load(rules.stamp())?);
+        Ok(Acceptor { rules, loaded })
     }
 
     pub fn accept(&self) -> io::Result<Box<rustls::Connection>> {
         let stamp = self.rules.stamp();
         let mut loaded = lock(&self.loaded);
         if loaded.0 != stamp {
-            *loaded = (stamp, Arc::new(self.rules.load()?));
+            *loaded = self.rules.load(stamp)?;
         }
         let connection = ServerConnection::new(Arc::clone(&loaded.1)).map_err(io::Error::other)?;
         Ok(Box::new(connection.into()))
@@ -201,21 +201,20 @@ impl ServerRules {
         files.into_iter().map(stamp).collect()
     }
 
-    fn load(&self) -> io::Result<ServerConfig> {
+    fn load(&self, mut stamp: Stamp) -> io::Result<(Stamp, Arc<ServerConfig>)> {
         let provider = &self.common.provider;
         let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
             .with_protocol_versions(&self.common.versions)
             .map_err(io::Error::other)?;
-        let clients = match (&self.ca_file, self.client_auth) {
-            (Some(ca_file), ClientAuth::Optional | ClientAuth::Required) => {
-                Some(Arc::new(self.clients(ca_file)?))
+        let asks_clients = self.client_auth != ClientAuth::None;
+        let builder = if asks_clients {
+            let (roots, are_current) = self.trust.roots()?;
+            if !are_current {
+                stamp.clear(); // the next handshake tries again
             }
-            _ => None,
-        };
-        let asks_clients = clients.is_some();
-        let builder = match clients {
-            Some(clients) => builder.with_client_cert_verifier(clients),
-            None => builder.with_no_client_auth(),
+            builder.with_client_cert_verifier(Arc::new(self.clients(roots)?))
+        } else {
+            builder.with_no_client_auth()
         };
         let mut names = Vec::new();
         for (name, cert, key) in &self.sni {
@@ -230,19 +229,20 @@ impl ServerRules {
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
         }
-        Ok(config)
+        Ok((stamp, Arc::new(config)))
     }
 
-    fn clients(&self, ca_file: &str) -> io::Result<Clients> {
-        let roots = roots(ca_file)?;
+    fn clients(&self, roots: Arc<Roots>) -> io::Result<Clients> {
         let revoked = self.crl_file.as_deref().map(Revoked::load).transpose()?;
         Ok(Clients {
-            hints: roots.subjects().map(DistinguishedName::in_sequence).collect(),
+            hints: roots
+                .subjects()
+                .map(|subject| DistinguishedName::from(subject.to_vec()))
+                .collect(),
             roots,
             are_required: self.client_auth == ClientAuth::Required,
             revoked: revoked.unwrap_or_default(),
-            common_names: self.allowed_common_names.clone(),
-            host_names: self.allowed_host_names.clone(),
+            names: self.names.clone(),
             algorithms: self.common.provider.signature_verification_algorithms,
         })
     }
@@ -269,7 +269,8 @@ pub struct ClientTls {
 }
 
 pub struct ClientRules {
-    ca_file: Option<String>,
+    trust: Trust,
+    names: AllowedNames,
     cert_file: Option<String>,
     key_file: Option<String>,
     server_name: Option<String>,
@@ -289,6 +290,8 @@ impl ClientTls {
         server_name = None,
         other_name = None,
         skip_verify = false,
+        allowed_common_names = vec![],
+        allowed_host_names = vec![],
         min_version = "1.2",
         max_version = "1.3",
         cipher_suites = vec![],
@@ -301,6 +304,8 @@ impl ClientTls {
         server_name: Option<String>,
         other_name: Option<String>,
         skip_verify: bool,
+        allowed_common_names: Vec<String>,
+        allowed_host_names: Vec<String>,
         min_version: &str,
         max_version: &str,
         cipher_suites: Vec<String>,
@@ -310,7 +315,11 @@ impl ClientTls {
         }
         let common = Common::new(min_version, max_version, &cipher_suites)?;
         let rules = ClientRules {
-            ca_file,
+            trust: Trust::new(ca_file),
+            names: AllowedNames {
+                common_names: allowed_common_names,
+                host_names: allowed_host_names,
+            },
             cert_file,
             key_file,
             server_name,
@@ -328,7 +337,19 @@ impl ClientTls {
     }
 
     pub fn default_rules() -> PyResult<Arc<ClientRules>> {
-        let tls = ClientTls::new(None, None, None, None, None, false, "1.2", "1.3", vec![])?;
+        let tls = ClientTls::new(
+            None,
+            None,
+            None,
+            None,
+            None,
+            false,
+            vec![],
+            vec![],
+            "1.2",
+            "1.3",
+            vec![],
+        )?;
         Ok(tls.rules)
     }
 }
@@ -340,13 +361,10 @@ impl ClientRules {
         let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
             .with_protocol_versions(&self.common.versions)
             .map_err(io::Error::other)?;
-        let roots = match &self.ca_file {
-            _ if self.skip_verify => None,
-            Some(file) => Some(roots(file)?),
-            None => Some(system_roots()),
-        };
+        let roots = if self.skip_verify { None } else { Some(self.trust.roots()?.0) };
         let servers = Servers {
             roots,
+            names: self.names.clone(),
             other_name: self.other_name.clone(),
             algorithms: provider.signature_verification_algorithms,
         };
@@ -364,4 +382,11 @@ impl ClientRules {
         let connection = ClientConnection::new(Arc::new(config), name);
         Ok(Box::new(connection.map_err(io::Error::other)?.into()))
     }
+}
+
+/// Raise ValueError, with the file and the cause, unless the pair can be used.
+#[pyfunction]
+pub fn check_key_pair(cert_file: &str, key_file: &str) -> PyResult<()> {
+    let checked = certified(cert_file, key_file, &rustls::crypto::aws_lc_rs::default_provider());
+    checked.map(drop).map_err(|error| PyValueError::new_err(error.to_string()))
 }

@@ -2,13 +2,17 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
-use rustls::sign::CertifiedKey;
+use rustls::sign::{CertifiedKey, SigningKey};
 
+use crate::runtime::inbox::lock;
+use crate::system;
+use crate::tls::pem::{self, Block};
 use crate::x509::chain::Roots;
 use crate::x509::{Certificate, revocation};
 
@@ -22,12 +26,23 @@ fn bad_file(file: &str, error: &dyn std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{file}: {error}"))
 }
 
-pub fn certificates(file: &str) -> io::Result<Vec<CertificateDer<'static>>> {
-    let pem = read(file)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    let found = found.map_err(|error| bad_file(file, &error))?;
+fn is_key(block: &Block) -> bool {
+    block.label.ends_with("PRIVATE KEY")
+}
+
+fn is_certificate(block: &Block) -> bool {
+    block.label == "CERTIFICATE" || Certificate::read(&block.der).is_some()
+}
+
+fn certificates(file: &str, blocks: Vec<Block>) -> io::Result<Vec<CertificateDer<'static>>> {
+    let hint = match blocks.iter().any(is_key) {
+        true => "only a private key; the certificate and key files may be swapped",
+        false => "expected PEM with a complete CERTIFICATE block",
+    };
+    let found: Vec<_> =
+        blocks.into_iter().filter(is_certificate).map(|block| block.der.into()).collect();
     if found.is_empty() {
-        return Err(bad_file(file, &"no certificate in this file"));
+        return Err(bad_file(file, &format!("no certificate in this file, {hint}")));
     }
     Ok(found)
 }
@@ -59,8 +74,31 @@ impl Revoked {
     }
 }
 
-pub fn private_key(file: &str) -> io::Result<PrivateKeyDer<'static>> {
-    PrivateKeyDer::from_pem_slice(&read(file)?).map_err(|error| bad_file(file, &error))
+/// The first key of a file. Its content decides its format, whatever the label says.
+fn private_key(file: &str, provider: &CryptoProvider) -> io::Result<Arc<dyn SigningKey>> {
+    let blocks = pem::parse(&read(file)?).blocks;
+    let cause = match blocks.iter().find(|block| is_key(block)) {
+        Some(block) if block.is_encrypted => {
+            "the key is encrypted; remove its passphrase with `openssl pkey`"
+        }
+        Some(Block { der, .. }) => {
+            let formats = [
+                PrivateKeyDer::Pkcs8(der.clone().into()),
+                PrivateKeyDer::Pkcs1(der.clone().into()),
+                PrivateKeyDer::Sec1(der.clone().into()),
+            ];
+            let load = |key| provider.key_provider.load_private_key(key).ok();
+            if let Some(key) = formats.into_iter().find_map(load) {
+                return Ok(key);
+            }
+            "the key is damaged, or not RSA (2048 to 8192 bits), P-256, P-384, P-521 or Ed25519"
+        }
+        None if blocks.iter().any(is_certificate) => {
+            "no private key in this file, only a certificate; the files may be swapped"
+        }
+        None => "no private key in this file, expected PEM with a complete PRIVATE KEY block",
+    };
+    Err(bad_file(file, &cause))
 }
 
 /// A chain with the key of its first certificate. rustls would do it, but reads version 3 only.
@@ -69,42 +107,87 @@ pub fn certified(
     key: &str,
     provider: &CryptoProvider,
 ) -> io::Result<Arc<CertifiedKey>> {
-    let chain = certificates(cert)?;
+    let chain = certificates(cert, pem::parse(&read(cert)?).blocks)?;
     let own = Certificate::read(&chain[0]).ok_or_else(|| bad_file(cert, &UNREADABLE))?;
-    let secret = provider.key_provider.load_private_key(private_key(key)?);
-    let secret = secret.map_err(|error| bad_file(key, &error))?;
+    let secret = private_key(key, provider)?;
     if secret.public_key().is_some_and(|public| *public != *own.key_info) {
-        return Err(bad_file(key, &format!("this is not the key of the certificate in {cert}")));
+        return Err(bad_file(
+            key,
+            &format!("private key does not match the certificate in {cert}"),
+        ));
     }
     Ok(Arc::new(CertifiedKey::new(chain, secret)))
 }
 
-/// The certificates of a file, which are trusted.
-pub fn roots(file: &str) -> io::Result<Roots> {
+/// The source of trusted CAs.
+pub enum Trust {
+    /// Read at each use. The last good content stands in while the file is unreadable.
+    File { path: String, last_good: Mutex<Option<Arc<Roots>>> },
+    /// Read at the first use.
+    System { files: Vec<PathBuf>, directories: Vec<PathBuf>, roots: OnceLock<Arc<Roots>> },
+}
+
+impl Trust {
+    /// Without a file: the system's CAs, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+    pub fn new(file: Option<String>) -> Trust {
+        if let Some(path) = file {
+            let last_good = Mutex::new(read_roots(&path).ok().map(|(roots, _)| roots));
+            return Trust::File { path, last_good };
+        }
+        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        let files = match variable("SSL_CERT_FILE") {
+            Some(file) => vec![file.into()],
+            None => system::CA_FILES.map(PathBuf::from).into(),
+        };
+        let list = variable("SSL_CERT_DIR").unwrap_or_else(|| system::CA_DIRECTORIES.into());
+        Trust::System {
+            files,
+            directories: std::env::split_paths(&list).collect(),
+            roots: OnceLock::new(),
+        }
+    }
+
+    /// The CAs, and whether they are current rather than the last good ones.
+    pub fn roots(&self) -> io::Result<(Arc<Roots>, bool)> {
+        match self {
+            Trust::File { path, last_good } => {
+                let mut last_good = lock(last_good);
+                match (read_roots(path), last_good.clone()) {
+                    (Err(_) | Ok((_, false)), Some(roots)) => Ok((roots, false)),
+                    (found, _) => Ok((Arc::clone(last_good.insert(found?.0)), true)),
+                }
+            }
+            Trust::System { files, directories, roots } => {
+                Ok((Arc::clone(roots.get_or_init(|| system_roots(files, directories))), true))
+            }
+        }
+    }
+}
+
+/// The CAs of a file, and whether its last block is complete.
+fn read_roots(file: &str) -> io::Result<(Arc<Roots>, bool)> {
+    let pem = pem::parse(&read(file)?);
     let mut roots = Roots::default();
-    for certificate in certificates(file)? {
+    for certificate in certificates(file, pem.blocks)? {
         if !roots.add(certificate) {
             return Err(bad_file(file, &UNREADABLE));
         }
     }
-    Ok(roots)
+    Ok((Arc::new(roots), !pem.is_truncated))
 }
 
-/// The system's certificate authorities; unreadable ones are left out.
-pub fn system_roots() -> Roots {
-    const PLACES: [&str; 4] = [
-        "/etc/ssl/certs/ca-certificates.crt",
-        "/etc/pki/tls/certs/ca-bundle.crt",
-        "/etc/ssl/ca-bundle.pem",
-        "/etc/ssl/cert.pem",
-    ];
-    let chosen = std::env::var("SSL_CERT_FILE").ok();
-    let places = chosen.iter().map(String::as_str).chain(PLACES);
+/// The CAs of the first readable file and of all directories; unreadable ones are left out.
+fn system_roots(files: &[PathBuf], directories: &[PathBuf]) -> Arc<Roots> {
+    let bundle = files.iter().find_map(|file| std::fs::read(file).ok());
+    let entries = directories.iter().flat_map(std::fs::read_dir).flatten().flatten();
+    let paths = entries.map(|entry| entry.path()).filter(|path| path.is_file());
+    let contents = bundle.into_iter().chain(paths.flat_map(std::fs::read));
+    let blocks = contents.flat_map(|data| pem::parse(&data).blocks);
+    let unique: HashSet<_> =
+        blocks.filter(|block| block.label == "CERTIFICATE").map(|block| block.der).collect();
     let mut roots = Roots::default();
-    if let Some(found) = places.into_iter().find_map(|place| certificates(place).ok()) {
-        for certificate in found {
-            roots.add(certificate);
-        }
+    for der in unique {
+        roots.add(der.into());
     }
-    roots
+    Arc::new(roots)
 }

@@ -3,4 +3,5 @@
 
 pub mod config;
 pub mod files;
+mod pem;
 pub mod verifiers;

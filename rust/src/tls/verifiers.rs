@@ -12,29 +12,34 @@ use rustls::{
 };
 
 use crate::tls::files::Revoked;
-use crate::x509::chain::{self, Check, Purpose, Refusal, Roots};
+use crate::x509::chain::{Check, Purpose, Refusal, Roots};
 use crate::x509::{Certificate, hosts};
 
-/// Client certificates that lead to `roots`, are not revoked, and bear a common name or a host name
-/// of these lists, if there are any.
-#[derive(Debug)]
-pub struct Clients {
-    pub roots: Roots,
-    pub are_required: bool,
-    pub revoked: Revoked,
+/// Names of which a certificate must have one. Empty lists allow every certificate.
+#[derive(Clone, Debug)]
+pub struct AllowedNames {
     pub common_names: Vec<String>,
     pub host_names: Vec<String>,
-    pub hints: Vec<DistinguishedName>,
-    pub algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Clients {
+impl AllowedNames {
     fn allow(&self, certificate: &Certificate<'_>) -> bool {
         let names = &certificate.names;
         self.common_names.is_empty() && self.host_names.is_empty()
             || self.common_names.contains(&names.common_name)
             || self.host_names.iter().any(|host| hosts::match_host(names, host))
     }
+}
+
+/// Accepts client certificates that lead to `roots`, are not revoked and have an allowed name.
+#[derive(Debug)]
+pub struct Clients {
+    pub roots: Arc<Roots>,
+    pub are_required: bool,
+    pub revoked: Revoked,
+    pub names: AllowedNames,
+    pub hints: Vec<DistinguishedName>,
+    pub algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientCertVerifier for Clients {
@@ -54,11 +59,11 @@ impl ClientCertVerifier for Clients {
     ) -> Result<ClientCertVerified, Error> {
         let leaf = read(shown)?;
         let above = above.iter().map(|one| read(one)).collect::<Result<Vec<_>, _>>()?;
-        check(&self.roots, chain::CLIENT, now, &self.algorithms, &leaf, &above)?;
-        if !self.allow(&leaf) {
+        check(&self.roots, Purpose::Client, now, &self.algorithms, &leaf, &above)?;
+        if !self.names.allow(&leaf) {
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
-        if std::iter::once(&leaf).chain(&above).any(|one| self.revoked.contains(one.serial())) {
+        if std::iter::once(&leaf).chain(&above).any(|one| self.revoked.contains(&one.serial)) {
             return Err(CertificateError::Revoked.into());
         }
         Ok(ClientCertVerified::assertion())
@@ -91,7 +96,8 @@ impl ClientCertVerifier for Clients {
 /// do, but its owner must hold the key.
 #[derive(Debug)]
 pub struct Servers {
-    pub roots: Option<Roots>,
+    pub roots: Option<Arc<Roots>>,
+    pub names: AllowedNames,
     /// A certificate for this name will do as well.
     pub other_name: Option<String>,
     pub algorithms: WebPkiSupportedAlgorithms,
@@ -109,7 +115,10 @@ impl ServerCertVerifier for Servers {
         let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
         let leaf = read(shown)?;
         let above = above.iter().map(|one| read(one)).collect::<Result<Vec<_>, _>>()?;
-        check(roots, chain::SERVER, now, &self.algorithms, &leaf, &above)?;
+        check(roots, Purpose::Server, now, &self.algorithms, &leaf, &above)?;
+        if !self.names.allow(&leaf) {
+            return Err(other("certificate has none of the allowed names").into());
+        }
         let is_for = |host: &str| hosts::match_host(&leaf.names, host);
         if !is_for(&name.to_str()) && !self.other_name.as_deref().is_some_and(is_for) {
             let ips = leaf.names.ips.iter().map(ToString::to_string);
@@ -172,11 +181,13 @@ fn check(
         Refusal::CriticalExtension => CertificateError::UnhandledCriticalExtension,
         Refusal::UnknownAuthority => CertificateError::UnknownIssuer,
         Refusal::Purpose => CertificateError::InvalidPurpose,
-        Refusal::NameConstraint => {
-            let text = "an authority above it may not sign for its names";
-            CertificateError::Other(OtherError(Arc::new(io::Error::other(text))))
-        }
+        Refusal::NameConstraint => other("an authority above it may not sign for its names"),
+        Refusal::Policy => other("it lacks a policy that an authority above it requires"),
     }))
+}
+
+fn other(text: &str) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(io::Error::other(text))))
 }
 
 /// In TLS 1.2 a scheme tells the hash, and any curve will do.
@@ -189,8 +200,8 @@ fn tls12_signature(
     let key = read(certificate)?.key;
     let named = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
     let is_valid = named.flat_map(|(_, algorithms)| *algorithms).any(|algorithm| {
-        algorithm.public_key_alg_id().as_ref() == key.algorithm
-            && algorithm.verify_signature(key.bytes, message, signed.signature()).is_ok()
+        key.has_algorithm(&algorithm.public_key_alg_id())
+            && algorithm.verify_signature(&key.bytes, message, signed.signature()).is_ok()
     });
     match is_valid {
         true => Ok(HandshakeSignatureValid::assertion()),

@@ -34,6 +34,10 @@ impl Decoder {
     pub fn next<'a>(&mut self, rest: &mut &'a [u8], capacity: usize) -> Result<Piece<'a>, Bad> {
         loop {
             match &mut self.0 {
+                // httparse takes a missing size for 0, which would end the body.
+                State::Size if rest.first().is_some_and(|byte| !byte.is_ascii_hexdigit()) => {
+                    return Err(Bad);
+                }
                 State::Size => match httparse::parse_chunk_size(rest) {
                     Ok(httparse::Status::Complete((used, size))) => {
                         *rest = &rest[used..];
@@ -122,7 +126,9 @@ mod tests {
 
     #[test]
     fn refuses_nonsense() {
-        for wire in [&b"x\r\n"[..], b"1\r\nab\r\n", b"fffffffffffffffff\r\n", b"-1\r\n"] {
+        for wire in
+            [&b"x\r\n"[..], b"1\r\nab\r\n", b"fffffffffffffffff\r\n", b"-1\r\n", b"\r\n\r\n"]
+        {
             assert_eq!(decode(wire, wire.len()), Err(Bad));
         }
     }

@@ -76,12 +76,6 @@ pub fn fields_of(lines: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     })
 }
 
-/// CLOCK_MONOTONIC, as Python's `time.monotonic_ns()`.
-pub fn monotonic_ns() -> u64 {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
-}
-
 /// Now, as an HTTP date (RFC 9110 §5.6.7). Written once a second on each thread.
 pub fn date() -> Rc<str> {
     thread_local! {

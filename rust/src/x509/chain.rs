@@ -7,12 +7,14 @@
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 
 use super::certificate::{Certificate, Keyed};
+use super::policies;
 
-/// The use of a certificate: an object identifier of extended key usages.
-pub type Purpose = &'static [u8];
-pub const SERVER: Purpose = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
-pub const CLIENT: Purpose = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
-const ANY: Purpose = &[0x55, 29, 37, 0];
+/// The extended key usage that a chain must allow.
+#[derive(Clone, Copy)]
+pub enum Purpose {
+    Server,
+    Client,
+}
 
 /// Why a certificate is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +25,7 @@ pub enum Refusal {
     UnknownAuthority,
     Purpose,
     NameConstraint,
+    Policy,
 }
 
 /// Certificates that are trusted, by subject.
@@ -38,7 +41,7 @@ impl Roots {
         is_readable
     }
 
-    /// The contents of each subject's SEQUENCE.
+    /// Each subject as DER.
     pub fn subjects(&self) -> impl Iterator<Item = &[u8]> {
         self.0.iter().map(|(subject, _)| subject.as_slice())
     }
@@ -132,7 +135,7 @@ impl Check<'_> {
             None => parent.version < 3,
         };
         let child = chain[chain.len() - 1];
-        if !may_sign || !self.is_signed(parent.key, child.signed, child.signature) {
+        if !may_sign || !self.is_signed(&parent.key, &child.signed, &child.signature) {
             return Err(Refusal::UnknownAuthority);
         }
         self.is_usable(parent, chain.len() - 1)
@@ -157,13 +160,17 @@ impl Check<'_> {
 
     /// A chain has been found: may its certificates be used for this, and for these names?
     fn accept(&self, chain: &[&Certificate<'_>]) -> Result<(), Refusal> {
-        let is_fit = |one: &&Certificate<'_>| {
-            one.purposes.is_empty() || one.purposes.iter().any(|p| [ANY, self.purpose].contains(p))
+        let is_fit = |one: &&Certificate<'_>| match self.purpose {
+            Purpose::Server => one.is_for_servers,
+            Purpose::Client => one.is_for_clients,
         };
-        // Certificate policies are not evaluated.
-        let asks = chain[..chain.len() - 1].iter().any(|one| one.asks_for_policies);
-        if asks || !chain.iter().all(is_fit) {
+        if !chain.iter().all(is_fit) {
             return Err(Refusal::Purpose);
+        }
+        let path =
+            chain[..chain.len() - 1].iter().map(|one| (&one.policies, one.issuer == one.subject));
+        if !policies::are_valid(&path.collect::<Vec<_>>()) {
+            return Err(Refusal::Policy);
         }
         for (at, authority) in chain.iter().enumerate() {
             let Some(constraints) = &authority.constraints else { continue };
@@ -174,11 +181,11 @@ impl Check<'_> {
         Ok(())
     }
 
-    fn is_signed(&self, key: Keyed<'_>, message: &[u8], signature: Keyed<'_>) -> bool {
+    fn is_signed(&self, key: &Keyed<'_>, message: &[u8], signature: &Keyed<'_>) -> bool {
         self.algorithms.iter().any(|algorithm| {
-            algorithm.public_key_alg_id().as_ref() == key.algorithm
-                && algorithm.signature_alg_id().as_ref() == signature.algorithm
-                && algorithm.verify_signature(key.bytes, message, signature.bytes).is_ok()
+            key.has_algorithm(&algorithm.public_key_alg_id())
+                && signature.has_algorithm(&algorithm.signature_alg_id())
+                && algorithm.verify_signature(&key.bytes, message, &signature.bytes).is_ok()
         })
     }
 }

@@ -2,17 +2,18 @@
 
 use std::net::IpAddr;
 
-use super::certificate::{DNS_NAME, IP_ADDRESS, MAIL_ADDRESS, Names, URI};
-use super::der::{SEQUENCE, element, expect, optional};
-use super::hosts::is_host_name;
+use x509_parser::asn1_rs::{Any, FromDer, Tag};
+use x509_parser::extensions::{GeneralName, GeneralSubtree, NameConstraints};
+
+use super::certificate::Names;
 
 #[derive(Default)]
 struct Subtrees<'a> {
     dns: Vec<&'a str>,
     /// Addresses with their masks.
     ips: Vec<(&'a [u8], &'a [u8])>,
-    /// Kinds of names that are constrained, and that are not compared here.
-    others: Vec<u8>,
+    emails: Vec<&'a str>,
+    uris: Vec<&'a str>,
 }
 
 pub struct Constraints<'a> {
@@ -22,60 +23,115 @@ pub struct Constraints<'a> {
     pub have_unknown: bool,
 }
 
-const PERMITTED: u8 = 0xa0;
-const EXCLUDED: u8 = 0xa1;
-
 impl<'a> Constraints<'a> {
-    pub fn read(mut fields: &'a [u8]) -> Option<Constraints<'a>> {
-        let permitted = optional(&mut fields, PERMITTED)?.unwrap_or_default();
-        let excluded = optional(&mut fields, EXCLUDED)?.unwrap_or_default();
-        if !fields.is_empty() || permitted.is_empty() && excluded.is_empty() {
+    /// None if the extension, whose value is `der`, is malformed.
+    pub fn new(parsed: &NameConstraints<'a>, der: &[u8]) -> Option<Constraints<'a>> {
+        let lists = [&parsed.permitted_subtrees, &parsed.excluded_subtrees];
+        // The parser skips a list that it cannot read, which would lift the constraint.
+        let (_, fields) = Vec::<Any<'_>>::from_der(der).ok()?;
+        let count = fields.iter().filter(|field| !field.data.is_empty()).count();
+        if count == 0 || count != lists.into_iter().flatten().count() {
             return None;
         }
         let mut have_unknown = false;
-        Some(Constraints {
-            permitted: Subtrees::read(permitted, &mut have_unknown)?,
-            excluded: Subtrees::read(excluded, &mut have_unknown)?,
-            have_unknown,
-        })
+        let [permitted, excluded] =
+            lists.map(|list| Subtrees::new(list.as_deref().unwrap_or_default(), &mut have_unknown));
+        Some(Constraints { permitted: permitted?, excluded: excluded?, have_unknown })
     }
 
     /// May a certificate below this one have these names?
     pub fn allow(&self, names: &Names) -> bool {
         let (permitted, excluded) = (&self.permitted, &self.excluded);
-        let dns_is_fine = |name: &String| {
-            (permitted.dns.is_empty() || permitted.dns.iter().any(|tree| is_below(name, tree)))
-                && !excluded.dns.iter().any(|tree| is_below(name, tree) || covers(name, tree))
+        let allows_domain = |name: &str, permitted: &[&str], excluded: &[&str]| {
+            is_domain(name)
+                && passes(permitted, excluded, |tree| is_below(name, tree))
+                && !excluded.iter().any(|tree| covers(name, tree))
         };
-        let is_constrained = !(permitted.dns.is_empty() && excluded.dns.is_empty());
-        let ip_is_fine = |ip: &IpAddr| {
-            (permitted.ips.is_empty() || permitted.ips.iter().any(|net| is_in(*ip, net)))
-                && !excluded.ips.iter().any(|net| is_in(*ip, net))
+        let allows_email = |(user, domain): (String, &str)| {
+            let matches = |tree: &&str| match mailbox(tree) {
+                Some(exact) => exact.0 == user && exact.1.eq_ignore_ascii_case(domain),
+                None => is_below(domain, tree),
+            };
+            passes(&permitted.emails, &excluded.emails, matches)
         };
-        names.dns.iter().all(|name| !is_constrained || is_host_name(name, true) && dns_is_fine(name))
-            && names.ips.iter().all(ip_is_fine)
-            // Mail addresses and URIs name nobody here: where they are constrained, none may come.
-            && !names.others.iter().any(|k| permitted.others.contains(k) || excluded.others.contains(k))
+        let allows_host = |host| allows_domain(host, &permitted.uris, &excluded.uris);
+        names.dns.iter().all(|name| allows_domain(name, &permitted.dns, &excluded.dns))
+            && names
+                .ips
+                .iter()
+                .all(|ip| passes(&permitted.ips, &excluded.ips, |net| is_in(*ip, net)))
+            && names.emails.iter().all(|email| mailbox(email).is_some_and(allows_email))
+            && names.uris.iter().all(|uri| uri_host(uri).is_some_and(allows_host))
     }
 }
 
+fn passes<T>(permitted: &[T], excluded: &[T], matches: impl Fn(&T) -> bool) -> bool {
+    (permitted.is_empty() || permitted.iter().any(&matches)) && !excluded.iter().any(matches)
+}
+
 impl<'a> Subtrees<'a> {
-    fn read(mut list: &'a [u8], have_unknown: &mut bool) -> Option<Self> {
+    fn new(list: &[GeneralSubtree<'a>], have_unknown: &mut bool) -> Option<Self> {
+        use GeneralName::{DNSName, IPAddress, Invalid, RFC822Name, URI};
+        let is_tree = |text: &str| text != "." && is_domain(text.strip_prefix('.').unwrap_or(text));
         let mut found = Subtrees::default();
-        while !list.is_empty() {
-            let mut subtree = expect(&mut list, SEQUENCE)?;
-            match element(&mut subtree)? {
-                (DNS_NAME, text) if text.is_ascii() => found.dns.push(str::from_utf8(text).ok()?),
-                (IP_ADDRESS, net) if matches!(net.len(), 8 | 32) => {
-                    found.ips.push(net.split_at(net.len() / 2));
+        for subtree in list {
+            match subtree.base {
+                DNSName(text) if is_tree(text) => found.dns.push(text),
+                IPAddress(net) if matches!(net.len(), 8 | 32) => {
+                    found.ips.push(net.split_at(net.len() / 2))
                 }
-                (DNS_NAME | IP_ADDRESS, _) => return None,
-                (tag @ (MAIL_ADDRESS | URI), _) => found.others.push(tag),
+                RFC822Name(text)
+                    if mailbox(text).is_some() || !text.contains('@') && is_tree(text) =>
+                {
+                    found.emails.push(text)
+                }
+                URI(text) if is_tree(text) && text.parse::<IpAddr>().is_err() => {
+                    found.uris.push(text)
+                }
+                DNSName(_) | IPAddress(_) | RFC822Name(_) | URI(_) | Invalid(Tag(1 | 2 | 6), _) => {
+                    return None;
+                }
                 _ => *have_unknown = true,
             }
         }
         Some(found)
     }
+}
+
+fn is_domain(text: &str) -> bool {
+    text.is_empty()
+        || text.bytes().all(|byte| byte.is_ascii_graphic()) && !text.split('.').any(str::is_empty)
+}
+
+/// The unquoted local part and the domain of a mail address (RFC 5321 §4.1.2).
+fn mailbox(text: &str) -> Option<(String, &str)> {
+    let (local, domain) = text.rsplit_once('@')?;
+    let quoted = local.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let (mut letters, mut user) = (quoted.unwrap_or(local).chars(), String::new());
+    while let Some(letter) = letters.next() {
+        let needs_quotes = !letter.is_ascii_graphic() || "(),:;<>@[]".contains(letter);
+        match letter {
+            '\\' => user.push(letters.next()?),
+            '"' => return None,
+            _ if needs_quotes && quoted.is_none() => return None,
+            _ => user.push(letter),
+        }
+    }
+    let is_valid = quoted.is_some() || !user.split('.').any(str::is_empty);
+    (is_valid && is_domain(domain)).then_some((user, domain))
+}
+
+/// The host name of a URI. Without one, or with an IP address, a URI passes no constrained CA.
+fn uri_host(uri: &str) -> Option<&str> {
+    let (scheme, rest) = uri.split_once("://")?;
+    let authority = rest.split(['/', '?', '#']).next()?.rsplit('@').next()?;
+    let (host, port) = authority.split_once(':').unwrap_or((authority, ""));
+    let is_valid = !scheme.contains([':', '/', '?', '#'])
+        && !host.is_empty()
+        && !host.contains(['[', '%', '\\'])
+        && host.parse::<IpAddr>().is_err()
+        && port.bytes().all(|byte| byte.is_ascii_digit());
+    is_valid.then_some(host)
 }
 
 /// Is `name` this tree's root or below it? A tree that begins with a dot is without its root.

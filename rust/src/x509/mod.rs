@@ -1,16 +1,14 @@
-//! X.509 certificates by the rules of Go's crypto/x509, so that whatever etcd takes is taken, and
-//! nothing else.
+//! X.509 certificates by the rules of Go's crypto/x509 (docs/decisions/0012-certificates.md).
 //!
-//! `der` reads bytes, `certificate` makes sense of them, `chain` looks for the way to a trusted one
-//! (`constraints`: for which names), `hosts` compares names, `revocation` reads revocation lists.
-//! All of it is pure; signatures are checked by the algorithms that the caller brings. Why it is not
-//! a library: docs/decisions/0012-certificates.md.
+//! `certificate` and `revocation` take what the rules need from the x509-parser crate. `chain` looks
+//! for a path to a trusted certificate and checks it with `constraints` and `policies`. `hosts`
+//! compares host names. All of it is pure; the caller supplies the signature algorithms.
 
 pub mod certificate;
 pub mod chain;
 mod constraints;
-mod der;
 pub mod hosts;
+mod policies;
 pub mod revocation;
 
 pub use certificate::{Certificate, Names};

@@ -15,8 +15,7 @@ if TYPE_CHECKING:
 
 
 def bind_url(url: str) -> str:
-    """A listen URL with its host name resolved; the transport binds addresses (DESIGN: names may be
-    given in listen URLs). Raises OSError for a name that is not known."""
+    """Resolve the host name of a listen URL, preferring IPv4. Raises OSError if it is unknown."""
     parts = urlsplit(url)
     if parts.scheme in ("unix", "unixs"):
         return url
@@ -49,8 +48,10 @@ def listen_all(
     places: dict[str, list[str]] = {}
     for url in urls:
         places.setdefault(url.partition(":")[2], []).append(url)
-    listeners: list[Listener] = []
-    for named in places.values():
+    listeners: dict[str, Listener] = {}
+    # 0.0.0.0 comes last: it also takes IPv6, unless another URL has that port already.
+    for place in sorted(places, key=lambda place: place.startswith("//0.0.0.0:")):
+        named = places[place]
         url = min(named)  # "http" before "https", "unix" before "unixs"
         try:
             listener = transport.listen(
@@ -63,15 +64,15 @@ def listen_all(
                 limited=limited,
             )
         except OSError as error:
-            for opened in listeners:
+            for opened in listeners.values():
                 opened.close()
-            raise OSError(_why_not(url, error)) from error
-        listeners.append(listener)
-    return listeners
+            raise OSError(_bind_error(url, error)) from error
+        listeners[place] = listener
+    return [listeners[place] for place in places]
 
 
-def _why_not(url: str, error: OSError) -> str:
-    """Which address could not be had, and why, in Go's words."""
+def _bind_error(url: str, error: OSError) -> str:
+    """Describe a failed bind in Go's words."""
     where = urlsplit(url)
     if isinstance(error, socket.gaierror):
         return f"listen tcp: lookup {where.hostname}: no such host"

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, Literal
 from urllib.parse import urlsplit
 
-from corum._transport import ClientTls, ServerTls
+from corum._transport import ClientTls, ServerTls, check_key_pair
 from corum.config import Config
 from corum.telemetry.logger import Logger
 from corum.values import value
@@ -62,21 +62,17 @@ class PortTls:
         certificates of clients, as --client-cert-auth does. `ask_clients` False: they never do
         (metrics listeners)."""
         wanted = ask_clients and bool(self.ca_file or self.client_auth)
-        rules: dict[str, Any] = {}
-        if wanted and self.allowed_common_names:
-            rules["allowed_common_names"] = self.allowed_common_names
-        if wanted and self.allowed_host_names:
-            rules["allowed_host_names"] = self.allowed_host_names
         return ServerTls(
             cert_file=self.cert_file,
             key_file=self.key_file,
-            ca_file=(self.ca_file or _system_bundle()) if wanted else None,
+            ca_file=(self.ca_file or None) if wanted else None,
             client_auth="required" if wanted else "none",
             crl_file=(self.crl_file or None) if wanted else None,
             min_version=self.min_version,
             max_version=self.max_version,
             cipher_suites=self.cipher_suites,
-            **rules,
+            allowed_common_names=self.allowed_common_names,
+            allowed_host_names=self.allowed_host_names,
         )
 
     def client(self) -> ClientTls:
@@ -87,6 +83,8 @@ class PortTls:
             key_file=self.client_key_file,
             server_name=self.server_name or None,
             skip_verify=self.self_signed,
+            allowed_common_names=self.allowed_common_names,
+            allowed_host_names=self.allowed_host_names,
             min_version=self.min_version,
             max_version=self.max_version,
             cipher_suites=self.cipher_suites,
@@ -261,13 +259,10 @@ def check_pair(cert: str, key: str) -> None:
         raise TlsError(f"KeyFile and CertFile must both be present[key: {key}, cert: {cert}]")
     for path in (cert, key):
         check_readable(path)
-    import ssl
-
     try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(cert, key)
-    except ssl.SSLError as error:
-        reason = (error.reason or str(error)).lower().replace("_", " ")
-        raise TlsError(f"certificate {cert} and key {key} cannot be used: {reason}") from None
+        check_key_pair(cert, key)
+    except ValueError as error:
+        raise TlsError(f"certificate {cert} and key {key} cannot be used: {error}") from None
 
 
 def check_readable(path: str) -> None:
@@ -276,16 +271,6 @@ def check_readable(path: str) -> None:
             pass
     except OSError as error:
         raise TlsError(f"open {path}: {(error.strerror or str(error)).lower()}") from None
-
-
-def _system_bundle() -> str:
-    """The system's certificate authorities, for ports that name none."""
-    import ssl
-
-    paths = ssl.get_default_verify_paths()
-    found = paths.cafile or "/etc/ssl/certs/ca-certificates.crt"
-    check_readable(found)
-    return found
 
 
 def self_signed(

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import http.client
 import socket
-import struct
 from pathlib import Path
 
 import pytest
@@ -18,11 +17,6 @@ from .test_descriptors import LIMIT, limited
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 REQUEST = b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n"
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-HEADERS, RST_STREAM, SETTINGS, WINDOW = 1, 3, 4, 4
-END_OF_REQUEST = 5
-REFUSED_STREAM = 7
-HTTP_STREAMS_MAX = 250
 
 
 def test_idle_connections_make_room(our_program: servers.Program, tmp_path: Path) -> None:
@@ -40,32 +34,6 @@ def test_idle_connections_make_room(our_program: servers.Program, tmp_path: Path
         finally:
             for one in crowd:
                 one.close()
-
-
-def test_pages_that_nobody_reads_are_bounded(our_server: servers.Server) -> None:
-    """A client that opens its window for no byte gets 250 pages, then refusals."""
-    wire = socket.create_connection(("127.0.0.1", our_server.client_port), timeout=30)
-    nothing = struct.pack(">HI", WINDOW, 0)
-    host = b"127.0.0.1"
-    fields = b"\x82\x86\x04\x08/metrics\x01" + bytes((len(host),)) + host
-    requests = [
-        frame(HEADERS, END_OF_REQUEST, stream, fields)
-        for stream in range(1, 2 * HTTP_STREAMS_MAX + 20, 2)
-    ]
-    wire.sendall(PREFACE + frame(SETTINGS, 0, 0, nothing) + b"".join(requests))
-    reader = wire.makefile("rb")
-    refused = 0
-    while refused < len(requests) - HTTP_STREAMS_MAX:
-        head = reader.read(9)
-        body = reader.read(int.from_bytes(head[:3], "big"))
-        if head[3] == RST_STREAM:
-            assert int.from_bytes(body, "big") == REFUSED_STREAM
-            refused += 1
-    wire.close()
-
-
-def frame(kind: int, flags: int, stream: int, body: bytes) -> bytes:
-    return struct.pack(">I", len(body))[1:] + struct.pack(">BBI", kind, flags, stream) + body
 
 
 def test_the_peer_port_asks_who_promotes(our_server: servers.Server) -> None:

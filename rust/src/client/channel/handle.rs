@@ -32,15 +32,22 @@ pub fn open(
                 false,
                 false,
                 4,
+                5_000,
+                None,
             )?;
             default.settings
         }
+    };
+    // The environment is read here, with the GIL, so that no Python thread changes it meanwhile.
+    let proxy = match &url.address {
+        Address::Tcp { host, port } => Proxy::from_environment(host, *port),
+        Address::Unix(_) => None,
     };
     let id = NEXT_ID.fetch_add(1, Relaxed);
     let status = Arc::<Status>::default();
     let for_runtime = Arc::clone(&status);
     shared.run(move |core| {
-        let channel = Channel::new(Target::new(url, settings, for_runtime));
+        let channel = Channel::new(Target::new(url, proxy, settings, for_runtime));
         core.channels.borrow_mut().insert(id, channel);
     });
     Ok(Handle { id, shared: Arc::clone(shared), status })

@@ -4,7 +4,8 @@ mod handle;
 
 pub use handle::{Handle, open};
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
@@ -12,9 +13,11 @@ use std::time::{Duration, Instant};
 
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
+use tokio::task::AbortHandle;
 
 use crate::client::http_client::{HttpClient, Request};
-use crate::client::rpc_client::{RpcClient, Sink, Start, Waiter};
+use crate::client::proxy::Proxy;
+use crate::client::rpc_client::{Redialer, RpcClient, Sink, Start, Waiter};
 use crate::client::target::{CLOSED, CONNECTING, STATES, Settings, Status, Target};
 use crate::python::batches::each;
 use crate::python::errors;
@@ -23,7 +26,7 @@ use crate::runtime::core::{Core, Dialer, Shared};
 use crate::runtime::inbox::{Headers, lock};
 use crate::runtime::outbound::Command;
 use crate::runtime::settings::nonzero;
-use crate::runtime::url::Url;
+use crate::runtime::url::{Address, Url};
 use crate::tls::config::ClientTls;
 use crate::wire::grpc::code;
 
@@ -50,6 +53,8 @@ impl ChannelSettings {
         keepalive_permit_without_stream = false,
         gzip = false,
         idle_connections_max = 4,
+        handshake_timeout_ms = 5_000,
+        local_address = None,
     ))]
     #[allow(clippy::too_many_arguments)] // keyword-only: this is the settings object itself
     fn new(
@@ -65,6 +70,8 @@ impl ChannelSettings {
         keepalive_permit_without_stream: bool,
         gzip: bool,
         idle_connections_max: usize,
+        handshake_timeout_ms: u64,
+        local_address: Option<&str>,
     ) -> PyResult<Self> {
         let tls = match tls {
             Some(tls) => tls.get().rules(),
@@ -83,6 +90,8 @@ impl ChannelSettings {
             keepalive_permit_without_stream,
             gzip,
             idle_max: idle_connections_max,
+            handshake_timeout: Duration::from_millis(handshake_timeout_ms),
+            local_address: local_address.map(str::parse).transpose()?,
         };
         Ok(ChannelSettings { settings: Arc::new(settings) })
     }
@@ -92,7 +101,8 @@ impl ChannelSettings {
 pub struct Channel {
     target: Rc<Target>,
     waiting: RefCell<Vec<Start>>, // until the connection is there
-    connecting: Cell<bool>,
+    rpc_dial: RefCell<Option<AbortHandle>>,
+    http_dials: RefCell<HashMap<u64, AbortHandle>>, // by call
 }
 
 fn left_ns(deadline: Instant) -> u64 {
@@ -101,54 +111,38 @@ fn left_ns(deadline: Instant) -> u64 {
 
 impl Channel {
     fn new(target: Rc<Target>) -> Rc<Channel> {
-        Rc::new(Channel { target, waiting: RefCell::default(), connecting: Cell::new(false) })
+        Rc::new(Channel {
+            target,
+            waiting: RefCell::default(),
+            rpc_dial: RefCell::default(),
+            http_dials: RefCell::default(),
+        })
     }
 
     // gRPC ------------------------------------------------------------------------------------
 
     /// Calls that are sent together.
     fn start(self: &Rc<Self>, core: &Rc<Core>, starts: Vec<Start>) {
-        if self.target.closed.get() {
-            return fail_all(core, starts, code::CANCELLED, "the channel is closed");
-        }
         for start in &starts {
             core.early_calls(start.call, self.clone(), Vec::new());
             if let Some(deadline) = start.deadline {
                 core.set_deadline(start.call, left_ns(deadline));
             }
         }
-        let conn = self.target.rpc.borrow().clone();
-        if let Some(conn) = conn {
-            conn.with(core, |client: &mut RpcClient, ctx| {
-                for start in starts {
-                    client.start(ctx, start);
-                }
-            });
-            return;
-        }
-        if let Some(text) = self.target.known_failure() {
-            return fail_all(core, starts, code::UNAVAILABLE, &text);
-        }
-        self.waiting.borrow_mut().extend(starts);
-        if !self.connecting.replace(true) {
-            self.target.set(CONNECTING);
-            tokio::task::spawn_local(Rc::clone(self).connect_rpc(Rc::clone(core)));
-        }
+        Rc::clone(self).send(core, starts);
     }
 
     async fn connect_rpc(self: Rc<Self>, core: Rc<Core>) {
-        let connected = self.target.connect(b"h2").await;
-        self.connecting.set(false);
+        let connected = self.target.connect(b"h2", self.target.proxy.as_ref()).await;
+        self.rpc_dial.take();
         let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-        let io = match connected {
-            Ok(io) if !self.target.closed.get() => io,
-            Ok(_) => return fail_all(&core, waiting, code::CANCELLED, "the channel is closed"),
+        let mut io = match connected {
+            Ok(io) => io,
             Err(text) => {
                 self.target.failed(text.clone());
                 return fail_all(&core, waiting, code::UNAVAILABLE, &text);
             }
         };
-        let mut io = io;
         let client = RpcClient::new(self.clone(), Rc::clone(&self.target), &mut io.output);
         let conn = Conn::spawn(&core, io, Box::new(client), None);
         *self.target.rpc.borrow_mut() = Some(Rc::clone(&conn));
@@ -175,28 +169,20 @@ impl Channel {
             None => {
                 let channel = Rc::clone(self);
                 let core = Rc::clone(core);
-                tokio::task::spawn_local(channel.connect_http(core, request));
+                let call = request.call;
+                let dial = tokio::task::spawn_local(channel.connect_http(core, request));
+                self.http_dials.borrow_mut().insert(call, dial.abort_handle());
             }
         }
     }
 
     async fn connect_http(self: Rc<Self>, core: Rc<Core>, request: Request) {
-        let io = match self.target.connect(b"http/1.1").await {
+        let connected = self.target.connect(b"http/1.1", None).await;
+        self.http_dials.borrow_mut().remove(&request.call);
+        let io = match connected {
             Ok(io) => io,
-            Err(text) => {
-                if core.take_early(request.call).is_some() {
-                    request.fail(&core, code::UNAVAILABLE, text);
-                }
-                return;
-            }
+            Err(text) => return request.fail(&core, code::UNAVAILABLE, text),
         };
-        if self.target.closed.get() {
-            let text = "the channel is closed".to_owned();
-            return request.fail(&core, code::CANCELLED, text);
-        }
-        if !core.early.borrow().contains_key(&request.call) {
-            return; // given up meanwhile
-        }
         let client = HttpClient::new(Rc::clone(&self.target));
         let conn = Conn::spawn(&core, io, Box::new(client), None);
         self.target.http.borrow_mut().push(Rc::clone(&conn));
@@ -206,6 +192,13 @@ impl Channel {
     fn close(self: &Rc<Self>, core: &Rc<Core>) {
         self.target.closed.set(true);
         self.target.set(CLOSED);
+        if let Some(dial) = self.rpc_dial.take() {
+            dial.abort();
+        }
+        for (call, dial) in self.http_dials.take() {
+            dial.abort();
+            core.give_up_early(call, Some((code::CANCELLED, "the channel is closed")));
+        }
         let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
         fail_all(core, waiting, code::CANCELLED, "the channel is closed");
         let rpc = self.target.rpc.borrow_mut().take();
@@ -238,8 +231,36 @@ fn start_http(core: &Rc<Core>, conn: &Rc<Conn>, request: Request) {
     });
 }
 
+impl Redialer for Channel {
+    fn send(self: Rc<Self>, core: &Rc<Core>, starts: Vec<Start>) {
+        if self.target.closed.get() {
+            return fail_all(core, starts, code::CANCELLED, "the channel is closed");
+        }
+        let conn = self.target.rpc.borrow().clone();
+        if let Some(conn) = conn {
+            conn.with(core, |client: &mut RpcClient, ctx| {
+                for start in starts {
+                    client.start(ctx, start);
+                }
+            });
+            return;
+        }
+        if let Some(text) = self.target.known_failure() {
+            return fail_all(core, starts, code::UNAVAILABLE, &text);
+        }
+        self.waiting.borrow_mut().extend(starts);
+        self.rpc_dial.borrow_mut().get_or_insert_with(|| {
+            self.target.set(CONNECTING);
+            tokio::task::spawn_local(Rc::clone(&self).connect_rpc(Rc::clone(core))).abort_handle()
+        });
+    }
+}
+
 impl Dialer for Channel {
     fn give_up(&self, core: &Rc<Core>, call: u64, status: Option<(u32, &str)>) {
+        if let Some(dial) = self.http_dials.borrow_mut().remove(&call) {
+            dial.abort();
+        }
         let waiting = self.waiting.borrow().iter().position(|start| start.call == call);
         let start = match waiting {
             Some(at) => Some(self.waiting.borrow_mut().remove(at)),
@@ -253,7 +274,7 @@ impl Dialer for Channel {
         match (start, status) {
             (Some(start), Some((code, text))) => start.fail(core, code, text.to_owned()),
             (None, Some((code, text))) => {
-                // An HTTP request whose connect is under way; it will find that it is gone.
+                // An HTTP request that was still dialling.
                 core.release(call);
                 let (text, trailers) = (text.to_owned(), Box::default());
                 core.push(|_| crate::runtime::inbox::Event::ResponseEnd {

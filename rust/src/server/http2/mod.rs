@@ -3,6 +3,7 @@
 mod answers;
 mod requests;
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,6 +21,7 @@ use crate::runtime::peer::PeerInfo;
 use crate::runtime::rate::Rate;
 use crate::runtime::settings::{MethodKind, Rules};
 use crate::runtime::stats::count;
+use crate::system;
 use crate::wire::grpc::{self, Assembler, Message, Status};
 use crate::wire::h2::{self, Block, Connection, Input, Role};
 use crate::wire::hpack::Fields;
@@ -76,13 +78,29 @@ struct Stream {
     partial: usize, // bytes accounted for in `Core::partial`
     unread: usize,  // of a stream whose client does not take our answers: window to return
     head_sent: bool,
+    unsent: Option<Charge>,
+}
+
+/// Counts an HTTP answer in its connection's total until the stream ends.
+struct Charge {
+    total: Rc<Cell<usize>>,
+    bytes: usize,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.total.set(self.total.get() - self.bytes);
+    }
 }
 
 /// From here on a helper compresses: that takes longer than handing over (0.2 ms).
 const COMPRESS_IN_WORKER_BYTES: usize = 16 << 10;
-/// HTTP requests of one connection whose answers are not read yet (as Go's server). A page that
-/// nobody reads takes memory; gRPC calls are bounded by `streams_max`.
-const HTTP_STREAMS_MAX: usize = 250;
+/// While a connection has this many unread HTTP answers, and this many bytes in them, further
+/// answers reset their streams. Otherwise a client that never reads could fill the memory.
+const UNREAD_ANSWERS_MAX: usize = 250;
+const UNREAD_BYTES_MAX: usize = 16 << 20;
+/// The approximate memory of a stream without its answer.
+const STREAM_BYTES: usize = 1 << 10;
 const METAS_MAX: usize = 16;
 const PING_STRIKES_MAX: u32 = 2;
 /// grpc-go's rule for clients without a call: one ping in two hours.
@@ -101,6 +119,7 @@ pub struct Server {
     peer: Arc<PeerInfo>,
     metas: Vec<Arc<Meta>>,
     open: usize, // unanswered calls
+    unread_bytes: Rc<Cell<usize>>,
     strikes: u32,
     last_ping: Option<Instant>,
     resets: Rate,
@@ -125,6 +144,7 @@ impl Server {
             peer,
             metas,
             open: 0,
+            unread_bytes: Rc::default(),
             strikes,
             last_ping,
             resets: Rate::new(RESET_FORGOTTEN),
@@ -207,15 +227,12 @@ impl Server {
         };
         match request {
             Request::Grpc { method, kind, timeout_ns, gzip, meta } => {
-                let deadline_ns = timeout_ns.map_or(0, |ns| http::monotonic_ns() + ns.min(1 << 62));
+                let deadline_ns =
+                    timeout_ns.map_or(0, |ns| system::monotonic_ns() + ns.min(1 << 62));
                 let (method, kind, gzip) = (*method, *kind, *gzip);
                 let meta = Arc::clone(meta);
                 let stream = Kind::Grpc { method, kind, gzip, meta, deadline_ns };
                 self.begin_grpc(ctx, id, stream, *timeout_ns, end);
-            }
-            Request::Http { .. } if self.h2.streams.len() >= HTTP_STREAMS_MAX => {
-                self.h2.accept(id, Stream::new(Kind::Ignored), end);
-                self.h2.reset(id, h2::code::REFUSED_STREAM, ctx.out);
             }
             Request::Http { verb, target, headers, length } => {
                 let (listener, peer) = (self.listener.id, Arc::clone(&self.peer));
@@ -511,7 +528,17 @@ impl Protocol for Server {
     fn loan(&self, io: &mut Io, conn: u64, stream: u32, call: u64) -> Option<Loan> {
         let (socket, mut before) = io.lend(self.acks_wait)?;
         let (after, window) = self.prepare_answer(stream, call, &mut before)?;
-        Some(Loan { call, conn, stream, socket, before, after, window, used: None })
+        Some(Loan {
+            call,
+            conn,
+            stream,
+            socket,
+            session: io.session.clone(),
+            before,
+            after,
+            window,
+            used: None,
+        })
     }
 
     fn answered_elsewhere(&mut self, core: &Core, id: u32, data_bytes: usize) {

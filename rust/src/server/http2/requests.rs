@@ -18,7 +18,7 @@ impl Server {
         if !self.listener.http {
             return Request::Rejected(415);
         }
-        if !self.peer.tls && rules.methods.contains_key(&*http::latin1(pseudo.path)) {
+        if !self.peer.peer.tls && rules.methods.contains_key(&*http::latin1(pseudo.path)) {
             return Request::Refused(grpc::no_request(pseudo.method, content_type, is_grpc));
         }
         let mut headers = http::headers(fields);
@@ -141,6 +141,7 @@ impl Stream {
             partial: 0,
             unread: 0,
             head_sent: false,
+            unsent: None,
         }
     }
 
@@ -187,6 +188,11 @@ impl Stream {
                 Message::Borrowed(false, bytes) if kind.takes_one() && end => {
                     self.dispatch_unary(core, |batch| batch.store(bytes));
                     return Ok(());
+                }
+                Message::Borrowed(false, bytes) if !kind.takes_one() => {
+                    let call = self.call;
+                    core.push(|batch| Event::StreamMessage { call, message: batch.store(bytes) });
+                    continue;
                 }
                 Message::Borrowed(false, bytes) => bytes.to_vec(),
                 Message::Owned(false, bytes) => bytes,

@@ -29,10 +29,8 @@ pub const CONNECTION_WINDOW: u32 = 4 << 20;
 /// While more than this waits for the socket, stream data stays in its stream's queue.
 pub const OUTPUT_BYTES_MAX: usize = 256 << 10;
 const FRAME_BYTES_MAX: usize = 16_384; // the default, for what we take and what we send
-const FRAME_HEAD: usize = 9;
+pub const FRAME_HEAD: usize = 9;
 const WINDOW_MAX: i64 = (1 << 31) - 1;
-/// Streams that a client opens before it knows the server's limit, so that a lone call need not wait.
-const STREAMS_BEFORE_SETTINGS: u32 = 1;
 const CACHED_BLOCKS_MAX: usize = 8;
 const CACHED_BLOCK_BYTES_MAX: usize = 1024;
 const CONTINUATIONS_MAX: u32 = 1024;
@@ -147,12 +145,13 @@ pub struct Connection<T, F> {
     pub streams: IdMap<u32, Stream<T>>,
     header_bytes_max: usize,
     streams_max: u32,
-    /// The peer's SETTINGS_MAX_CONCURRENT_STREAMS.
+    /// The peer's SETTINGS_MAX_CONCURRENT_STREAMS. It is 0 until the settings arrive, so a connection
+    /// that fails earlier has sent no call.
     pub peer_streams_max: u32,
     last_peer_id: u32,
     next_id: u32,
     preface_left: usize,
-    settings_seen: bool,
+    pub settings_seen: bool,
     pending: Option<Pending>,
     decoder: Decoder,
     pub encoder: Encoder,
@@ -192,7 +191,7 @@ impl<T, F> Connection<T, F> {
             streams: IdMap::default(),
             header_bytes_max,
             streams_max,
-            peer_streams_max: STREAMS_BEFORE_SETTINGS,
+            peer_streams_max: 0,
             last_peer_id: 0,
             next_id: 1,
             preface_left: if role == Role::Server { PREFACE.len() } else { 0 },

@@ -126,14 +126,18 @@ impl<T, F> Connection<T, F> {
         let Some(stream) = self.streams.get_mut(&id) else { return true };
         let size = prefix.len() + data.len();
         if stream.queue.is_empty()
-            && size <= FRAME_BYTES_MAX
+            && (size <= FRAME_BYTES_MAX || self.ready.is_empty() && size <= OUTPUT_BYTES_MAX)
             && size as i64 <= stream.send_window.min(self.send_window)
             && out.len() < OUTPUT_BYTES_MAX
         {
             stream.send_window -= size as i64;
             self.send_window -= size as i64;
             self.has_answered = true;
-            data_frame(out, id, prefix, data);
+            let (first, rest) = data.split_at(data.len().min(FRAME_BYTES_MAX - prefix.len()));
+            data_frame(out, id, prefix, first);
+            for part in rest.chunks(FRAME_BYTES_MAX) {
+                data_frame(out, id, &[], part);
+            }
             return true;
         }
         stream.queue.push(prefix);

@@ -1,0 +1,85 @@
+//! Every call that differs between operating systems.
+
+use std::io::{self, IoSlice};
+use std::os::fd::BorrowedFd;
+
+use rustix::io::{Errno, Result, retry_on_intr};
+
+/// Make a file's data durable.
+#[cfg(target_os = "linux")]
+pub fn sync_data(file: BorrowedFd<'_>) -> Result<()> {
+    retry_on_intr(|| rustix::fs::fdatasync(file))
+}
+
+/// Make a file's data durable. Apple's `fsync` leaves it in the drive's cache.
+#[cfg(target_vendor = "apple")]
+pub fn sync_data(file: BorrowedFd<'_>) -> Result<()> {
+    or_fsync(file, retry_on_intr(|| rustix::fs::fcntl_fullfsync(file)))
+}
+
+/// Make a file's data durable.
+#[cfg(not(any(target_os = "linux", target_vendor = "apple")))]
+pub fn sync_data(file: BorrowedFd<'_>) -> Result<()> {
+    or_fsync(file, Err(Errno::NOTSUP))
+}
+
+/// Use `fsync` if the file system lacks the full sync. Any other failure is final, because a
+/// second sync could succeed without the lost pages.
+#[cfg_attr(target_os = "linux", allow(dead_code))]
+fn or_fsync(file: BorrowedFd<'_>, full_sync: Result<()>) -> Result<()> {
+    match full_sync {
+        Err(Errno::NOTSUP) => retry_on_intr(|| rustix::fs::fsync(file)),
+        other => other,
+    }
+}
+
+/// The clock of Python's `time.monotonic_ns()`.
+pub fn monotonic_ns() -> u64 {
+    #[cfg(target_vendor = "apple")]
+    let clock = libc::CLOCK_UPTIME_RAW;
+    #[cfg(not(target_vendor = "apple"))]
+    let clock = libc::CLOCK_MONOTONIC;
+    // SAFETY: all zeros are a valid `timespec`, and the call writes only to `now`.
+    let now = unsafe {
+        let mut now: libc::timespec = std::mem::zeroed();
+        libc::clock_gettime(clock, &mut now);
+        now
+    };
+    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
+}
+
+/// Write to a socket without raising SIGPIPE, which a program may not ignore.
+pub fn send(socket: BorrowedFd<'_>, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+    let socket = socket2::SockRef::from(&socket);
+    match parts {
+        [only] => socket.send_with_flags(only, libc::MSG_NOSIGNAL),
+        _ => socket.send_vectored_with_flags(parts, libc::MSG_NOSIGNAL),
+    }
+}
+
+/// Bundles of trusted CAs; the first readable one counts.
+pub const CA_FILES: [&str; 6] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/pki/tls/cacert.pem",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+/// Directories of trusted CAs, in the form of `SSL_CERT_DIR`.
+pub const CA_DIRECTORIES: &str = "/etc/ssl/certs:/etc/pki/tls/certs";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::fd::AsFd;
+
+    #[test]
+    fn only_an_unsupported_full_sync_falls_back_to_fsync() {
+        let file = std::fs::File::open(std::env::current_exe().unwrap()).unwrap();
+        assert_eq!(or_fsync(file.as_fd(), Err(Errno::NOTSUP)), Ok(()));
+        assert_eq!(or_fsync(file.as_fd(), Err(Errno::IO)), Err(Errno::IO));
+        let (pipe, _) = io::pipe().unwrap();
+        assert!(or_fsync(pipe.as_fd(), Err(Errno::NOTSUP)).is_err());
+    }
+}

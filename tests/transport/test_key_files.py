@@ -1,0 +1,52 @@
+"""Key files are read as Go reads them, and a refused file gets its cause."""
+
+import re
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.serialization import (
+    BestAvailableEncryption,
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+)
+
+from corum._transport import check_key_pair
+from support.chains import issue, write
+
+FORMATS = [PrivateFormat.PKCS8, PrivateFormat.TraditionalOpenSSL]
+
+
+@pytest.mark.parametrize("kind", ["RSA", "P-256"])
+@pytest.mark.parametrize("form", FORMATS)
+def test_labels_and_layout_do_not_matter(tmp_path: Path, kind: str, form: PrivateFormat) -> None:
+    own = issue("own", None, key=kind)
+    cert, key = write(tmp_path, "own", own)
+    pem = own.key.private_bytes(Encoding.PEM, form, NoEncryption()).decode()
+    for text in (
+        *(
+            re.sub("(RSA |EC )?PRIVATE ", f"{label}PRIVATE ", pem)
+            for label in ("", "RSA ", "ECDSA ")
+        ),
+        pem.replace("\n", " \r\n"),
+        pem.replace("\n", "\nComment: renewed\n\n", 1),
+        f"Bag Attributes\n{own.pem.decode()}{pem[:70]}\n{pem}",
+    ):
+        Path(key).write_text(text)
+        check_key_pair(cert, key)
+
+
+@pytest.mark.parametrize("form", FORMATS)
+def test_errors_name_the_file_and_the_cause(tmp_path: Path, form: PrivateFormat) -> None:
+    own = issue("own", None)
+    cert, key = write(tmp_path, "own", own)
+    _, other = write(tmp_path, "other", issue("other", None))
+    Path(key).write_bytes(own.key.private_bytes(Encoding.PEM, form, BestAvailableEncryption(b"x")))
+    for pair, cause in (
+        ((cert, key), "own.key: the key is encrypted"),
+        ((other, cert), "other.key: .* swapped"),
+        ((cert, cert), "own.crt: .* only a certificate"),
+        ((cert, other), "other.key: private key does not match"),
+    ):
+        with pytest.raises(ValueError, match=cause):
+            check_key_pair(*pair)
