@@ -132,7 +132,7 @@ def test_one_slow_disk_does_not_slow_the_clients_of_other_members(hits_leader: b
     assert scene.leader is not slow
 
 
-@pytest.mark.parametrize("sync_ms", [30, 200, 1_000])
+@pytest.mark.parametrize("sync_ms", [30, 200, 1_500])
 def test_leadership_stays_when_all_disks_are_slow(sync_ms: int) -> None:
     scene = healthy()
     term = scene.leader.node.state.term
@@ -151,3 +151,11 @@ def test_leadership_comes_to_rest_when_all_backends_hang() -> None:
     term = scene.leader.node.state.term
     scene.wait(12)
     assert scene.leader.node.state.term == term
+
+
+def test_a_leader_is_elected_although_syncs_take_longer_than_the_election_timeout() -> None:
+    scene = healthy()
+    for machine in scene.cluster.machines:
+        machine.sync_ns = 2 * NS_PER_S
+    scene.leader.crash(power=False)
+    scene.wait_for_leader()

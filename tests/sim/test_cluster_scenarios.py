@@ -364,14 +364,12 @@ def _always(typical_ns: int) -> int:
 
 
 @pytest.mark.parametrize("slow", [1, 3])
-def test_a_slow_disk_costs_time_but_no_leader_and_no_write(
-    slow: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Syncs of the leader, or of all members, take longer than an election timeout. Heartbeats do
-    not wait for slow syncs, and every acknowledged write is on a majority's disks."""
+def test_a_slow_disk_costs_time_but_no_write(slow: int) -> None:
+    """Syncs of the leader, or of all members, take longer than an election timeout. Leadership
+    moves only to a faster disk, and every acknowledged write is on a majority's disks."""
     scene = ClusterScene()
     leader, term = scene.leader, scene.leader.node.state.term
-    monkeypatch.setattr(scene.world, "delay", _always)
+    scene.world.delay = _always
     for sync_ms in (50, 1_500):
         for machine in [leader, *scene.followers][:slow]:
             machine.sync_ns = sync_ms * NS_PER_MS
@@ -379,8 +377,8 @@ def test_a_slow_disk_costs_time_but_no_leader_and_no_write(
         scene.put(b"k", b"")
     for number in range(6):
         scene.put(b"k", b"%d" % number, at=scene.cluster.machines[number % 3])
-    assert scene.leader is leader
-    assert leader.node.state.term == term
+    assert (scene.leader is leader) == (slow == 3)
+    assert leader.node.state.term == term + (slow == 1)
     for machine in scene.cluster.machines:
         machine.crash(power=True)
     assert scene.get(b"k", at=scene.leader) == b"5"

@@ -55,6 +55,8 @@ if TYPE_CHECKING:
 
     Handlers = dict[MessageType, Callable[["Raft", Message], None]]
 
+_EXTENSION_TIMEOUTS_MAX = 2
+"""Election timeouts by which a slow write of the own vote can extend an election."""
 _SCAN_BYTES_MAX = 1024 * 1024
 """Read at once when looking for configuration changes among committed entries."""
 
@@ -235,12 +237,22 @@ class Raft:
 
     def tick(self) -> None:
         """One unit of time: the leader counts to the heartbeat, the others to an election."""
+        if self._awaits_own_vote:
+            # The other disks may be as slow as this one, so the election gets that much more time.
+            extension_max = _EXTENSION_TIMEOUTS_MAX * self.config.election_ticks
+            self.election_elapsed = max(self.election_elapsed - 1, -extension_max)
+            return
         self.election_elapsed += 1
         if self.role == Role.LEADER:
             self._roles.leader_tick(self)
         elif self.election_elapsed >= self._randomized_ticks and self.is_promotable:
             self.election_elapsed = 0
             self.step(Message(MessageType.HUP))
+
+    @property
+    def _awaits_own_vote(self) -> bool:
+        campaigns = self.role in (Role.CANDIDATE, Role.PRE_CANDIDATE)
+        return campaigns and self.config.async_storage_writes and self.id not in self.votes
 
     def set_randomized_election_ticks(self, ticks: int) -> None:
         """Set the election timeout until the next change of role (for tests)."""

@@ -1,4 +1,4 @@
-"""Learners that are started with --auto-promote."""
+"""Learners that become voters by --auto-promote or --force-new-cluster."""
 
 from __future__ import annotations
 
@@ -33,11 +33,12 @@ def test_a_learner_becomes_a_voter_by_itself(
         until(lambda: not any(member.is_learner for member in client.members()), timeout_s=60)
 
 
+@pytest.mark.parametrize("kind", ["our_program", "newest"])
 def test_a_learner_becomes_a_voter_where_users_are_on(
-    cluster: Cluster, our_program: Program
+    kind: str, request: pytest.FixtureRequest, cluster: Cluster, our_program: Program
 ) -> None:
     """It has no login, and needs none to ask for itself."""
-    first = cluster.add(our_program, "a")
+    first = cluster.add(request.getfixturevalue(kind), "a")
     cluster.start(["a"])
     with Client(first.endpoint) as client:
         client.auth.add_user("root", "secret")
@@ -48,3 +49,22 @@ def test_a_learner_becomes_a_voter_where_users_are_on(
         client.add_member([second.peer_url], learner=True)
         cluster.spawn("b", "existing")
         until(lambda: [m.is_learner for m in client.members()] == [False, False], timeout_s=60)
+
+
+def test_force_new_cluster_makes_a_lone_learner_a_voter(
+    cluster: Cluster, our_program: Program
+) -> None:
+    voter = cluster.add(our_program, "a")
+    cluster.start(["a"])
+    learner = cluster.add(our_program, "b")
+    with Client(voter.endpoint) as client:
+        client.add_member([learner.peer_url], learner=True)
+    cluster.spawn("b", "existing")
+    until(lambda: "ready to serve client requests" in learner.log())
+    assert "established TCP streaming connection with remote peer" in learner.log()
+    voter.kill()
+    learner.stop()
+    learner.flags = [*learner.flags, "--force-new-cluster"]
+    with Client(learner.start().endpoint) as client:
+        client.put("k", "v")
+        assert [(m.name, m.is_learner) for m in client.members()] == [("b", False)]

@@ -51,14 +51,24 @@ def test_a_member_without_its_data_does_not_begin_anew(
     cluster: Cluster, our_program: Program
 ) -> None:
     """Others know that it ran; with an empty log it could undo what was acknowledged."""
-    first, _, third = three(cluster, our_program)
-    identity = int(id_of(third))
-    third.kill()
-    shutil.rmtree(third.data_dir)
-    third.spawn()
-    assert third.wait() == 1
-    assert said(third) == [f"member {identity:x} has already been bootstrapped"]
-    assert put(first, "key", "value")
+    wiped, witness, last = sorted(three(cluster, our_program), key=lambda one: int(id_of(one)))
+    refusal = f"member {int(id_of(wiped)):x} has already been bootstrapped"
+    assert put(witness, "key", "value")
+    wiped.kill()
+    last.kill()
+    shutil.rmtree(wiped.data_dir)
+    for state in ("existing", "new"):
+        cluster.spawn(wiped.name, state)
+        assert wiped.wait() == 1
+        assert not wiped.data_dir.exists()
+
+    witness.stop()  # nobody can be asked at the next start
+    wiped.spawn()
+    until((wiped.data_dir / "member" / "wal").exists)
+    witness.spawn()
+    assert wiped.wait() == 1
+    assert said(wiped) == [refusal] * 3
+    assert "Traceback" not in wiped.log()
 
 
 def test_a_restart_ignores_what_flags_say_of_the_beginning(

@@ -19,6 +19,7 @@ import corum
 from support import servers
 from support.build import get, put, txn
 from support.rpc import Client, Refused
+from support.tools import need
 from support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
@@ -281,6 +282,35 @@ def test_systemd_is_told(server: servers.Server, tmp_path: Path) -> None:
         server.spawn()
         assert b"READY=1" in listener.recv(4096)
         server.wait_ready()
+
+
+def test_the_v2_proxy_notifies_systemd(server: servers.Server, tmp_path: Path) -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+        listener.bind(str(tmp_path / "notify"))
+        listener.settimeout(servers.READY_TIMEOUT_S)
+        server.environment = {"NOTIFY_SOCKET": listener.getsockname()}
+        server.flags = ["--proxy=on"]
+        server.spawn()
+        assert b"READY=1" in listener.recv(4096)
+
+
+def test_process_1_obeys_sigterm_while_it_waits_for_other_members(server: servers.Server) -> None:
+    server.wrapper = [str(need("unshare")), "-rpf", "--kill-child"]
+    if subprocess.run([*server.wrapper, "true"], check=False).returncode:
+        pytest.skip("no pid namespace for this user")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(servers.READY_TIMEOUT_S)
+        other = f"other=http://127.0.0.1:{silent.getsockname()[1]}"
+        server.flags = [
+            f"--initial-cluster={server.name}={server.peer_url},{other}",
+            "--initial-cluster-state=existing",
+        ]
+        server.spawn()
+        with silent.accept()[0]:
+            child = subprocess.check_output(["ps", "-o", "pid=", "--ppid", str(server.pid)])
+            os.kill(int(child), signal.SIGTERM)
+            assert server.wait() == 0
+    assert "fatal" not in server.log()
 
 
 def test_every_log_line_is_json(server: servers.Server) -> None:

@@ -22,6 +22,8 @@ RECENT_WRITES: Final = 8
 """A write does not count as hanging until it takes twice as long as the slowest of these."""
 TOLERANCE_MAX: Final = 15
 """The most that slow recent writes can multiply the limit for a hanging one by."""
+PROMPT_TIMEOUTS: Final = 2
+"""A follower whose acknowledgement was late is no successor for this many election timeouts."""
 VOTERS_MIN: Final = 3
 """With fewer voters, every commit needs this member's disk, whoever leads."""
 SLOW_PAUSE_NS: Final = 30 * NS_PER_S
@@ -99,8 +101,8 @@ class DiskHealth:
         )
         self._last_indexes: deque[int] = deque(maxlen=config.election_ticks // 2 + 1)
         """The log's last index at each tick of the past half election timeout."""
-        self._prompt_ticks: dict[int, int] = {}
-        """For how long each follower has acknowledged every entry within that time."""
+        self._unfit_until_ns: dict[int, int] = {}
+        """Followers that took longer than that to acknowledge an entry."""
         self._tried: set[int] = set()
         """Successors chosen during the current stall."""
         self._next_ns = 0
@@ -117,9 +119,9 @@ class DiskHealth:
             self._tried.clear()
         if not self._raft.is_leader or len(self._raft.raft.configuration.incoming) < VOTERS_MIN:
             self._last_indexes.clear()
-            self._prompt_ticks.clear()
+            self._unfit_until_ns.clear()
             return
-        self._observe_followers()
+        self._observe_followers(now_ns)
         if now_ns < self._next_ns or not self._raft.takes_proposals:
             return
         if self.wal.hangs:
@@ -150,14 +152,14 @@ class DiskHealth:
         self._metrics.write_pending_seconds.labels(timer.disk, timer.path).set(seconds)
         self._metrics.stalled.labels(timer.disk, timer.path).set(int(timer.is_stalled))
 
-    def _observe_followers(self) -> None:
-        raft = self._raft.raft
-        self._last_indexes.append(raft.log.last_index)
-        self._prompt_ticks = {
-            member: self._prompt_ticks.get(member, 0) + 1
-            for member in raft.peers
-            if raft.progress[member].match >= self._last_indexes[0]
-        }
+    def _observe_followers(self, now_ns: int) -> None:
+        raft, indexes = self._raft.raft, self._last_indexes
+        indexes.append(raft.log.last_index)
+        for member in raft.peers:
+            if len(indexes) < (indexes.maxlen or 0):  # too early in this term to judge
+                self._unfit_until_ns[member] = now_ns
+            elif raft.progress[member].match < indexes[0]:
+                self._unfit_until_ns[member] = now_ns + PROMPT_TIMEOUTS * self._config.election_ns
 
     def _leave_slow_disk(self, now_ns: int) -> None:
         if self._hand_over(self.wal, "slow", now_ns):
@@ -168,12 +170,19 @@ class DiskHealth:
 
     def _hand_over(self, timer: StallTimer, reason: str, now_ns: int) -> bool:
         """Start a handover; False if no follower is fit to lead."""
-        progress = self._raft.raft.progress
+        raft = self._raft.raft
+        voters = raft.configuration.incoming
         fit = {
             member
-            for member, ticks in self._prompt_ticks.items()
-            if ticks >= self._config.election_ticks and progress[member].recent_active
+            for member in voters
+            if member != raft.id
+            and raft.progress[member].recent_active
+            and now_ns > self._unfit_until_ns.get(member, 0)
         }
+        # Without a fit majority the election may fail, so wait longer. Do not wait for ever: the
+        # others may reach members that this one cannot.
+        if 2 * len(fit) <= len(voters) and timer.ticks <= 2 * self._config.election_ticks:
+            return False
         successor = self._handover.successor(fit - self._tried)
         if not successor:
             return False
