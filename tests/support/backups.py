@@ -126,6 +126,15 @@ class BackupCheck:
         for revision in rng.sample(revisions, min(count, len(revisions))):
             self._answers[revision] = _digest(cluster_keys(client, revision))
 
+    def restorable(self) -> dict[int, int]:
+        """Return the timeline of each noted revision that is saved."""
+        return {
+            revision: span.first.timeline.number
+            for span in points.spans(self.log)
+            for revision in self._answers
+            if span.first.revision <= revision <= span.last.revision
+        }
+
     def compare(self, client: corum.Client, rng: random.Random, count: int = 100) -> int:
         """Restore up to `count` of the noted revisions outside gaps, and return how many."""
         assert self.process.poll() is None, self.output.read_text()
@@ -136,12 +145,7 @@ class BackupCheck:
         reasons = [span.first.timeline.reason for span in spans[1:]]
         assert all(reason.startswith("gap: the cluster") for reason in reasons), reasons
         assert not (damage := list(verify(self.log, spans))), damage
-        timelines = {
-            revision: span.first.timeline.number
-            for span in spans
-            for revision in self._answers
-            if span.first.revision <= revision <= span.last.revision
-        }
+        timelines = self.restorable()
         chosen = rng.sample(sorted(timelines), min(count, len(timelines)))
         for revision in chosen:
             keys, _ = restore(self.log, revision=revision, timeline=timelines[revision])

@@ -29,17 +29,16 @@ _VALUE_BYTES_SHOWN: Final = 60
 _EDITS_SHOWN: Final = 50
 _KEYS_SHOWN: Final = 10  # for each revision
 
+_yes_option = click.option("--yes", "-y", is_flag=True, help="do not ask")
 _dry_run_option = click.option("--dry-run", is_flag=True, help="list all changes, and make none")
 
 
-def _revert_options(command: F) -> F:
+def _source_options(command: F) -> F:
     for option in (
         cluster_options,
         key_file_option,
         timeline_option,
         click.option("--store", metavar="STORE", help="read the past from this backup store"),
-        _dry_run_option,
-        click.option("--yes", "-y", is_flag=True, help="do not ask"),
     ):
         command = option(command)
     return command
@@ -51,17 +50,27 @@ def _revert_options(command: F) -> F:
     "--limit", type=click.IntRange(1), default=20, show_default=True, help="revisions to list"
 )
 @click.option("--all-keys", is_flag=True, help=f"list more than {_KEYS_SHOWN} keys of a revision")
-@cluster_options
+@_source_options
 def history(prefix: bytes, limit: int, all_keys: bool, **options: Any) -> None:
     """List the recent revisions that changed keys below PREFIX, newest first."""
     from corum.apps.edits.history import ClusterHistory
 
-    with _connected(options) as client, progress_bar():
-        revisions, compacted = ClusterHistory(client, prefix).recent(limit)
-    for pairs in revisions:
+    if options["store"] is None:
+        with _connected(options) as client, progress_bar():
+            found, compacted = ClusterHistory(client, prefix).recent(limit)
+        revisions = [(pairs, "") for pairs in found]
+    else:
+        from corum.apps.edits.saved_history import recent_in_store
+
+        with opened_log(options["store"], options["key_file"]) as log, progress_bar() as progress:
+            revisions = recent_in_store(log, prefix, limit, options["timeline"], progress)
+        compacted = 0
+    for pairs, time in revisions:
         verbs = [("deleted", "created", "changed")[min(pair.version, 2)] for pair in pairs]
         counts = ", ".join(f"{verbs.count(verb)} {verb}" for verb in dict.fromkeys(verbs))
-        click.secho(f"revision {pairs[0].mod_revision}: {counts}", bold=True)
+        click.secho(
+            f"revision {pairs[0].mod_revision}: {counts}{time and f' at {time}'}", bold=True
+        )
         shown = pairs if all_keys else pairs[:_KEYS_SHOWN]
         for verb, pair in zip(verbs, shown, strict=False):
             click.echo(f"  {verb} {_key(pair.key)}{f' = {_value(pair)}' if pair.version else ''}")
@@ -76,7 +85,9 @@ def history(prefix: bytes, limit: int, all_keys: bool, **options: Any) -> None:
 @click.command()
 @click.argument("revision", type=REVISION)
 @click.option("--prefix", default="", type=os.fsencode, metavar="PREFIX", help="only these keys")
-@_revert_options
+@_yes_option
+@_dry_run_option
+@_source_options
 def undo(revision: int, prefix: bytes, **options: Any) -> None:
     """Revert what REVISION did. Keys that were changed since are left alone."""
     from corum.apps.edits.plans import plan_undo
@@ -91,7 +102,9 @@ def undo(revision: int, prefix: bytes, **options: Any) -> None:
 @click.command()
 @click.argument("prefix", type=os.fsencode)
 @click.option("--revision", required=True, type=REVISION, metavar="N", help="revision to return to")
-@_revert_options
+@_yes_option
+@_dry_run_option
+@_source_options
 def rollback(prefix: bytes, revision: int, **options: Any) -> None:
     """Return the keys below PREFIX to an earlier state. Keys created since are deleted."""
     from corum.apps.edits.plans import plan_rollback

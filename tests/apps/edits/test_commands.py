@@ -58,6 +58,8 @@ def test_undo_spares_newer_changes_and_ended_leases(
         client.compact(newest)
         assert "--store" in command(*words, status=1).output
         words += ["--store", tmp_path]
+        listed = command("history", "d/b", "--limit=1", "--store", tmp_path).output
+        assert listed.startswith(f"revision {words[1]}: 1 deleted at 2")
     assert 'change a: "bad" -> "old"' in command(*words, "--dry-run").output
     command(*words, stdin="n\n", status=1)
     assert client.range("a").header.revision == newest
