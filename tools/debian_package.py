@@ -68,7 +68,7 @@ def _download(wheel: Path, machine: str, folder: Path) -> list[Path]:
     for python in PYTHONS:
         target = folder / python
         where = [f"--python-version={python}", f"--dest={target}"]
-        subprocess.run([*words, *where, f"{wheel.resolve()}[templating]"], check=True)
+        subprocess.run([*words, *where, f"{wheel.resolve()}[backup,templating]"], check=True)
         found |= {path.name: path for path in target.glob("*.whl")}
     return list(found.values())
 
@@ -100,10 +100,11 @@ def _add_files(root: Path) -> None:
     """Add the service, its settings and the licence."""
     for source, target in (
         (SOURCES / "etcd.service", "usr/lib/systemd/system/etcd.service"),
+        (SOURCES / "corum-backup.service", "usr/lib/systemd/system/corum-backup.service"),
         (SOURCES / "default", "etc/default/etcd"),
         (ROOT / "LICENSE", "usr/share/doc/corum/copyright"),
     ):
-        (root / target).parent.mkdir(parents=True)
+        (root / target).parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(source, root / target)
         (root / target).chmod(0o644)
 

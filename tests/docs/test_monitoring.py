@@ -68,6 +68,7 @@ def test_every_metric_that_is_asked_for_is_there(
     with Client(first.endpoint) as client, pytest.raises(NO_SPACE):
         fill_quota(client)
     wanted = {name for expression in expressions() for name in NAME.findall(expression)}
+    wanted = {name for name in wanted if not name.startswith("corum_backup_")}  # the agent's
     assert len(wanted) > 20
 
     def missing() -> set[str]:

@@ -109,3 +109,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the files open that it may have."
           action: "Raise LimitNOFILE in its systemd unit, and look for clients that leak connections."
+
+      - alert: EtcdBackupBehind
+        expr: min by (job) (corum_backup_age_seconds) > 60 or max by (job) (up{job=~"corum-backup.*"}) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Backup {{ $labels.job }} is more than a minute behind its cluster, or no agent runs."
+          action: "Read the log of `corum backup run`: it names the member or the store that fails."
+
+      - alert: EtcdBackupGap
+        expr: corum_backup_gaps_total > 0 unless corum_backup_gaps_total == corum_backup_gaps_total offset 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Backup {{ $labels.job }} began a new timeline. Some revisions before it may not be saved."
+          action: "`corum backup list` shows the reason. After a compaction, raise --auto-compaction-retention."

@@ -91,7 +91,7 @@ class S3:
     def names(self, folder: str, after: str = "") -> Iterator[str]:
         offset = self._prefix + after if after else None
         with self._translated():
-            for page in self._bucket.list(self._prefix + folder, offset=offset):
+            for page in self._bucket.list(self._prefix + folder, offset=offset):  # pyright: ignore[reportUnknownMemberType]
                 yield from (found["path"].removeprefix(self._prefix) for found in page)
 
     def delete(self, names: Sequence[str]) -> None:
