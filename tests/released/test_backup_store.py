@@ -1,0 +1,39 @@
+"""Stores of backup format 1 stay readable. Never regenerate the archive.
+
+It holds a plain and an encrypted store of one cluster, each with two snapshots, and the key.
+"""
+
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from corum.apps.backup.frames import read_key
+from corum.apps.backup.log import Log
+from corum.apps.backup.stores import Directory
+from support.backups import command, restore
+
+FIRST = (b"a", b"1", 2, 2, 1, 0)
+BINARY = (b"b\xff", bytes(1000), 3, 3, 1, 0)
+LEASED = (b"lock", b"", 3, 3, 1, 7)
+KEYS = {
+    2: [FIRST],
+    3: [FIRST, BINARY, LEASED],
+    4: [FIRST, BINARY],
+    5: [(b"a", b"2", 2, 5, 2, 0), BINARY],
+}
+
+
+@pytest.mark.parametrize("name", ["plain", "encrypted"])
+def test_format_1_is_restored(name: str, tmp_path: Path) -> None:
+    with zipfile.ZipFile(Path(__file__).with_name("backup-format-1.zip")) as archive:
+        archive.extractall(tmp_path)
+    store, key = tmp_path / name, tmp_path / "key"
+    flags = ["--key-file", key] if name == "encrypted" else []
+    log = Log(Directory(store), read_key(key) if flags else None)
+    assert {revision: restore(log, revision=revision)[0] for revision in KEYS} == KEYS
+    assert [restore(log, revision=revision)[1] for revision in (3, 5)] == [{7: 900}, {}]
+    assert "revisions 2 to 5" in command("backup", "verify", store, *flags).output
+    command("backup", "restore", store, "-o", tmp_path / "db", *flags)
+    assert b"operators" in (tmp_path / "db").read_bytes()  # a role
+    assert '"value":"v2"' in (tmp_path / "db.v2.json").read_text()
