@@ -65,6 +65,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
 
 
 @pytest.fixture
+def patch_io() -> Iterator[pytest.MonkeyPatch]:
+    """Patches `os` and modules that are never compiled, so the test also runs on compiled code."""
+    with pytest.MonkeyPatch.context() as patch:
+        yield patch
+
+
+@pytest.fixture
 def long(request: pytest.FixtureRequest) -> bool:
     """Whether this run may take minutes (`make compat`)."""
     return bool(request.config.getoption("--long"))

@@ -131,9 +131,7 @@ def test_a_copy_holds_every_layer(tmp_path: Path) -> None:
         assert found == {name: rows for name, rows in expected.items() if name != schema.META}
 
 
-def test_without_descriptors_there_is_no_copy(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_without_descriptors_there_is_no_copy(tmp_path: Path, patch_io: pytest.MonkeyPatch) -> None:
     """The loop asks for the file: it must hear of it as an answer. A bbolt file is sent then."""
     backend = filled(tmp_path / "source")
     view = backend.view()
@@ -142,9 +140,9 @@ def test_without_descriptors_there_is_no_copy(
     def none_left(*about: object) -> int:
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
-    monkeypatch.setattr(os, "open", none_left)
+    patch_io.setattr(os, "open", none_left)
     assert view.open_file() is None
-    monkeypatch.undo()
+    patch_io.undo()
     view.close()
     backend.close()
 

@@ -191,7 +191,7 @@ def test_conf_state_is_kept_as_go_keeps_it() -> None:
     assert lone.backend.get(schema.META, schema.CONF_STATE) == wanted
 
 
-def test_a_leader_that_deletes_for_long_holds_its_office(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leader_that_deletes_for_long_keeps_sending_heartbeats() -> None:
     """While 10,000 keys go, each thousand in 40 ms, the others hear of it every 100 ms."""
     lone = Lone()
     assert change(lone, LEARN, OTHER.id, OTHER.to_json()) is None
@@ -206,7 +206,7 @@ def test_a_leader_that_deletes_for_long_holds_its_office(monkeypatch: pytest.Mon
         return lone.now_ns
 
     lone.sent.clear()
-    monkeypatch.setattr(lone, "clock_ns", later)
+    lone.clock_ns = later
     write = store.begin()
     write.delete_range(b"0", b"\0")
     write.end()

@@ -194,9 +194,7 @@ def test_new_segment_repeats_the_hard_state(directory: Path) -> None:
         read(directory, WalSnapshot(20, 1))
 
 
-def test_a_restart_reads_only_what_it_needs(
-    directory: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_restart_reads_only_what_it_needs(directory: Path, patch_io: pytest.MonkeyPatch) -> None:
     """No segment before the newest snapshot's record, and of the others no entry before it."""
     files = SnapshotFiles(directory.parent)
     wal = create(directory)
@@ -218,8 +216,8 @@ def test_a_restart_reads_only_what_it_needs(
         decoded.append(codec.decode_entry(data))
         return decoded[-1]
 
-    monkeypatch.setattr(replay, "read_file", read_file)
-    monkeypatch.setattr(replay, "decode_entry", decode_entry)
+    patch_io.setattr(replay, "read_file", read_file)
+    patch_io.setattr(replay, "decode_entry", decode_entry)
     newest = newest_snapshot(directory, files)
     assert newest is not None
     assert newest.index == 890
@@ -230,9 +228,7 @@ def test_a_restart_reads_only_what_it_needs(
     assert len(decoded) == 11
 
 
-def test_a_part_that_cannot_be_read_is_named(
-    directory: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_part_that_cannot_be_read_is_named(directory: Path, patch_io: pytest.MonkeyPatch) -> None:
     """File and offset, so that it is known what is lost."""
     create(directory).close()
 
@@ -241,7 +237,7 @@ def test_a_part_that_cannot_be_read_is_named(
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         return bytes(1024)
 
-    monkeypatch.setattr(os, "pread", pread)
+    patch_io.setattr(os, "pread", pread)
     with pytest.raises(OSError, match=f"at offset 1024.*{FIRST}"):
         replay.read_file(directory / FIRST)
 
@@ -261,7 +257,7 @@ def test_no_write_while_a_cut_is_under_way(directory: Path) -> None:
 
 @pytest.mark.parametrize("step", ["reserve", "rename"])
 def test_failed_cut_leaves_the_log_as_it_was(
-    directory: Path, monkeypatch: pytest.MonkeyPatch, step: str
+    directory: Path, patch_io: pytest.MonkeyPatch, step: str
 ) -> None:
     """A full disk in any step: the old segment goes on being written, the cut is tried again."""
 
@@ -271,7 +267,7 @@ def test_failed_cut_leaves_the_log_as_it_was(
     wal = create(directory)
     save(wal, entries(1, 20, data=b"x" * 250))
     place = os if step == "rename" else segments
-    with monkeypatch.context() as broken:
+    with patch_io.context() as broken:
         broken.setattr(place, step, full)
         with pytest.raises(OSError, match="No space left"):
             wal.cut()
@@ -288,7 +284,7 @@ def test_failed_cut_leaves_the_log_as_it_was(
 
 @pytest.mark.parametrize("sync", ["old segment", "directory"])
 def test_a_cut_whose_sync_failed_must_not_be_repeated(
-    directory: Path, monkeypatch: pytest.MonkeyPatch, sync: str
+    directory: Path, patch_io: pytest.MonkeyPatch, sync: str
 ) -> None:
     """The old segment's end, or its successor's name, may or may not be on the disk. The next start
     finds a whole log in both cases."""
@@ -303,7 +299,7 @@ def test_a_cut_whose_sync_failed_must_not_be_repeated(
             raise OSError(errno.ENOSPC, "No space left on device")
         sync_file(fd)
 
-    with monkeypatch.context() as broken:
+    with patch_io.context() as broken:
         broken.setattr(os, "fsync", fsync)
         error = cut.run()
     assert error is not None

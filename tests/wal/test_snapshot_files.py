@@ -95,13 +95,13 @@ def test_every_changed_bit_is_noticed() -> None:
             decode_file(bytes(content))
 
 
-def test_full_disk_leaves_nothing(files: SnapshotFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_leaves_nothing(files: SnapshotFiles, patch_io: pytest.MonkeyPatch) -> None:
     """A snapshot that cannot be synced has no name and no leftovers."""
 
     def full(fd: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(snapshot_files.os, "fsync", full)
+    patch_io.setattr(snapshot_files.os, "fsync", full)
     with pytest.raises(OSError, match="No space left"):
         files.save(snapshot(5))
     assert names(files.directory) == []

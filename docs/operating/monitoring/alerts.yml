@@ -48,6 +48,15 @@ groups:
           summary: "{{ $labels.instance }} could not commit {{ $value | humanize }} writes within 15 minutes."
           action: "Run `corum doctor`."
 
+      - alert: EtcdDiskStalled
+        expr: corum_disk_write_pending_seconds > 10
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A write to {{ $labels.path }} on {{ $labels.instance }} has been hanging for {{ $value | humanizeDuration }}."
+          action: "Check that disk (dmesg, smartctl). Replace the member if the disk does not return."
+
       - alert: EtcdSlowLogSync
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.1
         for: 10m

@@ -50,7 +50,7 @@ def _differs(
     tls: _transport.ClientTls | None,
     logger: Logger,
 ) -> bool:
-    """Has this member another hash where it should have ours?"""
+    """Has this member another hash where it should have the local one?"""
     headers = [("X-Etcd-Cluster-ID", f"{node.members.cluster:x}")]
     fields = {"local-member-id": f"{node.members.local:x}", "remote-peer-id": f"{member:x}"}
     timeout_ms = node.config.timeout_ns // NS_PER_MS

@@ -5,7 +5,7 @@ snap/<index>.snap.db    received whole; its snapshot may not be in the log yet
 db.lmdb.received*       being made of it, or of what arrives as a copy or in the order of its keys
 db.lmdb.whole-<index>   made while it arrived; its snapshot may not be in the log yet
 snap/db                 the backend of a Go etcd whose directory this was
-snap/db.taken-over      the same, once it is ours
+snap/db.taken-over      the same, once it is imported
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 SUFFIX: Final = ".received"
 TAKEN_OVER: Final = "db.taken-over"
-"""A Go etcd's backend that is ours now; nothing reads it any more."""
+"""A Go etcd's backend that was imported; nothing reads it any more."""
 
 
 class Received:
@@ -113,7 +113,7 @@ class Received:
                 left.unlink(missing_ok=True)
 
     def take_over_etcd(self, logger: Logger) -> None:
-        """Import Go etcd's database at the start, if it is newer than ours.
+        """Import Go etcd's database at the start, if it is newer than the backend.
 
         Its file stays, under a name that Go etcd does not open: it would take the outdated data for
         current. Raises DataDirLocked while a Go etcd uses it.
@@ -190,7 +190,7 @@ class Arriving:
 
 
 class Building:
-    """A backend of ours, made of a database while that arrives. Counts once it is finished."""
+    """A corum backend, made of a database while that arrives. Counts once it is finished."""
 
     def __init__(self, path: Path, spans: Sequence[Span]) -> None:
         from corum.backend.lmdb_backend import LmdbBackend
@@ -248,7 +248,7 @@ def _index_in(database: Path) -> int:
 
 
 def _index_of(path: Path) -> int:
-    """The consistent index of a backend of ours that is not open."""
+    """The consistent index of a corum backend that is not open."""
     from corum.backend.lmdb_backend import LmdbBackend
 
     backend = LmdbBackend(path)

@@ -55,7 +55,7 @@ class PortTls:
     server_name: str = ""
     """The name that other members' certificates must contain, instead of their hosts."""
     checks_addresses: bool = False
-    """Certificates must name where connections come from (the peer port's; see `peer.vetting`)."""
+    """Certificates must name where connections come from (the peer port's; see `san_check`)."""
 
     def server(self, *, ask_clients: bool = True) -> ServerTls:
         """Return the TLS settings for listeners. As in etcd, a CA alone makes them demand
