@@ -5,7 +5,7 @@ BIN := .venv/bin
 .DEFAULT_GOAL := help
 export MATURIN_NO_MISSING_BUILD_BACKEND_WARNING := 1
 
-RUST_SOURCES := rust/Cargo.toml $(wildcard rust/Cargo.lock) $(shell find rust/src -name "*.rs")
+RUST_SOURCES := rust/Cargo.toml rust/build.rs $(wildcard rust/Cargo.lock) $(shell find rust/src -name "*.rs")
 
 help: ## this list
 	@grep -E '^[a-z_-]+:.*## ' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
@@ -121,6 +121,10 @@ chaos: dev native .build/.go $(RELEASES:%=.build/releases/%/.venv/.built) ## rea
 	@PYTHONPATH=tests $(BIN)/python -m chaos $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) \
 	  $(foreach name,$(RELEASES),--release=$(name)=.build/releases/$(name)/.venv/bin) $(CHAOS)
 
+fuzz: build ## fuzz the parsers of network bytes (needs a C++ compiler); FUZZ="60 http2" for one minute of one
+	@$(REQUIREMENTS) fuzz | xargs -d '\n' $(INSTALL) -c $(PINS)
+	@tools/fuzz.sh $(or $(FUZZ),300)
+
 soak: dev ## property tests with new examples, again and again; ROUNDS=10
 	@for round in $$(seq $(or $(ROUNDS),10)); do EXAMPLES=soak $(BIN)/python -m pytest -q -m "not process" \
 	  $$(grep -rlE '^@given|RuleBasedStateMachine' tests --include='test_*.py') || exit 1; done
@@ -145,4 +149,4 @@ newest: .venv/.dev ## the newest version of every dependency; run the tests, the
 clean: ## forget what was built
 	rm -rf .venv rust/target dist src/corum/_compiled
 
-.PHONY: help build dev native run check lint test test-versions newest bench bench-client bench-pauses bench-sizes sim chaos soak compat profile wheel dist clean
+.PHONY: help build dev native run check lint test test-versions newest bench bench-client bench-pauses bench-sizes sim chaos fuzz soak compat profile wheel dist clean

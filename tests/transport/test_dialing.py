@@ -79,9 +79,30 @@ listen_all(transport, ["http://0.0.0.0:2379", "http://0.0.0.0:2380", "http://[::
 for host in ("[::1]", "127.0.0.1"):
     assert source(f"{host}:2379") == source(f"{host}:2380") == host
 """
+MEMBER_ADDRESS = """
+import subprocess, sys
+subprocess.run("ip address add 192.0.2.5/32 dev lo".split(), check=True)
+transport.listen("http://127.0.0.1:2390")
+member = subprocess.Popen([
+    sys.prefix + "/bin/etcd",
+    "--feature-gates=SetMemberLocalAddr=true",
+    "--initial-advertise-peer-urls=http://192.0.2.5:2380",
+    "--initial-cluster=default=http://192.0.2.5:2380,other=http://127.0.0.1:2390",
+])
+try:
+    target = ""
+    while not target.startswith("/raft/stream"):
+        event = transport.poll(60_000, 1)[0]
+        if event[0] == HTTP:
+            target = event[4]
+            assert event[7].address.startswith("192.0.2.5:"), event
+            transport.http_reply(event[1], 404, [], b"")
+finally:
+    member.kill()
+"""
 PRELUDE = """
 import socket
-from corum._transport import Transport
+from corum._transport import HTTP, Transport
 from corum.daemon.listeners import listen_all
 transport, channels = Transport(), []
 def source(address):
@@ -92,13 +113,15 @@ def source(address):
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("script", [SECOND_ADDRESS, DUAL_STACK], ids=["dial", "listen"])
-def test_both_ip_versions_are_used(tmp_path: Path, script: str) -> None:
+@pytest.mark.parametrize(
+    "script", [SECOND_ADDRESS, DUAL_STACK, MEMBER_ADDRESS], ids=["dial", "listen", "source"]
+)
+def test_the_right_addresses_are_used(tmp_path: Path, script: str) -> None:
     """Runs in a network namespace with a hosts file of its own."""
     isolated = [need("unshare"), "-rnm"]
     if subprocess.run([*isolated, "true"], check=False).returncode:
         pytest.skip("user namespaces are disabled")
-    (tmp_path / "hosts").write_text("::1 etcd.test\n127.0.0.1 etcd.test\n")
+    (tmp_path / "hosts").write_text("::1 etcd.test\n127.0.0.1 etcd.test localhost\n")
     setup = f'{need("ip")} link set lo up && mount --bind hosts /etc/hosts && exec "$0" -c "$1"'
     command = [*isolated, "sh", "-c", setup, sys.executable, PRELUDE + script]
     subprocess.run(command, cwd=tmp_path, check=True, timeout=120)

@@ -40,12 +40,13 @@ def ask(
     headers: Sequence[tuple[str, str]] = (),
     timeout_ms: int = TIMEOUT_MS,
     tls: _transport.ClientTls | None = None,
+    local_address: str | None = None,
 ) -> Answer | None:
     """One request, on a transport that does nothing else; None when there was no answer.
 
     `timeout_ms` 0 waits without end.
     """
-    asked = ask_all(transport, verb, [url], target, body, headers, timeout_ms, tls)
+    asked = ask_all(transport, verb, [url], target, body, headers, timeout_ms, tls, local_address)
     return next(asked, (0, None))[1]
 
 
@@ -58,11 +59,15 @@ def ask_all(
     headers: Sequence[tuple[str, str]] = (),
     timeout_ms: int = TIMEOUT_MS,
     tls: _transport.ClientTls | None = None,
+    local_address: str | None = None,
 ) -> Iterator[tuple[int, Answer]]:
     """Ask several URLs at once. Yields (place in `urls`, answer) in the order of the answers."""
     calls: dict[int, tuple[int, _Collecting]] = {}
     # A channel closes with its last reference, so all are kept until the answers are in.
-    channels = [transport.connect(url, _transport.ChannelSettings(tls=tls)) for url in urls]
+    channels = [
+        transport.connect(url, _transport.ChannelSettings(tls=tls, local_address=local_address))
+        for url in urls
+    ]
     for place, channel in enumerate(channels):
         call = channel.http_request(verb, target, headers, body, timeout_ms)
         calls[call] = place, _Collecting()

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 from corum import versions
 from corum.api.http.routes import Rules
@@ -37,6 +40,7 @@ def settings_of(config: Config) -> Settings:
         metrics_client_cert_auth=config.metrics_client_cert_auth,
         listen_client_http_urls=list(config.listen_client_http_urls),
         reuse_port=config.socket_reuse_port,
+        local_address=_local_address(config),
         streams_max=config.max_concurrent_streams,
         keepalive_min_time_ms=config.grpc_keepalive_min_time // NS_PER_MS,
         keepalive_interval_ms=config.grpc_keepalive_interval // NS_PER_MS,
@@ -135,3 +139,14 @@ def tokens_of(config: Config) -> SimpleTokens | JwtTokens:
     public = Path(options.public_key_path).read_bytes() if options.public_key_path else b""
     private = Path(options.private_key_path).read_bytes() if options.private_key_path else None
     return JwtTokens(options.sign_method, public, private, options.ttl_s)
+
+
+def _local_address(config: Config) -> str | None:
+    """With the gate SetMemberLocalAddr: the first routable IP address in the peer URLs."""
+    if config.features["SetMemberLocalAddr"]:
+        for url in config.initial_advertise_peer_urls:
+            with suppress(ValueError):
+                address = ip_address(urlsplit(url).hostname or "")
+                if not (address.is_loopback or address.is_unspecified or "%" in url):
+                    return str(address)
+    return None

@@ -25,14 +25,16 @@ _REFUSALS: Final = {
 }
 
 
-def check(node: Node, tls: _transport.ClientTls | None, logger: Logger) -> None:
+def check(
+    node: Node, tls: _transport.ClientTls | None, logger: Logger, local_address: str | None = None
+) -> None:
     """Raises BootstrapError when another member holds something else."""
     local = {"local-member-id": f"{node.members.local:x}"}
     logger("info", "starting initial corruption check", **local)
     mine = node.store.hash_kv().run()
     with _transport.Transport() as transport:
         wrong = sum(
-            _differs(transport, node, mine, member.id, member.peer_urls, tls, logger)
+            _differs(transport, node, mine, member.id, member.peer_urls, tls, logger, local_address)
             for member in node.members
             if member.id != node.members.local
         )
@@ -49,6 +51,7 @@ def _differs(
     urls: tuple[str, ...] | list[str],
     tls: _transport.ClientTls | None,
     logger: Logger,
+    local_address: str | None = None,
 ) -> bool:
     """Has this member another hash where it should have the local one?"""
     headers = [("X-Etcd-Cluster-ID", f"{node.members.cluster:x}")]
@@ -56,7 +59,7 @@ def _differs(
     timeout_ms = node.config.timeout_ns // NS_PER_MS
     body = question(mine.hash_revision)
     for url in urls:
-        answer = ask(transport, "GET", url, PATH, body, headers, timeout_ms, tls)
+        answer = ask(transport, "GET", url, PATH, body, headers, timeout_ms, tls, local_address)
         if answer is None:
             logger("warn", "failed hash kv request", url=url, error="no answer", **fields)
             continue

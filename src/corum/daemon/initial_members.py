@@ -88,6 +88,8 @@ def first_list(settings: Settings, tls: _transport.ClientTls | None, logger: Log
         from corum.daemon import joining
 
         if joins:
-            return joining.join(first, settings.node.cluster_version, resolve, tls)
-        joining.check_unknown(first, tls)
+            return joining.join(
+                first, settings.node.cluster_version, resolve, tls, settings.local_address
+            )
+        joining.check_unknown(first, tls, settings.local_address)
     return first

@@ -33,13 +33,17 @@ class Running:
 
 
 def join(
-    mine: FirstList, version: str, resolve: Resolve, tls: _transport.ClientTls | None = None
+    mine: FirstList,
+    version: str,
+    resolve: Resolve,
+    tls: _transport.ClientTls | None = None,
+    local_address: str | None = None,
 ) -> FirstList:
     """The cluster as its members know it, checked against the flags; raises BootstrapError.
 
     `version`: the newest cluster version that this member understands.
     """
-    running = next(ask_members(_others(mine), tls, TIMEOUT_MS), None)
+    running = next(ask_members(_others(mine), tls, TIMEOUT_MS, local_address), None)
     if running is None:
         raise BootstrapError(
             "cannot fetch cluster info from peer urls: "
@@ -47,7 +51,7 @@ def join(
         )
     if len(running.members) != len(mine.members):
         raise _refused(running, "member count is unequal")
-    known_version = cluster_version(_others(mine), tls)
+    known_version = cluster_version(_others(mine), tls, local_address)
     if known_version is not None and minor(version) < minor(known_version):
         raise BootstrapError("incompatible with current running cluster")
     left = list(running.members)
@@ -65,12 +69,14 @@ def join(
     return FirstList(running.cluster, local, tuple(members))
 
 
-def check_unknown(mine: FirstList, tls: _transport.ClientTls | None = None) -> None:
+def check_unknown(
+    mine: FirstList, tls: _transport.ClientTls | None = None, local_address: str | None = None
+) -> None:
     """Raise AlreadyBootstrapped if any reachable member knows that this one has run before.
 
     Members that are down now are asked later, see `corum.peer.first_contact`.
     """
-    for running in ask_members(_others(mine), tls, ASK_MS):
+    for running in ask_members(_others(mine), tls, ASK_MS, local_address):
         _check_never_ran(mine.local, running)
 
 
@@ -102,22 +108,41 @@ def _refused(running: Running, why: str) -> BootstrapError:
 
 
 def ask_members(
-    urls: Sequence[str], tls: _transport.ClientTls | None, timeout_ms: int
+    urls: Sequence[str],
+    tls: _transport.ClientTls | None,
+    timeout_ms: int,
+    local_address: str | None = None,
 ) -> Iterator[Running]:
     """Yield the cluster as each of `urls` knows it, in the order of their answers."""
     with _transport.Transport() as transport:
         for _, answer in ask_all(
-            transport, "GET", urls, "/members", timeout_ms=timeout_ms, tls=tls
+            transport,
+            "GET",
+            urls,
+            "/members",
+            timeout_ms=timeout_ms,
+            tls=tls,
+            local_address=local_address,
         ):
             if (running := _parse_members(answer)) is not None:
                 yield running
 
 
-def cluster_version(urls: Sequence[str], tls: _transport.ClientTls | None) -> str | None:
+def cluster_version(
+    urls: Sequence[str], tls: _transport.ClientTls | None, local_address: str | None = None
+) -> str | None:
     """The cluster's version, from the first of `urls` that answers; None if none does, or if it is
     not decided."""
     with _transport.Transport() as transport:
-        for _, answer in ask_all(transport, "GET", urls, "/version", timeout_ms=ASK_MS, tls=tls):
+        for _, answer in ask_all(
+            transport,
+            "GET",
+            urls,
+            "/version",
+            timeout_ms=ASK_MS,
+            tls=tls,
+            local_address=local_address,
+        ):
             try:
                 found = str(json.loads(answer.body)["etcdcluster"])
             except (ValueError, KeyError, TypeError):

@@ -150,11 +150,13 @@ class Runtime:
         if settings.node.skip_entries:
             from corum.daemon import skip_check
 
-            skip_check.check(self.node, self._dial_tls)
+            skip_check.check(self.node, self._dial_tls, self.settings.local_address)
         if settings.initial_corrupt_check and self.node.state.consistent_index:
             from corum.daemon import initial_check
 
-            initial_check.check(self.node, self._dial_tls, self._logger)
+            initial_check.check(
+                self.node, self._dial_tls, self._logger, self.settings.local_address
+            )
         self.services = services_of(self.node)
         self.calls = Calls(self.services, self.metrics, self._audit())
         self.http = HttpRouter(
@@ -414,6 +416,7 @@ class Runtime:
             url,
             _transport.ChannelSettings(
                 tls=self._dial_tls,
+                local_address=self.settings.local_address,
                 user_agent="Go-http-client/1.1",
                 connect_timeout_ms=dial_ms,
                 backoff_min_ms=50,

@@ -29,6 +29,8 @@ class Settings:
     listen_metrics_urls: list[str] | tuple[str, ...] = ()
     listen_client_http_urls: list[str] | tuple[str, ...] = ()
     reuse_port: bool = False
+    local_address: str | None = None
+    """The source IP address of connections to other members; None lets the system choose."""
     connections_max: int = 0
     """Open connections of clients; 0: as many as there are descriptors for."""
     streams_max: int = 4_294_967_295

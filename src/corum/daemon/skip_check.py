@@ -17,7 +17,7 @@ TIMEOUT_MS: Final = 2_000
 """Members that start at the same time do not answer each other."""
 
 
-def check(node: Node, tls: _transport.ClientTls | None) -> None:
+def check(node: Node, tls: _transport.ClientTls | None, local_address: str | None = None) -> None:
     """Raises AlreadyApplied."""
     wanted = node.committed_entries.skipped.unrecorded
     others = [one for one in node.members if one.id != node.members.local]
@@ -26,7 +26,15 @@ def check(node: Node, tls: _transport.ClientTls | None) -> None:
     with _transport.Transport() as transport:
         for member in others:
             for url in member.peer_urls:
-                answer = ask(transport, "GET", url, POSITION_PATH, timeout_ms=TIMEOUT_MS, tls=tls)
+                answer = ask(
+                    transport,
+                    "GET",
+                    url,
+                    POSITION_PATH,
+                    timeout_ms=TIMEOUT_MS,
+                    tls=tls,
+                    local_address=local_address,
+                )
                 if answer is None:
                     continue
                 for name in wanted:
