@@ -49,7 +49,8 @@ class Authority:
     ) -> tuple[str, str]:
         """Certificate and key files for `common_name`, valid for `address`, if any, and `dns`."""
         key = ec.generate_private_key(ec.SECP256R1())
-        subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+        field = NameOID.COMMON_NAME if common_name else NameOID.ORGANIZATION_NAME
+        subject = x509.Name([x509.NameAttribute(field, common_name or name)])
         return self._write(name, self.sign(subject, key, _alternatives(address, dns)), key)
 
     def itself(self, *dns: str, days: float = 1) -> tuple[str, str]:

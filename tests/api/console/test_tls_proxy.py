@@ -1,0 +1,42 @@
+"""The console behind an nginx that ends TLS and replaces the Host header."""
+
+from pathlib import Path
+
+import pytest
+
+import corum
+from support.certificates import Authority
+from support.load_balancers import LoadBalancer
+from support.servers import Program
+from support.tools import need
+
+from .browser import browser
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+
+class TlsProxy(LoadBalancer):
+    def _nginx(self) -> str:
+        cert, key = Authority(self.folder, "ca").issue("proxy", "proxy")
+        tls = f"ssl; ssl_certificate {cert}; ssl_certificate_key {key};"
+        forward = """
+            proxy_pass http://members; proxy_http_version 1.1;
+            proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection $http_connection;
+        """
+        return super()._nginx().replace("http2;", tls).replace("grpc_pass grpc://members;", forward)
+
+
+def test_the_watch_works_without_cors(tmp_path: Path) -> None:
+    nginx, chromium = Program("nginx", (str(need("nginx")),)), str(need("chromium"))
+    with corum.Member() as member, corum.Client(member.endpoint) as client:
+        proxy = TlsProxy(nginx, tmp_path, upstreams=[member.endpoint]).start()
+        try:
+            with browser(chromium, tmp_path / "profile", "--ignore-certificate-errors") as page:
+                page.open(f"https://{proxy.endpoint}/console/#/watch")
+                page.fill("prefix", "through")
+                page.run("(document.querySelector('form button').click(), true)")
+                page.sees("live")
+                client.put("through-the-proxy", "1")
+                page.sees("through-the-proxy")
+        finally:
+            proxy.kill()

@@ -1,0 +1,73 @@
+"""Successful password checks are remembered; nothing else gets cheaper."""
+
+from __future__ import annotations
+
+import pytest
+
+from corum import errors
+from corum.auth import CheckPasswords, HashPassword, decoy
+from corum.auth.password_cache import PasswordCache
+from corum.server.auth.logins import CHECKS_MAX, WORKERS, LoginAttempt, Logins
+from support.lone_node import HandClock, HandJobs
+
+HASH = HashPassword("pw", 4).run()
+CORRECT, WRONG = CheckPasswords("pw", (HASH,)), CheckPasswords("no", (HASH,))
+TTL_NS = 1_000
+
+
+class Checks:
+    def __init__(self) -> None:
+        self.clock, self.jobs = HandClock(), HandJobs()
+        cache = PasswordCache(b"key", TTL_NS, entries_max=2)
+        self.logins = Logins(self.clock, self.jobs, lambda *_, **__: None, cache)
+        self.results: list[object] = []
+
+    def start(self, check: CheckPasswords, user: str = "u") -> None:
+        self.logins.check(LoginAttempt(user, "10.0.0.1"), check, self.results.append)
+
+    def cost(self, check: CheckPasswords, user: str = "u") -> int:
+        """Return how often bcrypt runs for a check."""
+        self.start(check, user)
+        return self.jobs.run()
+
+
+def test_wrong_passwords_and_unknown_users_always_cost_a_check() -> None:
+    checks, unknown = Checks(), CheckPasswords("pw", (decoy(HASH),))
+    order = (CORRECT, WRONG, WRONG, CORRECT, unknown, unknown)
+    assert [checks.cost(check) for check in order] == [1, 1, 1, 0, 1, 1]
+    assert [bool(result) for result in checks.results] == [one is CORRECT for one in order]
+
+
+def test_an_entry_expires_after_its_last_use() -> None:
+    checks = Checks()
+    for pause_ns, cost in ((0, 1), (TTL_NS - 1, 0), (TTL_NS - 1, 0), (TTL_NS, 1)):
+        checks.clock.now_ns += pause_ns
+        assert checks.cost(CORRECT) == cost
+
+
+def test_a_full_cache_drops_the_least_recently_used() -> None:
+    checks = Checks()
+    assert [checks.cost(CORRECT, user) for user in "abacab"] == [1, 1, 0, 1, 0, 1]
+
+
+def test_queued_logins_use_the_result_of_the_first() -> None:
+    checks = Checks()
+    for _ in range(100):
+        checks.start(CORRECT)
+    assert checks.jobs.run() == WORKERS
+    assert checks.results == [{HASH}] * 100
+
+
+def test_the_cache_does_not_bypass_the_limits() -> None:
+    checks = Checks()
+    checks.cost(CORRECT)
+    for _ in range(CHECKS_MAX):
+        checks.start(WRONG)
+    with pytest.raises(errors.TOO_MANY_REQUESTS):
+        checks.start(CORRECT)
+
+
+def test_digests_depend_on_the_key_and_on_field_boundaries() -> None:
+    one, other = PasswordCache(b"one", 1), PasswordCache(b"other", 1)
+    assert one.digest("u", CORRECT) != other.digest("u", CORRECT)
+    assert one.digest("u", CORRECT) != one.digest("up", CheckPasswords("w", (HASH,)))

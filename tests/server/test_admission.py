@@ -1,0 +1,176 @@
+"""Calls wait until a member has caught up, and streams end with their permissions."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from corum import errors
+from corum.api.grpc.dispatch import BACKLOG_BYTES_MAX, Calls
+from corum.api.grpc.methods import METHODS
+from corum.auth import Identity
+from corum.pb import rpc
+from corum.server.auth.authorizer import mark
+from corum.server.callers import http_meta
+from corum.server.policies import AUTH, KV, LEASE, MAINTENANCE, POLICIES, WATCH
+from corum.server.readiness import WAITING_BYTES_MAX
+from corum.server.services.assembly import services_of
+from corum.server.writes import operations as op
+from corum.values import MIB
+from support.lone_node import Lone
+
+TIMED_OUT = (errors.UNAVAILABLE, errors.TIMEOUT.text)
+CREATE = rpc.WatchRequest(create_request={"key": b"k"})
+
+
+class Member(Lone):
+    """A node with its gRPC methods. Call ids start at 101."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(bcrypt_cost=4, **options)
+        self.calls = Calls(services_of(self.node), self.metrics)
+        self.last = 100
+
+    def start(self, path: str, *requests: Any, token: str = "") -> int:
+        self.last += 1
+        method, meta = self.calls.index[path], http_meta(token, None)
+        messages = [request.SerializeToString() for request in requests]
+        if METHODS[method][1] == "bidi":
+            self.calls.open_stream(self.last, method, meta)
+            for message in messages:
+                self.calls.stream_message(self.last, message)
+        else:
+            self.calls.call(self.last, method, b"".join(messages), meta)
+        self.turn()
+        return self.last
+
+    def catch_up(self) -> None:
+        self.turn(0, self.node.raft.campaign)
+
+    def add_users(self) -> None:
+        for name in ("root", "a", "b"):
+            self.start(AUTH + "UserAdd", rpc.AuthUserAddRequest(name=name, password="pw"))
+        self.start(AUTH + "UserGrantRole", rpc.AuthUserGrantRoleRequest(user="root", role="root"))
+
+    def log_in(self, name: str, password: str = "pw") -> str:
+        request = rpc.AuthenticateRequest(name=name, password=password)
+        reply = self.transport.replies.get(self.start(AUTH + "Authenticate", request), b"")
+        return rpc.AuthenticateResponse.FromString(reply).token
+
+    def watch_responses(self) -> list[Any]:
+        return [rpc.WatchResponse.FromString(message) for _, message in self.transport.sent]
+
+
+def test_every_method_has_a_policy() -> None:
+    assert set(POLICIES) == {path for path, _ in METHODS}
+
+
+def test_a_joining_member_answers_no_method() -> None:
+    member = Member(elect=False)
+    member.node.members.by_id.clear()
+    calls = [member.start(path) for path in POLICIES]
+    member.turn(2_000)
+    wire = member.transport
+    assert (wire.replies, wire.sent, wire.failures) == ({}, [], {})
+    member.turn(6_000)
+    assert wire.failures == dict.fromkeys(calls, TIMED_OUT)
+
+
+def test_waiting_calls_run_when_the_member_has_caught_up_unless_cancelled() -> None:
+    member = Member(elect=False)
+    member.calls.hang_up(member.start(KV + "Put", rpc.PutRequest(key=b"cancelled")))
+    kept = member.start(KV + "Put", rpc.PutRequest(key=b"kept"))
+    member.catch_up()
+    assert list(member.transport.replies) == [kept]
+    assert member.node.store.revision == 2
+
+
+def test_a_waiting_stream_keeps_its_order_and_its_end() -> None:
+    member = Member(elect=False)
+    call = member.start(
+        LEASE + "LeaseKeepAlive", *[rpc.LeaseKeepAliveRequest(ID=n) for n in (1, 2)]
+    )
+    member.turn(0, lambda: member.calls.end_stream(call))
+    assert not member.transport.failures
+    member.catch_up()
+    member.turn(100)
+    answers = [rpc.LeaseKeepAliveResponse.FromString(one) for _, one in member.transport.sent]
+    assert [answer.ID for answer in answers] == [1, 2]
+    assert member.transport.failures == {call: (0, "")}
+
+
+def test_waiting_requests_and_messages_are_bounded() -> None:
+    member = Member(elect=False)
+    large = rpc.PutRequest(key=bytes(MIB))
+    calls = [member.start(KV + "Put", large) for _ in range(WAITING_BYTES_MAX // MIB)]
+    stream = member.start(WATCH + "Watch", *[large] * (BACKLOG_BYTES_MAX // MIB))
+    assert member.transport.failures == dict.fromkeys((calls[-1], stream), TIMED_OUT)
+
+
+def test_the_only_voter_serves_reads_even_if_it_cannot_publish() -> None:
+    member = Member(elect=False)
+    read = member.start(KV + "Range", rpc.RangeRequest(key=b"k", serializable=True))
+    status = member.start(MAINTENANCE + "Status")
+    member.turn(1_000)
+    assert not member.node.state.published
+    assert set(member.transport.replies) == {read, status}
+
+
+def test_a_watch_gets_no_value_from_the_batch_that_enables_authentication() -> None:
+    member = Member()
+    member.add_users()
+    member.start(WATCH + "Watch", CREATE)
+    put, root = rpc.PutRequest(key=b"k"), mark(Identity("root", member.node.auth_store.revision))
+    member.node.proposals.add(op.AUTH_ENABLE, b"", rpc.AuthEnableRequest(), 1)
+    member.node.proposals.add(op.PUT, put.SerializeToString(), put, 2, prefix=root)
+    member.turn()
+    member.turn(100)
+    assert 2 in member.transport.replies
+    assert [(one.canceled, len(one.events)) for one in member.watch_responses()] == [
+        (False, 0),
+        (True, 0),
+    ]
+
+
+def test_a_snapshot_that_enables_authentication_ends_watches() -> None:
+    member, leader = Member(), Member()
+    leader.add_users()
+    leader.start(AUTH + "AuthEnable")
+    member.start(WATCH + "Watch", CREATE)
+    member.turn(0, lambda: member.node.auth.restore(leader.backend))
+    assert member.watch_responses()[-1].canceled
+
+
+def test_lease_owners_are_forgotten_with_a_snapshot() -> None:
+    member = Member()
+    member.add_users()
+    member.start(AUTH + "AuthEnable")
+    member.start(
+        LEASE + "LeaseGrant", rpc.LeaseGrantRequest(ID=7, TTL=60), token=member.log_in("a")
+    )
+
+    def revoke() -> int:
+        return member.start(
+            LEASE + "LeaseRevoke", rpc.LeaseRevokeRequest(ID=7), token=member.log_in("b")
+        )
+
+    assert revoke() in member.transport.failures
+    member.node.auth.restore(member.backend)
+    assert revoke() in member.transport.replies
+
+
+@pytest.mark.parametrize(("cache_ns", "checks"), [(10**9, 1), (0, 3)])
+def test_repeated_logins_need_one_check_and_no_tick(cache_ns: int, checks: int) -> None:
+    member = Member(password_cache_ns=cache_ns)
+    member.add_users()
+    member.start(AUTH + "AuthEnable")
+    jobs: list[Any] = []
+    member.jobs.start_login = lambda *job: jobs.append(member.jobs.start(*job))
+    tokens = [member.log_in("root") for _ in range(3)]
+    assert all(tokens)
+    assert len(jobs) == checks
+    change = rpc.AuthUserChangePasswordRequest(name="root", password="new")
+    member.start(AUTH + "UserChangePassword", change, token=tokens[0])
+    assert not member.log_in("root")
+    assert member.log_in("root", "new")
