@@ -152,7 +152,7 @@ class _StalledFile(io.BytesIO):
 def slow_download(cluster: Cluster, rng: Random) -> None:
     """Stall a snapshot download while three times the small quota is written and compacted."""
     member = rng.choice([m for m in cluster.members if not m.is_earlier_release])
-    for number in range(24):  # more than the connection buffers
+    for number in range(16):  # more than the connection buffers
         _write_blobs(cluster, f"/blobs/{number}")
     file = _StalledFile()
     with cluster.credentials.client(member.client_url) as client:
@@ -203,14 +203,15 @@ def permissions(cluster: Cluster, rng: Random) -> None:
 
 
 def nested_txn(cluster: Cluster, rng: Random) -> None:
-    """Send a deeply nested transaction to the build under test, which may apply or refuse it."""
+    """Send ever deeper transactions to the build under test, which may apply or refuse them."""
+    tested = [member for member in cluster.healthy if member.program.name == TESTED]
     request = bytes_field(2, bytes_field(2, bytes_field(1, b"/nested")))
-    for _ in range(rng.choice((10, 60, 120))):
+    for depth in range(1, 121):
         request = bytes_field(2, bytes_field(4, request))
-    for member in cluster.healthy:
-        if member.program.name == TESTED:
+        if tested and depth % 20 == 0:
+            cluster.poll()
             with contextlib.suppress(ClientError):
-                member.root.session.call_bytes(methods.TXN, request)
+                rng.choice(tested).root.session.call_bytes(methods.TXN, request)
 
 
 def connections(cluster: Cluster, rng: Random) -> None:

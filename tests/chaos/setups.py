@@ -12,7 +12,7 @@ from support.production import LOGINS, Login
 TESTED, GO, ALL_GO = "corum", "go", "all-go"
 """Names of mixes, and the first two of builds. Any other name stands for an earlier release."""
 ELECTION_TIMEOUT_S = 1.0
-SMALL_QUOTA_BYTES = 24_000_000
+SMALL_QUOTA_BYTES = 16_000_000
 
 
 @dataclass(frozen=True)
