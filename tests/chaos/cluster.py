@@ -169,7 +169,7 @@ class Cluster:
 
     def wait(self, goal: str, reached: Callable[[], T | None]) -> T:
         """Poll until `reached` returns something true without a client error."""
-        stopwatch, cause = self.stopwatch(), ""
+        stopwatch, cause = Stopwatch(self._delay, tolerance_s=5), ""
         while not stopwatch.exceeds(WAIT_S):
             self.poll()
             try:

@@ -13,12 +13,14 @@ class SchedulingDelay:
     def __init__(self, pids: Callable[[], Iterable[int]]) -> None:
         self._pids = pids
         self._waited_ns: dict[str, int] = {}
-        self._total_s = 0.0
+        self._total_s = self._sampled_s = 0.0
 
-    def total_s(self) -> float:
+    def total_s(self, age_s_max: float = 0) -> float:
         """Return the delay so far. A request passes through the processes in turn, so their
         delays add up."""
-        self._total_s += sum(map(self._new_wait_ns, self._pids())) / 1e9
+        if time.monotonic() - self._sampled_s >= age_s_max:
+            self._total_s += sum(map(self._new_wait_ns, self._pids())) / 1e9
+            self._sampled_s = time.monotonic()
         return self._total_s
 
     def _new_wait_ns(self, pid: int) -> int:
@@ -32,9 +34,10 @@ class SchedulingDelay:
 
 
 class Stopwatch:
-    def __init__(self, delay: SchedulingDelay) -> None:
+    def __init__(self, delay: SchedulingDelay, tolerance_s: float = 0) -> None:
+        """To save a sample, the delay of the last `tolerance_s` may be counted too."""
         self._delay = delay
-        self._start_s, self._start_delay_s = time.monotonic(), delay.total_s()
+        self._start_s, self._start_delay_s = time.monotonic(), delay.total_s(tolerance_s)
 
     def elapsed_s(self) -> float:
         return time.monotonic() - self._start_s
