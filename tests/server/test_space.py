@@ -155,6 +155,14 @@ def test_the_alarm_ends_when_compaction_has_freed_enough() -> None:
     assert member.propose(op.PUT, put(b"again", 10_000)) in member.transport.replies
 
 
+def test_free_pages_of_an_opened_or_received_file_count_before_the_first_tick() -> None:
+    member = full_member()
+    free(member)
+    size = member.backend.size
+    assert Space(member.backend, size, lambda: None).exceeded(1)
+    assert not Space(member.backend, size, lambda: None, reuses_pages=True).exceeded(1)
+
+
 def test_a_script_that_compacts_and_disarms_finds_the_alarm_on() -> None:
     member = full_member()
     free(member, turns=12)

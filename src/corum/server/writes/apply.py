@@ -224,7 +224,11 @@ class Applier:
         if self.watchers_due:
             self.notify_watchers()
         if self.listeners.waiting:
-            self.listeners.notify(fresh)
+            chunk = self.store.thresholds.chunk_keys
+            for first in range(0, len(fresh), chunk):
+                if first:
+                    self.store.between()
+                self.listeners.notify(fresh[first : first + chunk])
 
     @property
     def has_unsent_changes(self) -> bool:
