@@ -139,7 +139,9 @@ class EventBatch:
                 return [b"".join(events)]
         bodies: list[bytes] = []
         for run in self._runs(hits, events):
+            self._between()
             bodies += self.joined(run, form)
+            self._between()
         return bodies
 
     def pieces(self, hits: Sequence[int], form: int) -> list[bytes]:
@@ -180,6 +182,8 @@ class EventBatch:
 
     def _runs(self, hits: Sequence[int], events: list[bytes]) -> list[list[bytes]]:
         """Cut between revisions, never within one, where a response would get too long."""
+        if self._changes[hits[0]][0] == self._changes[hits[-1]][0]:
+            return [events]
         runs: list[list[bytes]] = []
         run: list[bytes] = []
         size = 0

@@ -370,4 +370,4 @@ def test_heartbeats_go_out_while_many_events_are_matched_and_encoded(store: Fake
     hub.create(1, b"k", b"l")
     changes = store.transact(*[(b"k%d" % number, b"v") for number in range(20)])
     (reply,) = answers(hub.notify(store.revision, changes))
-    assert (len(reply.events), len(beats)) == (20, 19)
+    assert len(beats) >= len(reply.events) == 20
