@@ -10,7 +10,7 @@ import pytest
 
 import corum
 from corum.client import requests
-from corum.client._async.runtime import Mailbox
+from corum.client._async.runtime import Mailbox, RpcError
 from corum.client._sync.watches import Watches
 from corum.client.errors import Unavailable
 from corum.recipes._async.runtime import Notifier, shielded
@@ -147,3 +147,12 @@ def test_a_wrong_type_names_the_accepted_ones(client: corum.Client, wrong: objec
     ):
         with pytest.raises(TypeError, match=f"str or bytes, not {type(wrong).__name__}"):
             call(wrong)
+
+
+def test_the_reset_of_a_working_stream_is_no_outage(client: corum.Client) -> None:
+    with client.watch("idle") as watch:
+        reset = RpcError(13, "stream terminated by RST_STREAM with error code: 2")
+        client.session.part(Watches)._stream.ended(reset)
+        assert str(client.session.trouble) == ""
+        client.put("idle", "v")
+        assert watch.receive(WAIT_S)[0].value == b"v"

@@ -1,6 +1,7 @@
 """Locks after a lost session, counters under contention, and recipes on the simulator."""
 
 import asyncio
+from pathlib import Path
 
 import pytest
 
@@ -18,6 +19,7 @@ from corum.recipes import (
     atomically,
 )
 from corum.sim.playground import SimulatedEtcd
+from support.servers import free_port
 from support.waiting import WAIT_S, beside, keys, run
 
 
@@ -85,3 +87,18 @@ def test_recipes_work_on_the_simulator_or_say_why_not() -> None:
     for waits in (queue.get, lambda: Session(etcd), lambda: Config(etcd, "c/")):
         with pytest.raises(RecipeError, match="simulated cluster"):
             waits()
+
+
+@pytest.mark.slow
+def test_locks_work_after_an_outage_longer_than_the_ttl(tmp_path: Path) -> None:
+    with (
+        corum.Member(tmp_path / "data", client_url=f"http://127.0.0.1:{free_port()}") as member,
+        corum.Client(member.endpoint, timeout_s=WAIT_S) as client,
+        Session(client, 5) as session,
+    ):
+        mutex = Mutex(session, "lock")
+        with mutex as old:
+            member.stop()
+            mutex.wait_lost(timeout_s=WAIT_S)
+        member.start()
+        assert mutex.acquire(WAIT_S) > old

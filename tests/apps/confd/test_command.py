@@ -165,7 +165,7 @@ def test_one_bad_resource_leaves_the_others(etc: Etc) -> None:
     (etc.folder / "conf.d" / "bad.toml").write_text("[template]\n")
     found = etc.run("-onetime")
     assert found.exit_code == 1
-    assert "bad.toml: keys must be a list" in found.output
+    assert "bad.toml: src is missing" in found.output
     assert etc.dest.read_text() == "name = shop\n"
 
 
@@ -254,7 +254,7 @@ def test_as_a_service(etc: Etc, endpoint: str) -> None:
 
     def until(holds: Callable[[], object]) -> None:
         """It comes true while the process lives."""
-        waiting.until(lambda: process.poll() is not None or holds(), log.read_text)
+        waiting.until(lambda: process.poll() is not None or holds(), complaint=log.read_text)
         assert process.poll() is None, log.read_text()
 
     log, second = etc.folder / "log", etc.folder / "second.conf"

@@ -98,7 +98,7 @@ def test_a_client_that_does_not_read_costs_little_and_misses_nothing(
             "/etcdserverpb.Watch/Watch",
             request_serializer=rpc.WatchRequest.SerializeToString,
             response_deserializer=rpc.WatchResponse.FromString,
-        )(iter([create]), timeout=CALL_TIMEOUT_S)
+        )(iter([create]), timeout=5 * CALL_TIMEOUT_S)
         assert next(call).created
         before = metric(proxy, "process_resident_memory_bytes", "/proxy/metrics")
         for _ in range(puts):

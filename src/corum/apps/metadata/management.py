@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from corum import browsers
 from corum.apps.metadata.edits import BadRequest, check_mapping, read_json, rules_of, subs_of
@@ -10,6 +10,7 @@ from corum.apps.metadata.formats import READS, best_type, done, failed, page
 from corum.apps.metadata.tree import parts_of, view_of
 from corum.apps.metadata.writing import Writer
 from corum.client.errors import ClientError
+from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from corum.apps.http_server import Reply, Request
@@ -75,9 +76,8 @@ class Management:
         if what == "rule":
             if not isinstance(document, dict):
                 raise BadRequest("rules are an object of hosts")
-            await self._writer.put_rules(
-                {host: rules_of(rules) for host, rules in document.items()}
-            )  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
+            hosts = cast("JsonObject", document)
+            await self._writer.put_rules({host: rules_of(rules) for host, rules in hosts.items()})
             return
         if what == "mapping":
             check_mapping(document, parts)

@@ -279,7 +279,7 @@ class Stream:
 
     __slots__ = (
         "_call", "_channel", "_end", "_mailbox", "_network", "_sink", "_transport", "index",
-        "is_over", "pending_bytes", "token",
+        "is_over", "pending_bytes", "token", "was_answered",
     )  # fmt: skip
 
     def __init__(
@@ -298,6 +298,7 @@ class Stream:
         self._mailbox: Mailbox[bytes | None] = Mailbox()
         self._end: RpcError | None = None
         self.is_over = False
+        self.was_answered = False
         self.index = 0
         self.token: str | None = None
         self.pending_bytes = 0
@@ -333,6 +334,7 @@ class Stream:
 
     def received(self, message: bytes) -> int:
         """Queue a message; bytes that now wait to be read."""
+        self.was_answered = True
         if self._sink is not None:
             self._sink.received(self, message)
             return 0

@@ -351,7 +351,8 @@ class Session:
         elif decision == retry.FAIL:
             return from_status(error.code, error.text)
         try:
-            self._failed(stream.index, error, self.trouble)
+            # Load balancers end idle streams, so only a failed reconnection is worth reporting.
+            self._failed(stream.index, error, Causes() if stream.was_answered else self.trouble)
         except Unreachable as failure:
             return failure
         return None
