@@ -35,7 +35,7 @@ NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of a full disk. The failed write is repeated, because space may be freed later."""
 
 
-def _silent(level: str, message: str, **fields: object) -> None:
+def _silent(level: str, message: str, /, **fields: object) -> None:
     """Discard a log line."""
 
 
