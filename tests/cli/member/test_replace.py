@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 from click.testing import CliRunner
 
@@ -9,9 +12,15 @@ from corum import Client
 from corum.cli.member import replace
 from support.clusters import Cluster
 from support.moving import Load, same_hash
+from support.production import Login, running
 from support.servers import Program, Server
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+
+@pytest.fixture(autouse=True)
+def state_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
 
 
 def run(server: Server, old: str, new: str, *words: str, status: int = 0) -> str:
@@ -27,6 +36,7 @@ def names(server: Server) -> dict[str, bool]:
         return {member.name: member.is_learner for member in client.members()}
 
 
+@pytest.mark.long
 @pytest.mark.compat
 def test_a_leader_is_replaced_under_load_in_resumable_steps(
     cluster: Cluster, our_program: Program, newest: Program
@@ -87,15 +97,49 @@ def test_the_old_member_stays_when_the_quorum_needs_it(
         client.promote_member(next(m.member_id for m in client.members() if m.is_learner))
     cluster.members["a"].kill()
     cluster.leader()
-    assert "b was not removed: only 1 of the other 2 members" in run(
+    assert "without b there would be no quorum: first start a" in run(
         second, "b", new.peer_url, status=1
     )
     cluster.start(["a"], "existing")
     run(second, "b", new.peer_url)
 
 
-def test_what_cannot_be_replaced_is_refused(cluster: Cluster, our_program: Program) -> None:
-    one = cluster.add(our_program, "a")
-    cluster.start(["a"])
-    assert "Choose another URL" in run(one, "a", one.peer_url, status=1)
-    assert "no member is called x" in run(one, "x", f"{one.peer_url}1", status=1)
+def test_mistakes_are_refused_before_the_first_step(cluster: Cluster, our_program: Program) -> None:
+    a, b = (cluster.add(our_program, name) for name in "ab")
+    cluster.start(["a", "b"])
+    free = cluster.add(our_program, "c").peer_url
+    for words, refusal in (
+        (("a", a.peer_url), "Choose another URL"),
+        (("x", free), "no member is called x"),
+        (("x", b.peer_url), "no member is called x"),
+        (("a", b.peer_url), "belongs to the voting member b"),
+        (("a", b.peer_url, "--name=b"), "belongs to the voting member b"),
+        (("a", b.client_url), "is an address of b"),
+        (("a", b.peer_url.replace("127.0.0.1", "localhost")), "is an address of b"),
+        (("a", free, "--name=b"), "has this name already"),
+    ):
+        assert refusal in run(a, *words, status=1)
+    run(a, "a", "127.0.0.1", status=2)
+    assert "3. remove a" in run(a, "a", free, "--dry-run")
+    assert names(a) == {"a": False, "b": False}
+
+
+@pytest.mark.parametrize("login", ["certificate", pytest.param("password", marks=pytest.mark.long)])
+def test_a_leader_moves_and_keeps_its_name_with_the_printed_command(
+    tmp_path: Path, our_program: Program, login: Login
+) -> None:
+    with running(tmp_path) as cluster:
+        old, via = cluster.leader(), [cluster.follower()]
+        new = cluster.add(our_program, "new")
+        words = ("corum", "member", "replace", old.name, new.peer_url, f"--name={old.name}")
+        first, resumed = (cluster.run(*words, "--timeout=0", via=via, login=login) for _ in "12")
+        flags = re.findall(r"--\S+=\S+", resumed.stdout)
+        assert flags == re.findall(r"--\S+=\S+", first.stdout) != [], first.stderr
+        new.flags = [*new.flags, *flags]
+        new.spawn()
+        done = cluster.run(*words, via=via, login=login)
+        assert done.returncode == 0, done.stdout + done.stderr
+        with cluster.client(new) as root:
+            listed = {m.peer_urls[0]: m.name for m in root.members() if not m.is_learner}
+        assert sorted(listed.values()) == ["m1", "m2", "m3"]
+        assert listed[new.peer_url] == old.name

@@ -7,6 +7,7 @@ from math import inf
 from typing import Final
 
 _SAMPLE: Final = re.compile(r"([A-Za-z_:][\w:]*)(?:\{(.*)\})? (\S+)")
+_ID: Final = re.compile(r"[0-9a-f]{1,16}")
 _BOUND: Final = re.compile(r'(?:^|,)le="([^"]*)"')
 
 
@@ -32,6 +33,17 @@ class Samples:
     def total(self, name: str) -> float:
         """The sum over all labels; 0 for a metric that is not there."""
         return sum(number for _, number in self._found.get(name, ()))
+
+    def by_label(self, name: str, label: str) -> dict[str, float]:
+        """The largest value of a metric for each value of one of its labels."""
+        pattern = re.compile(rf'(?:^|,){label}="([^"]*)"')
+        ascending = sorted(self._found.get(name, ()), key=lambda sample: sample[1])
+        return {m[1]: number for labels, number in ascending if (m := pattern.search(labels))}
+
+    def ids(self, name: str, label: str) -> set[int]:
+        """The member ids in one label of a metric, where its value is not 0."""
+        found = self.by_label(name, label).items()
+        return {int(text, 16) for text, number in found if number and _ID.fullmatch(text)}
 
     def count(self, histogram: str) -> float:
         """How many observations a histogram has."""

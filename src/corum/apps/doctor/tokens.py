@@ -1,0 +1,22 @@
+"""Logs in at a voting member for calls to learners, which accept tokens but issue none."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+from corum import Client
+from corum.client import methods
+from corum.errors import AUTH_NOT_ENABLED
+from corum.pb import rpc
+
+
+def with_token(arguments: dict[str, Any]) -> dict[str, Any]:
+    """Replace user and password in arguments of `corum.Client` by a token. Raises ClientError."""
+    user, password = arguments["user"], arguments["password"]
+    arguments = {**arguments, "user": None, "password": None}
+    if user is not None:
+        request = rpc.AuthenticateRequest(name=user, password=password or "")
+        with Client(**arguments) as client, suppress(AUTH_NOT_ENABLED):
+            arguments["token"] = client.session.call(methods.AUTHENTICATE, request).token
+    return arguments

@@ -1,0 +1,151 @@
+"""Reads and changes a cluster's member list through the client API."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from corum import Client
+from corum.addresses import parse, split
+from corum.apps.doctor.pages import connect_error, read_page
+from corum.apps.doctor.tokens import with_token
+from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
+from corum.client.results import Member, Status
+from corum.errors import NOT_SUPPORTED_FOR_LEARNER
+from corum.values import value
+
+POLL_S: Final = 0.5
+CHANGE_TIMEOUT_S: Final = 10.0
+ASKED_AT_ONCE: Final = 8
+ENTRIES_BEHIND: Final = 1_000
+"""A learner counts as caught up when it is at most this many entries behind the leader."""
+
+
+class Blocked(Exception):
+    """The next step is not safe or not possible at present. The text says why."""
+
+
+def label(member: Member) -> str:
+    """Return the name and id of a member, for messages."""
+    return f"{member.name} ({member.member_id:x})" if member.name else f"{member.member_id:x}"
+
+
+@value
+class View:
+    """A member list that a quorum has confirmed, and the members that answer, by id."""
+
+    cluster_id: int
+    members: Sequence[Member]
+    statuses: dict[int, Status]
+    endpoints: dict[int, str]
+    source: Status
+    """The status of the member that sent the list, taken before the other statuses."""
+
+    @property
+    def voters(self) -> list[Member]:
+        return [member for member in self.members if not member.is_learner]
+
+    def by_id(self, member_id: int) -> Member | None:
+        return next((m for m in self.members if m.member_id == member_id), None)
+
+    def at(self, peer_urls: Iterable[str]) -> Member | None:
+        """Return the member that has one of these peer URLs."""
+        urls = set(peer_urls)
+        return next((m for m in self.members if urls.intersection(m.peer_urls)), None)
+
+    def serves(self, member: Member) -> bool:
+        """Whether the member answers and has a leader."""
+        status = self.statuses.get(member.member_id)
+        return status is not None and status.leader != 0
+
+
+class Admin:
+    """An administrator's access to a cluster. Methods raise Blocked or ClientError."""
+
+    def __init__(self, arguments: dict[str, Any]) -> None:
+        """`arguments` are those of `corum.Client`. Raises ValueError for a bad endpoint."""
+        self._arguments = arguments
+        self.given = split(arguments["endpoints"])
+        for endpoint in self.given:
+            parse(endpoint)
+        self._learned: list[str] = []
+
+    def view(self, more_endpoints: Sequence[str] = ()) -> View:
+        """Read the member list from the first endpoint that has a quorum."""
+        reasons: list[str] = []
+        for endpoint in dict.fromkeys([*self._learned, *self.given, *more_endpoints]):
+            reason = connect_error(endpoint)
+            if not reason:
+                try:
+                    return self._view_from(endpoint)
+                except (Unavailable, DeadlineExceeded, NOT_SUPPORTED_FOR_LEARNER) as error:
+                    reason = str(error)
+            reasons.append(f"{endpoint}: {reason}")
+        raise Blocked(f"no quorum can be reached ({'; '.join(reasons) or 'no member serves yet'})")
+
+    def _view_from(self, endpoint: str) -> View:
+        arguments = with_token({**self._arguments, "endpoints": endpoint})
+        with Client(**arguments) as client:
+            members, source = client.members(), client.status()
+        cluster_id = source.header.cluster_id
+        statuses = {source.header.member_id: source}
+        endpoints = {source.header.member_id: endpoint}
+        advertised = [url for member in members for url in member.client_urls]
+        urls = list(dict.fromkeys([*self.given, *advertised]))
+        with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
+            answers = list(pool.map(partial(_status, arguments), urls))
+        for url, status in zip(urls, answers, strict=True):
+            if status is not None and status.header.cluster_id == cluster_id:
+                statuses[status.header.member_id] = status
+                endpoints[status.header.member_id] = url
+            elif status is not None and url in self.given:
+                raise Blocked(f"{endpoint} and {url} belong to different clusters")
+        view = View(cluster_id, members, statuses, endpoints, source)
+        self._learned = [endpoints[m.member_id] for m in view.voters if view.serves(m)]
+        return view
+
+    def add_learner(self, view: View, peer_urls: Sequence[str]) -> Member:
+        with self._leader(view) as client:
+            return client.add_member(peer_urls, learner=True)
+
+    def promote(self, view: View, learner: Member) -> None:
+        """Promote a learner that has caught up. The leader checks its progress, too."""
+        if not learner.client_urls:
+            raise Blocked(f"{label(learner)} has not started yet")
+        status = view.statuses.get(learner.member_id)
+        if status and view.source.raft_index - status.raft_applied_index > ENTRIES_BEHIND:
+            raise Blocked(f"{label(learner)} is catching up")
+        with self._leader(view) as client:
+            client.promote_member(learner.member_id)
+
+    def move_leader(self, view: View, successor: Member) -> None:
+        with self._leader(view) as client:
+            client.move_leader(successor.member_id)
+
+    def remove(self, view: View, member: Member) -> None:
+        with self._leader(view) as client:
+            client.remove_member(member.member_id)
+
+    def is_connected(self, view: View, member: Member) -> bool:
+        """Whether the member answers, or another member's metrics show a connection to it."""
+        if member.member_id in view.statuses:
+            return True
+        pages = (read_page(url, self._arguments["tls"]) for url in view.endpoints.values())
+        return any(member.member_id in page.active_peers for page in pages)
+
+    def _leader(self, view: View) -> Client:
+        """Connect to the leader if possible: a follower cannot forward a login by certificate."""
+        other = view.endpoints[view.source.header.member_id]
+        arguments = self._arguments | {"endpoints": view.endpoints.get(view.source.leader, other)}
+        return Client(**arguments, timeout_s=CHANGE_TIMEOUT_S)
+
+
+def _status(arguments: dict[str, Any], endpoint: str) -> Status | None:
+    if not connect_error(endpoint):
+        arguments = {**arguments, "endpoints": endpoint}
+        with suppress(ClientError), Client(**arguments) as client:
+            return client.status()
+    return None

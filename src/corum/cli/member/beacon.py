@@ -1,0 +1,108 @@
+"""Lets members without data tell each other so, on their peer URLs and with their peer TLS.
+
+A silent member may be a survivor that is down, so silence never proves that a cluster is new.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, Literal
+
+from corum import _transport
+from corum.config import Config
+from corum.daemon.blocking_http import Answer, ask_all
+from corum.daemon.joining import CLUSTER_ID, Running
+from corum.daemon.listeners import listen_all
+from corum.daemon.tls import PortTls
+from corum.membership.members import Member
+from corum.values import ClusterId, value
+
+HEADER: Final = "x-corum-waiting"
+ASK_MS: Final = 2_000
+POLL_MS: Final = 50
+
+State = Literal["new", "agreed", "joining"]
+"""new: has no data. agreed: has seen that all are new. joining: knows that a cluster exists."""
+
+
+@value
+class Waiting:
+    """The answer of a beacon."""
+
+    state: str
+    cluster: str
+    """The id, in hex, of the cluster that its flags would bootstrap."""
+    process: str
+
+
+class Beacon:
+    """Answers 503 with its state on the peer and metrics URLs, and 200 to liveness probes."""
+
+    def __init__(
+        self,
+        config: Config,
+        client_tls: PortTls | None,
+        peer_tls: PortTls | None,
+        cluster_id: int,
+        state: State,
+    ) -> None:
+        """Listen. Raises OSError."""
+        self.state: State = state
+        self.process = secrets.token_hex(8)
+        self.started_s = time.monotonic()
+        self.caller = ""
+        """The peer URLs of the last member that sent a Raft request."""
+        self._cluster_id = cluster_id
+        self._closed = threading.Event()
+        self._transport = transport = _transport.Transport()
+        metrics_tls = client_tls and client_tls.server(ask_clients=False)
+        self._listeners = [
+            *listen_all(
+                transport, config.listen_peer_urls, peer_tls and peer_tls.server(), grpc=False
+            ),
+            *listen_all(transport, config.listen_metrics_urls, metrics_tls, grpc=False),
+        ]
+        self._thread = threading.Thread(target=self._serve, name="beacon", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        self._closed.set()
+        self._thread.join()
+        self._transport.close()
+
+    def _serve(self) -> None:
+        while not self._closed.is_set():
+            for event in self._transport.poll(POLL_MS, 64):
+                if event[0] == _transport.HTTP:
+                    _, call, _, _, target, headers, *_ = event
+                    self._answer(call, target, dict(headers))
+
+    def _answer(self, call: int, target: str, headers: dict[str, str]) -> None:
+        if target.startswith("/raft") and CLUSTER_ID in headers:
+            self.caller = headers.get("x-peerurls") or "an unknown address"
+        state = [(HEADER, f"{self.state} {self._cluster_id:x} {self.process}")]
+        status = 200 if target.startswith("/livez") else 503
+        self._transport.http_reply(call, status, state, b"this member waits to join a cluster\n")
+
+
+def ask_peers(urls: Sequence[str], tls: PortTls | None) -> dict[str, Running | Waiting]:
+    """Return the answers of those peer URLs at which a member or a beacon listens."""
+    with _transport.Transport() as transport:
+        answers = ask_all(
+            transport, "GET", urls, "/members", timeout_ms=ASK_MS, tls=tls and tls.client()
+        )
+        return {urls[index]: found for index, answer in answers if (found := _decode(answer))}
+
+
+def _decode(answer: Answer) -> Running | Waiting | None:
+    with suppress(ValueError, KeyError, TypeError):
+        if HEADER in answer.headers:
+            return Waiting(*answer.headers[HEADER].split()[:3])
+        members = [Member.from_json(json.dumps(one)) for one in json.loads(answer.body)]
+        return Running(ClusterId(int(answer.headers[CLUSTER_ID], 16)), members)
+    return None

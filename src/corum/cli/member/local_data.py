@@ -1,0 +1,145 @@
+"""Examines a stopped member's data directory, and sets damaged files aside."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import resource
+import signal
+from collections import deque
+from datetime import UTC, datetime
+from itertools import islice
+from pathlib import Path
+from typing import Final, Literal
+
+import lmdb
+
+from corum.backend import BackendCorrupt, schema
+from corum.backend.bbolt_format import BboltError
+from corum.backend.saved import value_in
+from corum.cli.etcdutl.stopped import consistent_index, open_backend, read_log
+from corum.daemon.received_databases import whole_of
+from corum.membership.members import Member
+from corum.pb import etcdserver
+from corum.values import value
+from corum.wal import DataDir, SnapshotFiles, SnapshotNotFound, WalCorrupt, WalFilesMissing
+from corum.wal.snapshot_files import sync_directory
+
+SET_ASIDE: Final = ".damaged-"
+ROWS_CHECKED: Final = 200_000
+"""Rows read from each bucket: reading all of a large database would delay every start."""
+DAMAGE: Final = (
+    *(WalCorrupt, WalFilesMissing, SnapshotNotFound, BackendCorrupt, BboltError),
+    *(lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError),
+)
+CRASHES: Final = (signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT, signal.SIGFPE)
+
+
+@value
+class Examined:
+    state: Literal["empty", "good", "doubtful", "damaged"]
+    """Doubtful data is replaced if the others have a quorum, and used otherwise."""
+    reason: str = ""
+    member_id: int = 0
+    is_voter: bool = False
+
+
+def examine(data: DataDir) -> Examined:
+    """Examine a locked directory. Raises OSError if it cannot be read, which is not damage.
+
+    A child process reads the files, because a damaged memory-mapped database can crash its reader.
+    Call this before any thread is started.
+    """
+    reader, writer = os.pipe()
+    if (child := os.fork()) == 0:
+        try:
+            data.unlock()  # closes only this process's copy of the descriptor
+            resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+            os.write(writer, pickle.dumps(_result(data)))
+        finally:
+            os._exit(0)
+    os.close(writer)
+    with open(reader, "rb") as pipe:
+        answer = pipe.read()
+    status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    if -status in CRASHES:
+        return Examined("damaged", f"reading {data.backend}: {signal.strsignal(-status)}")
+    result = pickle.loads(answer) if answer else f"the check ended with status {status}"
+    if not isinstance(result, Examined):
+        raise OSError(f"cannot examine {data.path}: {result}")
+    return result
+
+
+def _result(data: DataDir) -> Examined | str:
+    try:
+        return _read(data)
+    except DAMAGE as error:
+        return Examined("damaged", str(error))
+    except Exception as error:
+        return str(error) or repr(error)
+
+
+def _read(data: DataDir) -> Examined:
+    if not data.has_wal():
+        if _read_backend(data, 0)[0] or any(data.snap.glob("*.snap")):
+            return Examined("damaged", f"{data.wal} holds no log")
+        return Examined("empty")
+    log = read_log(data)
+    member_id = etcdserver.Metadata.FromString(log.replay.metadata or b"").NodeID
+    if not member_id:
+        return Examined("damaged", f"the log in {data.wal} names no member")
+    applied, is_voter = _read_backend(data, member_id)
+    first = log.snapshot.index if log.snapshot else 0
+    newer = (whole_of(data.backend, first), SnapshotFiles(data.snap).database_path(first))
+    if applied < first and not any(path.exists() for path in (*newer, data.bbolt)):
+        return Examined("damaged", f"{data.backend} is missing or older than the log's snapshot")
+    last = log.replay.entries[-1].index if log.replay.entries else first
+    if applied > last and not data.bbolt.exists():
+        reason = f"the log ends at entry {last}, but the database holds entry {applied}"
+        return Examined("doubtful", reason, member_id, is_voter)
+    return Examined("good", "", member_id, is_voter)
+
+
+def _read_backend(data: DataDir, member_id: int) -> tuple[int, bool]:
+    """Return the index of the last applied entry, and whether the member votes."""
+    path = data.backend if data.backend.exists() else data.bbolt
+    if not path.exists() or path.stat().st_size == 0:
+        return 0, False
+    if path == data.backend:
+        _read_rows(path)
+    with open_backend(data) as saved:
+        row = value_in(saved, schema.MEMBERS, b"%x" % member_id)
+        return consistent_index(saved), row is not None and not Member.from_json(row).is_learner
+
+
+def _read_rows(path: Path) -> None:
+    size, count = path.stat().st_size, len(schema.BUCKETS)
+    with (
+        lmdb.open(str(path), size, subdir=False, readonly=True, lock=False, max_dbs=count) as env,
+        env.begin() as txn,
+    ):
+        for name in schema.BUCKETS:
+            try:
+                bucket = env.open_db(name.encode(), txn=txn, create=False)
+            except lmdb.NotFoundError:
+                continue
+            deque(islice(txn.cursor(bucket).iterprev(values=False), ROWS_CHECKED), maxlen=0)
+
+
+def set_aside(data: DataDir) -> Path:
+    """Rename the member's files, lock a new empty directory, and return the files' new place."""
+    suffix = f"{SET_ASIDE}{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
+    # A separate log goes first: after a crash in between, the rest still counts as damaged.
+    is_separate = data.wal.exists() and not data.wal.is_relative_to(data.member)
+    for folder in (data.wal, data.member) if is_separate else (data.member,):
+        folder.rename(f"{folder}{suffix}")
+        sync_directory(folder.parent)
+    data.unlock()
+    data.create()
+    data.lock()
+    return Path(f"{data.member}{suffix}")
+
+
+def was_set_aside(data: DataDir) -> bool:
+    """Whether files were set aside here, which proves that a cluster has existed."""
+    return any(data.path.glob(f"{data.member.name}{SET_ASIDE}*"))

@@ -1,0 +1,267 @@
+"""`corum member replace`: exchanges one member for another without losing the quorum.
+
+Each step is repeated until the member list shows its result, so lost answers do no harm.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shlex
+import socket
+import time
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+import click
+
+from corum import errors
+from corum.addresses import parse
+from corum.cli.member.admin import POLL_S, Admin, Blocked, View, label
+from corum.client.errors import DeadlineExceeded, Unavailable
+from corum.client.results import Member
+from corum.config.urls import is_ip
+from corum.values import value
+
+SETTLE_S: Final = 30.0
+"""Time to repeat a refused change: members refuse changes until all are connected for 5 s."""
+TEMPORARY: Final = (
+    *(Blocked, Unavailable, DeadlineExceeded, errors.UNHEALTHY, errors.NOT_LEADER),
+    *(errors.LEARNER_NOT_READY, errors.MEMBER_NOT_LEARNER, errors.MEMBER_NOT_FOUND),
+)
+
+
+@value
+class Step:
+    text: str
+    is_done: Callable[[View], bool]
+    attempt: Callable[[View], object]
+    result: str
+    timeout_s: float = SETTLE_S
+
+
+class Replacement:
+    """A checked plan."""
+
+    def __init__(
+        self, admin: Admin, old: str, urls: Sequence[str], name: str | None, timeout_s: float
+    ) -> None:
+        """Check everything and change nothing. Raises Blocked, ClientError."""
+        self._admin = admin
+        self._urls = urls
+        self._old_text = old
+        self._view = view = admin.view()
+        self._record = _record_path(view.cluster_id, old, urls)
+        recorded_id, recorded_name = _read_record(self._record)
+        new = view.at(urls)
+        named = [m for m in view.members if old in (m.name, f"{m.member_id:x}")]
+        is_resumed = recorded_id != 0 and (new is not None or not named)
+        self._old_id = recorded_id if is_resumed else self._identify(named, new, name)
+        self._name = name or (new and new.name) or recorded_name or f"{old}-new"
+        self._check_new(view, new)
+        self._steps = [step for step in self._plan(view, timeout_s) if not step.is_done(view)]
+
+    def print_plan(self) -> None:
+        if self._steps:
+            click.echo("Plan:")
+        for number, step in enumerate(self._steps, 1):
+            click.echo(f"  {number}. {step.text}")
+
+    def run(self) -> None:
+        """Take the remaining steps. Raises Blocked, ClientError."""
+        with suppress(OSError):  # without the record, a later run refuses and says what to type
+            self._record.parent.mkdir(parents=True, exist_ok=True)
+            self._record.write_text(json.dumps({"old": self._old_id, "name": self._name}))
+        view = self._view
+        for step in self._steps:
+            new = view.at(self._urls)
+            if new is not None and new.is_learner and not view.serves(new):
+                click.echo(start_command(view.members, new, self._name))
+            view = self._take(step)
+            click.echo(step.result)
+        click.echo(f"{self._old_text} is replaced by {label(self._serving_new(view))}")
+
+    def _take(self, step: Step) -> View:
+        deadline_s = time.monotonic() + step.timeout_s
+        reported = ""
+        while True:
+            try:
+                if not step.is_done(view := self._admin.view()):
+                    step.attempt(view)
+                    view = self._admin.view()
+                if step.is_done(view):
+                    return view
+                raise Blocked("the member list does not show the change")
+            except TEMPORARY as error:
+                if time.monotonic() >= deadline_s:
+                    raise
+                if str(error) != reported:
+                    click.echo(f"waiting: {(reported := str(error))}")
+            time.sleep(POLL_S)
+
+    # ---- checks
+
+    def _identify(self, named: list[Member], new: Member | None, name: str | None) -> int:
+        """Return the id of the old member of a replacement that no record describes."""
+        candidates = [member for member in named if member != new]
+        if named and not candidates:
+            raise Blocked(
+                f"{self._urls[0]} is the peer URL of {self._old_text} itself. Choose another URL, "
+                "or rebuild the member at its address with `corum member run`"
+            )
+        if not candidates:
+            raise Blocked(f"no member is called {self._old_text}: see `etcdctl member list`")
+        old, *namesakes = candidates
+        if namesakes:
+            raise Blocked(f"give an id: the name fits {', '.join(map(label, candidates))}")
+        remove = f"`etcdctl member remove {old.member_id:x}`"
+        if old.is_learner:
+            raise Blocked(f"{label(old)} is a learner and does not vote: remove it with {remove}")
+        if new is not None and not new.is_learner:
+            raise Blocked(
+                f"{self._urls[0]} belongs to the voting member {label(new)}. Give the URL of a "
+                f"new member. If an earlier run has added this one, finish with {remove}"
+            )
+        if new is not None and name and new.name not in ("", name):
+            raise Blocked(f"{self._urls[0]} belongs to the learner {label(new)}, not to {name}")
+        return old.member_id
+
+    def _check_new(self, view: View, new: Member | None) -> None:
+        if {",", "="} & set(self._name):
+            raise Blocked(f"the name {self._name} must not contain a comma or an equals sign")
+        if new is not None and set(new.peer_urls) != set(self._urls):
+            raise Blocked(f"{label(new)} has the peer URLs {','.join(new.peer_urls)}")
+        wanted = _addresses(self._urls)
+        for member in (member for member in view.members if member != new):
+            if wanted & _addresses((*member.peer_urls, *member.client_urls)):
+                raise Blocked(f"{','.join(self._urls)} is an address of {label(member)}")
+            if member.name == self._name and member.member_id != self._old_id:
+                raise Blocked(f"{label(member)} has this name already: choose another --name")
+
+    def _check_rest(self, view: View, coming: int = 0) -> None:
+        """Require a quorum without the old member, and with `coming` new voters."""
+        rest = [member for member in view.voters if member.member_id != self._old_id]
+        down = [member for member in rest if not view.serves(member)]
+        if 2 * len(down) >= len(rest) + coming:
+            raise Blocked(
+                f"without {self._old_text} there would be no quorum: "
+                f"first start {', '.join(map(label, down))}"
+            )
+
+    def _must_remove_first(self, view: View, old: Member) -> bool:
+        """Whether the old member is down, which keeps the cluster from accepting a new one."""
+        down = [member for member in view.voters if not view.serves(member)]
+        if old in down and not self._admin.is_connected(view, old):
+            self._check_rest(view)
+            learner = next((member for member in view.members if member.is_learner), None)
+            if learner is not None:
+                raise Blocked(f"first promote or remove the learner {label(learner)}")
+            return True
+        if down and len(view.voters) - len(down) <= (len(view.voters) + 1) // 2:
+            raise Blocked(f"first repair {', '.join(map(label, down))}, which does not serve")
+        return False
+
+    # ---- steps
+
+    def _plan(self, view: View, timeout_s: float) -> list[Step]:
+        urls, old, new = self._urls, view.by_id(self._old_id), view.at(self._urls)
+        add = Step(
+            f"add {self._name} as a learner at {','.join(urls)}",
+            lambda view: view.at(urls) is not None,
+            lambda view: self._admin.add_learner(view, urls),
+            f"added {self._name} as a learner",
+        )
+        promote = Step(
+            f"wait until {self._name} runs and has caught up, then promote it",
+            lambda view: view.at(urls) in view.voters,
+            lambda view: self._admin.promote(view, self._serving_new(view)),
+            f"promoted {self._name}",
+            timeout_s,
+        )
+        if old is None:
+            return [add, promote]
+        self._check_rest(view, coming=0 if new in view.voters else 1)
+        is_first = new is None and self._must_remove_first(view, old)
+        remove = Step(
+            f"remove {label(old)}{', which is down' if is_first else ''}",
+            lambda view: view.by_id(old.member_id) is None,
+            lambda view: self._remove(view, old, None if is_first else self._serving_new(view)),
+            f"removed {label(old)}",
+        )
+        return [remove, add, promote] if is_first else [add, promote, remove]
+
+    def _serving_new(self, view: View) -> Member:
+        new = view.at(self._urls)
+        if new is None or not view.serves(new):
+            raise Blocked(f"the new member {self._name} does not serve at its client URL yet")
+        return new
+
+    def _remove(self, view: View, old: Member, successor: Member | None) -> None:
+        self._check_rest(view)
+        if successor is not None and view.source.leader == old.member_id:
+            self._admin.move_leader(view, successor)
+            view = self._admin.view()
+        self._admin.remove(view, old)
+
+
+def start_command(members: Sequence[Member], new: Member, name: str) -> str:
+    """Explain how to start `new`. Names must be unique in --initial-cluster, so ids stand in."""
+    listed = {name: new}
+    for member in members:
+        if member != new:
+            is_usable = member.name and member.name not in listed
+            listed[member.name if is_usable else f"{member.member_id:x}"] = member
+    cluster = ",".join(f"{key}={url}" for key, m in listed.items() for url in m.peer_urls)
+    flags = (
+        f"--name={name}",
+        "--initial-cluster-state=existing",
+        f"--initial-cluster={cluster}",
+        f"--initial-advertise-peer-urls={','.join(new.peer_urls)}",
+        f"--listen-peer-urls={','.join(dict.fromkeys(map(_listen_url, new.peer_urls)))}",
+    )
+    return (
+        f"Start {name} with an empty data directory, its client URLs and certificates, and:\n"
+        "  etcd " + " \\\n    ".join(map(shlex.quote, flags))
+    )
+
+
+def _listen_url(url: str) -> str:
+    parts = urlsplit(url)
+    host = parts.hostname or ""
+    can_bind = is_ip(host) or host == "localhost" or parts.scheme.startswith("unix")
+    return url if can_bind else f"{parts.scheme}://0.0.0.0:{parts.port}"
+
+
+def _addresses(urls: Iterable[str]) -> set[tuple[object, int]]:
+    """Return the hosts and ports of URLs, both as written and resolved."""
+    found: set[tuple[object, int]] = set()
+    for url in urls:
+        with suppress(OSError, ValueError):
+            _, host, port = parse(url)
+            found.add((host, port))
+            found.update((info[4][0], port) for info in socket.getaddrinfo(host, port))
+    return found
+
+
+def _record_path(cluster_id: int, old: str, urls: Sequence[str]) -> Path:
+    """Return the file that proves that this replacement has begun.
+
+    The member list cannot prove it: once promoted, the new member looks like any other whose URL
+    was given by mistake.
+    """
+    home = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
+    digest = hashlib.sha256(repr((cluster_id, old, sorted(urls))).encode()).hexdigest()
+    return Path(home, "corum", f"replace-{digest[:16]}.json")
+
+
+def _read_record(path: Path) -> tuple[int, str]:
+    """Return the old member's id and the new member's name, or 0 and ""."""
+    try:
+        record = json.loads(path.read_text())
+        return int(record["old"]), str(record["name"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return 0, ""

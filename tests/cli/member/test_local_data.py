@@ -1,0 +1,86 @@
+"""Which data directories `corum member run` takes for good, empty or damaged."""
+
+import os
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+import corum
+from corum.cli.member.local_data import examine, set_aside, was_set_aside
+from corum.wal import DataDir
+from support import servers
+
+pytestmark = [pytest.mark.process, pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")]
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("original")
+    with servers.running(servers.ours(), folder, "--snapshot-count=100") as server:
+        with corum.Client(server.endpoint, timeout_s=60) as client:
+            for number in range(150):
+                client.put(f"key{number}", "v" * 500)
+        server.stop()
+    os.truncate(segment(DataDir(server.data_dir)), 1 << 20)  # the rest is preallocated
+    return server.data_dir
+
+
+@pytest.fixture
+def data(original: Path, tmp_path: Path) -> DataDir:
+    ignore = shutil.ignore_patterns("*.tmp")
+    return DataDir(shutil.copytree(original, tmp_path / "data", ignore=ignore))
+
+
+def segment(data: DataDir) -> Path:
+    return min(data.wal.glob("*.wal"))
+
+
+def overwrite(path: Path, offset: int, size: int) -> None:
+    with path.open("r+b") as file:
+        file.seek(offset)
+        file.write(b"\xa5" * size)
+
+
+CASES: dict[str, tuple[Callable[[DataDir], object], str]] = {
+    "untouched": (lambda _: None, "good"),
+    "wiped": (lambda d: shutil.rmtree(d.member), "empty"),
+    "log overwritten": (lambda d: overwrite(segment(d), 5_000, 8), "damaged"),
+    "log emptied": (lambda d: os.truncate(segment(d), 0), "damaged"),
+    "log cut short": (lambda d: os.truncate(segment(d), 5_000), "doubtful"),
+    "log missing": (lambda d: shutil.rmtree(d.wal), "damaged"),
+    "database missing": (lambda d: d.backend.unlink(), "damaged"),
+    "database emptied": (lambda d: os.truncate(d.backend, 0), "damaged"),
+    "database cut short": (lambda d: os.truncate(d.backend, 12_288), "damaged"),
+    "database header overwritten": (lambda d: overwrite(d.backend, 0, 8_192), "damaged"),
+    "database pages overwritten": (lambda d: overwrite(d.backend, 8_192, 1 << 20), "damaged"),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_state_is_recognized(data: DataDir, case: str) -> None:
+    change, state = CASES[case]
+    change(data)
+    assert examine(data).state == state
+
+
+def test_a_voter_needs_no_promotion(data: DataDir) -> None:
+    assert examine(data).is_voter
+
+
+def test_an_unreadable_directory_is_an_error_and_not_damage(data: DataDir) -> None:
+    shutil.rmtree(data.wal)
+    data.wal.touch()
+    with pytest.raises(OSError, match="cannot examine"):
+        examine(data)
+
+
+def test_a_separate_log_is_set_aside_too(data: DataDir, tmp_path: Path) -> None:
+    data = DataDir(data.path, data.wal.rename(tmp_path / "log"))
+    kept = set_aside(data)
+    data.unlock()
+    assert (kept / "snap/db.lmdb").exists()
+    assert any(tmp_path.glob("log.damaged-*/*.wal"))
+    assert was_set_aside(data)
+    assert examine(data).state == "empty"
