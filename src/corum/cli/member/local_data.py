@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import faulthandler
 import os
 import pickle
 import resource
@@ -55,6 +56,7 @@ def examine(data: DataDir) -> Examined:
         try:
             data.unlock()  # closes only this process's copy of the descriptor
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+            faulthandler.disable()
             os.write(writer, pickle.dumps(_result(data)))
         finally:
             os._exit(0)
