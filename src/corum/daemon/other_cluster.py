@@ -20,6 +20,8 @@ def conflict(stored: Members, config: Config) -> str:
     Flags that were not given count only for the name of one of several members. Members come and
     go, so a list is in conflict only when it has no peer URL in common.
     """
+    if len(stored) == 0:  # it has not received the member list yet
+        return ""
     me = stored.me
     is_named = "name" in config.given or len(stored) > 1
     if is_named and me is not None and me.name and me.name != config.name:
