@@ -208,7 +208,7 @@ class Start:
         token, resolve = config.initial_cluster_token, host_names.resolver(_ignore)
         first = static(config.members, token, config.name, self._urls, resolve)
         _log.info("bootstrapping a new cluster", cluster_id=f"{first.cluster:x}")
-        self._data.founder.touch(0o600)
+        self._data..touch(0o600)
         _close(boot.create(self._data, first))
         return 0
 
