@@ -182,8 +182,8 @@ def test_a_member_with_a_config_file_returns_to_go_members(tmp_path: Path, newes
         lines = []
         for section, prefix in (("client", ""), ("peer", "peer-")):
             lines.append(f"{section}-transport-security:")
-            for name in ("cert-file", "key-file", "trusted-ca-file", "client-cert-auth"):
-                lines.append(f"  {name}: {flags.pop(prefix + name) or 'true'}")
+            names = ("cert-file", "key-file", "trusted-ca-file", "client-cert-auth")
+            lines += [f"  {name}: {flags.pop(prefix + name) or 'true'}" for name in names]
         lines += [f"{name}: {text}" for name, text in flags.items()]
         (tmp_path / "etcd.yaml").write_text("\n".join(lines))
         member.argv = lambda: [*MEMBER_RUN.argv, f"--config-file={tmp_path}/etcd.yaml"]

@@ -158,7 +158,7 @@ class Start:
             return self._bootstrap()
         if running:
             return self._join(self._view(answers), beacon)
-        if beacon.state != "agreed" and any(not connect_error(e) for e in self._admin.given):
+        if beacon.state != "agreed" and self._reaches_endpoint():
             return self._join(self._view(answers), beacon)
         if beacon.state == "joining":
             raise Blocked(
@@ -208,11 +208,13 @@ class Start:
         token, resolve = config.initial_cluster_token, host_names.resolver(_ignore)
         first = static(config.members, token, config.name, self._urls, resolve)
         _log.info("bootstrapping a new cluster", cluster_id=f"{first.cluster:x}")
-        self._data..touch(0o600)
         _close(boot.create(self._data, first))
         return 0
 
     # ---- an existing cluster
+
+    def _reaches_endpoint(self) -> bool:
+        return any(not connect_error(endpoint) for endpoint in self._admin.given)
 
     def _view(self, answers: Answers) -> View:
         running = [answer for answer in answers.values() if isinstance(answer, Running)]
@@ -220,7 +222,7 @@ class Start:
         view = self._admin.view([url for m in voters for url in m.client_urls])
         if any(answer.cluster != view.cluster_id for answer in running):
             raise Blocked("the other members belong to different clusters: run corum doctor")
-        if not self._admin.given and view.at([*self._urls, *self._other_urls]) is None:
+        if view.at([*self._urls, *self._other_urls]) is None and not self._reaches_endpoint():
             raise Blocked(
                 f"cluster {view.cluster_id:x} answers, but has no peer URL of --initial-cluster: "
                 "to join it, give --endpoints"
