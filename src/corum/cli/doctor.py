@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
 import click
+from click.core import ParameterSource
 
 from corum.cli.connection import client_arguments, cluster_options
 
 if TYPE_CHECKING:
-    from corum.apps.doctor.rules import Finding
+    from corum.apps.doctor.findings import Finding
 
 EXIT_WARNING: Final = 3
 EXIT_CRITICAL: Final = 4
@@ -26,8 +28,15 @@ _COLORS: Final = {"critical": "red", "warning": "yellow", "note": "cyan"}
     type=click.IntRange(1, 65_535),
     help="of --listen-metrics-urls, where the client URLs show no metrics",
 )
+@click.option(
+    "--peer-cacert",
+    type=click.Path(exists=True, dir_okay=False),
+    help="file with the authority of the peer certificates, to check when it expires",
+)
 @cluster_options
-def doctor(as_json: bool, metrics_port: int | None, **options: object) -> None:
+def doctor(
+    as_json: bool, metrics_port: int | None, peer_cacert: str | None, **options: object
+) -> None:
     """Examine a cluster of corum or etcd members and print problems.
 
     One endpoint is enough: the command finds the other members by their advertised client URLs.
@@ -35,13 +44,15 @@ def doctor(as_json: bool, metrics_port: int | None, **options: object) -> None:
     Exit status: 0 no problems, or only notes; 3 warnings; 4 critical problems.
     """
     from corum.apps.doctor.facts import look
+    from corum.apps.doctor.findings import Shell
     from corum.apps.doctor.rules import examine
 
+    shell = Shell(_typed_options(options), {name for name, text in os.environ.items() if text})
     try:
-        cluster = look(client_arguments(options), metrics_port)
+        cluster = look(client_arguments(options), metrics_port, peer_cacert)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
-    findings = examine(cluster)
+    findings = examine(cluster, shell)
     if as_json:
         found = {
             "members": len(cluster.members),
@@ -55,6 +66,19 @@ def doctor(as_json: bool, metrics_port: int | None, **options: object) -> None:
     sys.exit({"critical": EXIT_CRITICAL, "warning": EXIT_WARNING}.get(worst, 0))
 
 
+def _typed_options(options: dict[str, object]) -> dict[str, str]:
+    """Return the connection flags that were typed, without the password: etcdctl asks for it."""
+    source = click.get_current_context().get_parameter_source
+    typed = {
+        name.replace("_", "-"): "true" if given is True else str(given)
+        for name, given in options.items()
+        if name not in ("endpoints", "password") and source(name) is ParameterSource.COMMANDLINE
+    }
+    if "user" in typed and not options["password"]:
+        typed["user"] = typed["user"].partition(":")[0]
+    return typed
+
+
 def _print(findings: list[Finding]) -> None:
     for finding in findings:
         subject = f"{finding.member} " if finding.member else ""
@@ -62,6 +86,6 @@ def _print(findings: list[Finding]) -> None:
         click.echo(f"{severity} {finding.topic}: {subject}{finding.fact}")
         click.echo(f"    {finding.meaning}")
         for step in finding.next_steps:
-            click.echo(f"    > {step}")
+            click.echo(f"      {step}")
     if not findings:
         click.echo("No problems found.")

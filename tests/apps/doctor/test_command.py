@@ -11,7 +11,6 @@ from corum import Client
 from corum.cli.doctor import doctor
 from corum.client.errors import ClientError
 from support import servers
-from support.certificates import Authority
 from support.clusters import Cluster
 from support.waiting import fill_quota
 
@@ -37,6 +36,7 @@ def test_members_of_both_kinds_are_examined_and_a_dead_one_is_missed(
     _, found = look(one)
     assert not found.keys() & {"quorum", "reachability", "metrics", "members", "lag", "alarm"}
     cluster.members["c"].kill()
+    cluster.leader()
     status, found = look(one)
     assert status == 4
     assert found["quorum"]["fact"].startswith("2 of 3")
@@ -59,25 +59,6 @@ def test_a_full_database_is_found(
     assert status == 4
     assert "NOSPACE" in found["alarm"]["fact"]
     assert found["quota"]["severity"] == "critical"
-
-
-def test_a_certificate_about_to_end_is_found(our_program: servers.Program, tmp_path: Path) -> None:
-    authority = Authority(tmp_path, "ca")
-    cert, key = authority.issue("server", "server", "localhost")
-    port = servers.free_port()
-    url = f"https://127.0.0.1:{port}"
-    server = servers.Server(our_program, tmp_path / "server")
-    server.flags = (
-        f"--cert-file={cert}", f"--key-file={key}", f"--advertise-client-urls={url}",
-        f"--listen-client-urls={server.client_url},{url}",
-    )  # fmt: skip
-    try:
-        server.start()
-        status, found = look(url, "--cacert", authority.file)
-    finally:
-        server.kill()
-    assert status == 4
-    assert found["certificate"]["fact"] == "has a certificate that ends within a day"
 
 
 def test_metrics_are_read_where_members_show_them(

@@ -1,11 +1,14 @@
 """Findings from made-up facts, and the reading of metrics."""
 
 import time
+from dataclasses import replace
 
 import pytest
 
-from corum.apps.doctor.facts import Answer, Cluster, Page
-from corum.apps.doctor.rules import Finding, examine
+from corum.apps.doctor.facts import Answer, Cluster
+from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.pages import Page
+from corum.apps.doctor.rules import examine
 from corum.apps.doctor.samples import Samples
 from corum.client.results import Header, Member, Status
 from corum.values import GIB
@@ -23,15 +26,16 @@ def member(number: int, *, learner: bool = False, started: bool = True) -> Membe
 def answer(
     number: int, metrics: str = QUIET, *, index: int = 10, leader: int = 1, learner: bool = False,
     version: str = "3.7.3", errors: tuple[str, ...] = (), size: int = 0, in_use: int = 0,
-    arguments: tuple[str, ...] = (), ahead_s: float = 0.0, days: float | None = None,
+    arguments: tuple[str, ...] = (), ahead_s: float = 0.0,
 ) -> Answer:  # fmt: skip
     header = Header(1, number, 77, 2)
     status = Status(header, version, size, in_use, leader, index, 2, index, errors, learner)
-    return Answer(f"m{number}:2379", status, (), Page(Samples(metrics), arguments, ahead_s, days))
+    page = Page(Samples(metrics), arguments, ahead_s)
+    return Answer(f"m{number}:2379", status, (), page, has_quorum=leader != 0 and not learner)
 
 
 def findings(*answers: Answer, members: tuple[Member, ...] = ()) -> list[Finding]:
-    return examine(Cluster(members or (member(1), member(2), member(3)), answers))
+    return examine(Cluster(members or (member(1), member(2), member(3)), answers), Shell({}, ()))
 
 
 def only(*answers: Answer, members: tuple[Member, ...] = ()) -> Finding:
@@ -56,9 +60,7 @@ def test_a_lost_quorum_is_critical_and_comes_first() -> None:
     lost = Answer("m2:2379", None, (), Page(), "connection refused")
     found = findings(answer(1, leader=0), lost, answer(3, leader=0, ahead_s=-60))
     assert [one.severity for one in found] == ["critical", "critical", "warning"]
-    assert "0 of 3 voting members know a leader" in next(
-        f.fact for f in found if f.topic == "quorum"
-    )
+    assert "2 of 3 voting members answer" in next(f.fact for f in found if f.topic == "quorum")
 
 
 def test_a_cluster_that_may_lose_no_more_members_is_told_to_repair() -> None:
@@ -78,8 +80,6 @@ def test_a_cluster_that_may_lose_no_more_members_is_told_to_repair() -> None:
         (answer(3, size=GIB, in_use=GIB // 4), "note", "space", "free"),
         (answer(3, errors=("memberID:3 alarm:NOSPACE ",)), "critical", "alarm", "NOSPACE"),
         (answer(3, errors=("memberID:3 alarm:CORRUPT ",)), "critical", "alarm", "CORRUPT"),
-        (answer(3, days=29.5), "warning", "certificate", "ends within 30 days"),
-        (answer(3, days=3), "critical", "certificate", "ends within 3 days"),
         (answer(3, version="3.5.1"), "warning", "versions", "3.5.1: m3; 3.7.3: m1, m2"),
         (answer(3, ahead_s=9), "warning", "clocks", "m3 is 9 s ahead"),
         (answer(3, index=10_000), "warning", "lag", "9990 log entries behind"),
@@ -126,3 +126,21 @@ def test_quantiles_are_those_of_prometheus() -> None:
     assert samples.quantile("t", 0.25) == pytest.approx(0.004)
     assert samples.quantile("t", 0.75) == pytest.approx(0.192)
     assert samples.quantile("missing", 0.99) == 0
+
+
+def test_a_new_cluster_is_advised_only_without_a_majority_and_on_the_newest_survivor() -> None:
+    survivors = answer(1, leader=0), answer(2, leader=0, index=11)
+    assert "force-new-cluster" not in str(only(*survivors))
+    assert "go on with m2" in str(only(*survivors, members=tuple(map(member, range(1, 6)))))
+
+
+def test_members_that_only_this_client_cannot_reach_do_not_cost_the_quorum() -> None:
+    assert "The cluster has a quorum" in only(answer(1)).meaning
+
+
+def test_clusters_with_the_same_id_are_told_apart() -> None:
+    forced = replace(answer(1), members=(member(1),))
+    rest = replace(answer(2, leader=2), members=(member(1), member(2), member(3)))
+    assert only(forced, rest).topic == "split"
+    assert only(answer(1), answer(1, "process_start_time_seconds 1")).topic == "split"
+    assert findings(answer(1), answer(1), answer(2), answer(3, leader=2)) == []

@@ -1,4 +1,5 @@
 """`corum doctor`: finds what is wrong with a cluster, or soon will be.
 
-Read `facts` (what the members answer), `samples` (their metrics), then `rules` (findings).
+`facts` asks the members, with `pages`, `samples`, `certificates`, `live_data` and `tokens`.
+`rules` turns the facts into `findings`, with `member_rules`, `space_rules` and `machine_rules`.
 """

@@ -1,180 +1,229 @@
-"""Facts about a cluster for `corum doctor`: each member's status, metrics, certificate and clock.
+"""Collects facts about a cluster: each member's status, metrics, certificates and clock.
 
-Everything is read with calls that need no quorum, so a cluster that has lost it is described too.
+A login by password needs a quorum. Without one, a member's status is derived from its metrics.
 """
 
 from __future__ import annotations
 
-import json
-import ssl
-import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from email.utils import parsedate_to_datetime
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
-from itertools import repeat
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from corum import Client
 from corum.addresses import parse, split
+from corum.apps.doctor import certificates, live_data
+from corum.apps.doctor.certificates import Expiry, Use
+from corum.apps.doctor.pages import Page, connect_error, read_page
 from corum.apps.doctor.samples import Samples
+from corum.apps.doctor.tokens import with_token
 from corum.client import methods, results
-from corum.client.errors import ClientError
+from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.client.options import Tls, target
-from corum.client.results import Member, Status
+from corum.client.results import Header, Member, Status
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER
 from corum.pb import rpc
-from corum.values import MIB, value
+from corum.values import value
 
-TIMEOUT_S: Final = 5.0
 ASKED_AT_ONCE: Final = 8
-PAGE_BYTES_MAX: Final = 16 * MIB
-DAY_S: Final = 86_400
-
-
-@value
-class Page:
-    """The answers of the HTTP pages at one client URL."""
-
-    metrics: Samples | None = None
-    arguments: tuple[str, ...] = ()
-    """The member's command line; empty when it does not show it."""
-    clock_ahead_s: float | None = None
-    """How far its clock is ahead of this machine's, within a second."""
-    certificate_days: float | None = None
-    """Until its certificate ends; None without TLS, or when the certificate is not checked."""
+QUOTA_WARNING: Final = 0.80
+QUOTA: Final = "etcd_server_quota_backend_bytes"
+COMPACTED: Final = "etcd_debugging_mvcc_compact_revision"
+UNKNOWN_LEADER: Final = -1
+_NO_METRICS: Final = Samples("")
 
 
 @value
 class Answer:
-    """One endpoint: `status` is None when it did not answer, and `error` says why."""
+    """One endpoint. With an `error`, the status is None or derived from metrics."""
 
     endpoint: str
     status: Status | None
     members: tuple[Member, ...]
     page: Page
     error: str = ""
+    has_quorum: bool = False
+    """Whether it has served a linearizable read."""
+    is_refused: bool = False
+
+    @property
+    def member_id(self) -> int:
+        return self.status.header.member_id if self.status else 0
+
+    @property
+    def metrics(self) -> Samples:
+        return self.page.metrics or _NO_METRICS
+
+    @property
+    def quota_used(self) -> float:
+        """The used part of the quota. corum may count free pages as free space."""
+        if "corum_quota_used_ratio" in self.metrics:
+            return self.metrics.total("corum_quota_used_ratio")
+        limit = self.metrics.total(QUOTA)
+        return self.status.db_size / limit if self.status and limit > 0 else 0
 
 
 @value
 class Cluster:
-    """All members that the list names, and the answers that came."""
+    """The member list, which is empty if no member sent it, and all answers."""
 
     members: tuple[Member, ...]
     answers: tuple[Answer, ...]
+    expiries: tuple[Expiry, ...] = ()
+    live: live_data.LiveData | None = None
+    """Measured only if space is short."""
+
+    @property
+    def statuses(self) -> list[tuple[Answer, Status]]:
+        """One answer of each member that has a status."""
+        found = {a.member_id or a.endpoint: (a, a.status) for a in self.answers if a.status}
+        return list(found.values())
+
+    @property
+    def serving(self) -> list[Answer]:
+        """The voting members that have a quorum, the leader first."""
+        ordered = sorted(self.statuses, key=lambda pair: pair[0].member_id != pair[1].leader)
+        return [answer for answer, _ in ordered if answer.has_quorum]
+
+    @property
+    def is_short_of_space(self) -> bool:
+        is_full = any(answer.quota_used >= QUOTA_WARNING for answer in self.answers)
+        return is_full or bool(self.alarms("NOSPACE"))
+
+    def alarms(self, kind: str) -> set[str]:
+        return {text for _, status in self.statuses for text in status.errors if kind in text}
 
     def name(self, member_id: int) -> str:
         """The name of a member, or its id if it has none."""
         found = next((m.name for m in self.members if m.member_id == member_id), "")
         return found or f"{member_id:x}"
 
-    def answer_of(self, member_id: int) -> Answer | None:
-        """The answer of this member, if it gave one."""
-        for answer in self.answers:
-            if answer.status is not None and answer.status.header.member_id == member_id:
-                return answer
-        return None
+    def name_of(self, answer: Answer) -> str:
+        """The name of the member that has answered, or else the endpoint."""
+        found = next((m.name for m in self.members if m.member_id == answer.member_id), "")
+        return found or answer.endpoint
 
 
-def look(arguments: dict[str, Any], metrics_port: int | None = None) -> Cluster:
-    """Ask the endpoints in `arguments` (of `corum.Client`), then all other members by the URLs that
-    they advertise.
+def look(
+    arguments: dict[str, Any], metrics_port: int | None = None, peer_ca_file: str | None = None
+) -> Cluster:
+    """Ask the endpoints in `arguments` (of `corum.Client`), then all other members.
 
     `metrics_port`: where members show their metrics by plain HTTP, if not at their client URLs.
     """
     given = split(arguments["endpoints"])
-    first = _ask_all(given, arguments, metrics_port)
-    members = next((answer.members for answer in first if answer.members), ())
-    known = {answer.status.header.member_id for answer in first if answer.status is not None}
-    asked = {_address(one) for one in given}
-    further = [
-        member.client_urls[0]
-        for member in members
-        if member.member_id not in known
-        and member.client_urls
-        and not asked & {_address(url) for url in member.client_urls}
-    ]
-    return Cluster(members, (*first, *_ask_all(further, arguments, metrics_port)))
-
-
-def _address(endpoint: str) -> tuple[str, int]:
-    found = parse(endpoint)
-    return found.host, found.port
-
-
-def _ask_all(
-    endpoints: Sequence[str], arguments: dict[str, Any], metrics_port: int | None
-) -> list[Answer]:
+    if not given:
+        raise ValueError("no endpoints: give HOST:PORT of at least one member")
+    asked = {parse(endpoint)[1:] for endpoint in given}
+    ask = partial(_ask, arguments, metrics_port)
     with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
-        return list(pool.map(_ask, endpoints, repeat(arguments), repeat(metrics_port)))
+        answers = list(pool.map(ask, given))
+        for _ in range(2):  # the first list may be that of a member that is behind
+            known = {answer.member_id for answer in answers}
+            further = [
+                member.client_urls[0]
+                for member in _best_list(answers)
+                if member.member_id not in known
+                and member.client_urls
+                and asked.isdisjoint(parse(url)[1:] for url in member.client_urls)
+            ]
+            asked.update(parse(url)[1:] for url in further)
+            answers += pool.map(ask, further)
+    cluster = Cluster(_best_list(answers), _ask_learners(answers, arguments, metrics_port))
+    expiries = _expiries(cluster, arguments["tls"], peer_ca_file)
+    return replace(cluster, expiries=expiries, live=_live_data(cluster, arguments))
 
 
-def _ask(endpoint: str, arguments: dict[str, Any], metrics_port: int | None) -> Answer:
-    page = _page(endpoint, arguments["tls"], metrics_port)
+def _best_list(answers: Sequence[Answer]) -> tuple[Member, ...]:
+    return max(answers, key=lambda answer: (answer.has_quorum, bool(answer.members))).members
+
+
+def _ask(arguments: dict[str, Any], metrics_port: int | None, endpoint: str) -> Answer:
+    if reason := connect_error(endpoint):
+        return Answer(endpoint, None, (), Page(), reason)
+    page = read_page(endpoint, arguments["tls"], metrics_port)
     arguments = {**arguments, "endpoints": endpoint}
+    if page.has_no_leader:
+        arguments |= {"user": None, "password": None}
     try:
-        with Client(**arguments, timeout_s=TIMEOUT_S) as client:
+        with Client(**arguments) as client:
             status = client.status()
-            found = _members(client)
+            if status.is_learner:
+                return Answer(endpoint, status, (), page)
+            if status.leader:
+                with suppress(Unavailable, DeadlineExceeded):
+                    return Answer(endpoint, status, tuple(client.members()), page, has_quorum=True)
+            listed = client.session.call(methods.MEMBER_LIST, rpc.MemberListRequest()).members
+            return Answer(endpoint, status, tuple(map(results.member, listed)), page)
     except ClientError as error:
-        return Answer(endpoint, None, (), page, error.detail or error.text)
-    return Answer(endpoint, status, found, page)
+        reason = error.detail or error.text
+        is_learner = NOT_SUPPORTED_FOR_LEARNER.text in str(error)
+        is_timeout = isinstance(error, Unavailable | DeadlineExceeded)
+    if is_learner or page.has_no_leader or (is_timeout and page.metrics):
+        return Answer(endpoint, _derived_status(page, is_learner), (), page, reason)
+    return Answer(endpoint, None, (), page, reason, is_refused=not is_timeout)
 
 
-def _members(client: Client) -> tuple[Member, ...]:
-    """The list as this member has it; learners do not tell it."""
-    request = rpc.MemberListRequest(linearizable=False)
-    try:
-        found = client.session.call(methods.MEMBER_LIST, request).members
-    except NOT_SUPPORTED_FOR_LEARNER:
-        return ()
-    return tuple(results.member(member) for member in found)
+def _derived_status(page: Page, is_learner: bool) -> Status:
+    metrics = page.metrics or _NO_METRICS
+    member_id = max(metrics.ids("etcd_server_id", "server_id"), default=0)
+    return Status(
+        header=Header(0, member_id, int(metrics.total("etcd_debugging_mvcc_current_revision")), 0),
+        version=max(metrics.by_label("etcd_server_version", "server_version"), default=""),
+        db_size=int(metrics.total("etcd_mvcc_db_total_size_in_bytes")),
+        db_size_in_use=int(metrics.total("etcd_mvcc_db_total_size_in_use_in_bytes")),
+        leader=0 if page.has_no_leader else UNKNOWN_LEADER,
+        raft_index=int(metrics.total("etcd_server_proposals_committed_total")),
+        raft_term=0,
+        raft_applied_index=int(metrics.total("etcd_server_proposals_applied_total")),
+        errors=(),
+        is_learner=is_learner or metrics.total("etcd_server_is_learner") > 0,
+    )
 
 
-def _page(endpoint: str, tls: Tls | None, metrics_port: int | None) -> Page:
-    """/metrics and /debug/vars of a client URL; empty where they cannot be read."""
-    url = parse(target(endpoint, tls=tls is not None))
-    if not url.scheme.startswith("http"):
-        return Page()
-    try:
-        with closing(_connection(url.host, url.port, url.scheme, tls)) as connection:
-            text, date = _get(connection, "/metrics")
-            days = _days_left(connection)
-            ahead_s = parsedate_to_datetime(date).timestamp() - time.time() if date else None
-            variables, _ = _get(connection, "/debug/vars")
-            shown = json.loads(variables).get("cmdline", ()) if variables else ()
-        if not text and metrics_port is not None:
-            with closing(_connection(url.host, metrics_port, "http", None)) as connection:
-                text, _ = _get(connection, "/metrics")
-    except (OSError, HTTPException, ValueError):
-        return Page()
-    return Page(Samples(text) if text else None, _texts(shown), ahead_s, days)
+def _ask_learners(
+    answers: Sequence[Answer], arguments: dict[str, Any], metrics_port: int | None
+) -> tuple[Answer, ...]:
+    """Ask learners that have refused a login again, with a token from a voting member."""
+    voter = next((answer for answer in answers if answer.has_quorum), None)
+
+    def again(answer: Answer) -> Answer:
+        if voter and answer.error and answer.status and answer.status.is_learner:
+            with suppress(ClientError):
+                login = with_token({**arguments, "endpoints": voter.endpoint})
+                second = _ask(login, metrics_port, answer.endpoint)
+                return answer if second.error else second
+        return answer
+
+    return tuple(map(again, answers))
 
 
-def _texts(found: Iterable[object]) -> tuple[str, ...]:
-    return tuple(str(one) for one in found)
+def _expiries(cluster: Cluster, tls: Tls | None, peer_ca_file: str | None) -> tuple[Expiry, ...]:
+    own = tls or Tls()
+    trusted = [*certificates.read_file(own.ca_file), *certificates.read_file(peer_ca_file)]
+    ports: list[tuple[Use, str, str]] = []
+    for answer in cluster.answers:
+        name = cluster.name_of(answer)
+        ports.append(("client port", name, target(answer.endpoint, tls=tls is not None)))
+    for member in cluster.members:
+        ports += [("peer port", cluster.name(member.member_id), url) for url in member.peer_urls]
+    with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
+        chains = pool.map(partial(certificates.presented, tls=tls), [url for _, _, url in ports])
+    mine = certificates.read_file(own.cert_file)
+    found = certificates.expiries("client", own.cert_file or "", mine, trusted)
+    for (use, name, _), chain in zip(ports, chains, strict=True):
+        found += certificates.expiries(use, name, chain, trusted)
+    found.sort(key=lambda expiry: -expiry.days)
+    return tuple({(expiry.use, expiry.owner): expiry for expiry in found}.values())
 
 
-def _connection(host: str, port: int, scheme: str, tls: Tls | None) -> HTTPConnection:
-    if scheme == "http":
-        return HTTPConnection(host, port, timeout=TIMEOUT_S)
-    context = ssl.create_default_context(cafile=tls.ca_file if tls else None)
-    if tls is not None and tls.cert_file:
-        context.load_cert_chain(tls.cert_file, tls.key_file)
-    return HTTPSConnection(host, port, timeout=TIMEOUT_S, context=context)
-
-
-def _get(connection: HTTPConnection, path: str) -> tuple[str, str]:
-    """(body, the server's date) of a page; an empty body for anything but 200."""
-    connection.request("GET", path)
-    answer = connection.getresponse()
-    body = answer.read(PAGE_BYTES_MAX).decode("utf-8", "replace")
-    return body if answer.status == 200 else "", answer.getheader("Date") or ""
-
-
-def _days_left(connection: HTTPConnection) -> float | None:
-    if not isinstance(connection.sock, ssl.SSLSocket):
+def _live_data(cluster: Cluster, arguments: dict[str, Any]) -> live_data.LiveData | None:
+    if not cluster.is_short_of_space or not cluster.serving:
         return None
-    end = (connection.sock.getpeercert() or {}).get("notAfter")
-    return (ssl.cert_time_to_seconds(end) - time.time()) / DAY_S if isinstance(end, str) else None
+    follower = cluster.serving[-1]
+    assert follower.status is not None
+    arguments = {**arguments, "endpoints": follower.endpoint}
+    with Client(**arguments) as client:
+        return live_data.measure(client, follower.status, int(follower.metrics.total(COMPACTED)))

@@ -34,6 +34,13 @@ class Samples:
         """The sum over all labels; 0 for a metric that is not there."""
         return sum(number for _, number in self._found.get(name, ()))
 
+    def where(self, label: str, text: str) -> Samples:
+        """The samples in which a label has this value."""
+        chosen, wanted = Samples(""), f',{label}="{text}"'
+        for name, samples in self._found.items():
+            chosen._found[name] = [sample for sample in samples if wanted in f",{sample[0]}"]
+        return chosen
+
     def by_label(self, name: str, label: str) -> dict[str, float]:
         """The largest value of a metric for each value of one of its labels."""
         pattern = re.compile(rf'(?:^|,){label}="([^"]*)"')

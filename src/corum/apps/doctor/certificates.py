@@ -1,0 +1,101 @@
+"""Finds when the certificates of ports, of their authorities and of this client expire."""
+
+from __future__ import annotations
+
+import socket
+import ssl
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC
+from pathlib import Path
+from typing import Any, Final, Literal
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+
+from corum.addresses import parse
+from corum.apps.doctor.pages import ssl_context
+from corum.client.options import DIAL_TIMEOUT_S, Tls
+from corum.values import value
+
+DAY_S: Final = 86_400
+CHAIN_MAX: Final = 8
+
+Use = Literal["client port", "peer port", "client", "authority"]
+
+
+@value
+class Expiry:
+    use: Use
+    owner: str
+    """The member's name for a port, the file for the client, the subject for an authority."""
+    days: float
+    """Negative if the certificate has expired."""
+
+
+def read_file(path: str | None) -> list[x509.Certificate]:
+    """Return the certificates in a PEM file; none if it cannot be read."""
+    with suppress(OSError, ValueError):
+        return x509.load_pem_x509_certificates(Path(path or "").read_bytes())
+    return []
+
+
+def presented(url: str, tls: Tls | None) -> list[x509.Certificate]:
+    """Return the chain that a port presents, valid or not.
+
+    With TLS 1.3 this works even if the port then refuses this client, as peer ports do.
+    """
+    with suppress(OSError, ValueError):
+        scheme, host, port = parse(url)
+        if scheme != "https":
+            return []
+        own = tls or Tls()
+        context = ssl_context(Tls(cert_file=own.cert_file, key_file=own.key_file, skip_verify=True))
+        with (
+            socket.create_connection((host, port), DIAL_TIMEOUT_S) as plain,
+            context.wrap_socket(plain, server_hostname=host) as secure,
+        ):
+            return [x509.load_der_x509_certificate(der) for der in _chain(secure)]
+    return []
+
+
+def _chain(secure: Any) -> list[bytes]:
+    if hasattr(secure, "get_unverified_chain"):  # public since Python 3.13
+        return secure.get_unverified_chain()
+    chain = secure._sslobj.get_unverified_chain()
+    return [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in chain]
+
+
+def expiries(
+    use: Use, owner: str, chain: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]
+) -> list[Expiry]:
+    """Return the expiry of a chain's first certificate and of each authority that it depends on.
+
+    Other authorities in a bundle do not count: an old one stays there during a rotation.
+    """
+    if not chain:
+        return []
+    current = chain[0]
+    found = [Expiry(use, owner, _days_left(current))]
+    while current.issuer != current.subject and len(found) < CHAIN_MAX:
+        issuers = [one for one in (*chain[1:], *trusted) if _has_signed(one, current)]
+        if not issuers:
+            break
+        current = max(issuers, key=_days_left)
+        found.append(Expiry("authority", current.subject.rfc4514_string(), _days_left(current)))
+    return found
+
+
+def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(issuer)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True
+
+
+def _days_left(certificate: x509.Certificate) -> float:
+    end = getattr(certificate, "not_valid_after_utc", None)  # missing before cryptography 42
+    end = end or certificate.not_valid_after.replace(tzinfo=UTC)
+    return (end.timestamp() - time.time()) / DAY_S

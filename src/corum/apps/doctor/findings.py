@@ -1,0 +1,49 @@
+"""Findings, and commands for their next steps that run in the operator's shell."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Mapping, Sequence
+from typing import Literal
+
+from corum.apps.doctor.facts import Answer
+from corum.values import value
+
+Severity = Literal["note", "warning", "critical"]
+
+
+@value
+class Finding:
+    severity: Severity
+    topic: str
+    member: str
+    """Empty when it concerns the whole cluster."""
+    fact: str
+    meaning: str
+    next_steps: tuple[str, ...]
+    """Lines for a shell: commands, and comments for work on the members' machines."""
+
+
+@value
+class Shell:
+    """The shell in which doctor runs."""
+
+    options: Mapping[str, str]
+    """Connection options that were typed as flags, so that further commands need them, too."""
+    variables: Collection[str]
+    """Names of its environment variables. etcdctl refuses a flag whose variable is set."""
+
+    def etcdctl(self, members: Sequence[Answer], words: str, *, is_slow: bool = False) -> str:
+        """Return a command line that runs `etcdctl WORDS` on these members."""
+        options = {"endpoints": ",".join(answer.endpoint for answer in members), **self.options}
+        if is_slow:
+            options["command-timeout"] = "10m"
+        assignments: list[str] = []
+        flags: list[str] = []
+        for name, text in options.items():
+            variable = f"ETCDCTL_{name.upper().replace('-', '_')}"
+            if variable in self.variables:
+                assignments.append(f"{variable}={shlex.quote(text)}")
+            else:
+                flags.append(f"--{name}={shlex.quote(text)}")
+        return " ".join([*assignments, "etcdctl", *flags, words])

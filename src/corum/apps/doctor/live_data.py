@@ -1,0 +1,56 @@
+"""Finds out whether current keys or their history fill a database."""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from corum import Client
+from corum.client.errors import ClientError
+from corum.client.results import Status
+from corum.values import value
+
+SCAN_S: Final = 5.0
+PAGE_KEYS: Final = 100
+KEY_OVERHEAD_BYTES: Final = 100
+LIVE_PART_MAX: Final = 0.35
+"""History fills a database if current keys take less of it. Pages may be half empty."""
+KEPT_REVISIONS_MAX: Final = 10_000
+
+
+@value
+class LiveData:
+    size_bytes: int
+    compact_to: int
+    """A revision at which a compaction frees most of the database, or 0."""
+
+
+def recent_revision(current: int, compacted: int) -> int:
+    """Return a revision to compact at that leaves watchers the newest tenth of the history."""
+    return current - min((current - max(compacted, 0)) // 10, KEPT_REVISIONS_MAX)
+
+
+def measure(client: Client, status: Status, compacted: int) -> LiveData | None:
+    """Return None if the keys cannot be read, for example without root's permissions."""
+    current, limit = status.header.revision, LIVE_PART_MAX * status.db_size_in_use
+    recent = recent_revision(current, compacted)
+    try:
+        size = _size_at(client, current)
+        if size > limit or current <= compacted:
+            return LiveData(size, 0)
+        # Keys that were deleted just now still exist at the recent revision.
+        return LiveData(size, recent if _size_at(client, recent) <= limit else current)
+    except ClientError:
+        return None
+
+
+def _size_at(client: Client, revision: int) -> int:
+    """Add up the keys' sizes. If that takes too long, the keys read so far stand for all."""
+    end_s, size = time.monotonic() + SCAN_S, 0
+    pairs = client.scan(b"\0", b"\0", page=PAGE_KEYS, revision=revision, serializable=True)
+    for count, pair in enumerate(pairs, 1):
+        size += 2 * len(pair.key) + len(pair.value) + KEY_OVERHEAD_BYTES
+        if time.monotonic() > end_s:
+            total = client.range(b"\0", b"\0", revision=revision, count_only=True).count
+            return size * total // count
+    return size

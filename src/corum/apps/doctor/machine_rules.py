@@ -1,0 +1,191 @@
+"""Rules about the members' disks, networks, clocks, certificates and settings."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from math import ceil
+from typing import Final
+
+from corum.apps.doctor.facts import Answer, Cluster
+from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.samples import Samples
+from corum.config import FLAGS
+
+SYNC_S: Final = 0.010
+"""99 % of the log's syncs should be faster (etcd's own advice for disks)."""
+COMMIT_S: Final = 0.025
+ROUND_TRIP_S: Final = 0.050
+"""Half a heartbeat interval with the default settings."""
+OBSERVATIONS_MIN: Final = 100
+"""A 99 % quantile of fewer says little. A tenth is enough if the median is ten times too slow."""
+LEADER_CHANGES_MIN: Final = 4
+LEADER_CHANGES_PER_HOUR: Final = 1
+CERTIFICATE_WARNING_DAYS: Final = 30
+CERTIFICATE_CRITICAL_DAYS: Final = 7
+CLOCKS_APART_S: Final = 3.0
+"""The clocks are read with a precision of a second."""
+DESCRIPTORS_USED: Final = 0.80
+
+DISKS: Final = (
+    ("wal", "syncs of the log", "etcd_disk_wal_fsync_duration_seconds", SYNC_S),
+    ("backend", "commits of the database", "etcd_disk_backend_commit_duration_seconds", COMMIT_S),
+)
+ROUND_TRIP: Final = "etcd_network_peer_round_trip_time_seconds"
+CORUM_ONLY: Final = "corum_logins_failed_total"
+"""A metric that only members of corum have."""
+RENEWALS: Final = {
+    "client port": "# Overwrite the files of its --cert-file and --key-file. It needs no restart.",
+    "peer port": "# Overwrite its --peer-cert-file and --peer-key-file. It needs no restart.",
+    "client": "# Get a new certificate for --cert and --key.",
+    "authority": "# Add a new authority to all trusted CA files, reissue the certificates with it, "
+    "then drop the old one. Members of corum need no restart.",
+}
+
+
+def disks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Writes to the log or the database that hang or are slow."""
+    for _, name, metrics in _measured(cluster):
+        for disk, what, histogram, limit_s in DISKS:
+            own = metrics.where("disk", disk)
+            pending = own.by_label("corum_disk_write_pending_seconds", "path")
+            subject = " in ".join([what, *pending])
+            slowness = _slowness(metrics, histogram, limit_s)
+            if own.total("corum_disk_stalled"):
+                waited_s = max(pending.values(), default=0)
+                yield Finding(
+                    "critical", "disk", name, f"{subject}: one hangs, for {waited_s:.0f} s so far",
+                    "The member cannot store writes, so it adds nothing to the quorum.",
+                    ("# On its machine, check that disk: dmesg; iostat -x 1. "
+                     "The member recovers when the disk does.",
+                     "# After replacing the disk, start it with: corum member run -- ITS-FLAGS"),
+                )  # fmt: skip
+            elif slowness or own.total("corum_disk_leader_transfers_total"):
+                yield Finding(
+                    "warning", "disk", name,
+                    f"{subject}: {slowness or 'it gave up leading because of them'}",
+                    "Its clients wait for this disk. The figures count from the member's start.",
+                    ("# Stop the member, move its data directory to a disk of its own, best an "
+                     "SSD with power-loss protection, and start it.",),
+                )  # fmt: skip
+
+
+def network(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Slow round trips between members."""
+    for _, name, metrics in _measured(cluster):
+        if slowness := _slowness(metrics, ROUND_TRIP, ROUND_TRIP_S):
+            yield Finding(
+                "warning", "network", name, f"round trips to other members: {slowness}",
+                "Every write waits for a round trip to most members.",
+                ("# Move the members closer, or set --heartbeat-interval to the round-trip time.",),
+            )  # fmt: skip
+
+
+def _slowness(metrics: Samples, histogram: str, limit_s: float) -> str:
+    for part, factor in ((0.99, 1), (0.5, 10)):
+        found_s = metrics.quantile(histogram, part)
+        if metrics.count(histogram) * factor >= OBSERVATIONS_MIN and found_s > limit_s * factor:
+            times = f"{found_s * 1e3:.0f} ms (good: {limit_s * 1e3:.0f})"
+            return f"{100 * (1 - part):.0f} % take longer than {times}"
+    return ""
+
+
+def certificates(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Certificates that have expired or expire soon."""
+    for expiry in cluster.expiries:
+        days, is_port = expiry.days, expiry.use.endswith("port")
+        if days >= CERTIFICATE_WARNING_DAYS:
+            continue
+        end = f"expires within {ceil(days)} days" if days > 1 else "expires within a day"
+        subject = f"the {expiry.use} certificate {expiry.owner}"
+        if is_port:
+            subject = f"has a certificate on its {expiry.use} that"
+        yield Finding(
+            "critical" if days < CERTIFICATE_CRITICAL_DAYS else "warning", "certificate",
+            expiry.owner if is_port else "", f"{subject} {end if days > 0 else 'has expired'}",
+            "New connections that depend on an expired certificate fail. Open ones go on.",
+            (RENEWALS[expiry.use],),
+        )  # fmt: skip
+
+
+def _measured(cluster: Cluster) -> Iterator[tuple[Answer, str, Samples]]:
+    """The members that show metrics, with their names."""
+    for answer in cluster.answers:
+        if answer.page.metrics is not None:
+            yield answer, cluster.name_of(answer), answer.page.metrics
+
+
+def leader_changes(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Frequent elections."""
+    for _, name, metrics in _measured(cluster):
+        changes = metrics.total("etcd_server_leader_changes_seen_total")
+        began_s = metrics.total("process_start_time_seconds")
+        hours = max((time.time() - began_s) / 3_600, 1) if began_s else 1
+        if changes >= LEADER_CHANGES_MIN and changes / hours > LEADER_CHANGES_PER_HOUR:
+            yield Finding(
+                "warning", "elections", name,
+                f"has seen {changes:.0f} leader changes in {hours:.0f} h",
+                "Each change interrupts writes. Slow disks, slow networks and busy CPUs cause it.",
+                ("# Look at the disk and round-trip findings; where the network is slow, raise "
+                 "--heartbeat-interval and --election-timeout on all members.",),
+            )  # fmt: skip
+
+
+def descriptors(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Members that soon cannot take new connections."""
+    for _, name, metrics in _measured(cluster):
+        used, limit = metrics.total("process_open_fds"), metrics.total("process_max_fds")
+        if limit and used > DESCRIPTORS_USED * limit:
+            yield Finding(
+                "warning", "descriptors", name, f"has {used:.0f} of {limit:.0f} files open",
+                "At the limit it refuses new connections.",
+                ("# Raise LimitNOFILE in its systemd unit, and look for clients that leak.",),
+            )  # fmt: skip
+
+
+def clocks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Clocks that differ between members."""
+    ahead = {
+        cluster.name_of(answer): answer.page.clock_ahead_s
+        for answer in cluster.answers
+        if answer.page.clock_ahead_s is not None
+    }
+    if ahead and max(ahead.values()) - min(ahead.values()) > CLOCKS_APART_S:
+        first, last = max(ahead, key=ahead.__getitem__), min(ahead, key=ahead.__getitem__)
+        yield Finding(
+            "warning", "clocks", "",
+            f"the clock of {first} is {ahead[first] - ahead[last]:.0f} s ahead of that of {last}",
+            "Certificates, tokens and the times in logs depend on clocks.",
+            ("# On each machine: chronyc tracking, or timedatectl",),
+        )  # fmt: skip
+
+
+def idle_flags(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Flags that members of corum accept and ignore."""
+    for answer, name, metrics in _measured(cluster):
+        if CORUM_ONLY not in metrics:
+            continue
+        words = {word.lstrip("-").partition("=")[0] for word in answer.page.arguments[1:]}
+        idle = sorted(word for word in words if word in FLAGS and FLAGS[word].is_idle)
+        if idle:
+            yield Finding(
+                "note", "flags", name, "runs with flags that have no effect: "
+                + ", ".join(f"--{word}" for word in idle),
+                "They are accepted because etcd has them.",
+                ("# Remove them, or see docs/reference/flags.md for what works instead.",),
+            )  # fmt: skip
+
+
+def blind(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Members whose metrics could not be read."""
+    for answer in cluster.answers:
+        if answer.status is not None and answer.page.metrics is None:
+            yield Finding(
+                "note", "metrics", cluster.name_of(answer), "shows no metrics at its client URL",
+                "Its disk, network, quota, history and flags were not examined.",
+                (
+                    "# Name an endpoint that serves HTTP, or give --cacert, --cert and --key.",
+                    "# Where the members run with --enable-client-metrics=false, give the port of "
+                    "their --listen-metrics-urls: corum doctor --metrics-port 2381",
+                ),
+            )  # fmt: skip

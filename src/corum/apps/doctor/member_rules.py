@@ -1,0 +1,235 @@
+"""Rules about the quorum and the members. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import combinations
+from typing import Final
+
+from corum.apps.doctor.facts import Answer, Cluster
+from corum.apps.doctor.findings import Finding, Shell
+
+ENTRIES_BEHIND: Final = 5_000
+STARTED: Final = "process_start_time_seconds"
+REJOIN: Final = "move its data directory aside, and start it with: corum member run -- ITS-FLAGS"
+CHECK_PEERS: Final = (
+    "# Check routes and firewalls between the peer URLs, and the peer certificates. "
+    "The members' logs name the cause."
+)
+
+
+def split_brain(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
+    """Endpoints that belong to separate clusters."""
+    if not any(_are_apart(*pair) for pair in combinations(cluster.answers, 2)):
+        return
+    parts: list[Answer] = []
+    for answer in sorted(cluster.answers, key=lambda answer: not answer.has_quorum):
+        if not answer.error and all(_are_apart(answer, part) for part in parts):
+            parts.append(answer)
+    shown = (f"{a.endpoint} at revision {a.status.header.revision}" for a in parts if a.status)
+    yield Finding(
+        "critical", "split", "", f"the endpoints belong to separate clusters ({', '.join(shown)})",
+        "Clients see different data, and each cluster may hold writes that the others lack.",
+        ("# If --endpoints is right, stop the clients and save each cluster:",
+         *(shell.etcdctl([part], f"snapshot save split-{n}.db") for n, part in enumerate(parts, 1)),
+         "# Choose the cluster to keep, and copy the keys that it lacks into it.",
+         "# Stop all other members. For each one, name the kept members in --initial-cluster, "
+         + REJOIN),
+    )  # fmt: skip
+
+
+def _are_apart(one: Answer, other: Answer) -> bool:
+    if one.status is None or other.status is None or one.error or other.error:
+        return False
+    if one.status.header.cluster_id != other.status.header.cluster_id:
+        return True
+    # Restores and --force-new-cluster can give separate clusters the same ids.
+    lists_differ = one.has_quorum and other.has_quorum and set(one.members) != set(other.members)
+    if one.member_id == other.member_id:
+        starts = one.metrics.total(STARTED), other.metrics.total(STARTED)
+        return lists_differ or (all(starts) and starts[0] != starts[1])
+    return lists_differ and one.status.leader != other.status.leader
+
+
+def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Endpoints that do not answer, or refuse this user."""
+    for answer in cluster.answers:
+        if answer.is_refused:
+            yield Finding(
+                "critical", "login", answer.endpoint, f"refuses this user: {answer.error}",
+                "The member runs, but it could not be examined.",
+                ("# Run this command as root, with --user or with --cert and --key.",),
+            )  # fmt: skip
+        elif answer.status is None:
+            yield Finding(
+                "critical", "reachability", answer.endpoint, f"does not answer: {answer.error}",
+                "The member is down, cannot be reached from here, or refuses this certificate.",
+                ("# If it is down, read the end of its log and start it.",
+                 "# If it runs, check --endpoints, --cacert, --cert and --key of this command."),
+            )  # fmt: skip
+
+
+def lost_quorum(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Members answer, but none can serve a linearizable read."""
+    survivors = [(a, s) for a, s in cluster.statuses if not s.is_learner or not s.leader]
+    if cluster.serving or not survivors:
+        return
+    count = sum(not status.is_learner for _, status in survivors)
+    voters = [member for member in cluster.members if not member.is_learner]
+    newest = max(survivors, key=lambda pair: (pair[1].raft_index, not pair[1].is_learner))[0]
+    steps = [CHECK_PEERS]
+    if voters:
+        needed = len(voters) // 2 + 1
+        fact = f"is lost: {count} of {len(voters)} voting members answer; {needed} must connect"
+    else:
+        needed = len(newest.metrics.ids("etcd_network_known_peers", "Remote")) // 2 + 1
+        fact = f"is lost at all {len(survivors)} members that answer"
+        steps.insert(0, "# The member list cannot be read: name all members in --endpoints.")
+    if count < needed or (needed == 1 and not voters):
+        name = cluster.name_of(newest)
+        if any(s.raft_index == 0 for _, s in survivors):
+            name = "the survivor with the highest Raft index"
+        steps += (
+            "# Start the members that are down: that restores the quorum and loses nothing.",
+            f"# Only if they are lost for good, go on with {name}. It has the newest data of "
+            "those that answer; a backup is older.",
+            f"# Then stop all members, copy the data directory of {name}, and start it once with "
+            "--force-new-cluster.",
+            f"# For each other member, {REJOIN}",
+        )
+    meaning = "These members accept no writes and no linearizable reads."
+    yield Finding("critical", "quorum", "", f"the quorum {fact}", meaning, tuple(steps))
+
+
+def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Clusters that have a quorum, but survive fewer failures than they should."""
+    voters = sum(not member.is_learner for member in cluster.members)
+    serving, needed = len(cluster.serving), voters // 2 + 1
+    grow = "# On each new machine: corum member run --endpoints=THESE -- ITS-FLAGS"
+    repair = (
+        "# Start the missing member, with corum member run if its data is lost. "
+        "If its machine is lost: corum member replace OLD NEW-PEER-URL"
+    )
+    if not serving:
+        return
+    if serving <= needed and voters > 1:
+        yield Finding(
+            "warning", "quorum", "",
+            f"{serving} of {voters} voting members serve this client; {needed} are needed",
+            "One more failure stops all writes." if serving == needed
+            else "The cluster has a quorum, so further members run but do not answer here.",
+            (grow if serving == voters else repair if serving == needed
+             else "# Check the other members' --advertise-client-urls and firewalls.",),
+        )  # fmt: skip
+    elif voters == 1:
+        yield Finding(
+            "note", "quorum", "", "the cluster has one member",
+            "Service stops with this machine, and its disk holds the only copy.",
+            ("# For production, grow to three members.", grow),
+        )  # fmt: skip
+    elif voters % 2 == 0:
+        yield Finding(
+            "note", "quorum", "", f"the cluster has {voters} voting members",
+            f"It survives no more failures than one with {voters - 1}, and writes cost more.",
+            ("# Add or remove one member.",),
+        )  # fmt: skip
+
+
+def cut_off(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Members that run without contact to the quorum, or to one of its members."""
+    serving = {answer.member_id for answer in cluster.serving}
+    for answer, status in cluster.statuses if serving else ():
+        missing = serving - answer.page.active_peers - {answer.member_id}
+        if not (status.leader if status.is_learner else answer.has_quorum):
+            yield Finding(
+                "warning" if status.is_learner else "critical", "isolation",
+                cluster.name_of(answer), "runs, but does not follow the leader of the others",
+                "Its clients get no writes and no linearizable reads.",
+                ("# Look for a finding about its disk.", CHECK_PEERS),
+            )  # fmt: skip
+        elif missing and answer.page.active_peers:
+            yield Finding(
+                "warning", "isolation", cluster.name_of(answer),
+                f"is not connected to {', '.join(sorted(map(cluster.name, missing)))}",
+                "If the leader fails, the others may be unable to elect a new one.", (CHECK_PEERS,),
+            )  # fmt: skip
+
+
+def not_started(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
+    """Members that were added but have never run."""
+    connected = {peer for answer in cluster.serving for peer in answer.page.active_peers}
+    for member in cluster.members:
+        if member.client_urls or member.member_id in connected:  # it may be receiving a snapshot
+            continue
+        steps = ["# Start it with --initial-cluster-state=existing."]
+        if cluster.serving:
+            remove = shell.etcdctl(cluster.serving[:1], f"member remove {member.member_id:x}")
+            steps += ("# Or, if it was added by mistake:", remove)
+        yield Finding(
+            "warning", "members", f"{member.member_id:x}",
+            f"was added with {','.join(member.peer_urls)} and has not started",
+            "It can keep other learners from joining." if member.is_learner
+            else "It counts towards the size of the quorum, but cannot vote.",
+            tuple(steps),
+        )  # fmt: skip
+
+
+def lagging(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
+    """Members behind the others, and learners that have caught up."""
+    newest = max((status.raft_index for _, status in cluster.statuses), default=0)
+    for answer, status in cluster.statuses:
+        name = cluster.name_of(answer)
+        behind = newest - min(status.raft_index, status.raft_applied_index)
+        if behind > ENTRIES_BEHIND and answer.member_id:
+            yield Finding(
+                "warning", "lag", name, f"is {behind} log entries behind",
+                "Its serializable reads are old, and it may need a whole snapshot to catch up.",
+                ("# Look at its disk, CPU and network.",),
+            )  # fmt: skip
+        elif status.is_learner and status.leader and not cluster.members:
+            yield Finding(
+                "warning", "members", name, "is a learner, which does not list the members",
+                "The other members were not examined.", ("# Name a voting member in --endpoints.",),
+            )  # fmt: skip
+        elif status.is_learner and status.leader and cluster.serving and answer.member_id:
+            yield Finding(
+                "note", "members", name, "is a learner that has caught up",
+                "It does not vote, so it adds nothing to the quorum.",
+                (shell.etcdctl(cluster.serving[:1], f"member promote {answer.member_id:x}"),),
+            )  # fmt: skip
+
+
+def corruption(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
+    """The alarm CORRUPT. It is safe to end only when the member that it names is gone."""
+    if not (alarms := cluster.alarms("CORRUPT")):
+        return
+    named = {int(number) for number in re.findall(r"memberID:\s*([1-9]\d*)", " ".join(alarms))}
+    present = [member.name for member in cluster.members if member.member_id in named]
+    running = [answer for answer, status in cluster.statuses if not status.is_learner]
+    if named and not present and cluster.serving:
+        steps = ("# The member that differed is gone.", shell.etcdctl(running, "alarm disarm"))
+    else:
+        steps = (
+            shell.etcdctl(running, "endpoint hashkv", is_slow=True),
+            f"# Stop the member whose hash differs from the majority's, {REJOIN}",
+            "# When all hashes are equal, end the alarm: etcdctl alarm disarm",
+        )
+    fact = "the alarm CORRUPT is on" + (f" for {', '.join(present)}" if present else "")
+    meaning = "A member's data has differed from the others'. The cluster refuses writes."
+    yield Finding("critical", "alarm", "", fact, meaning, steps)
+
+
+def versions(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Members of different versions."""
+    names: dict[str, list[str]] = {}
+    for answer, status in cluster.statuses:
+        if status.version:
+            names.setdefault(status.version, []).append(cluster.name_of(answer))
+    if len(names) > 1:
+        shown = "; ".join(f"{version}: {', '.join(who)}" for version, who in sorted(names.items()))
+        yield Finding(
+            "warning", "versions", "", f"members have different versions ({shown})",
+            "The cluster offers only what the oldest version knows.",
+            ("# Finish the upgrade, one member at a time.",),
+        )  # fmt: skip

@@ -1,0 +1,109 @@
+"""Rules about the quota and the history. Pure.
+
+A compaction cannot be undone, so it is advised only where it helps, and after a snapshot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from corum.apps.doctor.facts import COMPACTED, QUOTA, QUOTA_WARNING, Cluster
+from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.live_data import recent_revision
+from corum.client.results import Status
+from corum.gotext import human_bytes
+from corum.values import MIB
+
+QUOTA_CRITICAL: Final = 0.90
+HISTORY_MIN: Final = 100_000
+HISTORY_PER_KEY: Final = 10
+FREE_PART: Final = 0.5
+FREE_BYTES_MIN: Final = 100 * MIB
+
+
+def quota(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
+    """The alarm NOSPACE, and the fullest database. The steps for both are the same."""
+    if not cluster.is_short_of_space or not cluster.statuses:
+        return
+    answer, status = max(cluster.statuses, key=lambda pair: pair[0].quota_used)
+    used = answer.quota_used
+    steps = _make_space(cluster, shell, status, int(answer.metrics.total(QUOTA)))
+    if cluster.alarms("NOSPACE"):
+        meaning = "The cluster refuses writes because a database or a disk is full. Deletions work."
+        yield Finding("critical", "alarm", "", "the alarm NOSPACE is on", meaning, steps)
+        steps = ("# Follow the steps for the alarm NOSPACE.",)
+    if used >= QUOTA_WARNING:
+        yield Finding(
+            "critical" if used >= QUOTA_CRITICAL else "warning", "quota", cluster.name_of(answer),
+            f"uses {used:.0%} of its quota ({_sizes(status)})",
+            "At 100 % the cluster refuses writes.", steps,
+        )  # fmt: skip
+
+
+def _make_space(cluster: Cluster, shell: Shell, status: Status, limit: int) -> tuple[str, ...]:
+    members, live = cluster.serving, cluster.live
+    if not members:
+        return ("# Restore the quorum first.",)
+    disarm = [shell.etcdctl(members, "alarm disarm")] if cluster.alarms("NOSPACE") else []
+    defragment = shell.etcdctl(members[::-1], "defrag", is_slow=True)
+    if status.db_size < QUOTA_WARNING * limit:
+        return ("# The databases are below their quota. Make sure that no disk is full.", *disarm)
+    if status.db_size_in_use < FREE_PART * status.db_size:
+        return (defragment, *disarm)
+    if live is not None and live.compact_to:
+        fact = f"# History fills the database: current keys take {human_bytes(live.size_bytes)}."
+        return (fact, *_compact(cluster, shell, live.compact_to), defragment, *disarm)
+    if status.db_size_in_use < QUOTA_WARNING * limit:
+        return (defragment, *disarm)
+    return (
+        f"# Current keys take about {human_bytes(live.size_bytes)}: erasing history gains little."
+        if live
+        else "# Run this command as root to learn whether keys or their history fill the database.",
+        "# Delete keys that are not needed, or restart the members one at a time with "
+        f"--quota-backend-bytes={2 * max(limit, status.db_size)}",
+        "# Then run this command again.",
+    )
+
+
+def _compact(cluster: Cluster, shell: Shell, revision: int) -> tuple[str, ...]:
+    member = cluster.serving[-1:]
+    save = shell.etcdctl(member, f"snapshot save history-{revision}.db")
+    compact = shell.etcdctl(member, f"compaction --physical {revision}", is_slow=True)
+    return (
+        f"# Save the history, then erase it up to revision {revision}. Current keys stay.",
+        f"{save} && {compact}",
+    )
+
+
+def _sizes(status: Status) -> str:
+    free = status.db_size - status.db_size_in_use
+    return f"{human_bytes(status.db_size)}, {human_bytes(free)} of it free"
+
+
+def free_pages(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
+    """Large database files that are mostly free pages."""
+    for answer, status in () if cluster.is_short_of_space else cluster.statuses:
+        free = status.db_size - status.db_size_in_use
+        if answer.has_quorum and free > max(FREE_BYTES_MIN, FREE_PART * status.db_size):
+            yield Finding(
+                "note", "space", cluster.name_of(answer), f"has a database of {_sizes(status)}",
+                "New writes fill the free part first. Only the file system would gain.",
+                ("# If the disk needs the space:", shell.etcdctl([answer], "defrag", is_slow=True)),
+            )  # fmt: skip
+
+
+def history(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
+    """History that is not compacted. One member is enough, as all hold the same."""
+    for answer in () if cluster.is_short_of_space else cluster.serving:
+        current = int(answer.metrics.total("etcd_debugging_mvcc_current_revision"))
+        compacted = max(int(answer.metrics.total(COMPACTED)), 0)
+        kept, keys = current - compacted, answer.metrics.total("etcd_debugging_mvcc_keys_total")
+        if kept > max(HISTORY_MIN, HISTORY_PER_KEY * keys):
+            yield Finding(
+                "warning", "history", "", f"{kept} revisions are kept for {keys:.0f} keys",
+                "The history fills the database, and makes starts and snapshots slower.",
+                (*_compact(cluster, shell, recent_revision(current, compacted)),
+                 "# To compact regularly, start the members with --auto-compaction-retention=1h"),
+            )  # fmt: skip
+            return
