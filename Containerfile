@@ -3,9 +3,14 @@
 FROM debian:bookworm-slim
 ARG TARGETARCH
 COPY dist/corum_*_${TARGETARCH}.deb /tmp/corum.deb
-RUN apt-get update && apt-get install --yes --no-install-recommends /tmp/corum.deb && rm -r /tmp/corum.deb /var/lib/apt/lists/*
+# Fixed ids: volumes outlive images, and Kubernetes checks runAsNonRoot by number.
+RUN groupadd --system --gid 101 etcd && useradd --system --uid 100 --gid etcd --home-dir /var/lib/etcd --shell /usr/sbin/nologin etcd
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates /tmp/corum.deb && rm -r /tmp/corum.deb /var/lib/apt/lists/*
+# etcd's own image has its commands in /usr/local/bin.
+RUN ln --symbolic /usr/bin/etcd /usr/bin/etcdctl /usr/bin/etcdutl /usr/bin/corum /usr/local/bin/
 ENV ETCD_DATA_DIR=/var/lib/etcd/default
 EXPOSE 2379 2380
 VOLUME /var/lib/etcd
-USER etcd
-ENTRYPOINT ["/usr/bin/etcd"]
+USER 100:101
+# The arguments are those of etcd or, as with etcd's own image, a whole command.
+ENTRYPOINT ["/bin/sh", "-c", "case ${1:--} in -* | gateway | grpc-proxy) set -- /usr/local/bin/etcd \"$@\" ;; esac; exec \"$@\"", "entrypoint"]

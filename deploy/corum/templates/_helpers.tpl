@@ -1,0 +1,94 @@
+{{- define "corum.name" -}}
+{{- $name := ternary .Release.Name (print .Release.Name "-corum") (contains "corum" .Release.Name) -}}
+{{- $name | trunc 50 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "corum.domain" -}}
+{{ include "corum.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "corum.clientScheme" -}}http{{ if .Values.tls.clientSecret }}s{{ end }}{{- end -}}
+{{- define "corum.peerScheme" -}}http{{ if .Values.tls.peerSecret }}s{{ end }}{{- end -}}
+
+{{- define "corum.serviceUrl" -}}
+{{ include "corum.clientScheme" . }}://{{ include "corum.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:2379
+{{- end -}}
+
+{{- define "corum.labels" -}}
+app.kubernetes.io/name: corum
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "corum.memberLabels" -}}
+{{ include "corum.labels" . }}
+app.kubernetes.io/component: member
+{{- end -}}
+
+{{- define "corum.backupLabels" -}}
+{{ include "corum.labels" . }}
+app.kubernetes.io/component: backup
+{{- end -}}
+
+{{/* Settings of every pod. Service links could define ETCD_* variables. */}}
+{{- define "corum.pod" -}}
+enableServiceLinks: false
+automountServiceAccountToken: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 100
+  runAsGroup: 101
+  fsGroup: 101
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end -}}
+
+{{- define "corum.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end -}}
+
+{{/* Variables with which etcdctl and corum log in as root. */}}
+{{- define "corum.login" -}}
+{{- if .Values.tls.clientSecret }}
+- {name: ETCDCTL_CACERT, value: /etc/corum/client/ca.crt}
+- {name: ETCDCTL_CERT, value: /etc/corum/client/tls.crt}
+- {name: ETCDCTL_KEY, value: /etc/corum/client/tls.key}
+{{- end }}
+{{- with .Values.auth.rootPasswordSecret }}
+- {name: ETCDCTL_USER, value: root}
+- name: ETCDCTL_PASSWORD
+  valueFrom:
+    secretKeyRef: {name: {{ quote . }}, key: {{ quote $.Values.auth.rootPasswordKey }}}
+{{- end }}
+{{- end -}}
+
+{{- define "corum.mounts" -}}
+- {name: tmp, mountPath: /tmp}
+{{- if .Values.tls.clientSecret }}
+- {name: client-tls, mountPath: /etc/corum/client, readOnly: true}
+{{- end }}
+{{- end -}}
+
+{{- define "corum.volumes" -}}
+- {name: tmp, emptyDir: {}}
+{{- with .Values.tls.clientSecret }}
+- name: client-tls
+  secret: {secretName: {{ quote . }}, defaultMode: 0440}
+{{- end }}
+{{- end -}}

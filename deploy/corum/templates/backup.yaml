@@ -1,0 +1,77 @@
+{{- $backup := .Values.backup }}
+{{- if $backup.enabled }}
+{{- if eq (empty $backup.store) (empty $backup.claim) }}
+{{- fail "set either backup.store or backup.claim" }}
+{{- end }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ include "corum.name" . }}-backup
+  labels: {{- include "corum.backupLabels" . | nindent 4 }}
+spec:
+  replicas: 1
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {{- include "corum.backupLabels" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "corum.backupLabels" . | nindent 8 }}
+    spec:
+      {{- include "corum.pod" . | nindent 6 }}
+      containers:
+        - name: backup
+          {{- include "corum.container" . | nindent 10 }}
+          command: [corum, backup, run]
+          args:
+            - {{ $backup.store | default "/var/backups/corum/store" | quote }}
+            - --metrics-addr=0.0.0.0:2390
+            {{- if $backup.keySecret }}
+            - --key-file=/etc/corum/backup/key
+            {{- end }}
+            {{- range $backup.extraFlags }}
+            - {{ quote . }}
+            {{- end }}
+          {{- with $backup.envSecret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
+          env:
+            - {name: ETCDCTL_ENDPOINTS, value: {{ include "corum.serviceUrl" . | quote }}}
+            {{- include "corum.login" . | indent 12 }}
+          ports:
+            - {name: metrics, containerPort: 2390}
+          readinessProbe:
+            httpGet: {path: /health, port: metrics}
+            timeoutSeconds: 5
+          resources: {{ toJson $backup.resources }}
+          volumeMounts:
+            {{- include "corum.mounts" . | nindent 12 }}
+            {{- if $backup.claim }}
+            - {name: store, mountPath: /var/backups/corum}
+            {{- end }}
+            {{- if $backup.keySecret }}
+            - {name: key, mountPath: /etc/corum/backup, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- include "corum.volumes" . | nindent 8 }}
+        {{- with $backup.claim }}
+        - name: store
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- with $backup.keySecret }}
+        - name: key
+          secret: {secretName: {{ quote . }}, defaultMode: 0440}
+        {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "corum.name" . }}-backup
+  labels: {{- include "corum.backupLabels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true  # its metrics matter most when it is unhealthy
+  selector: {{- include "corum.backupLabels" . | nindent 4 }}
+  ports:
+    - {name: metrics, port: 2390}
+{{- end }}

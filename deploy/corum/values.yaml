@@ -1,0 +1,61 @@
+# Number of members. Before lowering it, remove members: see docs/operating/helm.md.
+replicas: 3
+
+# Set this to false once the cluster runs. If all volumes are lost after that, the pods wait for a
+# restore instead of starting an empty cluster.
+bootstrap: true
+
+image:
+  # Build the image from the Containerfile and push it to your registry.
+  repository: localhost/corum
+  tag: ""  # default: the chart's appVersion
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+clusterDomain: cluster.local
+
+persistence:
+  size: 20Gi
+  storageClass: ""  # default: the cluster's
+
+resources:
+  requests:
+    cpu: 250m
+    memory: 512Mi
+
+# Further flags of etcd, such as --quota-backend-bytes=8589934592.
+extraFlags: []
+
+# Secrets with tls.crt, tls.key and ca.crt. A port with a Secret demands certificates.
+tls:
+  clientSecret: ""
+  peerSecret: ""
+
+# A Secret with the password of root. If it is set, a Job enables authentication.
+auth:
+  rootPasswordSecret: ""
+  rootPasswordKey: password
+
+# "required": one member per node. "preferred": members share nodes if there are too few.
+spread: required
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+
+# Runs `corum backup run`. Set either store or claim.
+backup:
+  enabled: false
+  store: ""  # s3://bucket/prefix
+  claim: ""  # an existing PersistentVolumeClaim
+  envSecret: ""  # a Secret with AWS_ACCESS_KEY_ID and the other AWS_* variables
+  keySecret: ""  # a Secret whose entry "key" encrypts the backup
+  extraFlags: []
+  resources:
+    requests:
+      cpu: 50m
+      memory: 192Mi
