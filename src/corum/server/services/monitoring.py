@@ -42,7 +42,9 @@ class Monitoring:
     def facts(self) -> Facts:
         node = self._node
         alarms = tuple(_ALARMS.get(alarm, "UNKNOWN") for _, alarm in node.alarms.get(0, 0))
-        return Facts(alarms, node.state.leader != 0, node.members.is_learner)
+        # A joining member may turn out to be a learner while a probe waits for its read.
+        is_learner = node.members.is_learner or node.members.me is None
+        return Facts(alarms, node.state.leader != 0, is_learner)
 
     def read(self, serializable: bool, then: Callable[[str | None], None]) -> None:
         """Probe the read path, and call `then(None)` or `then(error text)`."""
