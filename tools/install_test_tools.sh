@@ -5,6 +5,7 @@ cd "$(dirname "$0")/.."
 
 debian=(
   chromium
+  curl
   haproxy
   iproute2
   nginx-light
@@ -12,6 +13,7 @@ debian=(
 )
 conda=(
   kubernetes-helm
+  kubernetes-server
   minio-server
 )
 

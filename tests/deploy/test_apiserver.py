@@ -35,7 +35,10 @@ class ApiServer:
         self._context = ssl.create_default_context(cafile=authority.file)
         self._context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         (folder / "tokens").write_text(f"{TOKEN},admin,1,system:masters\n")
-        place = {"server": f"https://127.0.0.1:{self._port}", "certificate-authority": authority.file}
+        place = {
+            "server": f"https://127.0.0.1:{self._port}",
+            "certificate-authority": authority.file,
+        }
         config = {
             "clusters": [{"name": "test", "cluster": place}],
             "users": [{"name": "test", "user": {"token": TOKEN}}],

@@ -38,14 +38,18 @@ def test_scaling_restarts_no_member() -> None:
 
 def test_services_select_their_own_pods_which_run_as_the_images_user() -> None:
     manifests = render(*SECURE, "backup.enabled=true", "backup.claim=backups")
-    pods = {k: m["spec"]["template"] for k, m in manifests.items() if "template" in m.get("spec", ())}
+    pods = {
+        k: m["spec"]["template"] for k, m in manifests.items() if "template" in m.get("spec", ())
+    }
     for service, owner in (
         ("corum", "StatefulSet/corum"),
         ("corum-peers", "StatefulSet/corum"),
         ("corum-backup", "Deployment/corum-backup"),
     ):
         wanted = manifests[f"Service/{service}"]["spec"]["selector"].items()
-        assert [k for k, pod in pods.items() if wanted <= pod["metadata"]["labels"].items()] == [owner]
+        assert [k for k, pod in pods.items() if wanted <= pod["metadata"]["labels"].items()] == [
+            owner
+        ]
     for pod in pods.values():
         user = "USER {runAsUser}:{runAsGroup}\n".format(**pod["spec"]["securityContext"])
         assert user in (REPOSITORY / "Containerfile").read_text()

@@ -41,7 +41,9 @@ def script(names: Sequence[str]) -> str:
 @pytest.mark.timeout(TIMEOUT_S)
 def test_a_production_cluster_is_built_broken_and_repaired(tmp_path: Path) -> None:
     """Three members with TLS and users lose a member, two members, keys, and at last everything."""
-    text = printed(script(["production.md", "backup.md"]), tmp_path, timeout_s=TIMEOUT_S)
+    text = printed(
+        script(["production.md", "members.md", "backup.md"]), tmp_path, timeout_s=TIMEOUT_S
+    )
     assert "refused, as it should be" in text
     assert text.count("/app/greeting\nhello\n") == 4
     assert "CRITICAL" not in text

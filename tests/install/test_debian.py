@@ -98,9 +98,12 @@ def test_the_containerfile(debian: Path, package: Path, service_manager: socket.
             case "ENTRYPOINT":
                 entry = json.loads(rest)
             case "USER":
-                assert rest == "etcd"
+                run_in(debian, f'test "$(id -u etcd):$(id -g etcd)" = {rest}')
             case _:
                 assert step in ("", "#", "ARG", "EXPOSE", "VOLUME"), line
+    assert (debian / "etc/ssl/certs/ca-certificates.crt").exists()
+    for words in (["--version"], ["etcd", "--version"], ["/usr/local/bin/etcdctl", "version"]):
+        assert "version: 3." in output(("chroot", debian, *entry, *words), debian).lower()
     port = free_port()
     given = [f"{name}={value}" for name, value in addresses(port).items()]
     serves(debian, service_manager, port, [*variables, *given, *entry])

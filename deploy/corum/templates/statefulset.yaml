@@ -59,7 +59,6 @@ spec:
             - --advertise-client-urls={{ $client }}://$(POD_NAME).{{ $domain }}:2379
             - --initial-advertise-peer-urls={{ $peer }}://$(POD_NAME).{{ $domain }}:2380
             - --auto-compaction-retention=1h
-            - --space-recovery=on
             {{- if .Values.tls.clientSecret }}
             - --client-cert-auth
             - --trusted-ca-file=/etc/corum/client/ca.crt
