@@ -12,6 +12,7 @@ import re
 import signal
 import subprocess
 import sys
+import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -30,7 +31,8 @@ Manifest = dict[str, Any]
 
 def helm(*words: object, kubeconfig: object = os.devnull) -> subprocess.CompletedProcess[str]:
     argv = [need("helm"), f"--kubeconfig={kubeconfig}", "--namespace=store", *map(str, words)]
-    return subprocess.run(argv, capture_output=True, text=True, env={"HOME": os.devnull})
+    with tempfile.TemporaryDirectory() as home:
+        return subprocess.run(argv, capture_output=True, text=True, env={"HOME": home})
 
 
 def render(*values: str) -> dict[str, Manifest]:

@@ -65,10 +65,6 @@ def test_the_state_is_recognized(data: DataDir, case: str) -> None:
     assert examine(data).state == state
 
 
-def test_a_voter_needs_no_promotion(data: DataDir) -> None:
-    assert examine(data).is_voter
-
-
 def test_an_unreadable_directory_is_an_error_and_not_damage(data: DataDir) -> None:
     shutil.rmtree(data.wal)
     data.wal.touch()

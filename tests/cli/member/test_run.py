@@ -102,6 +102,7 @@ def test_no_second_cluster_starts_beside_a_survivor(three: Production) -> None:
         wait_until_voting(member)
 
 
+@pytest.mark.long
 def test_damaged_files_are_kept_and_a_kill_at_each_step_does_no_harm(three: Production) -> None:
     member = three.follower()
     old_id = member_ids(three)[member.name]

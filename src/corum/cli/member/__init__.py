@@ -1,7 +1,7 @@
 """`corum member`: commands that start and replace members, using the client API.
 
 Read `admin` (steps that both commands take), then `replacement`. For `run`, read `start` (its
-decisions), `local_data`, `beacon` (how members without data find each other) and `promoter`.
+decisions), `local_data` and `beacon` (how members without data find each other).
 """
 
 from __future__ import annotations

@@ -90,11 +90,19 @@ class Beacon:
         self._transport.http_reply(call, status, state, b"this member waits to join a cluster\n")
 
 
-def ask_peers(urls: Sequence[str], tls: PortTls | None) -> dict[str, Running | Waiting]:
+def ask_peers(
+    urls: Sequence[str], tls: _transport.ClientTls | None, local_address: str | None
+) -> dict[str, Running | Waiting]:
     """Return the answers of those peer URLs at which a member or a beacon listens."""
     with _transport.Transport() as transport:
         answers = ask_all(
-            transport, "GET", urls, "/members", timeout_ms=ASK_MS, tls=tls and tls.client()
+            transport,
+            "GET",
+            urls,
+            "/members",
+            timeout_ms=ASK_MS,
+            tls=tls,
+            local_address=local_address,
         )
         return {urls[index]: found for index, answer in answers if (found := _decode(answer))}
 

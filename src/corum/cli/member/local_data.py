@@ -17,10 +17,8 @@ import lmdb
 
 from corum.backend import BackendCorrupt, schema
 from corum.backend.bbolt_format import BboltError
-from corum.backend.saved import value_in
 from corum.cli.etcdutl.stopped import consistent_index, open_backend, read_log
 from corum.daemon.received_databases import whole_of
-from corum.membership.members import Member
 from corum.pb import etcdserver
 from corum.values import value
 from corum.wal import DataDir, SnapshotFiles, SnapshotNotFound, WalCorrupt, WalFilesMissing
@@ -42,7 +40,6 @@ class Examined:
     """Doubtful data is replaced if the others have a quorum, and used otherwise."""
     reason: str = ""
     member_id: int = 0
-    is_voter: bool = False
 
 
 def examine(data: DataDir) -> Examined:
@@ -83,14 +80,14 @@ def _result(data: DataDir) -> Examined | str:
 
 def _read(data: DataDir) -> Examined:
     if not data.has_wal():
-        if _read_backend(data, 0)[0] or any(data.snap.glob("*.snap")):
+        if _read_backend(data) or any(data.snap.glob("*.snap")):
             return Examined("damaged", f"{data.wal} holds no log")
         return Examined("empty")
     log = read_log(data)
     member_id = etcdserver.Metadata.FromString(log.replay.metadata or b"").NodeID
     if not member_id:
         return Examined("damaged", f"the log in {data.wal} names no member")
-    applied, is_voter = _read_backend(data, member_id)
+    applied = _read_backend(data)
     first = log.snapshot.index if log.snapshot else 0
     newer = (whole_of(data.backend, first), SnapshotFiles(data.snap).database_path(first))
     if applied < first and not any(path.exists() for path in (*newer, data.bbolt)):
@@ -98,20 +95,19 @@ def _read(data: DataDir) -> Examined:
     last = log.replay.entries[-1].index if log.replay.entries else first
     if applied > last and not data.bbolt.exists():
         reason = f"the log ends at entry {last}, but the database holds entry {applied}"
-        return Examined("doubtful", reason, member_id, is_voter)
-    return Examined("good", "", member_id, is_voter)
+        return Examined("doubtful", reason, member_id)
+    return Examined("good", "", member_id)
 
 
-def _read_backend(data: DataDir, member_id: int) -> tuple[int, bool]:
-    """Return the index of the last applied entry, and whether the member votes."""
+def _read_backend(data: DataDir) -> int:
+    """Return the index of the last applied entry."""
     path = data.backend if data.backend.exists() else data.bbolt
     if not path.exists() or path.stat().st_size == 0:
-        return 0, False
+        return 0
     if path == data.backend:
         _read_rows(path)
     with open_backend(data) as saved:
-        row = value_in(saved, schema.MEMBERS, b"%x" % member_id)
-        return consistent_index(saved), row is not None and not Member.from_json(row).is_learner
+        return consistent_index(saved)
 
 
 def _read_rows(path: Path) -> None:

@@ -22,7 +22,7 @@ from corum import config as configuration
 from corum.addresses import parse
 from corum.apps.doctor.pages import connect_error
 from corum.cli import etcd
-from corum.cli.member import local_data, promoter
+from corum.cli.member import local_data
 from corum.cli.member.admin import POLL_S, Admin, Blocked, View, label
 from corum.cli.member.beacon import Beacon, State, Waiting, ask_peers
 from corum.client.errors import ClientError
@@ -53,7 +53,7 @@ _log = logs.get("member-run")
 
 
 def run(flags: Sequence[str], arguments: dict[str, Any]) -> int:
-    """Replace this process by etcd, or return an exit status. `arguments`: of `corum.Client`."""
+    """Become etcd, or return an exit status. `arguments`: of `corum.Client`."""
     try:
         config = configuration.parse(flags, os.environ)
     except ConfigError as error:
@@ -65,10 +65,17 @@ def run(flags: Sequence[str], arguments: dict[str, Any]) -> int:
     except (BootstrapError, tls.TlsError, WalError, OSError, ValueError) as error:
         _log.fatal("failed to start etcd", **failures.fields(error))
         return 1
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("ETCDCTL_")}
-    script = Path(sys.argv[0]).resolve().with_name("etcd")
-    program = [str(script)] if script.is_file() else [sys.executable, "-P", "-m", etcd.__name__]
-    os.execve(program[0], [*program, *flags], environment)
+    for name in [name for name in os.environ if name.startswith("ETCDCTL_")]:
+        del os.environ[name]
+    promotes = "auto-promote" not in config.given
+    if not config.config_file:
+        script = Path(sys.argv[0]).resolve().with_name("etcd")
+        program = [str(script)] if script.is_file() else [sys.executable, "-P", "-m", etcd.__name__]
+        os.execv(program[0], [*program, *["--auto-promote"] * promotes, *flags])
+    # A configuration file admits no further flag, so the member runs without an exec.
+    config.auto_promote |= promotes
+    sys.argv = ["etcd", *flags]  # /debug/vars shows them, and ours may hold a password
+    return etcd._run(config, flags, None)
 
 
 class Start:
@@ -87,8 +94,9 @@ class Start:
         self._data = DataDir(Path(config.data_dir), wal_dir)
         self._agreement = self._data.member / f"bootstrap-{self._new_id:x}"
         self._client_tls, self._peer_tls = tls.prepare(config, config.data_dir, _ignore)
-        self._arguments = {**arguments, "tls": arguments["tls"] or _own_tls(self._client_tls)}
-        self._admin = Admin(self._arguments)
+        self._dial_tls = self._peer_tls and self._peer_tls.client()
+        self._settings = settings_of(config)
+        self._admin = Admin({**arguments, "tls": arguments["tls"] or _own_tls(self._client_tls)})
         self._damage = ""
 
     def prepare(self) -> None:
@@ -98,30 +106,28 @@ class Start:
         found = local_data.examine(self._data)
         if found.state == "good" or (found.state == "doubtful" and not self._has_quorum()):
             _log.info("starting with the existing data", member_id=f"{found.member_id:x}")
-            learner_id = 0 if found.is_voter else found.member_id
         else:
             self._damage = found.reason
             if self._damage:
                 _log.warn("the data is damaged", error=self._damage)
-            learner_id = self._wait_for_identity()
+            self._wait_for_identity()
         if self._agreement.exists():
             self._agreement.unlink()
             sync_directory(self._data.member)
         self._data.unlock()
-        if learner_id:
-            urls = [*self._urls, *self._other_urls]
-            task = promoter.Task(learner_id, os.getpid(), urls, self._peer_tls, self._arguments)
-            promoter.spawn(task)
+
+    def _ask(self, urls: Sequence[str]) -> Answers:
+        return ask_peers(urls, self._dial_tls, self._settings.local_address)
 
     def _has_quorum(self) -> bool:
         try:
-            self._view(ask_peers(self._other_urls, self._peer_tls))
+            self._view(self._ask(self._other_urls))
         except (Blocked, ClientError):
             return False
         return True
 
-    def _wait_for_identity(self) -> int:
-        """Create the log as soon as that is safe. Return the member's id if it is a learner."""
+    def _wait_for_identity(self) -> None:
+        """Create the log as soon as that is safe."""
         config = self._config
         if config.discovery or config.discovery_srv or config.discovery_endpoints:
             raise BootstrapError("corum member run needs --initial-cluster instead of discovery")
@@ -151,8 +157,8 @@ class Start:
             return "joining"
         return "agreed" if self._agreement.exists() else "new"
 
-    def _attempt(self, beacon: Beacon) -> int:
-        answers = ask_peers(self._other_urls, self._peer_tls)
+    def _attempt(self, beacon: Beacon) -> None:
+        answers = self._ask(self._other_urls)
         running = {answer.cluster for answer in answers.values() if isinstance(answer, Running)}
         if beacon.state == "agreed" and running == {self._new_id}:
             return self._bootstrap()
@@ -203,13 +209,12 @@ class Start:
         if time.monotonic() < beacon.started_s + LISTEN_S:
             raise Blocked("listening for members of an earlier cluster")
 
-    def _bootstrap(self) -> int:
+    def _bootstrap(self) -> None:
         config = self._config
         token, resolve = config.initial_cluster_token, host_names.resolver(_ignore)
         first = static(config.members, token, config.name, self._urls, resolve)
         _log.info("bootstrapping a new cluster", cluster_id=f"{first.cluster:x}")
         _close(boot.create(self._data, first))
-        return 0
 
     # ---- an existing cluster
 
@@ -229,7 +234,7 @@ class Start:
             )
         return view
 
-    def _join(self, view: View, beacon: Beacon) -> int:
+    def _join(self, view: View, beacon: Beacon) -> None:
         """Join under a new id. Even an old id that looks unused may have acknowledged entries."""
         self._check_peers(view)
         old = self._old_identity(view)
@@ -245,15 +250,14 @@ class Start:
         new_id = MemberId(self._admin.add_learner(view, self._urls).member_id)
         _log.info("joining as a learner", member_id=f"{new_id:x}")
         _close(boot.join(self._data, FirstList(ClusterId(view.cluster_id), new_id, ())))
-        return new_id
 
     def _check_peers(self, view: View) -> None:
         """Make sure that this member could run in the cluster, before anything is changed."""
         urls = [url for member in view.voters if view.serves(member) for url in member.peer_urls]
-        version = cluster_version(urls, self._peer_tls and self._peer_tls.client())
+        version = cluster_version(urls, self._dial_tls, self._settings.local_address)
         if version is None:
             raise Blocked(f"no cluster version from {','.join(urls)}: check the peer certificates")
-        check_version(version, settings_of(self._config).node.cluster_version)
+        check_version(version, self._settings.node.cluster_version)
 
     def _old_identity(self, view: View) -> Member | None:
         name = self._config.name
@@ -272,7 +276,7 @@ class Start:
 
     def _require_stopped(self, view: View, old: Member, beacon: Beacon) -> None:
         """A frozen member answers nothing, but its peer port still accepts connections."""
-        answers = ask_peers(old.peer_urls, self._peer_tls)
+        answers = self._ask(old.peer_urls)
         for url in old.peer_urls:
             answer = answers.get(url)
             is_own = isinstance(answer, Waiting) and answer.process == beacon.process
