@@ -64,7 +64,7 @@ class HttpPort(Protocol):
     ) -> None: ...
 
     def chunk(self, call: int, data: bytes, /) -> bool:
-        """Bytes of a websocket; False: the call is none."""
+        """Take bytes of a websocket. Returns False if the call is no websocket."""
         ...
 
     def writable(self, call: int, /) -> bool:
@@ -75,7 +75,7 @@ class HttpPort(Protocol):
 
 
 class Router:
-    """Events in."""
+    """Dispatches events by their kind."""
 
     def __init__(self, services: Services, calls: Calls, http: HttpPort, port: PeerPort) -> None:
         self._services = services

@@ -1,4 +1,4 @@
-"""Long requests are weighed before they are taken apart. Pure.
+"""Counts the operations of a long transaction before it is decoded. Pure.
 
 Two bytes can be an operation, so a message of 2 MiB can hold a million; decoding them takes a
 member's loop longer than an election takes. Short messages are not looked at here.

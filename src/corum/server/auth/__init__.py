@@ -1,2 +1,3 @@
 """Identifies callers (`authenticator`, `logins`) and checks their permissions, for requests
-(`authorizer`) and for open streams (`open_readers`)."""
+(`authorizer`) and for open streams (`open_readers`). `user_operations` changes users and roles.
+"""

@@ -8,7 +8,6 @@ Bounds: `EARLY_MAX` calls that wait for their token; passwords at work: see `log
 from __future__ import annotations
 
 from collections.abc import Callable
-from hashlib import sha256
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -20,24 +19,22 @@ from corum.auth import (
     HashPassword,
     Identity,
     JwtTokens,
-    Permission,
     SimpleTokens,
     draw_prefix,
     index_of,
     pack_hash,
-    unpack_hash,
 )
 from corum.auth.password_cache import KEY_BYTES, PasswordCache
 from corum.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, check_length
-from corum.auth.records import encode_permission
 from corum.backend.backend import Backend
 from corum.lease import Lessor
 from corum.pb import raft_internal
-from corum.pb.wire import bytes_field, bytes_of, int_field
+from corum.pb.wire import bytes_field, int_field
 from corum.raft import Entry
 from corum.server.auth.authorizer import Authorizer, OpenAuthorizer
 from corum.server.auth.logins import LoginAttempt, Logins
 from corum.server.auth.open_readers import OpenReaders
+from corum.server.auth.user_operations import UserOperations
 from corum.server.callers import (
     AUTHORIZATION,
     CONNECTION,
@@ -167,21 +164,7 @@ class Auth:
             op.AUTH_DISABLE: self._disable,
             op.AUTH_STATUS: self._status,
             op.AUTHENTICATE: self._authenticate,
-            op.AUTH_USER_ADD: self._user_add,
-            op.AUTH_USER_DELETE: lambda r: _done(self.store.user_delete(r.name)),
-            op.AUTH_USER_GET: lambda r: _strings(self.store.user_get(r.name)),
-            op.AUTH_USER_CHANGE_PASSWORD: self._user_change_password,
-            op.AUTH_USER_GRANT_ROLE: lambda r: _done(self.store.user_grant_role(r.user, r.role)),
-            op.AUTH_USER_REVOKE_ROLE: lambda r: _done(self.store.user_revoke_role(r.name, r.role)),
-            op.AUTH_USER_LIST: lambda r: _strings(self.store.user_list()),
-            op.AUTH_ROLE_LIST: lambda r: _strings(self.store.role_list()),
-            op.AUTH_ROLE_ADD: lambda r: _done(self.store.role_add(r.name)),
-            op.AUTH_ROLE_DELETE: lambda r: _done(self.store.role_delete(r.role)),
-            op.AUTH_ROLE_GET: self._role_get,
-            op.AUTH_ROLE_GRANT_PERMISSION: self._role_grant,
-            op.AUTH_ROLE_REVOKE_PERMISSION: lambda r: _done(
-                self.store.role_revoke_permission(r.role, r.key, r.range_end)
-            ),
+            **UserOperations(self.store, self._cost, self._cluster).by_number(),
         }
         return {each: self._applied(do, each in _REVOKING) for each, do in changes.items()}
 
@@ -201,11 +184,11 @@ class Auth:
         if isinstance(tokens, JwtTokens):
             who = tokens.identify(token, self._clock.unix_time_ns() // NS_PER_S)
             if who is not None and who.revision > self.store.revision:
-                self._of_another_history(token)
+                self._check_newer(token)
         else:
             who = tokens.identify(token, self.store.revision, self._state.now_ns)
             if who is None:
-                self._may_be_early(token)
+                self._check_early(token)
         if who is None:
             raise errors.INVALID_AUTH_TOKEN()
         return who
@@ -218,17 +201,17 @@ class Auth:
             return NOBODY
         return Identity(name, self.store.revision)
 
-    def _may_be_early(self, token: str) -> None:
-        """Another member has applied the token's entry before this one did."""
+    def _check_early(self, token: str) -> None:
+        """Raise EarlyToken if the token's entry may still reach this member."""
         state, index = self._state, index_of(token)
         if index is None or index <= state.applied_index or len(self.early) >= EARLY_MAX:
             return
         if index <= state.committed or not state.is_leader:
             raise EarlyToken(index)
 
-    def _of_another_history(self, token: str) -> None:
-        """A web token of an auth revision to come: another member is ahead; or the cluster was
-        restored, and the user may have been another one then. A round through the cluster tells.
+    def _check_newer(self, token: str) -> None:
+        """Handle a JWT of a later auth revision. Either this member is behind, or the cluster was
+        restored and the token is invalid. A read index decides which.
 
         Raises NewerToken, INVALID_AUTH_TOKEN.
         """
@@ -239,7 +222,7 @@ class Auth:
     def wait(self, early: EarlyToken, again: Again) -> None:
         """Do a call again when its token is known, or refuse it when that takes too long."""
         if isinstance(early, NewerToken):
-            self._ask_cluster(early.token, again)
+            self._confirm_revision(early.token, again)
             return
         if len(self.early) >= EARLY_MAX:
             again(errors.TOO_MANY_REQUESTS())
@@ -247,7 +230,7 @@ class Auth:
         deadline_ns = self._state.now_ns + self._config.timeout_ns
         self.early.append((early.index, deadline_ns, again))
 
-    def _ask_cluster(self, token: str, again: Again) -> None:
+    def _confirm_revision(self, token: str, again: Again) -> None:
         def up_to_date() -> None:
             if len(self._rejected) >= REJECTED_MAX:
                 self._rejected.clear()
@@ -263,7 +246,7 @@ class Auth:
             again(error)
 
     def resume(self) -> None:
-        """Calls whose token must be known by now; asked every turn while any wait."""
+        """Repeat the calls whose token's entry has been applied."""
         applied = self._state.applied_index
         due = [again for index, _, again in self.early if index <= applied]
         if due:
@@ -340,7 +323,7 @@ class Auth:
     # ---- applied
 
     def refusal(self, entry: Entry, operation: int) -> errors.EtcdError | None:
-        """Why a committed request may not be carried out; only while authentication is on."""
+        """Return the error of a committed request that lacks permission, or None."""
         self._index = entry.index
         try:
             self._closed.check_committed(operation, entry.data)
@@ -389,54 +372,8 @@ class Auth:
             )
         return bytes_field(2, token.encode())
 
-    def _user_add(self, request: Any) -> bytes:
-        if request.options.no_password:
-            self.store.user_add(request.name, b"", no_password=True)
-        else:
-            self.store.user_add(request.name, self._hash_of(request))
-        return b""
-
-    def _user_change_password(self, request: Any) -> bytes:
-        # As in etcd, the password in the request is ignored for a user without a password.
-        hashed = self._hash_of(request) if self.store.has_password(request.name) else b""
-        self.store.user_change_password(request.name, hashed)
-        return b""
-
-    def _hash_of(self, request: Any) -> bytes:
-        """etcd up to 3.4 proposes the password itself, and every member hashes it.
-
-        The salt is the same everywhere, so that members do not differ. No other hash has it.
-        """
-        if request.password and not request.hashedPassword:
-            unique = f"{self._cluster} {self.store.revision} {request.name}"
-            salt = sha256(bytes_of(unique)).digest()[:16]
-            return HashPassword(request.password, self._cost, salt).run()
-        return unpack_hash(request.hashedPassword)
-
-    def _role_get(self, request: Any) -> bytes:
-        permissions = self.store.role_get(request.role)
-        return b"".join([bytes_field(2, encode_permission(each)) for each in permissions])
-
-    def _role_grant(self, request: Any) -> bytes:
-        permission = None
-        if request.HasField("perm"):
-            perm = request.perm
-            permission = Permission(perm.permType, perm.key, perm.range_end)
-        self.store.role_grant_permission(request.name, permission)
-        return b""
-
 
 def _without_scheme(token: str) -> str:
     """The token of "Bearer TOKEN"; any other text as it is."""
     scheme, _, rest = token.partition(" ")
     return rest.strip() if scheme.lower() == "bearer" else token
-
-
-def _strings(names: list[str]) -> bytes:
-    """Field 2 of an answer, repeated."""
-    return b"".join([bytes_field(2, bytes_of(name)) for name in names])
-
-
-def _done(_: None) -> bytes:
-    """The empty rest of an answer."""
-    return b""

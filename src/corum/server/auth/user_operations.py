@@ -1,0 +1,91 @@
+"""Applies committed requests about users and roles to the auth store."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from hashlib import sha256
+from typing import Any
+
+from corum.auth import (
+    AuthStore,
+    HashPassword,
+    Permission,
+    unpack_hash,
+)
+from corum.auth.records import encode_permission
+from corum.pb.wire import bytes_field, bytes_of
+from corum.server.writes import operations as op
+
+
+class UserOperations:
+    """Each operation returns its response without the header, or raises EtcdError."""
+
+    def __init__(self, store: AuthStore, bcrypt_cost: int, cluster: int) -> None:
+        self._store = store
+        self._cost = bcrypt_cost
+        self._cluster = cluster
+
+    def by_number(self) -> dict[int, Callable[[Any], bytes]]:
+        return {
+            op.AUTH_USER_ADD: self._user_add,
+            op.AUTH_USER_DELETE: lambda r: _done(self._store.user_delete(r.name)),
+            op.AUTH_USER_GET: lambda r: _strings(self._store.user_get(r.name)),
+            op.AUTH_USER_CHANGE_PASSWORD: self._user_change_password,
+            op.AUTH_USER_GRANT_ROLE: lambda r: _done(self._store.user_grant_role(r.user, r.role)),
+            op.AUTH_USER_REVOKE_ROLE: lambda r: _done(self._store.user_revoke_role(r.name, r.role)),
+            op.AUTH_USER_LIST: lambda r: _strings(self._store.user_list()),
+            op.AUTH_ROLE_LIST: lambda r: _strings(self._store.role_list()),
+            op.AUTH_ROLE_ADD: lambda r: _done(self._store.role_add(r.name)),
+            op.AUTH_ROLE_DELETE: lambda r: _done(self._store.role_delete(r.role)),
+            op.AUTH_ROLE_GET: self._role_get,
+            op.AUTH_ROLE_GRANT_PERMISSION: self._role_grant,
+            op.AUTH_ROLE_REVOKE_PERMISSION: lambda r: _done(
+                self._store.role_revoke_permission(r.role, r.key, r.range_end)
+            ),
+        }
+
+    def _user_add(self, request: Any) -> bytes:
+        if request.options.no_password:
+            self._store.user_add(request.name, b"", no_password=True)
+        else:
+            self._store.user_add(request.name, self._hash_of(request))
+        return b""
+
+    def _user_change_password(self, request: Any) -> bytes:
+        # As in etcd, the password in the request is ignored for a user without a password.
+        hashed = self._hash_of(request) if self._store.has_password(request.name) else b""
+        self._store.user_change_password(request.name, hashed)
+        return b""
+
+    def _hash_of(self, request: Any) -> bytes:
+        """etcd up to 3.4 proposes the password itself, and every member hashes it.
+
+        The salt is the same everywhere, so that members do not differ. No other hash has it.
+        """
+        if request.password and not request.hashedPassword:
+            unique = f"{self._cluster} {self._store.revision} {request.name}"
+            salt = sha256(bytes_of(unique)).digest()[:16]
+            return HashPassword(request.password, self._cost, salt).run()
+        return unpack_hash(request.hashedPassword)
+
+    def _role_get(self, request: Any) -> bytes:
+        permissions = self._store.role_get(request.role)
+        return b"".join([bytes_field(2, encode_permission(each)) for each in permissions])
+
+    def _role_grant(self, request: Any) -> bytes:
+        permission = None
+        if request.HasField("perm"):
+            perm = request.perm
+            permission = Permission(perm.permType, perm.key, perm.range_end)
+        self._store.role_grant_permission(request.name, permission)
+        return b""
+
+
+def _strings(names: list[str]) -> bytes:
+    """Field 2 of an answer, repeated."""
+    return b"".join([bytes_field(2, bytes_of(name)) for name in names])
+
+
+def _done(_: None) -> bytes:
+    """The empty rest of an answer."""
+    return b""
