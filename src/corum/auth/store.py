@@ -242,7 +242,7 @@ class AuthStore:
     # -- authentication ------------------------------------------------------------------------
 
     def password_check(self, name: str, password: str) -> CheckPassword:
-        """The job that decides; for an unknown user it takes as long, and says no.
+        """Return the password check. For an unknown user it takes as long, and fails.
 
         Raises AUTH_NOT_ENABLED, NO_PASSWORD_USER.
         """

@@ -5,6 +5,7 @@ Pure but for the signing library: times and the random prefix come in, key files
 
 from __future__ import annotations
 
+import re
 from heapq import heapify, heappop, heappush
 from random import Random
 from typing import Any, Final
@@ -69,8 +70,6 @@ _UNITS_NS: Final = {"ns": 1, "us": 1_000, "ms": 1_000_000, "s": NS_PER_S, "m": 6
 
 def _seconds(text: str) -> int:
     """A Go duration with one unit or several ("10m", "1h30m") in whole seconds; "" = default."""
-    import re
-
     if not text:
         return JWT_TTL_S
     parts = re.findall(r"(\d+)(ns|us|ms|s|m|h)", text)
@@ -84,7 +83,8 @@ class SimpleTokens:
     """`<16 letters>.<index of the log entry that assigned it>`; alive while it is used.
 
     Every member that applied the Authenticate entry knows the token. One that gets the token
-    before it applied that entry has to wait for it, see `index_of`.
+    before it applied that entry has to wait for it, see `index_of`. Newer Go members name the
+    previous index in the same token, so both forms are valid.
     """
 
     def __init__(self, ttl_ns: int = SIMPLE_TTL_NS) -> None:
@@ -111,6 +111,9 @@ class SimpleTokens:
     def identify(self, token: str, revision: int, now_ns: int) -> Identity | None:
         """The user of a token, at the store's current `revision`. Renews the token's lifetime."""
         user = self._users.get(token)
+        if user is None and (index := index_of(token)) is not None:
+            token = f"{token.partition('.')[0]}.{index + 1}"
+            user = self._users.get(token)
         if user is None or self._deadlines[token] <= now_ns:
             return None
         self._deadlines[token] = now_ns + self._ttl_ns
@@ -150,6 +153,11 @@ def draw_prefix(rng: Random) -> str:
     """The random half of a simple token. `rng` must be an unpredictable random source outside of
     tests."""
     return "".join(rng.choices(_LETTERS, k=PREFIX_LETTERS))
+
+
+def names_previous_index(go_version: str) -> bool:
+    """Whether this version of Go's etcd puts the index before a token's entry into the token."""
+    return [int(number) for number in re.findall(r"[0-9]{1,9}", go_version)[:3]] >= [3, 5, 3]
 
 
 def index_of(token: str) -> int | None:

@@ -123,6 +123,7 @@ class Peer:
         """0: not reachable."""
         self.is_corum = False
         """Whether the member has identified itself as corum."""
+        self.version = ""
         self.copies_as = ""
         """The value that the member reported last; see `Identity`."""
         self.statistics = LinkStatistics()

@@ -163,6 +163,10 @@ class Peers:
         """See `Peering`."""
         return self.versions.all()
 
+    def go_versions(self) -> list[str]:
+        """See `Peering`."""
+        return [peer.version for peer in self._peers.values() if not peer.is_corum]
+
     def runs_corum_only(self) -> bool:
         """See `Peering`."""
         return all(peer.is_corum for peer in self._peers.values())
@@ -260,7 +264,7 @@ class Peers:
             self._observer.member_sent(member, headers)
             peer = self.get(member)
             if peer is not None:
-                peer.is_corum = is_corum
+                peer.is_corum, peer.version = is_corum, version
                 peer.copies_as = headers.get("x-corum-copies", "")
 
     def gone(self, member: int) -> None:

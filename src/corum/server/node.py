@@ -170,6 +170,7 @@ class Node:
             self.ports,
             self.ports.jobs,
             self.ports.secrets,
+            self.ports,
             self.members.cluster,
         )
         self.readiness = Readiness(state, self.members, config.timeout_ns)

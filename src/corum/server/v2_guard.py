@@ -34,7 +34,7 @@ V2_ENTRY: Final = b"\x08"
 
 
 class Guard:
-    """`open` says that there is no doubt, which is all that a request asks then."""
+    """While `open` is true, requests need no further check."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class Guard:
     # ---- what is known
 
     def members_changed(self) -> None:
-        """The list may have changed. Never called where nobody tells what the others run."""
+        """Follow the member list. Only a member with a peer port calls this."""
         members = self._members
         others = [one for one in members.by_id if one != members.local]
         since = self._unknown
@@ -87,8 +87,8 @@ class Guard:
         self._unknown.pop(member, None)
         if too_new:
             text = "a member is too new for v2 requests: all will be refused"
-            told = {"member-id": f"{member:x}", "server-version": version}
-            self._logger("warn", text, **told)
+            fields = {"member-id": f"{member:x}", "server-version": version}
+            self._logger("warn", text, **fields)
         self._look()
 
     def knows(self, member: int) -> bool:
@@ -141,9 +141,9 @@ class Guard:
 
     def _harmless(self, member: int) -> bool:
         tree = self._store.tree
-        told = tree.find_or_none(f"{MEMBERS_PREFIX}/{member:x}/attributes", 0)
-        if told is not None:
-            return self._last_request() > told.modified_index
+        attributes = tree.find_or_none(f"{MEMBERS_PREFIX}/{member:x}/attributes", 0)
+        if attributes is not None:
+            return self._last_request() > attributes.modified_index
         return not self._members.by_id[member].client_urls and self._log_has_v2()
 
     def _last_request(self) -> int:

@@ -68,7 +68,7 @@ ROUTES = {
     "users": USERS,
     "members": MEMBERS,
 }
-STRANGERS = {
+UNAUTHENTICATED = {
     "nobody": None,
     "wrong password": "Basic root:no",
     "unknown user": "Basic ghost:pw",
@@ -78,7 +78,7 @@ STRANGERS = {
     "invented token": "Bearer abcdefghijklmnop.1",
 }
 ALLOWED = {
-    **{who: set[str]() for who in STRANGERS},
+    **{who: set[str]() for who in UNAUTHENTICATED},
     "v3 user": {"looks"},
     "v3 user by token": {"looks"},
     "v3 root": set(ROUTES),
@@ -105,7 +105,7 @@ class Asked:
             assert self.ask("PUT", "/v2/auth/enable")[0] == 200
             talk.call("Auth/UserAdd", name="bare", options={"no_password": True})
             root, user = talk.with_users()
-        self.callers = STRANGERS | {
+        self.callers = UNAUTHENTICATED | {
             "v3 user": "Basic u:secret-u",
             "v3 user by token": user,
             "v3 root": "Basic root:secret-r",

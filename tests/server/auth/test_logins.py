@@ -131,7 +131,7 @@ def test_a_member_tells_of_failed_logins() -> None:
         for name in ("u", "ghost"):
             told = talk.call("Auth/Authenticate", name=name, password="guess")
             assert told.text.endswith("authentication failed, invalid user ID or password")
-        costs = {run.__self__.password_hash[:7] for run in checks}
+        costs = {run.__self__.password_hashes[0][:7] for run in checks}
         assert (len(checks), costs) == (2, {b"$2a$04$"})
         trace = [fields for message, fields in said if message.startswith("invalid auth")]
         assert trace == [{"user": name, "address": "127.0.0.1"} for name in ("u", "ghost")]

@@ -71,3 +71,11 @@ def test_digests_depend_on_the_key_and_on_field_boundaries() -> None:
     one, other = PasswordCache(b"one", 1), PasswordCache(b"other", 1)
     assert one.digest("u", CORRECT) != other.digest("u", CORRECT)
     assert one.digest("u", CORRECT) != one.digest("up", CheckPasswords("w", (HASH,)))
+
+
+def test_a_v2_client_that_repeats_a_wrong_password_pays_but_is_not_delayed() -> None:
+    checks = Checks()
+    for _ in range(10):
+        checks.logins.check(LoginAttempt("u"), WRONG, checks.results.append, per_request=True)
+    assert checks.jobs.run() == 10
+    assert checks.results == [set()] * 10

@@ -31,7 +31,7 @@ SECRET = b"a secret of more than thirty-two bytes"
 class Member:
     """The parts of a node that authentication needs, with the user `u` and authentication on."""
 
-    def __init__(self, **config: Any) -> None:
+    def __init__(self, *go_versions: str, **config: Any) -> None:
         settings = NodeConfig(**config)
         self.now_ns = 0
         self.applied_index = self.committed = 10
@@ -59,6 +59,7 @@ class Member:
             self,
             self.jobs,
             self.secrets,
+            SimpleNamespace(peers=SimpleNamespace(go_versions=lambda: go_versions)),
             1,
         )
         for name in ("root", "u"):
@@ -234,3 +235,15 @@ def test_an_early_token_is_an_invalid_one_to_who_does_not_wait() -> None:
     error = EarlyToken(5)
     kind = errors.INVALID_AUTH_TOKEN
     assert (error.code, error.text, error.index) == (kind.code, kind.text, 5)
+
+
+def test_a_token_that_names_the_previous_index_is_valid_after_a_read_index() -> None:
+    member = Member("3.7.3")
+    token = Member("3.5.3").token()
+    assert (token[-3:], Member("3.5.2").token()[-3:]) == (".10", ".11")
+    with pytest.raises(EarlyToken) as early:
+        member.who(token)
+    member.auth.wait(early.value, lambda error: None)
+    member.token()
+    member.rounds.pop()()
+    assert member.who(token).user == "u"

@@ -1,4 +1,4 @@
-"""JSON of the gateway is weighed before it is read. Pure.
+"""Checks the size and complexity of the gateway's JSON before it is parsed. Pure.
 
 Bounds: a body may be `JSON_SHARE` times as long as the message that it becomes, and hold
 `ITEMS_MAX` values, or `TXN_ITEMS` for each operation that a transaction may have.

@@ -113,7 +113,7 @@ def find(path: str) -> Method | None:
 
 
 def refusal(verb: str, path: str, emulated: Emulated) -> Answer | None:
-    """The answer to a request that is none of ours (unknown path, not POST); None if it is."""
+    """Return the answer to an unknown path or a verb other than POST, else None."""
     if find(path) is None:
         return _not_found(emulated)
     if verb != "POST":

@@ -210,7 +210,7 @@ class Gateway:
         return self._transport.http_send(call.call, gateway.encode_result(call.method, message))
 
     def end(self, call: int) -> None:
-        """The client of a stream has said all it had to say."""
+        """The client of a stream sends no more."""
         self._calls.end_stream(call)
 
     def chunk(self, call: int, data: bytes) -> bool:

@@ -92,7 +92,7 @@ class OriginPolicy:
         return origin in self._proxies or browsers.is_among(origin, [f"https://{forwarded}"])
 
     def _is_unknown_host(self, host: str) -> bool:
-        """Is this a public name that is none of ours?"""
+        """Whether this is a public name that belongs to no member."""
         if not browsers.is_public(host) or host.lower() == self._own_name:
             return False
         known = (urlsplit(url).hostname for url in (*self._cors, *self._own_urls()))

@@ -78,7 +78,7 @@ def form_of(query: str, content_type: str, body: bytes, verb: str) -> Form:
 def _text_of(body: bytes) -> str:
     """A form, also one that was saved as a file, with a byte-order mark or a line end behind it.
 
-    A code page is refused: its letters would be lost, and nobody told. Line ends that belong to a
+    A code page is refused: its letters would be lost silently. Line ends that belong to a
     value are escaped.
     """
     if body.isascii() and 0 not in body[:2]:

@@ -26,6 +26,7 @@ from corum.auth import (
 )
 from corum.auth.password_cache import KEY_BYTES, PasswordCache
 from corum.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, check_length
+from corum.auth.tokens import names_previous_index
 from corum.backend.backend import Backend
 from corum.lease import Lessor
 from corum.pb import raft_internal
@@ -45,6 +46,7 @@ from corum.server.callers import (
     Meta,
     Postponed,
 )
+from corum.server.cluster.peering import Network
 from corum.server.outbox import Outbox
 from corum.server.ports import Clock, Jobs, NodeConfig, Tokens
 from corum.server.reads.linearizable import Reads
@@ -91,7 +93,7 @@ class EarlyToken(Postponed):
 
 
 class NewerToken(EarlyToken):
-    """A web token of an auth revision that this member has not seen yet."""
+    """A token that can be judged only after a read index, such as a JWT of a later revision."""
 
     def __init__(self, token: str) -> None:
         super().__init__(0)
@@ -117,6 +119,7 @@ class Auth:
         clock: Clock,
         jobs: Jobs,
         secrets: Random,
+        network: Network,
         cluster: int,
     ) -> None:
         """`tokens`: those of `store`; `header()`: the header of an answer; `cluster`: its id."""
@@ -130,6 +133,7 @@ class Auth:
         self._out = out
         self._clock = clock
         self._secrets = secrets
+        self._network = network
         self._cluster = cluster
         self._open = OpenAuthorizer()
         self._closed = Authorizer(store, lessor, self.identify, out.refuse)
@@ -141,7 +145,7 @@ class Auth:
         self.logins = Logins(state, jobs, logger, cache)
         self._readers = readers
         self._rejected: dict[str, None] = {}
-        """Web tokens of revisions that the cluster did not have."""
+        """Tokens that have had their read index."""
         self._index = 0
         self.early: list[tuple[int, int, Again]] = []
         """(index to wait for, deadline, again)."""
@@ -204,14 +208,20 @@ class Auth:
     def _check_early(self, token: str) -> None:
         """Raise EarlyToken if the token's entry may still reach this member."""
         state, index = self._state, index_of(token)
-        if index is None or index <= state.applied_index or len(self.early) >= EARLY_MAX:
+        if index is None or index < state.applied_index or len(self.early) >= EARLY_MAX:
             return
-        if index <= state.committed or not state.is_leader:
+        if index == state.applied_index:  # a Go member's token of the next entry, if there is one
+            if self._has_newer_go_member():
+                self._check_newer(token)
+        elif index <= state.committed or not state.is_leader:
             raise EarlyToken(index)
 
+    def _has_newer_go_member(self) -> bool:
+        return any(map(names_previous_index, self._network.peers.go_versions()))
+
     def _check_newer(self, token: str) -> None:
-        """Handle a JWT of a later auth revision. Either this member is behind, or the cluster was
-        restored and the token is invalid. A read index decides which.
+        """Handle a token that is ahead of this member. Either the member is behind, or the token
+        is invalid, for example after a restore. A read index decides which.
 
         Raises NewerToken, INVALID_AUTH_TOKEN.
         """
@@ -370,6 +380,8 @@ class Auth:
             token = tokens.assign(
                 request.name, request.simple_token, self._index, self._state.now_ns
             )
+            if self._has_newer_go_member():
+                token = f"{request.simple_token}.{self._index - 1}"  # they accept no other form
         return bytes_field(2, token.encode())
 
 

@@ -36,6 +36,8 @@ DELAY_MAX_NS: Final = 5 * NS_PER_S
 FORGET_NS: Final = 300 * NS_PER_S
 LINES_MAX: Final = 10
 LINES_NS: Final = 10 * NS_PER_S
+FINGERPRINT_BYTES: Final = 2
+"""Enough to recognise a repeated wrong password, too little to recover it."""
 NAME_CHARACTERS: Final = 100
 """Characters of a user's name that are logged."""
 
@@ -57,6 +59,7 @@ class _Job:
     done: Done
     digest: bytes = b""
     """The key of a password check in the cache."""
+    per_request: bool = False
 
 
 class Logins:
@@ -75,13 +78,20 @@ class Logins:
         """Jobs and late answers, of clients and (without a user) of addresses."""
         self._failures: dict[LoginAttempt, tuple[int, int]] = {}
         """(how many, when the last one was), likewise."""
+        self._last_wrong: dict[LoginAttempt, bytes] = {}
         self._late: list[tuple[int, int, LoginAttempt, Done, object]] = []
         self._lines_since_ns = 0
         self._lines = self._suppressed = 0
         self.failed_total = 0
 
-    def check(self, who: LoginAttempt, check: CheckPasswords, done: Done) -> None:
-        """Call `done(matching hashes)`, at once if they are cached. Raises TOO_MANY_REQUESTS."""
+    def check(
+        self, who: LoginAttempt, check: CheckPasswords, done: Done, *, per_request: bool = False
+    ) -> None:
+        """Call `done(matching hashes)`, at once if they are cached. Raises TOO_MANY_REQUESTS.
+
+        `per_request`: the client sends its password with every request. Repeating a wrong one
+        costs a full check, but is no new guess and is not delayed.
+        """
         # The limits come first. Otherwise a client over its limit could test guesses against the
         # cache without paying for bcrypt.
         self._check_limits(who)
@@ -92,7 +102,7 @@ class Logins:
             self._failures.pop(who, None)
             done(matching)
         else:
-            self._enqueue(_Job(who, check.run, done, digest))
+            self._enqueue(_Job(who, check.run, done, digest, per_request))
 
     def start(self, who: LoginAttempt, run: Callable[[], object], done: Done) -> None:
         """Call `done(run())`; an empty result is a wrong password. Raises TOO_MANY_REQUESTS."""
@@ -101,8 +111,13 @@ class Logins:
 
     def _check_limits(self, who: LoginAttempt) -> None:
         address = LoginAttempt("", who.address)
-        if self._open.get(ANYBODY, 0) >= CHECKS_MAX or (
-            self._failed(address) > FREE_OF_ADDRESS and self._open.get(address, 0) >= SUSPECT_MAX
+        if (
+            self._open.get(ANYBODY, 0) >= CHECKS_MAX
+            or (
+                self._failed(address) > FREE_OF_ADDRESS
+                and self._open.get(address, 0) >= SUSPECT_MAX
+            )
+            or (who in self._last_wrong and self._open.get(who, 0) >= SUSPECT_MAX)
         ):
             raise errors.TOO_MANY_REQUESTS()
 
@@ -134,9 +149,12 @@ class Logins:
             self._next()
             if result:
                 self._failures.pop(who, None)
+                self._last_wrong.pop(who, None)
                 self._answer(who, done, result)
                 return
-            delay_ns = self._fail(who)
+            self.failed_total += 1
+            self._log(who)
+            delay_ns = 0 if job.per_request and self._is_repeat(job) else self._fail(who)
             if delay_ns:
                 self._number += 1
                 due_ns = self._clock.now_ns + delay_ns
@@ -167,6 +185,14 @@ class Logins:
 
     # ---- failures
 
+    def _is_repeat(self, job: _Job) -> bool:
+        """Record a wrong password, and return whether it equals the client's previous one."""
+        previous = self._last_wrong.pop(job.who, None)
+        if len(self._last_wrong) >= REMEMBERED_MAX:
+            self._last_wrong.clear()
+        self._last_wrong[job.who] = job.digest[:FINGERPRINT_BYTES]
+        return previous == self._last_wrong[job.who]
+
     def _failed(self, who: LoginAttempt) -> int:
         """Return the number of recent failures."""
         count, last_ns = self._failures.get(who, (0, 0))
@@ -175,7 +201,6 @@ class Logins:
     def _fail(self, who: LoginAttempt) -> int:
         """Record a failure, and return the delay of its answer in ns."""
         now_ns, failures = self._clock.now_ns, self._failures
-        self.failed_total += 1
         excess = 0
         for one, free in ((who, FREE_OF_USER), (LoginAttempt("", who.address), FREE_OF_ADDRESS)):
             count = self._failed(one) + 1
@@ -184,7 +209,6 @@ class Logins:
             excess = max(excess, count - free)
         while len(failures) > REMEMBERED_MAX:
             del failures[next(iter(failures))]
-        self._log(who)
         return min(DELAY_NS << min(excess - 1, 8), DELAY_MAX_NS) if excess > 0 else 0
 
     def _log(self, who: LoginAttempt) -> None:

@@ -162,6 +162,10 @@ class Peering(Protocol):
         """The server version of every other member; None while one is not known."""
         ...
 
+    def go_versions(self) -> list[str]:
+        """Return the versions of the members that are not corum; "" for an unknown one."""
+        ...
+
     def runs_corum_only(self) -> bool:
         """Has every other member said that it is one of corum?"""
         ...
@@ -204,6 +208,9 @@ class NoPeers:
         return 0
 
     def versions_of_others(self) -> list[str] | None:
+        return []
+
+    def go_versions(self) -> list[str]:
         return []
 
     def runs_corum_only(self) -> bool:

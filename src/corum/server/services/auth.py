@@ -85,7 +85,7 @@ class AuthService:
         self, who: LoginAttempt, job: CheckPasswords, done: Callable[[Any], None]
     ) -> None:
         """See `Logins.check`."""
-        self._auth.logins.check(who, job, done)
+        self._auth.logins.check(who, job, done, per_request=True)
 
     def hash_password(self, job: HashPassword, done: Callable[[Any], None]) -> None:
         """Call `done(hash or exception)`. Raises TOO_MANY_REQUESTS."""
