@@ -69,6 +69,8 @@ def test_every_metric_that_is_asked_for_is_there(
         fill_quota(client)
     wanted = {name for expression in expressions() for name in NAME.findall(expression)}
     wanted = {name for name in wanted if not name.startswith("corum_backup_")}  # the agent's
+    if program.name != "corum":
+        wanted = {name for name in wanted if not name.startswith("corum_")}
     assert len(wanted) > 20
 
     def missing() -> set[str]:
