@@ -157,21 +157,24 @@ class Runtime:
             initial_check.check(
                 self.node, self._dial_tls, self._logger, self.settings.local_address
             )
+        self._open_client_port()
+        self.members_changed()
+        self._next_purge_ns = time.monotonic_ns() + PURGE_NS
+        self._descriptors = descriptors.Watch(self.transport, self._logger)
+
+    def _open_client_port(self) -> None:
         self.services = services_of(self.node)
         self.calls = Calls(self.services, self.metrics, self._audit())
         self.http = HttpRouter(
             self.services,
             self.calls,
             self.transport,
-            versions.EMULATED[settings.emulate_version],
-            settings.http,
+            versions.EMULATED[self.settings.emulate_version],
+            self.settings.http,
             self.metrics,
             self._metrics_listeners,
         )
         self.router = Router(self.services, self.calls, self.http, self)
-        self.members_changed()
-        self._next_purge_ns = time.monotonic_ns() + PURGE_NS
-        self._descriptors = descriptors.Watch(self.transport, self._logger)
 
     def _audit(self) -> Audit | None:
         if not self.settings.audit_log:
