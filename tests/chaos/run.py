@@ -10,6 +10,7 @@ from pathlib import Path
 from random import Random
 
 from chaos import checks
+from chaos.backups import backup_agent
 from chaos.cluster import Cluster
 from chaos.judge import Finding, Judge
 from chaos.python_clients import python_clients
@@ -40,6 +41,7 @@ def run_seed(
 ) -> Outcome:
     """Run the steps until one fails, then judge the history. Logs and data stay in `folder`."""
     findings: list[str] = []
+    restores: dict[str, int] = {}
     with (
         closing(Judge(need("chaos"), folder)) as judge,
         closing(Cluster(seed, setup, builds, judge, folder)) as cluster,
@@ -47,7 +49,7 @@ def run_seed(
         cluster.note(f"seed {seed}: {setup}")
         with _collecting(findings):
             cluster.start()
-            with python_clients(cluster) as clients:
+            with backup_agent(cluster, restores), python_clients(cluster) as clients:
                 for number, step in enumerate(steps):
                     run_step(cluster, Random(f"{seed} {number}"), step)
                     clients.check()
@@ -57,4 +59,4 @@ def run_seed(
         checked = judge.call("verdict", report=str(folder / "linearizability.html"))["counts"]
         findings = list(dict.fromkeys(findings + judge.findings))
         cluster.note("\n".join(findings) or "no findings")
-    return Outcome(findings, checked)
+    return Outcome(findings, checked | restores)
