@@ -10,7 +10,7 @@ from pathlib import Path
 from random import Random
 
 from chaos import checks
-from chaos.backups import backup_agent
+from chaos.backups import backup_agent, compare_restores
 from chaos.cluster import Cluster
 from chaos.judge import Finding, Judge
 from chaos.python_clients import python_clients
@@ -41,7 +41,6 @@ def run_seed(
 ) -> Outcome:
     """Run the steps until one fails, then judge the history. Logs and data stay in `folder`."""
     findings: list[str] = []
-    restores: dict[str, int] = {}
     with (
         closing(Judge(need("chaos"), folder)) as judge,
         closing(Cluster(seed, setup, builds, judge, folder)) as cluster,
@@ -49,7 +48,7 @@ def run_seed(
         cluster.note(f"seed {seed}: {setup}")
         with _collecting(findings):
             cluster.start()
-            with backup_agent(cluster, restores), python_clients(cluster) as clients:
+            with backup_agent(cluster) as backup, python_clients(cluster) as clients:
                 for number, step in enumerate(steps):
                     run_step(cluster, Random(f"{seed} {number}"), step)
                     clients.check()
@@ -58,5 +57,8 @@ def run_seed(
             checks.foreign_files(cluster)
         checked = judge.call("verdict", report=str(folder / "linearizability.html"))["counts"]
         findings = list(dict.fromkeys(findings + judge.findings))
-        cluster.note("\n".join(findings) or "no findings")
-    return Outcome(findings, checked | restores)
+    if not findings:
+        with _collecting(findings):
+            checked["restores"] = compare_restores(backup, seed)
+    cluster.note("\n".join(findings) or "no findings")
+    return Outcome(findings, checked)

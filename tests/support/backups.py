@@ -88,7 +88,7 @@ def restore(log: Log, **target: int) -> tuple[list[KeyValue], dict[int, int]]:
 class BackupCheck:
     """`corum backup run` as a process. `environment` holds the ETCDCTL_* variables of root.
 
-    Call `sample` while the load runs, or afterwards if nothing compacts; then call `compare`.
+    Call `sample` while the load runs, or afterwards if nothing compacts; then `stop` and `compare`.
     """
 
     def __init__(self, folder: Path, environment: Mapping[str, str], *flags: str) -> None:
@@ -135,12 +135,15 @@ class BackupCheck:
             if span.first.revision <= revision <= span.last.revision
         }
 
-    def compare(self, client: corum.Client, rng: random.Random, count: int = 100) -> int:
-        """Restore up to `count` of the noted revisions outside gaps, and return how many."""
+    def stop(self, client: corum.Client) -> None:
+        """End the agent once it has caught up."""
         assert self.process.poll() is None, self.output.read_text()
         wait_saved(self.log, client)
         self.process.terminate()
         assert self.process.wait(WAIT_S) == 0, self.output.read_text()
+
+    def compare(self, rng: random.Random, count: int = 100) -> int:
+        """Restore up to `count` of the noted revisions outside gaps, and return how many."""
         spans = points.spans(self.log)
         reasons = [span.first.timeline.reason for span in spans[1:]]
         assert all(reason.startswith("gap: the cluster") for reason in reasons), reasons

@@ -82,8 +82,9 @@ def test_restores_equal_the_cluster_after_crashes_of_agent_and_leader(
             revision = root.delete("/app/1", prefix=True).header.revision
             check_alert_metrics(metrics)
             check.sample(root, rng, 100)
-            assert check.compare(root, rng) == 100
+            check.stop(root)
             expected = cluster_keys(root)
+    assert check.compare(rng) == 100
     command("backup", "restore", check.store, "-o", tmp_path / "db")
     program, folder = request.getfixturevalue(restorer), tmp_path / "restored"
     etcdutl = Path(program.argv[0]).with_name("etcdutl")

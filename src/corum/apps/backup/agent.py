@@ -30,8 +30,9 @@ from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.recorder import Recorder
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import save_snapshot
-from corum.client.errors import ClientError, InvalidArgument, PermissionDenied, ResourceExhausted
+from corum.client.errors import ClientError, PermissionDenied, ResourceExhausted
 from corum.client.options import Options
+from corum.errors import AUTH_FAILED, USER_EMPTY
 from corum.telemetry import logs
 from corum.values import NS_PER_S
 
@@ -158,7 +159,8 @@ class Agent:
         return header
 
     def _failed(self, endpoint: str, error: Exception) -> None:
-        if isinstance(error, PermissionDenied | InvalidArgument) and not self._has_recorded:
+        is_refused = isinstance(error, (PermissionDenied, AUTH_FAILED, USER_EMPTY))
+        if is_refused and not self._has_recorded:
             raise BackupError(f"{error}: log in as a user with the role root") from None
         self.metrics.errors.add()
         logs.get().warn("the backup is interrupted; retrying", endpoint=endpoint, error=str(error))
