@@ -131,11 +131,11 @@ def test_a_renamed_file_is_followed(tmp_path: Path) -> None:
     assert (lines(aside), lines(path), file.lost) == ([{"n": 1}], [{"n": 2}], 0)
 
 
-def test_a_slow_disk_costs_lines_not_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slow_disk_costs_lines_not_time(tmp_path: Path, patch_io: pytest.MonkeyPatch) -> None:
     """The number of waiting lines is limited. Further lines are dropped and counted."""
-    monkeypatch.setattr(audit_file, "QUEUE_MAX", 10)
+    patch_io.setattr(audit_file, "QUEUE_MAX", 10)
     free = threading.Event()
-    monkeypatch.setattr(AuditFile, "_follow_path", lambda self: free.wait(20) and None)
+    patch_io.setattr(AuditFile, "_follow_path", lambda self: free.wait(20) and None)
     file = AuditFile(str(tmp_path / "audit.log"))
     for number in range(100):
         file.write({"n": number})

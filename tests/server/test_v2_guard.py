@@ -1,12 +1,13 @@
 """No v2 request goes into the log while a member may be an etcd that dies of it."""
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from corum import errors
 from corum.membership.members import Member
-from corum.raft import Entry, MemoryStorage
+from corum.raft import Entry
 from corum.server.v2_guard import HELD_MAX, HOLD_NS
 from corum.server.writes import proposals
 from corum.v2store import Event, Request
@@ -112,29 +113,31 @@ def test_the_wait_begins_with_the_process(lone: Lone) -> None:
     assert carried_out(client)
 
 
-def test_who_waited_is_refused_when_there_is_no_room(
-    lone: Lone, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_held_request_is_refused_when_too_many_are_pending(lone: Lone) -> None:
     """Waiting requests beyond the limit are refused like new ones, and the member continues."""
     add(lone)
     clients = [Client(lone), Client(lone)]
-    monkeypatch.setattr(proposals, "PENDING_MAX", 1)
+    pending = lone.node.proposals
+    for request_id in range(proposals.PENDING_MAX - 1):
+        pending.wait(request_id, None, 0, None, proposals.nobody_waits)
     runs(lone, "3.5.1")
     assert carried_out(clients[0])
     assert "too many requests" in str(clients[1].told)
 
 
-def test_the_log_is_searched_once(lone: Lone, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_log_is_searched_once(lone: Lone) -> None:
     """However many are refused while a member has not started yet."""
     add(lone)
     searched: list[int] = []
-    entries = MemoryStorage.entries
+    storage = lone.node.raft_storage
 
-    def counted(storage: MemoryStorage, low: int, high: int) -> list[Entry]:
+    def counted(low: int, high: int) -> list[Entry]:
         searched.append(high - low)
-        return entries(storage, low, high)
+        return storage.entries(low, high)
 
-    monkeypatch.setattr(MemoryStorage, "entries", counted)
+    lone.node.v2.guard._storage = SimpleNamespace(
+        entries=counted, first_index=storage.first_index, last_index=storage.last_index
+    )
     for _ in range(3):
         assert not Client(lone).told
     assert len(searched) == 1, searched
