@@ -154,9 +154,7 @@ class Runtime:
         if settings.initial_corrupt_check and self.node.state.consistent_index:
             from corum.daemon import initial_check
 
-            initial_check.check(
-                self.node, self._dial_tls, self._logger, self.settings.local_address
-            )
+            initial_check.check(self.node, self._dial_tls, self._logger, settings.local_address)
         self._open_client_port()
         self.members_changed()
         self._next_purge_ns = time.monotonic_ns() + PURGE_NS

@@ -273,9 +273,7 @@ def check_readable(path: str) -> None:
         raise TlsError(f"open {path}: {(error.strerror or str(error)).lower()}") from None
 
 
-def self_signed(
-    folder: Path, hosts: Sequence[str], years: int, logger: Logger = lambda *_, **__: None
-) -> tuple[str, str]:
+def self_signed(folder: Path, hosts: Sequence[str], years: int, logger: Logger) -> tuple[str, str]:
     """(certificate, key) files in `folder`: those found there, or new ones for `hosts`.
 
     P-256 instead of etcd's P-521, which several TLS libraries refuse.
