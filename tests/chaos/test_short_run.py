@@ -1,0 +1,56 @@
+"""Short chaos runs with fixed steps. `make chaos` draws longer ones."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from chaos.run import run_seed
+from chaos.setups import GO, TESTED, Setup, draw_setup
+from chaos.steps import FAULTS, OPERATIONS, draw_steps, is_step
+from support.servers import REPOSITORY, Program
+from support.tools import need
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the faults need Linux")
+
+RUNS = {
+    "tls": (
+        Setup(balancer="haproxy-tcp"),
+        ["hanging_disk", "kill+large_deletion", "wipe_and_run"],
+    ),
+    "beside-go": (
+        Setup(GO, (TESTED, TESTED, GO), has_tls=False, login="password", balancer="nginx"),
+        ["partition+permissions", "kill_all"],
+    ),
+}
+
+
+@pytest.mark.process
+@pytest.mark.compat
+@pytest.mark.timeout(900)  # the run has its own limits, which grow with the machine's load
+@pytest.mark.parametrize("name", RUNS)
+def test_a_short_run_finds_nothing(name: str, newest: Program, tmp_path: Path) -> None:
+    builds = {TESTED: Path(sys.executable).parent, GO: Path(newest.argv[0]).parent}
+    outcome = run_seed(1, *RUNS[name], builds, tmp_path)
+    assert not outcome.findings, f"the logs are in {tmp_path}"
+    assert all(outcome.checked.values())
+
+
+@pytest.mark.compat
+@pytest.mark.timeout(900)  # Go's build cache may be empty
+def test_the_judge_passes_its_own_tests() -> None:
+    command = [need("go"), "test", "-trimpath", "-vet=off", "./chaos"]
+    subprocess.run(command, cwd=REPOSITORY / "benchmarks/go", check=True)
+
+
+def test_seeds_draw_every_fault_and_operation() -> None:
+    steps = [step for seed in range(100) for step in draw_steps(seed, draw_setup(seed, ["old"]))]
+    assert all(map(is_step, steps))
+    assert {name for step in steps for name in step.split("+")} == {*FAULTS, *OPERATIONS}
+
+
+def test_naming_the_mix_repeats_a_setup_without_the_other_releases() -> None:
+    for seed in range(100):
+        setup = draw_setup(seed, ["old", "older"])
+        assert draw_setup(seed, [], setup.mix) == setup
