@@ -6,6 +6,9 @@ cd "$(dirname "$0")/.."
 debian=(
   chromium
   curl
+  curl
+  dnsmasq-base
+  dnsutils
   haproxy
   iproute2
   nginx-light
@@ -23,3 +26,11 @@ if ! dpkg --status "${debian[@]}" > /dev/null 2>&1; then
 fi
 if [ -d .build/conda/conda-meta ]; then action=install; else action=create; fi
 micromamba "$action" -q -y -p "$PWD/.build/conda" -c conda-forge "${conda[@]}"
+
+# Installing the package would also start a Prometheus server.
+if [ ! -x .build/bin/promtool ]; then
+  mkdir -p .build/bin && cd .build/bin
+  apt-get update -qq && apt-get download -qq prometheus
+  dpkg --fsys-tarfile prometheus_*.deb | tar -x --strip-components=3 ./usr/bin/promtool
+  rm prometheus_*.deb
+fi
