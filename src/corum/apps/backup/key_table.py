@@ -16,13 +16,16 @@ _PENDING_BYTES_MAX: Final = 8 * MIB
 _ROW_OVERHEAD_BYTES: Final = 300
 _SCAN_ROWS: Final = 16
 _IS_LIVE: Final = f"length(stored) = {REVISION_BYTES}"
-# REPLACE gives a row a new, higher rowid, so the order of rowids is the order of revisions.
+# Changes are only appended, and one sort finds the last of each key. Replacing rows in an indexed
+# table instead would write pages at random once the keys outgrow the cache.
 _SCHEMA: Final = """
     PRAGMA journal_mode = OFF;
     PRAGMA temp_store = FILE;
     PRAGMA page_size = 16384;
-    PRAGMA cache_size = -24000;
-    CREATE TABLE keys (key BLOB UNIQUE, lease INTEGER, stored BLOB, kv BLOB);
+    PRAGMA cache_size = -16000;
+    CREATE TABLE changes (key BLOB, lease INTEGER, stored BLOB, kv BLOB);
+    CREATE TABLE newest (position INTEGER PRIMARY KEY);
+    CREATE VIEW keys AS SELECT * FROM newest CROSS JOIN changes ON changes.rowid = position;
     CREATE TABLE leases (id INTEGER PRIMARY KEY, ttl INTEGER, alive INTEGER);
 """
 
@@ -35,12 +38,13 @@ class KeyTable:
         self._db.executescript(_SCHEMA)
         self._pending: dict[bytes, tuple[bytes, int, bytes, bytes]] = {}
         self._pending_bytes = 0
+        self._is_sorted = False
 
     def close(self) -> None:
         self._db.close()
 
     def add(self, stored: bytes, kv: bytes) -> None:
-        """Take the next row of etcd's bucket `key`."""
+        """Take the next row of etcd's bucket `key`. All rows come before the first query."""
         pair = KeyValue.FromString(kv)
         key = pair.key
         self._pending.pop(key, None)
@@ -51,8 +55,10 @@ class KeyTable:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the encoded KeyValue of a key."""
-        found = self._query(f"SELECT kv FROM keys WHERE key = ? AND {_IS_LIVE}", key).fetchone()
-        return found[0] if found else None
+        self._query("CREATE INDEX IF NOT EXISTS by_key ON changes (key)")
+        query = f"SELECT kv, {_IS_LIVE} FROM changes WHERE key = ? ORDER BY rowid DESC LIMIT 1"
+        kv, is_live = self._query(query, key).fetchone() or (None, False)
+        return kv if is_live else None
 
     def with_prefix(self, prefix: bytes) -> Iterator[bytes]:
         """Yield the encoded KeyValues below a prefix, by key."""
@@ -64,7 +70,7 @@ class KeyTable:
 
     def rows(self, revision: int) -> Iterator[list[Row]]:
         """Yield the bucket `key` as a compaction at `revision` leaves it."""
-        query = f"SELECT stored, kv FROM keys WHERE {_IS_LIVE} OR stored >= ? ORDER BY rowid"
+        query = f"SELECT stored, kv FROM keys WHERE {_IS_LIVE} OR stored >= ? ORDER BY position"
         cursor = self._query(query, stored_key(revision, 0))
         while rows := cursor.fetchmany(_SCAN_ROWS):
             yield rows
@@ -74,7 +80,7 @@ class KeyTable:
 
     def digest(self) -> bytes:
         digest = hashlib.sha256()
-        for (kv,) in self._query(f"SELECT kv FROM keys WHERE {_IS_LIVE} ORDER BY rowid"):
+        for (kv,) in self._query(f"SELECT kv FROM keys WHERE {_IS_LIVE} ORDER BY position"):
             digest.update(kv)
         return digest.digest()
 
@@ -100,10 +106,19 @@ class KeyTable:
         return self._query("SELECT id, ttl FROM leases WHERE alive ORDER BY id < 0, id")
 
     def _query(self, query: str, *arguments: bytes) -> sqlite3.Cursor:
-        self._flush()
+        if not self._is_sorted:
+            self._flush()
+            last = "SELECT max(rowid) FROM changes GROUP BY key ORDER BY 1"
+            self._db.execute(f"INSERT INTO newest {last}")
+            self._is_sorted = True
         return self._db.execute(query, arguments)
 
     def _flush(self) -> None:
-        self._db.executemany("REPLACE INTO keys VALUES (?, ?, ?, ?)", self._pending.values())
+        # sqlite3 binds a bytearray directly, but looks for an adapter for each bytes object.
+        rows = (
+            (bytearray(key), lease, bytearray(stored), bytearray(kv))
+            for key, lease, stored, kv in self._pending.values()
+        )
+        self._db.executemany("INSERT INTO changes VALUES (?, ?, ?, ?)", rows)
         self._pending.clear()
         self._pending_bytes = 0
