@@ -112,7 +112,7 @@ class Admission:
     def authorize(self, policy: Policy, request: Any, meta: Meta) -> bytes:
         """Check a decoded request, and return the caller's fields for its log entry."""
         if policy.writes:
-            self.check_writable(meta)
+            self.check_writable(meta, despite_corruption=policy.despite_corruption)
         return policy.permission(self._auth.authorizer, meta, request)
 
     def wait(self, reason: Postponed, again: Again, size_bytes: int = 0) -> None:
@@ -131,12 +131,12 @@ class Admission:
         if meta is not None and meta[HAS_LEADER] == "true" and not self._state.leader:
             raise errors.NO_LEADER()
 
-    def check_writable(self, meta: Meta | None) -> None:
+    def check_writable(self, meta: Meta | None, *, despite_corruption: bool = False) -> None:
         """A call that will be proposed. Raises as `check_open`, CORRUPT, NO_SPACE,
         TOO_MANY_REQUESTS."""
         self.check_open(meta)
         state = self._state
-        if self._alarms.corrupt:
+        if self._alarms.corrupt and not despite_corruption:
             raise errors.CORRUPT()
         if state.log_full or state.backend_full:
             raise errors.NO_SPACE()

@@ -27,6 +27,8 @@ class Policy:
         self.permission = permission
         self.writes = writes
         """The method is refused while the member cannot propose, for example on a full disk."""
+        self.despite_corruption = method.startswith((AUTH, CLUSTER))
+        """Repairing a corrupt cluster takes logins and membership changes, as in etcd."""
         self.is_local = method in _LOCAL
         self.is_public = method in _PUBLIC
         self.is_cheap = self.is_public or method in _CHEAP

@@ -109,7 +109,7 @@ def restart(member: Server, *flags: str) -> None:
 def rejoin(cluster: Production, member: Server) -> None:
     member.kill()
     member.data_dir.rename(member.folder / f"aside-{member.pid}")
-    use_member_run(cluster, member)
+    use_member_run(cluster, member, "password")
     member.spawn()
     member.program = ours()
 
@@ -221,7 +221,6 @@ def test_a_split_brain_is_saved_and_ended(three: Production) -> None:
     shell.sees_no("split|quorum")
 
 
-@pytest.mark.long
 def test_a_corrupt_member_is_rebuilt(three: Production) -> None:
 
     victim = three.follower()

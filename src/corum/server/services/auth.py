@@ -51,7 +51,7 @@ class AuthService:
         request = call.request
         request.password = ""
         # The member's state and the caller's roles may have changed during the hashing.
-        self._admission.check_writable(call.meta)
+        self._admission.check_writable(call.meta, despite_corruption=True)
         user = self._auth.authorizer.admin(call.meta)
         self._proposals.add(operation, request.SerializeToString(), request, call.id, prefix=user)
 
