@@ -132,7 +132,14 @@ class Node:
         probe = pod.container[f"{kind}Probe"]
         ports = {port["name"]: port["containerPort"] for port in pod.container["ports"]}
         url = f"http://{pod.address}:{ports[probe['httpGet']['port']]}{probe['httpGet']['path']}"
-        curl = [self._curl, "-f", f"-m{probe['timeoutSeconds']}", "--retry=1", "--retry-all-errors"]
+        curl = [
+            self._curl,
+            "-f",
+            f"-m{probe['timeoutSeconds']}",
+            "--retry",
+            "1",
+            "--retry-all-errors",
+        ]
         argv = [need("ip"), "netns", "exec", self._hub, *curl, url]
         return subprocess.run(argv, capture_output=True, env={}).returncode == 0
 
