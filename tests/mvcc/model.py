@@ -13,6 +13,12 @@ class Model:
         self.compacted = -1
         self.history: dict[bytes, list[tuple[int, KeyValue | None]]] = {}
 
+    def copy(self) -> Model:
+        other = Model()
+        other.revision, other.compacted = self.revision, self.compacted
+        other.history = {key: changes.copy() for key, changes in self.history.items()}
+        return other
+
     def at(self, key: bytes, revision: int) -> KeyValue | None:
         found = None
         for main, kv in self.history.get(key, []):

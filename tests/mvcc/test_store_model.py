@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import tempfile
 from pathlib import Path
 
@@ -54,7 +53,7 @@ class StoreMachine(RuleBasedStateMachine):
         self.model = Model()
         self.index = 0
         self.batch = None
-        self.durable = (0, copy.deepcopy(self.model))
+        self.durable = (0, self.model.copy())
         self.sealed = self.durable
         self.backend = self.open_backend()
         self.store = Store(self.backend, thresholds=SMALL)
@@ -136,7 +135,7 @@ class StoreMachine(RuleBasedStateMachine):
     def seal(self) -> None:
         self.batch = self.backend.seal(self.index, 1)
         if self.batch is not None:
-            self.sealed = (self.index, copy.deepcopy(self.model))
+            self.sealed = (self.index, self.model.copy())
 
     @precondition(lambda self: self.batch is None)
     @rule()
@@ -162,7 +161,7 @@ class StoreMachine(RuleBasedStateMachine):
         self.close()
         self.batch = None
         self.index, model = self.durable
-        self.model = copy.deepcopy(model)
+        self.model = model.copy()
         self.sealed = self.durable
         self.backend = self.open_backend()
         self.store = Store(self.backend, thresholds=SMALL)

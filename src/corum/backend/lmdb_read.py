@@ -7,7 +7,9 @@ may not be written. Only etcd's buckets are shown: ours are derived from them.
 from __future__ import annotations
 
 import os
+from collections import deque
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,6 +35,28 @@ def is_lmdb(path: Path) -> bool:
     with path.open("rb") as file:
         head = file.read(_MAGIC_AT + len(_MAGIC))
     return head[_MAGIC_AT:] == _MAGIC
+
+
+def check_rows(path: Path, rows_max: int) -> None:
+    """Walk over the last rows of each database in a file that no process writes.
+
+    Raises BackendCorrupt, or BackendError for a failure that is not damage. Damage can also
+    crash the process.
+    """
+    size, count = path.stat().st_size, len(DATABASES)
+    try:
+        env = lmdb.open(str(path), size, subdir=False, readonly=True, lock=False, max_dbs=count)
+        with env, env.begin() as txn:
+            for name in DATABASES:
+                try:
+                    database = env.open_db(name.encode(), txn=txn, create=False)
+                except lmdb.NotFoundError:
+                    continue
+                deque(islice(txn.cursor(database).iterprev(values=False), rows_max), maxlen=0)
+    except (lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError) as error:
+        raise BackendCorrupt(str(error)) from error
+    except lmdb.Error as error:
+        raise BackendError(str(error)) from error
 
 
 class LmdbFile:

@@ -7,16 +7,13 @@ import os
 import pickle
 import resource
 import signal
-from collections import deque
 from datetime import UTC, datetime
-from itertools import islice
 from pathlib import Path
 from typing import Final, Literal
 
-import lmdb
-
-from corum.backend import BackendCorrupt, schema
+from corum.backend import BackendCorrupt
 from corum.backend.bbolt_format import BboltError
+from corum.backend.lmdb_read import check_rows
 from corum.cli.etcdutl.stopped import consistent_index, open_backend, read_log
 from corum.daemon.received_databases import whole_of
 from corum.pb import etcdserver
@@ -27,10 +24,7 @@ from corum.wal.snapshot_files import sync_directory
 SET_ASIDE: Final = ".damaged-"
 ROWS_CHECKED: Final = 200_000
 """Rows read from each bucket: reading all of a large database would delay every start."""
-DAMAGE: Final = (
-    *(WalCorrupt, WalFilesMissing, SnapshotNotFound, BackendCorrupt, BboltError),
-    *(lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError),
-)
+DAMAGE: Final = (WalCorrupt, WalFilesMissing, SnapshotNotFound, BackendCorrupt, BboltError)
 CRASHES: Final = (signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT, signal.SIGFPE)
 
 
@@ -105,23 +99,9 @@ def _read_backend(data: DataDir) -> int:
     if not path.exists() or path.stat().st_size == 0:
         return 0
     if path == data.backend:
-        _read_rows(path)
+        check_rows(path, ROWS_CHECKED)
     with open_backend(data) as saved:
         return consistent_index(saved)
-
-
-def _read_rows(path: Path) -> None:
-    size, count = path.stat().st_size, len(schema.BUCKETS)
-    with (
-        lmdb.open(str(path), size, subdir=False, readonly=True, lock=False, max_dbs=count) as env,
-        env.begin() as txn,
-    ):
-        for name in schema.BUCKETS:
-            try:
-                bucket = env.open_db(name.encode(), txn=txn, create=False)
-            except lmdb.NotFoundError:
-                continue
-            deque(islice(txn.cursor(bucket).iterprev(values=False), ROWS_CHECKED), maxlen=0)
 
 
 def set_aside(data: DataDir) -> Path:
