@@ -45,7 +45,7 @@ def test_a_production_cluster_is_built_broken_and_repaired(tmp_path: Path) -> No
         script(["production.md", "members.md", "backup.md"]), tmp_path, timeout_s=TIMEOUT_S
     )
     assert "refused, as it should be" in text
-    assert text.count("/app/greeting\nhello\n") == 4
+    assert text.count("/app/greeting\nhello\n") == 3  # after undo, rollback and restore
     assert "CRITICAL" not in text
 
 

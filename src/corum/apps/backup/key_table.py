@@ -114,11 +114,6 @@ class KeyTable:
         return self._db.execute(query, arguments)
 
     def _flush(self) -> None:
-        # sqlite3 binds a bytearray directly, but looks for an adapter for each bytes object.
-        rows = (
-            (bytearray(key), lease, bytearray(stored), bytearray(kv))
-            for key, lease, stored, kv in self._pending.values()
-        )
-        self._db.executemany("INSERT INTO changes VALUES (?, ?, ?, ?)", rows)
+        self._db.executemany("INSERT INTO changes VALUES (?, ?, ?, ?)", self._pending.values())
         self._pending.clear()
         self._pending_bytes = 0
