@@ -8,7 +8,6 @@ from corum.auth import SimpleTokens
 from corum.daemon.log_files import SLOW_SYNC_NS, LogFiles
 from corum.pb import rpc
 from corum.raft import HardState
-from corum.server.upkeep.slowness import Slowness
 from corum.server.writes import operations as op
 from corum.values import NS_PER_MS, NS_PER_S, LeaseId
 from corum.wal import Wal
@@ -51,17 +50,6 @@ def test_a_batch_that_takes_long_to_apply_is_counted() -> None:
     member.propose(op.PUT, rpc.PutRequest(key=b"k"))
     assert member.node.slowness.slow_applies_total == 1
     assert "apply request took too long" in member.lines
-
-
-def test_a_request_that_waits_long_is_told() -> None:
-    """More than what --warning-unary-request-duration says, of those that came to this member."""
-    world = Lone()
-    world.lines.clear()
-    slow = Slowness(1, 1, world.logger, world, world.leaderless, request_ns=NS_PER_MS)
-    slow.applied(3, 0, NS_PER_MS)
-    assert world.lines == []
-    slow.applied(3, 0, NS_PER_MS + 1)
-    assert world.lines == ["request stats"]
 
 
 @pytest.mark.parametrize("jump_s", [-86_400, 86_400])

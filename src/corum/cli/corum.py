@@ -15,6 +15,8 @@ from corum.cli.edits import export, history, import_keys, rollback, undo
 from corum.cli.member import member
 from corum.cli.metadata import metadata
 from corum.cli.run import run
+from corum.cli.top import top
+from corum.cli.usage import usage
 from corum.cli.v2_world import copy_v2, discovery
 from corum.versions import CORUM_VERSION
 
@@ -26,7 +28,7 @@ def program() -> None:
 
 for command in (cluster, confd, copy_v2, discovery, dns, doctor, member, metadata, run):
     program.add_command(command)
-for command in (backup, export, history, import_keys, rollback, undo):
+for command in (backup, export, history, import_keys, rollback, top, undo, usage):
     program.add_command(command)
 
 

@@ -164,7 +164,7 @@ class Config:
     socket_reuse_port: bool = _member(False, BOOL, "Set SO_REUSEPORT on listeners, so that several processes can share an address.")
     bootstrap_defrag_threshold_megabytes: int = _member(0, UINT, "Defragment the database at a start if that frees at least this many MiB; 0: never.")
     warning_apply_duration: int = _member(100 * NS_PER_MS, DURATION, "Log a warning when applying an entry takes longer than this.")
-    warning_unary_request_duration: int = _member(300 * NS_PER_MS, DURATION, "Log a warning when a write request takes longer than this.")
+    warning_unary_request_duration: int = _member(300 * NS_PER_MS, DURATION, "Log a warning when a request takes longer than this.")
     watch_progress_notify_interval: int = _member(10 * _MINUTE, DURATION, "Time between progress notifications to watchers that request them.")
     max_learners: int = _member(1, INT, "Maximum number of learners in the cluster.")
 

@@ -252,7 +252,6 @@ class Node:
             ports,
             ports.leaderless,
             apply_ns=config.slow_apply_ns,
-            request_ns=config.slow_request_ns,
         )
         followers = (self.leases, self.versions, self.reads, self.handover)
         self.leadership = Leadership(

@@ -20,6 +20,7 @@ from corum.server.callers import CLIENT_VERSION, HAS_LEADER, Meta, Postponed
 from corum.server.outbox import Outbox
 from corum.server.policies import POLICIES, Policy
 from corum.server.services.interface import Services
+from corum.server.traffic.meter import Meter
 from corum.telemetry.metrics import Metrics
 from corum.values import MIB, TransportEvent
 
@@ -57,6 +58,7 @@ class Calls:
         self._services = services
         self._admission: Admission = services.admission
         self._out: Outbox = services.out
+        self._meter: Meter = services.meter
         self.audit = audit
         self.index = {path: n for n, (path, _) in enumerate(METHODS)}
         self.grpc = metrics.serve_grpc(METHODS)
@@ -81,6 +83,7 @@ class Calls:
                     versions[meta[CLIENT_VERSION]] += 1
                 except KeyError:
                     versions[self._version_of(meta[CLIENT_VERSION])] += 1
+                self._meter.request(call, self._policies[method].method, message, meta)
                 self._unary(call, method, message, meta)
             else:
                 others[event[0]](event)
@@ -141,6 +144,7 @@ class Calls:
         """The client has cancelled a call."""
         if self.audit is not None:
             self.audit.gone(call)
+        self._meter.close(call)
         self._forget(call)
         self._services.streams.gone(call)
 
@@ -150,6 +154,7 @@ class Calls:
         self.grpc.started[method] += 1
         stream = _Stream(method, meta, self._stream_services[METHODS[method][0]])
         self._open[call] = stream
+        self._meter.open_stream(call, METHODS[method][0], meta)
         self._admit_stream(call, stream)
 
     def _admit_stream(self, call: int, stream: _Stream) -> None:
@@ -166,6 +171,7 @@ class Calls:
         stream = self._open.get(call)
         if stream is not None:  # otherwise this member has just ended the call
             self.grpc.received[stream.method] += 1
+            self._meter.stream_message(call, message)
             self._deliver(call, stream, message)
 
     def _deliver(self, call: int, stream: _Stream, message: bytes) -> None:

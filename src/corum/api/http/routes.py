@@ -13,7 +13,7 @@ from urllib.parse import quote
 from corum import errors
 from corum._transport import Transport
 from corum.api.grpc.dispatch import Calls
-from corum.api.http import gateway, profiling, status
+from corum.api.http import gateway, profiling, reports, status
 from corum.api.http.gateway_calls import Gateway
 from corum.api.http.origins import OriginPolicy
 from corum.api.http.rules import (
@@ -32,6 +32,7 @@ from corum.api.http.rules import (
 )
 from corum.api.v2.access import Access, Privilege
 from corum.api.v2.admin import MEMBERS, Admin
+from corum.api.v2.callers import basic
 from corum.api.v2.forms import PREFIX as KEYS
 from corum.api.v2.keys import Keys
 from corum.api.v2.security import PREFIX as SECURITY
@@ -41,6 +42,7 @@ from corum.server.admission import Admission
 from corum.server.callers import Postponed, http_meta
 from corum.server.outbox import Outbox
 from corum.server.services.interface import Services
+from corum.server.traffic.meter import Meter
 from corum.telemetry import process_metrics
 from corum.telemetry.metrics import Metrics
 from corum.values import KIB, value
@@ -126,6 +128,8 @@ class HttpRouter:
         self._keys = Keys(services, self, transport, self._access)
         self._admin = Admin(services, self)
         self._gateway = Gateway(services, calls, self, transport, emulated)
+        self._reports = reports.Reports(services, self.answer, calls.audit)
+        self._meter: Meter = services.meter
         services.monitoring.set_constants(emulated, rules.features)
 
     def request(
@@ -186,6 +190,8 @@ class HttpRouter:
             self._gateway.request(call, verb, path, dict(headers), body, peer)
         elif path.startswith("/console") and self._rules.console:
             self._console(call, verb, path, dict(headers))
+        elif path in reports.PATHS:
+            self._reports.request(call, verb, path, query, dict(headers), peer)
         else:
             self._status(call, verb, path, query)
 
@@ -208,6 +214,11 @@ class HttpRouter:
         self._metrics.v2.http_received_total.labels(method).add()
         if self._calls.audit:
             self._calls.audit.note_v2(call, verb, path, dict(headers), peer)
+        credentials = _authorization(headers)
+        user = basic(credentials)[0] if credentials else ""
+        key = unescaped(path[len(KEYS) :]) if path.startswith(KEYS) else ""
+        size = len(path) + len(query) + len(body)
+        self._meter.v2_request(call, method, key, size, http_meta(credentials, peer), user)
         self._admit_v2(call, verb, path, query, headers, body, peer)
 
     def _admit_v2(

@@ -50,6 +50,7 @@ class Keys:
         self._v2 = services.v2
         self._auth = services.auth
         self._clock = services.clock
+        self._meter = services.meter
         self._access = access
         self._http = http
         self._streams = streams
@@ -189,6 +190,7 @@ class Keys:
         )
         self._waiters[waiter] = call
         self._calls[call] = waiter
+        self._meter.v2_wait(call)
         headers = canonical(self._headers(waiter.start_index)) + self._http.cors(call)
         self._streams.http_start(call, 200, headers)
         self.notify()
@@ -205,7 +207,9 @@ class Keys:
         of the gap (etcd buffers 100)."""
         if call not in self._blocked:
             for event in waiter.take():
-                if self._streams.http_send(call, self._line(event)):
+                line = self._line(event)
+                self._meter.sent(call, line)
+                if self._streams.http_send(call, line):
                     self._blocked.add(call)
         elif len(waiter.events) > BLOCKED_EVENTS_MAX:
             self._v2.cancel(waiter)
@@ -238,6 +242,7 @@ class Keys:
 
     def _forget(self, call: int) -> None:
         del self._waiters[self._calls.pop(call)]
+        self._meter.close(call)
         self._blocked.discard(call)
 
 

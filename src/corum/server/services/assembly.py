@@ -12,8 +12,10 @@ from corum.server.services.lease import LeaseService
 from corum.server.services.maintenance import MaintenanceService
 from corum.server.services.monitoring import Monitoring
 from corum.server.services.multi_step import StepContext
+from corum.server.services.usage import UsageService
 from corum.server.services.v2 import V2Service
 from corum.server.services.watch import WatchService
+from corum.server.traffic.meter import Meter
 
 
 def services_of(node: Node) -> Services:
@@ -37,6 +39,8 @@ def services_of(node: Node) -> Services:
         election=ElectionService(steps),
         v2=V2Service(node.v2, state, reads, ports),
         monitoring=Monitoring(node),
+        usage=UsageService(state, node.backend, ports.jobs),
+        meter=Meter(state, admission, node.watch, out, ports, ports.logger, config.slow_request_ns),
         out=out,
         streams=node.streams,
         deadlines=node.deadlines,

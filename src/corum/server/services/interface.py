@@ -16,9 +16,11 @@ from corum.server.services.kv import KvService
 from corum.server.services.lease import LeaseService
 from corum.server.services.maintenance import MaintenanceService
 from corum.server.services.monitoring import Monitoring
+from corum.server.services.usage import UsageService
 from corum.server.services.v2 import V2Service
 from corum.server.services.watch import WatchService
 from corum.server.streams import Streams
+from corum.server.traffic.meter import Meter
 from corum.telemetry.logger import Logger
 
 
@@ -37,6 +39,8 @@ class Services:
     election: ElectionService
     v2: V2Service
     monitoring: Monitoring
+    usage: UsageService
+    meter: Meter
     out: Outbox
     streams: Streams
     deadlines: Deadlines

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from corum import errors
+from corum.plain_text import printable
 from corum.raft import Role
 from corum.server.cluster.peering import Appends
 from corum.server.node import Node
@@ -38,6 +39,10 @@ class Monitoring:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+
+    def identity(self) -> JsonObject:
+        node = self._node
+        return {"member": printable(node.config.name), "member_id": f"{node.members.local:x}"}
 
     def facts(self) -> Facts:
         node = self._node

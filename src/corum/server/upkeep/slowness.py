@@ -31,11 +31,9 @@ class Slowness:
         on_leaderless: Callable[[], None],
         *,
         apply_ns: int = 100 * NS_PER_MS,
-        request_ns: int = 300 * NS_PER_MS,
     ) -> None:
-        """`apply_ns`: of a batch of entries (etcd: of one); `request_ns`: of its oldest request."""
+        """`apply_ns`: of a batch of entries (etcd: of one)."""
         self._apply_ns = apply_ns
-        self._request_ns = request_ns
         self._tick_ns = tick_ns
         self._patience_ns = LEADERLESS_ELECTIONS * election_ns
         self._logger = logger
@@ -82,15 +80,12 @@ class Slowness:
             **fields,
         )
 
-    def applied(self, entries: int, took_ns: int, waited_ns: int) -> None:
-        """Record an applied batch, and how long its first client waited (0: at another member)."""
+    def applied(self, entries: int, took_ns: int) -> None:
+        """Record an applied batch."""
         if took_ns > self._apply_ns:
             self.slow_applies_total += 1
             fields = {"took": _ms(took_ns), "expected-duration": _ms(self._apply_ns)}
             self._logger("warn", "apply request took too long", **fields, entries=entries)
-        if waited_ns > self._request_ns:
-            fields = {"time spent": _ms(waited_ns), "expected-duration": _ms(self._request_ns)}
-            self._logger("warn", "request stats", **fields, **{"request count": entries})
 
 
 def _ms(ns: int) -> str:

@@ -109,4 +109,4 @@ class CommittedEntries:
             asked_ns = oldest.deadline_ns - self.proposals.timeout_ns
             waited_ns = self.state.now_ns - asked_ns if asked_ns else 0
         self.durations.batch(entries, took_ns, waited_ns)
-        self.slowness.applied(entries, took_ns, waited_ns)
+        self.slowness.applied(entries, took_ns)

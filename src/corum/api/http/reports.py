@@ -1,0 +1,95 @@
+"""Serves /corum/top and /corum/usage to users with the role root."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
+from urllib.parse import parse_qsl
+
+from corum import browsers, errors
+from corum.api.http.rules import JSON, NOSNIFF, Answer, wrong_verb
+from corum.mvcc.usage import Query
+from corum.server.callers import Meta, Postponed, http_meta
+from corum.server.policies import MAINTENANCE, POLICIES
+from corum.server.services.interface import Services
+
+if TYPE_CHECKING:
+    from corum._transport import Peer
+    from corum.api.audit import Audit
+
+TOP: Final = "/corum/top"
+USAGE: Final = "/corum/usage"
+PATHS: Final = (TOP, USAGE)
+DEPTH_MAX: Final = 8
+LIMIT_MAX: Final = 100
+_POLICY: Final = POLICIES[MAINTENANCE + "Snapshot"]
+"""Reports reveal the names of all keys, so they have the requirements of a snapshot."""
+_HEADERS: Final = (JSON, NOSNIFF, ("cache-control", "no-store"))
+
+
+class Reports:
+    def __init__(
+        self, services: Services, answer: Callable[[int, Answer], None], audit: Audit | None
+    ) -> None:
+        self._services = services
+        self._answer = answer
+        self._audit = audit
+
+    def request(
+        self, call: int, verb: str, path: str, query: str, headers: dict[str, str], peer: Peer
+    ) -> None:
+        if verb != "GET":
+            self._answer(call, wrong_verb("GET"))
+            return
+        token = headers.get("authorization", "")
+        # A browser presents its certificate on behalf of any page, so it needs a token.
+        is_anonymous = not token and browsers.is_browser(headers)
+        self._serve(call, path, query, http_meta(token, None if is_anonymous else peer), None)
+
+    def _serve(
+        self, call: int, path: str, query: str, meta: Meta, overdue: errors.EtcdError | None
+    ) -> None:
+        if overdue is not None:
+            self._reply(call, overdue)
+            return
+        services = self._services
+        try:
+            services.admission.admit(_POLICY, b"", meta)
+            services.admission.authorize(_POLICY, None, meta)
+            if path == TOP:
+                self._reply(call, services.monitoring.identity() | services.meter.report())
+            else:
+                services.usage.measure(_parse(query), partial(self._reply, call))
+        except Postponed as reason:
+            services.admission.wait(reason, partial(self._serve, call, path, query, meta))
+        except errors.EtcdError as error:
+            if self._audit is not None:
+                self._audit.refused(f"GET {path}", meta, error)
+            self._reply(call, error)
+
+    def _reply(self, call: int, result: object) -> None:
+        status = 200
+        if isinstance(result, errors.EtcdError):
+            status = errors.http_status(result.code)
+            result = {"code": result.code, "message": result.text}
+        elif isinstance(result, BaseException):
+            status, result = 500, {"code": errors.INTERNAL, "message": str(result)}
+        self._answer(call, Answer(status, _HEADERS, json.dumps(result).encode()))
+
+
+def _parse(query: str) -> Query:
+    fields, default = dict(parse_qsl(query, errors="surrogateescape")), Query()
+
+    def number(name: str, fallback: int, maximum: int) -> int:
+        text = fields.get(name, str(fallback))
+        if text not in map(str, range(1, maximum + 1)):
+            raise errors.EtcdError(errors.INVALID_ARGUMENT, f"{name} must be from 1 to {maximum}")
+        return int(text)
+
+    return Query(
+        fields.get("prefix", "").encode("utf-8", "surrogateescape"),
+        number("depth", default.depth, DEPTH_MAX),
+        number("limit", default.limit, LIMIT_MAX),
+    )

@@ -1,0 +1,117 @@
+"""Measures a database file or a running cluster by prefix."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import IO, BinaryIO, Final, cast
+
+from corum import Client, errors
+from corum.apps.backup.snapshots import open_database
+from corum.apps.progress import Progress
+from corum.apps.reports.members import ReportError
+from corum.backend import schema
+from corum.backend.backend import BackendError, Row
+from corum.backend.bbolt import BboltError, Database
+from corum.backend.saved import Saved, open_saved
+from corum.client.errors import ClientError
+from corum.mvcc.revision import REVISION_BYTES, encode_kv
+from corum.mvcc.usage import Query, Tally, measure
+from corum.mvcc.watch_ranges import prefix_end
+from corum.values import MIB, JsonObject, value
+
+STEP_BYTES: Final = 4 * MIB
+SILENCE_MAX_S: Final = 120.0
+PAGE_KEYS: Final = 500
+DOMINANT_PART: Final = 0.5
+
+
+def of_file(path: Path, query: Query, progress: Progress) -> JsonObject:
+    """Measure a snapshot or a member's database. Raises ReportError."""
+    try:
+        with open_saved(path) as saved:
+            return _measure(saved, query, progress)
+    except (OSError, BboltError, BackendError, AssertionError, IndexError) as error:
+        raise ReportError(f"cannot read {path} as a snapshot or database: {error}") from None
+
+
+def _measure(saved: Saved, query: Query, progress: Progress) -> JsonObject:
+    bucket = next((one for one in saved.buckets() if one.name == schema.KEY.encode()), None)
+    if bucket is None:
+        raise ReportError("the database is not etcd's: it has no bucket `key`")
+    steps = iter(("Finding current versions", "Adding up"))
+
+    def scan() -> Iterator[list[Row]]:
+        step, done, next_report = next(steps), 0, 0
+        for rows in bucket.scan():
+            yield rows
+            done += sum([len(row) for _, row in rows]) + 2 * REVISION_BYTES * len(rows)
+            if done >= next_report:
+                next_report = done + STEP_BYTES
+                progress(step, done, saved.size)
+                if isinstance(saved, Database):
+                    saved.release_memory()
+
+    return measure(scan, query)
+
+
+def of_cluster(client: Client, query: Query, progress: Progress) -> JsonObject:
+    """Measure a snapshot, or only the current keys if the user may not take one."""
+    try:
+        return of_snapshot(client, query, progress)
+    except errors.AUTH_PERMISSION_DENIED:
+        return of_current_keys(client, query, progress)
+
+
+def of_snapshot(client: Client, query: Query, progress: Progress) -> JsonObject:
+    """A snapshot is the only source of all stored versions that Go etcd offers, too."""
+    try:
+        with TemporaryFile() as file:
+            size_bytes = client.status().db_size
+            download = cast("BinaryIO", _Download(file, size_bytes, progress))
+            client.snapshot(download, timeout_s=SILENCE_MAX_S)
+            with open_database(file) as database:
+                return _measure(database, query, progress)
+    except ClientError:
+        raise
+    except (OSError, BboltError) as error:
+        advice = "Set TMPDIR to a disk with enough space, or use --no-history"
+        raise ReportError(f"cannot keep a temporary snapshot: {error}. {advice}") from None
+
+
+@value
+class _Download:
+    file: IO[bytes]
+    size_bytes: int
+    progress: Progress
+
+    def write(self, data: bytes) -> int:
+        self.progress("Downloading a snapshot", self.file.tell(), self.size_bytes)
+        return self.file.write(data)
+
+
+def of_current_keys(client: Client, query: Query, progress: Progress) -> JsonObject:
+    """Read the keys page by page. Needs only the permission to read the prefix."""
+    tally, start, end = Tally(query), query.prefix or b"\0", prefix_end(query.prefix) or b"\0"
+    total = client.range(start, end, count_only=True, serializable=True).count
+    for done, kv in enumerate(client.scan(start, end, page=PAGE_KEYS, serializable=True)):
+        row = encode_kv(kv.key, kv.create_revision, kv.mod_revision, kv.version, kv.value, kv.lease)
+        tally.add(kv.key, REVISION_BYTES + len(row), True, kv.version)
+        if done % PAGE_KEYS == 0:
+            progress("Reading keys", done, total)
+    return {**tally.report(), "has_history": False}
+
+
+def total_bytes(node: JsonObject) -> int:
+    return node["live_bytes"] + node["history_bytes"]
+
+
+def dominant_prefix(tree: JsonObject) -> JsonObject | None:
+    """Return the longest prefix with most of the bytes, else the largest one at the top."""
+    if not tree["children"]:
+        return None
+    node, most = tree["children"][0], DOMINANT_PART * total_bytes(tree)
+    while node["children"] and total_bytes(node["children"][0]) > most:
+        node = node["children"][0]
+    return node

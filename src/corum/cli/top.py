@@ -1,0 +1,95 @@
+"""`corum top`: prints which clients load the cluster."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+import click
+
+from corum.cli.connection import client_arguments, cluster_options
+from corum.gotext import human_bytes
+from corum.values import JsonObject
+
+REFRESH_S: Final = 2.0
+_COLUMNS: Final = ("user", "address", "prefix", "method", "member")
+_AMOUNTS: Final = "{:>10} {:>9} {:>9} {:>9} {:>8}  "
+
+
+@click.command(context_settings={"show_default": True})
+@click.option("--by", default="user,address,prefix", help=f"columns, of {', '.join(_COLUMNS)}")
+@click.option(
+    "--sort", type=click.Choice(("requests", "bytes", "time", "watchers")), default="requests"
+)
+@click.option("--depth", type=click.IntRange(1, 3), default=2, help="directories in a prefix")
+@click.option("--limit", type=click.IntRange(1), default=20, help="number of rows")
+@click.option("--once", is_flag=True, help="print once, even on a terminal")
+@click.option("--json", "as_json", is_flag=True, help="print one JSON object")
+@cluster_options
+def top(by: str, once: bool, as_json: bool, **options: Any) -> None:
+    """Show requests, bytes, time and watchers by client over the last minute.
+
+    One endpoint is enough: the command asks all members. It needs the role root.
+    On a terminal it refreshes until you press Ctrl-C.
+    """
+    from corum.apps.reports.members import ReportError
+    from corum.apps.reports.top import Traffic, grouped
+    from corum.client.errors import ClientError
+
+    columns = [name.strip() for name in by.split(",")]
+    if not set(columns) <= set(_COLUMNS):
+        raise click.UsageError(f"--by takes a comma-separated list of {', '.join(_COLUMNS)}")
+
+    def read() -> JsonObject:
+        report = traffic.read()
+        rows = grouped(report["rows"], columns, options["sort"], options["depth"])
+        return {**report, "rows": rows[: options["limit"]]}
+
+    def refresh() -> str:
+        try:
+            return "\n".join(_lines(read(), columns))
+        except ReportError as error:
+            return f"{error}\nRetrying."
+
+    try:
+        traffic = Traffic(client_arguments(options))
+        first = read()
+    except (ReportError, ClientError, ValueError) as error:
+        raise click.ClickException(str(error)) from None
+    text = json.dumps(first, indent=2) if as_json else "\n".join(_lines(first, columns))
+    if once or as_json or not sys.stdout.isatty():
+        click.echo(text)
+    else:
+        _show_live(text, refresh)
+
+
+def _show_live(first: str, refresh: Callable[[], str]) -> None:
+    from rich.live import Live
+    from rich.text import Text  # unlike str, it is not parsed as markup
+
+    with suppress(KeyboardInterrupt), Live(Text(first), auto_refresh=False) as live:
+        while True:
+            time.sleep(REFRESH_S)
+            live.update(Text(refresh()), refresh=True)
+
+
+def _lines(report: JsonObject, columns: Sequence[str]) -> Iterator[str]:
+    rows = report["rows"]
+    widths = {name: max([len(name), *(len(row[name]) for row in rows)]) for name in columns}
+
+    def names(row: JsonObject) -> str:
+        return "  ".join((row[name] or "-").ljust(widths[name]) for name in columns).rstrip()
+
+    yield f"Last {report['window_seconds']:.0f} s on {', '.join(report['members'])}"
+    for name, reason in report["missing_members"].items():
+        yield f"Not included: {name} ({reason})"
+    headings = _AMOUNTS.format("REQUESTS", "RECEIVED", "SENT", "TIME", "WATCHERS")
+    yield f"\n{headings}{names({name: name.upper() for name in columns})}"
+    for row in rows:
+        sizes = human_bytes(row["received_bytes"]), human_bytes(row["sent_bytes"])
+        amounts = f"{row['requests']:,}", *sizes, f"{row['seconds']:.2f} s", f"{row['watchers']:,}"
+        yield _AMOUNTS.format(*amounts) + names(row)

@@ -1,0 +1,63 @@
+"""Measures the store by prefix in a worker, one query at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from typing import Final, TypeAlias
+
+from corum import errors
+from corum.backend import schema
+from corum.backend.backend import Backend, Row, View
+from corum.mvcc.usage import Query, measure
+from corum.server.ports import Jobs
+from corum.server.state import NodeState
+from corum.values import JsonObject
+
+WAITING_MAX: Final = 8
+
+Done: TypeAlias = Callable[[object], None]
+"""Gets the report or an exception."""
+
+
+class UsageService:
+    def __init__(self, state: NodeState, backend: Backend, jobs: Jobs) -> None:
+        self._state = state
+        self._backend = backend
+        self._jobs = jobs
+        self._waiting: dict[Query, list[Done]] = {}
+        """The first query is running. Callers with equal queries share its result."""
+
+    def measure(self, query: Query, done: Done) -> None:
+        """Raises TOO_MANY_REQUESTS."""
+        if sum(map(len, self._waiting.values())) >= WAITING_MAX:
+            raise errors.TOO_MANY_REQUESTS()
+        is_idle = not self._waiting
+        self._waiting.setdefault(query, []).append(done)
+        if is_idle:
+            self._start()
+
+    def _start(self) -> None:
+        query = next(iter(self._waiting))
+        try:
+            view = self._backend.view()
+        except errors.EtcdError as error:
+            self._finished(error)
+        else:
+            self._jobs.start(lambda: self._run(view, query), self._finished)
+
+    def _run(self, view: View, query: Query) -> JsonObject:
+        def scan() -> Iterator[Sequence[Row]]:
+            for rows in view.bucket(schema.KEY).scan():
+                if self._state.stopping:
+                    raise errors.STOPPED()
+                yield rows
+
+        with closing(view):
+            return measure(scan, query)
+
+    def _finished(self, result: object) -> None:
+        for done in self._waiting.pop(next(iter(self._waiting))):
+            done(result)
+        if self._waiting:
+            self._start()

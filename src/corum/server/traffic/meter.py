@@ -1,0 +1,268 @@
+"""Follows each request from its arrival to its answer.
+
+Every request is checked for being slow or large. Finding its user and prefix costs far more, so
+under load only a random sample of the small ones is counted, each with a matching weight.
+"""
+
+from __future__ import annotations
+
+from math import log
+from random import Random
+from typing import Final
+
+from corum.mvcc.watch import WatchHub
+from corum.server.admission import Admission
+from corum.server.auth.authenticator import token_of
+from corum.server.auth.logins import address_of
+from corum.server.callers import PEER, Meta
+from corum.server.outbox import Outbox
+from corum.server.ports import Clock
+from corum.server.state import NodeState
+from corum.server.traffic.request_keys import HEAD_BYTES, key_range
+from corum.server.traffic.request_log import RequestLog, RequestStats
+from corum.server.traffic.window import Table, Totals, Window
+from corum.telemetry.logger import Logger
+from corum.values import JsonObject
+
+LARGE_BYTES: Final = 128 * 1024
+"""Messages of this size are always counted: a sample would miss them or exaggerate them."""
+EXPENSIVE_BYTES: Final = 1024 * 1024
+SAMPLES_PER_WEIGHT: Final = 32
+SAMPLING_PERIOD_NS: Final = 1_000_000_000
+WATCHER_SAMPLES_MAX: Final = 2_000
+OPEN_MAX: Final = 400_000
+TOKENS_MAX: Final = 4_096
+V2: Final = "v2 "
+_UNAUTHORIZED: Final = 401
+_BLOCKING: Final = ("/Lock", "/Campaign", "/Observe", "/Snapshot", "/Watch")
+"""These calls last as long as their clients want, so their duration says nothing about load."""
+
+
+class Sampler:
+    """Picks the first items of a period with weight 1, then ever fewer with a doubling weight."""
+
+    def __init__(self) -> None:
+        self._rng = Random(0)
+        self._weight = 1
+        self._samples = 0
+        self._skip = 0
+
+    def restart(self) -> None:
+        self._weight, self._samples, self._skip = 1, 0, 0
+
+    def weight(self, size_bytes: int) -> int:
+        """Return the number of items that the next one stands for, or 0 to skip it."""
+        if size_bytes >= LARGE_BYTES:
+            return 1
+        if self._skip:
+            self._skip -= 1
+            return 0
+        return self._sample()
+
+    def _sample(self) -> int:
+        weight = self._weight
+        self._samples += 1
+        if self._samples % SAMPLES_PER_WEIGHT == 0:
+            self._weight *= 2
+        if self._weight > 1:
+            # Geometric gaps give each item the same chance, even if clients take strict turns.
+            self._skip = int(log(1.0 - self._rng.random()) / log(1.0 - 1.0 / self._weight))
+        return weight
+
+
+class _Call:
+    def __init__(self, path: str, head: bytes, size_bytes: int, meta: Meta, start_ns: int) -> None:
+        self.path = path
+        self.head = head
+        """The beginning of the request message, or the key of a v2 request."""
+        self.size_bytes = size_bytes
+        self.meta = meta
+        self.start_ns = start_ns
+        self.user = ""
+        self.streamed_bytes = 0
+
+    def method(self) -> str:
+        return self.path.rpartition("/")[2]
+
+    def key_range(self, message: bytes) -> tuple[bytes, bytes]:
+        return (self.head, b"") if self.path.startswith(V2) else key_range(self.method(), message)
+
+
+class Meter:
+    """The protocols report requests to it; it finds their answers in the outbox."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        admission: Admission,
+        hub: WatchHub,
+        out: Outbox,
+        clock: Clock,
+        logger: Logger,
+        slow_ns: int,
+    ) -> None:
+        self._state = state
+        self._admission = admission
+        self._hub = hub
+        self._clock = clock
+        self._slow_ns = slow_ns
+        # Separate limits, so that the requests which an expensive one delays cannot hide it.
+        self._slow_log = RequestLog(logger, "slow")
+        self._expensive_log = RequestLog(logger, "expensive")
+        self._now_ns = clock.clock_ns()
+        self._window = Window(self._now_ns)
+        self._requests = Sampler()
+        self._messages = Sampler()
+        self._period_end_ns = 0
+        self._calls: dict[int, _Call] = {}
+        self._streams: dict[int, _Call] = {}
+        self._users: dict[str, str] = {}
+        out.subscribe(self._answered)
+
+    def request(self, call: int, path: str, message: bytes, meta: Meta) -> None:
+        if len(self._calls) < OPEN_MAX:
+            size = len(message)
+            head = message if size < LARGE_BYTES else message[:HEAD_BYTES]
+            self._calls[call] = _Call(path, head, size, meta, self._state.now_ns)
+
+    def v2_request(
+        self, call: int, verb: str, key: str, size_bytes: int, meta: Meta, user: str
+    ) -> None:
+        """`user`: the name in the request's basic authentication, if it has any."""
+        if len(self._calls) < OPEN_MAX:
+            head = key.encode("utf-8", "replace")
+            pending = _Call(V2 + verb, head, size_bytes, meta, self._state.now_ns)
+            pending.user = user
+            self._calls[call] = pending
+
+    def v2_wait(self, call: int) -> None:
+        """Count a v2 request, and treat it as a watcher until `close`."""
+        pending = self._calls.pop(call, None)
+        if pending is not None:
+            self._streams[call] = pending
+            self.stream_message(call, pending.head)
+
+    def open_stream(self, call: int, path: str, meta: Meta) -> None:
+        if len(self._streams) < OPEN_MAX:
+            stream = _Call(path, b"", 0, meta, 0)
+            self._user(stream)  # the stream may outlive its token
+            self._streams[call] = stream
+
+    def stream_message(self, call: int, message: bytes) -> None:
+        self._advance(self._state.now_ns)
+        weight = self._requests.weight(len(message))
+        if weight and call in self._streams:
+            totals = self._totals(self._streams[call], message)
+            totals.requests += weight
+            totals.received_bytes += weight * len(message)
+
+    def close(self, call: int) -> None:
+        """End a call whose client has left or timed out."""
+        self._advance(self._state.now_ns)
+        self._streams.pop(call, None)
+        self._finish(self._calls.pop(call, None), 0, "cancelled")
+
+    def _advance(self, now_ns: int) -> None:
+        self._now_ns = max(now_ns, self._now_ns)
+        if now_ns >= self._period_end_ns:
+            self._period_end_ns = now_ns + SAMPLING_PERIOD_NS
+            self._requests.restart()
+            self._messages.restart()
+
+    def _answered(self, out: Outbox) -> None:
+        if not (out.replies or out.messages or out.failures or out.pages):
+            return
+        self._advance(self._clock.clock_ns())
+        calls = self._calls
+        for call, message in out.messages:
+            self.sent(call, message)
+        for call, reply in out.replies:
+            size = len(reply) if isinstance(reply, bytes) else sum(map(len, reply))
+            self._finish(calls.pop(call, None), size, "ok")
+        for call, code, _ in out.failures:
+            self._streams.pop(call, None)
+            self._finish(calls.pop(call, None), 0, "failed" if code else "ok")
+        for call, status, _, body in out.pages:
+            pending = calls.pop(call, None)
+            if pending is not None and status == _UNAUTHORIZED:
+                pending.user = ""
+            self._finish(pending, len(body), "ok" if status < 400 else "failed")
+
+    def sent(self, call: int, message: bytes) -> None:
+        """Count a message that a stream sends."""
+        weight = self._messages.weight(len(message))
+        if not weight:
+            return
+        size = weight * len(message)
+        if call in self._streams:
+            self._totals(self._streams[call], message).sent_bytes += size
+        elif call in self._calls:
+            pending = self._calls[call]
+            pending.streamed_bytes += size
+            self._totals(pending, pending.head).sent_bytes += size
+
+    def _finish(self, call: _Call | None, sent_bytes: int, outcome: str) -> None:
+        if call is None:
+            return
+        took_ns = self._now_ns - call.start_ns
+        size = call.size_bytes + sent_bytes
+        if size + call.streamed_bytes >= EXPENSIVE_BYTES:
+            self._log(self._expensive_log, call, sent_bytes, outcome)
+        elif took_ns > self._slow_ns:
+            self._log(self._slow_log, call, sent_bytes, outcome)
+        weight = self._requests.weight(size)
+        if weight:
+            totals = self._totals(call, call.head)
+            totals.requests += weight
+            totals.received_bytes += weight * call.size_bytes
+            totals.sent_bytes += weight * sent_bytes
+            if not call.path.endswith(_BLOCKING):
+                totals.time_ns += weight * took_ns
+
+    def _log(self, request_log: RequestLog, call: _Call, sent_bytes: int, outcome: str) -> None:
+        if call.path.endswith(_BLOCKING) or not request_log.allows(self._now_ns):
+            return
+        peer = call.meta[PEER]
+        key, end = call.key_range(call.head)
+        stats = RequestStats(
+            path=call.path,
+            user=self._user(call),
+            remote="" if peer is None else peer.address,
+            key=key,
+            end=end,
+            received_bytes=call.size_bytes,
+            sent_bytes=sent_bytes + call.streamed_bytes,
+            took_ns=self._now_ns - call.start_ns,
+            outcome=outcome,
+        )
+        request_log.write(stats)
+
+    def _totals(self, call: _Call, message: bytes) -> Totals:
+        return self._row(self._window.table(self._now_ns), call, call.key_range(message)[0])
+
+    def _row(self, table: Table, call: _Call, key: bytes) -> Totals:
+        return table.row(self._user(call), address_of(call.meta[PEER]), call.method(), key)
+
+    def _user(self, call: _Call) -> str:
+        """Users are cached by token, because verifying a JWT is expensive."""
+        if not call.user:
+            token = token_of(call.meta) or ""
+            call.user = self._users.get(token) or self._admission.client(call.meta).user
+            if token and call.user:
+                if len(self._users) >= TOKENS_MAX:
+                    self._users.clear()
+                self._users[token] = call.user
+        return call.user
+
+    def report(self) -> JsonObject:
+        """Return the totals of the last minute and the current watchers."""
+        self._advance(self._clock.clock_ns())
+        watchers, skip = Table(), 0
+        step = 1 + max(self._hub.watcher_count, len(self._streams)) // WATCHER_SAMPLES_MAX
+        for call, stream in self._streams.items():
+            is_v2 = stream.path.startswith(V2)
+            watched = [(0, stream.head, b"")] if is_v2 else self._hub.watched(call)
+            for _, key, _ in watched[skip::step]:
+                self._row(watchers, stream, key).watchers += step
+            skip = (skip - len(watched)) % step
+        return self._window.report(self._now_ns, watchers)

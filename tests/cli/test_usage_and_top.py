@@ -1,0 +1,89 @@
+"""`corum usage` and `corum top` on one member. The console's test_incident.py has a cluster."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import pytest
+from click.testing import CliRunner
+
+import corum
+from corum.cli.corum import program
+from support import servers
+
+ODD = b"/[red]\x1b[2J\n\xff\xe2\x80\xae/"
+ODD_TEXT = r"/[red]\x1b[2J\n\xff\xe2\x80\xae/"
+
+
+def run(*words: object, status: int = 0) -> str:
+    result = CliRunner().invoke(program, list(map(str, words)), catch_exceptions=False)
+    assert result.exit_code == status, result.output
+    return result.output
+
+
+def fill(endpoint: str) -> None:
+    with corum.Client(endpoint) as client:
+        for key in (b"/a/hot", b"/a/hot", b"/a/hot", b"/a/gone", ODD + b"k", b"user:1"):
+            client.put(key, bytes(1_000))
+        client.delete("/a/gone")
+
+
+@pytest.fixture(scope="module")
+def endpoint() -> Iterator[str]:
+    with corum.Member() as member:
+        fill(member.endpoint)
+        yield member.endpoint
+
+
+def test_a_file_a_cluster_and_a_member_report_the_same(endpoint: str, tmp_path: Path) -> None:
+    with corum.Client(endpoint) as client, (tmp_path / "db").open("wb") as file:
+        client.snapshot(file)
+    report = json.loads(run("usage", "/a/", "--json", "--endpoints", endpoint))
+    assert (report["tree"]["keys"], report["tree"]["history_bytes"] // 1_000) == (1, 3)
+    assert json.loads(run("usage", "/a/", "--json", "--snapshot", tmp_path / "db")) == report
+    with urlopen(f"http://{endpoint}/corum/usage?prefix=/a/") as response:
+        assert json.load(response) == report
+    current = json.loads(run("usage", "/a/", "--json", "--no-history", "--endpoints", endpoint))
+    assert current["tree"] == {**report["tree"], "history_bytes": 0}
+
+
+@pytest.mark.compat
+def test_go_etcd_has_usage_but_no_top(
+    endpoint: str, go_program: servers.Program, tmp_path: Path
+) -> None:
+    with servers.running(go_program, tmp_path) as go:
+        fill(go.endpoint)
+        assert run("usage", "--endpoints", go.endpoint) == run("usage", "--endpoints", endpoint)
+        assert "Go etcd" in run("top", "--endpoints", go.endpoint, status=1)
+
+
+@pytest.mark.parametrize("command", ["usage", "top"])
+def test_keys_cannot_control_the_terminal(endpoint: str, command: str) -> None:
+    with corum.Client(endpoint) as client:
+        client.get(ODD + b"k")
+    assert ODD_TEXT in run(command, "--endpoints", endpoint)
+
+
+def test_another_separator(endpoint: str) -> None:
+    assert "  user:\n" in run("usage", "--separator=:", "--endpoints", endpoint)
+
+
+def test_top_counts_the_gateway_and_v2(endpoint: str) -> None:
+    url = f"http://{endpoint}"
+    urlopen(f"{url}/v3/kv/range", b'{"key": "anNvbg=="}').close()
+    urlopen(Request(f"{url}/v2/keys/old/k", b"value=1", method="PUT")).close()
+    with urlopen(f"{url}/v2/keys/old/k?wait=true"):
+        report = json.loads(run("top", "--json", "--by=method,prefix", "--endpoints", endpoint))
+    rows = {(r["method"], r["prefix"], r["requests"], r["watchers"]) for r in report["rows"]}
+    assert rows >= {("Range", "json", 1, 0), ("v2 PUT", "/old/", 1, 0), ("v2 GET", "/old/", 1, 1)}
+
+
+def test_bad_input_is_explained(endpoint: str) -> None:
+    assert "as a snapshot or database" in run("usage", "--snapshot", __file__, status=1)
+    assert "user, address" in run("top", "--by=colour", "--endpoints", endpoint, status=2)
+    with pytest.raises(HTTPError) as refused:
+        urlopen(f"http://{endpoint}/corum/usage?depth=x")
+    with refused.value as response:
+        assert json.load(response)["message"] == "depth must be from 1 to 8"
