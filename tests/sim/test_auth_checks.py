@@ -10,7 +10,7 @@ import pytest
 from corum.auth.records import Role
 from corum.auth.store import AuthStore
 from corum.auth.tokens import SimpleTokens
-from corum.server.auth.authorizer import Authorizer
+from corum.server.auth.authenticator import Auth
 from corum.sim.checkers.auth_model import ALL, OFF, Fact, Facts
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.world import Violation
@@ -80,13 +80,13 @@ def _nothing(self: Any, *_: Any) -> None:
     [
         (AuthStore, "_put_role", _put_role_without_looking),
         (SimpleTokens, "forget_user", _nothing),
-        (Authorizer, "check_committed", _nothing),
+        (Auth, "refusal", _nothing),
     ],
 )
 def test_wrong_permissions_are_found_out(
-    monkeypatch: pytest.MonkeyPatch, where: type, name: str, broken: Any
+    patch_io: pytest.MonkeyPatch, where: type, name: str, broken: Any
 ) -> None:
-    monkeypatch.setattr(where, name, broken)
+    patch_io.setattr(where, name, broken)
 
     def run_some() -> None:
         for seed in range(80_001, 80_031):

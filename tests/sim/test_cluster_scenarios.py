@@ -88,13 +88,13 @@ def test_a_lease_is_called_gone_only_when_its_revocation_is_applied() -> None:
     assert LeaseId(7) not in leader.node.lessor
 
 
-def test_a_follower_knows_a_lease_that_is_due_from_one_that_is_gone(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_a_follower_knows_a_lease_that_is_due_from_one_that_is_gone() -> None:
     """The time left is negative in both cases; seed 1302 told of a lease that came back."""
     scene = ClusterScene()
-    monkeypatch.setattr("corum.server.leases.REVOKES_PER_CHECK", 0)
     scene.grant(7, 2)
+    scene.wait(1)
+    for machine in scene.cluster.machines:  # the revocation cannot be committed
+        machine.log_hangs_until_ns = scene.world.now_ns + 30 * NS_PER_S
     scene.wait(5)
     for machine in scene.cluster.machines:
         asked = scene.ask(machine, "Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=7))
@@ -228,7 +228,7 @@ def test_a_member_that_works_long_on_a_snapshot_is_sent_it_once() -> None:
     start = behind.jobs.start
 
     def slowly(run: Callable[[], object], done: Callable[[object], None]) -> None:
-        if run.__qualname__.startswith("Reception._write"):
+        if getattr(run, "__qualname__", "").startswith("Reception._write"):
             begun.append(scene.world.now_ns)
             behind.later(30 * NS_PER_S, lambda: start(run, done))
         else:
@@ -500,8 +500,8 @@ def test_a_leader_that_is_removed_hands_over_before_it_goes(asked: int) -> None:
 # ---- the judges must be able to find something
 
 
-def test_a_disk_that_only_pretends_to_sync_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("corum.sim.environment.disk.Segment.sync", lambda self: None)
+def test_a_disk_that_only_pretends_to_sync_is_found_out(patch_io: pytest.MonkeyPatch) -> None:
+    patch_io.setattr("corum.sim.environment.disk.Segment.sync", lambda self: None)
 
     def fail_and_go_on() -> None:
         for seed in range(5):

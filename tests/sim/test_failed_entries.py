@@ -9,10 +9,11 @@ from typing import Any
 
 import pytest
 
+from corum.backend import schema
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry
-from corum.server.writes.apply import Applier
 from corum.server.writes.skipped_entries import AlreadyApplied, has_applied
+from corum.sim.environment.databases import SimBackend
 from corum.sim.environment.machines import Machine
 
 from .cluster_scenes import ClusterScene
@@ -25,21 +26,20 @@ class Bug(Exception):
 
 
 @pytest.fixture
-def lines(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
+def lines(patch_io: pytest.MonkeyPatch) -> list[dict[str, Any]]:
     """The log lines of members about entries that they cannot apply. Granting one certain lease
     raises an error."""
     said: list[dict[str, Any]] = []
-    grant, turn, logger = Applier.lease_grant, Machine._turn, Machine.logger
+    put, advance, logger = SimBackend.put, Machine._advance, Machine.logger
 
-    def broken(applier: Applier, request: Any) -> Any:
-        if request.ID == BAD_LEASE:
-            applier.store.begin()
+    def broken(backend: SimBackend, bucket: str, key: bytes, value: bytes) -> None:
+        put(backend, bucket, key, value)  # the entry is half applied
+        if bucket == schema.LEASE and int.from_bytes(key) == BAD_LEASE:
             raise Bug
-        return grant(applier, request)
 
-    def turned(machine: Machine, number: int) -> None:
+    def advanced(machine: Machine, events: Any) -> None:
         try:
-            turn(machine, number)
+            advance(machine, events)
         except Bug:  # the process ends, and its service manager starts it again
             machine.crash(power=False)
 
@@ -48,17 +48,9 @@ def lines(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
             said.append({"member": machine.name, **fields})
         logger(machine, level, message, **fields)
 
-    def campaign(machine: Machine) -> None:
-        try:
-            alone(machine)
-        except Bug:
-            machine.crash(power=False)
-
-    alone = Machine._campaign_alone
-    monkeypatch.setattr(Applier, "lease_grant", broken)
-    monkeypatch.setattr(Machine, "_turn", turned)
-    monkeypatch.setattr(Machine, "_campaign_alone", campaign)
-    monkeypatch.setattr(Machine, "logger", heard)
+    patch_io.setattr(SimBackend, "put", broken)
+    patch_io.setattr(Machine, "_advance", advanced)
+    patch_io.setattr(Machine, "logger", heard)
     return said
 
 

@@ -255,8 +255,8 @@ def test_a_compaction_under_way_brings_no_deleted_key_back_to_life() -> None:
 # ---- the judges must be able to find something
 
 
-def test_a_disk_that_only_pretends_to_sync_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("corum.sim.environment.disk.Segment.sync", lambda self: None)
+def test_a_disk_that_only_pretends_to_sync_is_found_out(patch_io: pytest.MonkeyPatch) -> None:
+    patch_io.setattr("corum.sim.environment.disk.Segment.sync", lambda self: None)
     scene = Scene()
     for number in range(30):
         scene.put(b"k%d" % number, b"%d" % number)

@@ -77,10 +77,12 @@ def _outcomes(jobs: list[tuple[int, int, bool, int, bool]], processes: int) -> I
 def run(seed: int, members: int, steps: bool, story: int, plain: bool = False) -> Outcome:
     """Run one seed; `plain` turns the optional features off."""
     on_trace = print if steps else None
+    features = PLAIN if plain else random_features(seed)
     if members == 1:
-        simulation: Simulation | ClusterSimulation = Simulation(seed, on_trace=on_trace)
+        simulation: Simulation | ClusterSimulation = Simulation(
+            seed, on_trace=on_trace, features=features
+        )
     else:
-        features = PLAIN if plain else random_features(seed)
         simulation = ClusterSimulation(seed, members=members, on_trace=on_trace, features=features)
     gc.disable()  # one run's garbage is a few MB; looking for it in between takes a tenth
     try:

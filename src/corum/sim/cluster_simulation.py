@@ -4,6 +4,7 @@ must finish. Then the checks run."""
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
@@ -102,7 +103,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         self.world = World(seed, on_trace)
         self.features = features or random_features(seed)
         rng = self.world.rng
-        config = of_cluster(self.world, random_config(self.world))
+        config = of_cluster(self.world, random_config(self.world, self.features))
         self.cluster = Cluster(
             self.world,
             replace(
@@ -114,7 +115,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
             members,
             segment_bytes=rng.choice((1_024, 4_096, 65_536)),
             faults=random_faults(self.world),
-            conditions=random_conditions(self.world),
+            conditions=replace(random_conditions(self.world), lmdb=self.features.lmdb),
             pre_vote=rng.random() < 0.8,
             meta=ROOTS_META if self.features.auth else META,
         )
@@ -133,6 +134,10 @@ class ClusterSimulation(Phases[ClusterWorkload]):
 
     def run(self) -> None:
         """Both phases and the verdict. Raises Violation."""
+        with closing(self.cluster):
+            self._run()
+
+    def _run(self) -> None:
         workload = self.workload
         self.cluster.start()
         for process in workload.processes():

@@ -4,6 +4,7 @@ finish. Then the checks run."""
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 from typing import Final
 
 from corum.pb import rpc
@@ -11,6 +12,7 @@ from corum.server.ports import NodeConfig
 from corum.sim.environment.member import NO_FAULTS, Faults, SimMember
 from corum.sim.environment.world import World
 from corum.sim.phases import Phases
+from corum.sim.workloads.features import Features, random_features
 from corum.sim.workloads.kv import Workload
 from corum.sim.workloads.sessions import Process, spawn
 from corum.values import NS_PER_MS, NS_PER_S
@@ -19,7 +21,7 @@ PHASE_NS: Final = 600 * NS_PER_S
 """Virtual time that a phase may take."""
 
 
-def random_config(world: World) -> NodeConfig:
+def random_config(world: World, features: Features) -> NodeConfig:
     """Small numbers, so that snapshots, compactions and commits happen all the time."""
     rng = world.rng
     return NodeConfig(
@@ -33,6 +35,8 @@ def random_config(world: World) -> NodeConfig:
         lease_checkpoints=rng.random() < 0.5,
         client_urls=("http://sim:2379",),
         name="sim",
+        thresholds=features.thresholds,
+        recovers_space=features.recovers_space,
     )
 
 
@@ -59,16 +63,19 @@ class Simulation(Phases[Workload]):
         faults: Faults | None = None,
         operations: int = 60,
         on_trace: Callable[[str], None] | None = None,
+        features: Features | None = None,
     ) -> None:
-        """`faults` overrides the seed's choice."""
+        """`faults` and `features` override the seed's choice; only storage features apply."""
+        self.features = features or random_features(seed)
         self.world = World(seed, on_trace)
         rng = self.world.rng
-        config, chosen = random_config(self.world), random_faults(self.world)
+        config, chosen = random_config(self.world, self.features), random_faults(self.world)
         self.member = SimMember(
             self.world,
             config,
             segment_bytes=rng.choice((1_024, 4_096, 65_536)),
             faults=chosen if faults is None else faults,
+            lmdb=self.features.lmdb,
         )
         self._disk_fills = rng.random() < 0.3 and faults is None
         self.workload = Workload(
@@ -77,6 +84,10 @@ class Simulation(Phases[Workload]):
 
     def run(self) -> None:
         """Both phases and the verdict. Raises Violation."""
+        with closing(self.member):
+            self._run()
+
+    def _run(self) -> None:
         self.member.start()
         for process in self.workload.processes():
             spawn(process)
@@ -118,7 +129,7 @@ class Simulation(Phases[Workload]):
         self.ask("Maintenance/HashKV", rpc.HashKVRequest())
         before = self.everything()
         self.member.stop()
-        self.world.run_for(NS_PER_S)
+        self.run_phase(lambda: not self.member.is_up, "the member does not stop")
         after = self.unchanged(before, "a restart")
         self.ask("Maintenance/HashKV", rpc.HashKVRequest())
         self.watchers_get_to(after.revision)

@@ -102,6 +102,8 @@ class Network:
         self._server = server
         self._calls: dict[int, Call] = {}
         self._numbers = 0
+        self.is_draining = False
+        """The member is stopping and refuses new calls."""
         self.meta = META
         """Metadata about the caller, as the transport gives it."""
 
@@ -136,7 +138,7 @@ class Network:
     def _open(self, on_message: OnMessage, on_end: OnEnd, read_ns: int) -> Call:
         self._numbers += 1
         call = Call(self, self._numbers, on_message, on_end, read_ns)
-        if self._server.is_up:
+        if self._server.is_up and not self.is_draining:
             self._calls[call.number] = call
         else:
             call.pending.append((errors.UNAVAILABLE, REFUSED))
@@ -160,6 +162,11 @@ class Network:
         world.at(call.arrived_ns, arrive)
 
     # ---- the member's side (`Answers`)
+
+    @property
+    def has_calls(self) -> bool:
+        """Whether any call is unanswered."""
+        return bool(self._calls)
 
     def reply(self, batch: Sequence[tuple[int, Message]], /) -> None:
         """Answers of unary calls."""
@@ -240,6 +247,7 @@ class Network:
 
     def server_died(self) -> None:
         """Deliver some of the messages in flight, then end every call."""
+        self.is_draining = False
         calls, self._calls = self._calls, {}
         for call in calls.values():
             survivors = self._world.between(0, len(call.pending))

@@ -32,6 +32,8 @@ class Conditions:
     restart_ns: int = RESTART_NS
     skew: float = 0.0
     """The fraction by which clocks may run fast or slow."""
+    lmdb: bool = False
+    """Whether the backends are real files, which `Cluster.close` deletes."""
 
 
 CALM: Final = Conditions()
@@ -87,6 +89,7 @@ class Cluster:
             segment_bytes=self.segment_bytes,
             faults=self.faults,
             pre_vote=self.pre_vote,
+            lmdb=self.conditions.lmdb,
         )
         machine.network.meta = self.meta
         conditions = self.conditions
@@ -117,6 +120,11 @@ class Cluster:
         """Every machine boots."""
         for machine in self.machines:
             machine.start()
+
+    def close(self) -> None:
+        """Delete the machines' real files."""
+        for machine in self.machines:
+            machine.close()
 
     # ---- machines
 

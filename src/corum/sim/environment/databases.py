@@ -1,17 +1,21 @@
-"""A leader's database on its way into a simulated member: `member.received` on a simulated disk.
+"""A simulated member's backend, and the databases that it receives with a leader's snapshots.
 
-The bytes are a bbolt file, written by the real sender and read by the real reader; only files are
-replaced by values on the disk. The machine may die between any two steps.
+`Databases` adds the points at which the machine may die. The files are values in memory
+(`MemoryFiles`) or real ones (`lmdb_databases`).
 """
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
+from corum.backend.backend import Backend
 from corum.backend.bbolt import Database, load
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
+from corum.backend.thresholds import Thresholds
 from corum.mvcc.rebuild import rebuild_index
+from corum.raft import Snapshot
+from corum.sim.environment.disk import Disk
 from corum.sim.environment.log import Machine
 
 
@@ -44,61 +48,108 @@ class SimBackend(MemoryBackend):
         self.reread()
 
 
+class Files(Protocol):
+    """A machine's databases over all its restarts; see `daemon.received_databases`."""
+
+    def open(self, thresholds: Thresholds) -> Backend:
+        """Open the backend for a new process."""
+        ...
+
+    def create(self) -> Any: ...
+    def discard(self, file: Any) -> None: ...
+    def keep(self, file: Any, index: int) -> None: ...
+    def prepare(self, file: Any, index: int, term: int) -> None: ...
+    def install(self, backend: Any, snapshot: Snapshot) -> None: ...
+    def release(self, index: int) -> None: ...
+    def take_over(self, backend: Any, snapshot: Snapshot) -> None: ...
+    def close(self) -> None:
+        """Delete everything at the end of the run."""
+        ...
+
+
 class Databases:
-    """The simulated form of `daemon.received_databases`, and a `receptions.DatabaseStore`."""
+    """A `receptions.DatabaseStore` and `life_cycle.ReceivedBackends` that can crash."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Machine, files: Files) -> None:
         self._machine = machine
+        self.files = files
 
-    def create(self) -> bytearray:
-        """A temporary file."""
+    def create(self) -> Any:
         self._machine.disk.check_space()
-        return _File()
+        return self.files.create()
 
-    def discard(self, file: object) -> None:
-        """Drop an incomplete database."""
+    def discard(self, file: Any) -> None:
+        self.files.discard(file)
 
     def keep(self, file: Any, index: int) -> int:
-        """Keep a complete database."""
         self._machine.effect("database: before it is kept")
-        self._machine.disk.databases[index] = bytes(file)
+        self.files.keep(file, index)
         self._machine.effect("database: kept")
         return 0
 
-    def prepare(self, file: object, index: int, term: int) -> int:
-        """Make a backend of it."""
-        self._machine.disk.received[index] = self._made(index, term)
+    def prepare(self, file: Any, index: int, term: int) -> int:
+        self.files.prepare(file, index, term)
         self._machine.effect("database: prepared")
         return 0
 
-    def _made(self, index: int, term: int) -> MemoryDisk:
-        found = MemoryDisk()
-        found.error = self._machine.disk.backend.error
-        backend = MemoryBackend(found)
-        image = ImageDatabase(self._machine.disk.databases[index])
-        load(image, backend, consistent_index=index, term=term)
-        rebuild_index(backend)
-        return found
-
-    def install(self, backend: SimBackend, index: int) -> None:
-        """The prepared database takes the place of the backend in use."""
-        disk = self._machine.disk
+    def install(self, backend: Backend, snapshot: Snapshot) -> None:
         self._machine.effect("database: before it is installed")
-        backend.adopt(disk.received.pop(index))
+        self.files.install(backend, snapshot)
         self._machine.effect("database: installed")
 
     def release(self, index: int) -> None:
-        """Databases up to this index have been taken over."""
-        databases = self._machine.disk.databases
-        for kept in (databases, self._machine.disk.received):
+        self.files.release(index)
+
+    def take_over(self, backend: Backend, snapshot: Snapshot) -> None:
+        """Install a snapshot's backend at the start, after a crash that followed its log record."""
+        self._machine.effect("boot: before a database is taken over")
+        self.files.take_over(backend, snapshot)
+        self._machine.effect("boot: a database was taken over")
+
+
+class MemoryFiles:
+    """`Files` on the simulated disk. A database arrives as a real bbolt image."""
+
+    def __init__(self, disk: Disk) -> None:
+        self._disk = disk
+
+    def open(self, thresholds: Thresholds) -> Backend:
+        self._disk.received.clear()
+        return SimBackend(self._disk.backend, thresholds=thresholds)
+
+    def create(self) -> bytearray:
+        return _File()
+
+    def discard(self, file: Any) -> None:
+        pass
+
+    def keep(self, file: Any, index: int) -> None:
+        self._disk.databases[index] = bytes(file)
+
+    def prepare(self, file: Any, index: int, term: int) -> None:
+        self._disk.received[index] = self._load(index, term)
+
+    def _load(self, index: int, term: int) -> MemoryDisk:
+        found = MemoryDisk()
+        found.error = self._disk.backend.error
+        backend = MemoryBackend(found)
+        load(ImageDatabase(self._disk.databases[index]), backend, consistent_index=index, term=term)
+        rebuild_index(backend)
+        return found
+
+    def install(self, backend: Any, snapshot: Snapshot) -> None:
+        backend.adopt(self._disk.received.pop(snapshot.index))
+
+    def release(self, index: int) -> None:
+        for kept in (self._disk.databases, self._disk.received):
             for each in [each for each in kept if each <= index]:
                 del kept[each]
 
-    def take_over(self, backend: SimBackend, index: int, term: int) -> None:
-        """Install a snapshot's backend at the start, after a crash that followed its log record."""
-        self._machine.effect("boot: before a database is taken over")
-        backend.adopt(self._made(index, term))
-        self._machine.effect("boot: a database was taken over")
+    def take_over(self, backend: Any, snapshot: Snapshot) -> None:
+        backend.adopt(self._load(snapshot.index, snapshot.term))
+
+    def close(self) -> None:
+        pass
 
 
 class _File(bytearray):

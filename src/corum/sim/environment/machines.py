@@ -9,31 +9,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, Final, cast
+from typing import Any, Final
 
-from corum._transport import POSTED, Transport
-from corum.api.http.routes import HttpRouter, Rules
-from corum.api.router import HttpPort
-from corum.daemon import boot, received_databases
+from corum._transport import POSTED
 from corum.daemon.log_files import LogFiles
 from corum.daemon.peer_port import local_member
-from corum.membership.bootstrap import BootstrapError, FirstList
-from corum.membership.members import Member
+from corum.membership.bootstrap import FirstList, WasRemoved
 from corum.peer.peers import Peers
-from corum.raft import Entry, HardState, Message, MessageType, Snapshot
+from corum.raft import Entry, HardState, Message, MessageType
 from corum.server.ports import NodeConfig
 from corum.sim.checkers.raft import Invariants, Promises
 from corum.sim.environment import log
-from corum.sim.environment.databases import Databases, SimBackend
 from corum.sim.environment.member import NO_FAULTS, RESTART_NS, Crash, Faults, SimMember
-from corum.sim.environment.wire import LISTENER, Fabric, PeerWire
+from corum.sim.environment.wire import Fabric, PeerWire
 from corum.sim.environment.world import Violation, World
-from corum.values import NS_PER_MS, NS_PER_S, value
-from corum.versions import DEFAULT, EMULATED
+from corum.values import NS_PER_MS, value
 from corum.wal import Wal
 
-REMOVED_NS: Final = NS_PER_S
-"""A removed member stays this long."""
 LATE_NS: Final = 100 * NS_PER_MS
 """How late a message is that others overtake, typically."""
 NEVER_TWICE: Final = (MessageType.PROP,)
@@ -90,37 +82,12 @@ class MangledPeers(Peers):
         machine.later(delay_ns, lambda: machine.post(lambda: self._receive([copy])))
 
 
-class LateFront:
-    """The HTTP port of a machine, whose http may not be there yet; see `router.HttpPort`."""
-
-    def __init__(self, machine: Machine) -> None:
-        self._machine = machine
-
-    def request(self, *request: Any) -> None:
-        """A client's."""
-        self._machine.http_router().request(*request)
-
-    def chunk(self, call: int, data: bytes, /) -> bool:
-        """The simulator has no websockets."""
-        return False
-
-    def writable(self, call: int, /) -> bool:
-        """An answer may go on."""
-        http = self._machine.http
-        return http is not None and http.writable(call)
-
-    def closed(self, call: int, /) -> None:
-        """A client went away."""
-        if self._machine.http is not None:
-            self._machine.http.closed(call)
-
-
 class CheckedLog(LogFiles):
     """A log whose entries all members compare."""
 
     def __init__(self, wal: Wal, machine: Machine) -> None:
         self.machine = machine
-        super().__init__(wal, machine, log.SimWriter(machine), machine.jobs, machine.fatal)
+        super().__init__(wal, machine.disk, log.SimWriter(machine), machine.jobs, machine.fatal)
 
     def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
         """See `LogFiles`."""
@@ -151,8 +118,9 @@ class Machine(SimMember):
         segment_bytes: int,
         faults: Faults = NO_FAULTS,
         pre_vote: bool = True,
+        lmdb: bool = False,
     ) -> None:
-        super().__init__(world, config, segment_bytes=segment_bytes, faults=faults)
+        super().__init__(world, config, segment_bytes=segment_bytes, faults=faults, lmdb=lmdb)
         self.name = config.name
         self.fabric = fabric
         self.invariants = invariants
@@ -162,11 +130,7 @@ class Machine(SimMember):
         self.mangling = Mangling()
         self.applied = invariants.applied
         self.promises = Promises()
-        self._peer_port: Peers | None = None
-        self.http: HttpRouter | None = None
-        """HTTP for clients, from the first request on."""
         self.wire = PeerWire(fabric, self)
-        self.databases = Databases(self)
         self.is_removed = False
         self._has_left = False
         """Whether the member stopped after its removal; it is not restarted."""
@@ -273,11 +237,11 @@ class Machine(SimMember):
             incarnation = self.incarnation
             self.world.at(self.away_until_ns, lambda: self._restart(incarnation))
             return
-        self._peer_port = self.http = None
+        self._clock_offset_ns = self.world.between(0, 1 << 40)
         self._held, self._paused_until_ns = [], 0
         try:
             super().start()
-        except BootstrapError:
+        except WasRemoved:
             self.world.trace(f"{self.name}: finds that it was removed")
             self.is_up, self.is_removed = False, True
 
@@ -288,91 +252,25 @@ class Machine(SimMember):
             f"of {node.raft.raft.log.last_index} term {node.state.term}"
         )
 
-    def _open_backend(self) -> SimBackend:
-        self._clock_offset_ns = self.world.between(0, 1 << 40)
-        self.disk.received.clear()
-        return SimBackend(self.disk.backend)
-
     def _open_log(self, wal: Wal) -> LogFiles:
         return CheckedLog(wal, self)
 
-    def _open(self) -> boot.Booted:
-        backend = self._backend
-        assert isinstance(backend, SimBackend)
-        if not self.disk.segments:
-            return self._created()
-        wal, snapshot = log.open_newest(self, self.segment_bytes)
-        if snapshot is not None and snapshot.index > received_databases.consistent_index(backend):
-            self.databases.take_over(backend, snapshot.index, snapshot.term)
-        booted = self._resumed(wal, snapshot)
-        if booted.members.local in booted.members.removed:  # as `Runtime` does
-            raise BootstrapError("removed")
-        return booted
-
-    def _created(self) -> boot.Booted:
-        first = self.first_list()
-        wal = log.create(self, first, self.segment_bytes, joins=self.joins)
-        if self.joins:
-            return boot.Booted(
-                boot.Members(first.cluster, first.local), boot.MemoryStorage(), wal, True
-            )
-        fresh = boot.in_memory(first)
-        return boot.Booted(fresh.members, fresh.storage, wal, True)
-
-    def _booted(self) -> None:
+    def _serve(self) -> None:
         self.promises.kept(self.node)
-        self._others: Sequence[Member] = ()
-        if self.joins:
-            first = self.first_list()
-            self._others = [each for each in first.members if each.id != first.local]
-        self.members_changed()
+        super()._serve()
 
-    def _http_port(self) -> HttpPort:
-        return LateFront(self)
-
-    @property
-    def peer_listeners(self) -> frozenset[int]:
-        """See `router.PeerPort`."""
-        return frozenset((LISTENER,))
-
-    @property
-    def peer_events(self) -> Peers | None:
-        """See `router.PeerPort`."""
-        return self._peer_port
-
-    def meet_peers(self) -> Peers:
-        """Like `Runtime.meet_peers`."""
-        if self._peer_port is None:
-            self.peers = self._peer_port = made = MangledPeers(self)
-            for member in self._others:
-                made.remember(member.id, member.peer_urls)
-        return self._peer_port
-
-    def http_router(self) -> HttpRouter:
-        """Create the part that answers HTTP at the first request, because most runs have none."""
-        if self.http is None:
-            transport, emulated = cast(Transport, self.network), EMULATED[DEFAULT]
-            self.http = HttpRouter(
-                self.services, self.calls, transport, emulated, Rules(), self.metrics
-            )
-        return self.http
-
-    def members_changed(self) -> None:
-        """Like `Runtime.members_changed`."""
-        if self._peer_port is not None:
-            self._peer_port.sync()
-        elif self._others or any(m.id != self.node.members.local for m in self.node.members):
-            self.meet_peers()
+    def _make_peers(self) -> Peers:
+        return MangledPeers(self)
 
     # ---- the loop
 
-    def _turned(self) -> None:
-        if self.http is not None:
-            self.http.end_turn()
-        if self._peer_port is not None:
-            self._peer_port.turn()
-        if not self._failure:
-            self.invariants.turned(self.node)
+    def _check_turn(self) -> None:
+        self.invariants.turned(self.node)
+        super()._check_turn()
+
+    def _exited(self) -> None:
+        self._has_left = self.was_removed and self.node.handover.may_go(self.clock_ns())
+        super()._exited()
 
     def crash(self, *, power: bool) -> None:
         """Die now; boot again after a while."""
@@ -384,51 +282,20 @@ class Machine(SimMember):
         if was_up:
             self.fabric.died(self, silent=power)
 
-    def leave(self) -> None:
-        """SIGTERM: hand over to another member first, if there is one."""
-        node = self.node
-        successor = node.handover.successor()
-        self.world.trace(f"{self.name}: told to stop, successor {successor:x}")
-        if successor:
-            node.handover.start(successor, lambda _: self.later(0, self._stop_now))
-        else:
-            self._stop_now()
-
-    def _stop_now(self) -> None:
-        if self.is_up:
-            self.stop()
-
     # ---- ports of the node
 
     def send(self, messages: list[Message]) -> None:
         """To other members."""
         for message in messages:
             self.promises.sent(message)
-        self.meet_peers().send(messages)
-
-    def install(self, snapshot: Snapshot) -> None:
-        """A received backend takes the place of the one in use."""
-        backend = self._backend
-        assert isinstance(backend, SimBackend)
-        self.databases.install(backend, snapshot.index)
-        self.consistent_index = max(self.consistent_index, snapshot.index)
-        self._checked_index = snapshot.index
-        self.jobs.start(lambda: self.databases.release(snapshot.index), _nothing)
+        super().send(messages)
 
     def removed(self) -> None:
         """This member was removed: it leaves soon, for good."""
         if not self.is_removed:
             self.world.trace(f"{self.name}: removed")
             self.is_removed = True
-            self.later(REMOVED_NS, self._go)
-
-    def _go(self) -> None:
-        """Like the loop of `Runtime`."""
-        if self.node.handover.may_go(self.node.state.now_ns):
-            self._has_left = True
-            self._stop_now()
-        else:
-            self.later(REMOVED_NS, self._go)
+        super().removed()
 
     def logger(self, level: str, message: str, /, **fields: Any) -> None:
         """A line for operators."""
@@ -437,7 +304,3 @@ class Machine(SimMember):
     def bug(self, where: str, error: Exception) -> None:
         """A bug that a member would survive fails the run."""
         raise Violation(f"{self.name}: {where}: {error!r}") from error
-
-
-def _nothing(_: object) -> None:
-    """Wakes the loop."""

@@ -1,36 +1,38 @@
 """A machine with one member on it: boots, runs its loop, dies at any effect, boots again.
 
-The node, its parts, the router and the services are the real ones. This module stands for
-`daemon.runtime`, with the ports of the simulator.
+The life cycle is the daemon's (`daemon.life_cycle`). This module takes the place of
+`daemon.runtime`: it supplies simulated files, sockets, threads and clocks.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from random import Random
-from typing import Any, Final
+from typing import Final, cast
 
-from corum.api.grpc.dispatch import Calls
-from corum.api.router import HttpPort, PeerEvents, Router
-from corum.backend import schema
+from corum._transport import POSTED, Transport
+from corum.api.http.routes import HttpRouter, Rules
 from corum.backend.backend import BackendError, BackendFull
-from corum.backend.memory_backend import MemoryBackend
 from corum.daemon import boot
+from corum.daemon.life_cycle import LifeCycle
 from corum.daemon.log_files import LogFiles
+from corum.daemon.received_databases import consistent_index
 from corum.membership.bootstrap import FirstList
-from corum.raft import Config as RaftConfig
-from corum.raft import Entry, Message, RawNode, Snapshot
-from corum.server.cluster.peering import NoPeers, Peering
-from corum.server.node import Node
+from corum.membership.members import Members
+from corum.peer.peers import Peers
+from corum.raft import Entry, MemoryStorage, Snapshot
 from corum.server.ports import NodeConfig
-from corum.server.services.assembly import services_of
 from corum.sim.environment import log
 from corum.sim.environment.calls import Network
+from corum.sim.environment.databases import Databases, MemoryFiles
 from corum.sim.environment.disk import SYNC_ERRORS, Disk
 from corum.sim.environment.jobs import SimJobs
+from corum.sim.environment.lmdb_databases import LmdbFiles
+from corum.sim.environment.wire import LISTENER
 from corum.sim.environment.world import Violation, World
-from corum.telemetry.metrics import Metrics
 from corum.values import NS_PER_MS, TransportEvent, value
+from corum.versions import DEFAULT, EMULATED
 from corum.wal import Wal
 
 NAME: Final = "sim"
@@ -62,31 +64,21 @@ class Faults:
 NO_FAULTS: Final = Faults()
 
 
-class NoHttp:
-    """Clients of a lone member speak gRPC."""
+class SimMember(LifeCycle[Network]):
+    """A machine, and the member's current process on it: each boot begins a new life cycle."""
 
-    def request(self, *request: Any) -> None:
-        """See `router.HttpPort`."""
-        raise Violation(f"an HTTP request: {request}")
-
-    def chunk(self, call: int, data: bytes, /) -> bool:
-        """See `router.HttpPort`."""
-        return False
-
-    def writable(self, call: int, /) -> bool:
-        """See `router.HttpPort`."""
-        return False
-
-    def closed(self, call: int, /) -> None:
-        """See `router.HttpPort`."""
-
-
-class SimMember:
-    """Machine, ports of the node, and its loop."""
+    peer_listeners = frozenset((LISTENER,))
 
     def __init__(
-        self, world: World, config: NodeConfig, *, segment_bytes: int, faults: Faults = NO_FAULTS
+        self,
+        world: World,
+        config: NodeConfig,
+        *,
+        segment_bytes: int,
+        faults: Faults = NO_FAULTS,
+        lmdb: bool = False,
     ) -> None:
+        """With `lmdb`, the backend is a real file, which `close` deletes."""
         self.world = world
         self.config = config
         self.faults = faults
@@ -96,7 +88,10 @@ class SimMember:
         """Now and then a sync takes fifty times as long."""
         self.log_hangs_until_ns = self.backend_hangs_until_ns = 0
         self.disk = Disk(world)
-        self.network = Network(world, self)
+        self.databases = Databases(self, LmdbFiles(self.disk) if lmdb else MemoryFiles(self.disk))
+        self.transport = self.network = Network(world, self)
+        self.joins = False
+        """Whether the first start is in a cluster that already runs."""
         self.incarnation = 0
         self.is_up = False
         self.crash_at: dict[str, int] = {}
@@ -127,7 +122,8 @@ class SimMember:
         self.is_up = self.is_powered = True
         try:
             self._boot()
-            self._campaign_alone()
+            self._turns = self.turns()
+            self._advance(None)
         except Crash:
             self._die()
             return
@@ -135,8 +131,8 @@ class SimMember:
             self.world.trace(f"cannot start: {error}")
             self.crash(power=False)
             return
-        self._came_up()
-        self._wake(self.world.delay(self.wake_ns))
+        if self.is_up:
+            self._came_up()
 
     def _came_up(self) -> None:
         self.world.trace(f"up: applied {self.node.state.applied_index} term {self.node.state.term}")
@@ -150,112 +146,50 @@ class SimMember:
         return boot.new_members({NAME: [PEER_URL]}, "sim", NAME, [PEER_URL])
 
     def _boot(self) -> None:
-        world, node_config = self.world, self.config
-        self.rng = self.secrets = Random(world.rng.getrandbits(64))
-        self.transport = self.network
-        self.metrics = Metrics()
-        self.peers: Peering = NoPeers()
+        rng = Random(self.world.rng.getrandbits(64))
+        super().__init__(rng, rng, purge_ns=PURGE_NS)
         self.jobs = SimJobs(self)
         self._inbox: list[TransportEvent] = []
         self._turn_at_ns: int | None = None
         self._turn_number = 0
-        self._failure: BaseException | None = None
-        self._next_purge_ns = self.clock_ns() + PURGE_NS
         self.disk.held_from = 0
-        self._backend = self._open_backend()
-        booted = self._open()
+        self.backend = self.databases.files.open(self.config.thresholds)
+        booted = self._reopen() if self.disk.segments else self._create()
         assert booted.wal is not None
         self.log = self._open_log(booted.wal)
-        storage = booted.storage
-        raft = RawNode(
-            RaftConfig(
-                id=booted.members.local,
-                rng=self.rng,
-                election_ticks=node_config.election_ticks,
-                pre_vote=self.pre_vote,
-                async_storage_writes=True,
-            ),
-            storage,
-        )
-        self._checked_index = storage.snapshot().index
-        self.node = Node(
-            node_config,
-            self,
-            raft,
-            storage,
-            booted.members,
-            self._backend,
-            self.metrics,
-            start_ms=self.unix_time_ns() // NS_PER_MS,
-        )
-        self.services = services_of(self.node)
-        self.calls = Calls(self.services, self.metrics)
-        self.router = Router(self.services, self.calls, self._http_port(), self)
-        self._booted()
-
-    def _http_port(self) -> HttpPort:
-        return NoHttp()
-
-    @property
-    def peer_listeners(self) -> frozenset[int]:
-        """See `router.PeerPort`."""
-        return frozenset()
-
-    @property
-    def peer_events(self) -> PeerEvents | None:
-        """See `router.PeerPort`."""
-        return None
-
-    def meet_peers(self) -> PeerEvents:
-        """A lone member has no peers."""
-        raise Violation("a lone member hears from another")
-
-    def _open_backend(self) -> MemoryBackend:
-        return MemoryBackend(self.disk.backend)
+        self._checked_index = booted.storage.snapshot().index
+        self._make_node(self.config, booted, pre_vote=self.pre_vote)
+        self._serve()
 
     def _open_log(self, wal: Wal) -> LogFiles:
-        return LogFiles(wal, self, log.SimWriter(self), self.jobs, self.fatal)
+        return LogFiles(wal, self.disk, log.SimWriter(self), self.jobs, self.fatal)
 
-    def _booted(self) -> None:
-        """The node is there."""
+    def _create(self) -> boot.Booted:
+        first = self.first_list()
+        wal = log.create(self, first, self.segment_bytes, joins=self.joins)
+        if self.joins:
+            self._join(first)
+            return boot.Booted(Members(first.cluster, first.local), MemoryStorage(), wal, True)
+        return replace(boot.in_memory(first), wal=wal)
 
-    def _turned(self) -> None:
-        """The node has ended a turn."""
-
-    def _open(self) -> boot.Booted:
-        if not self.disk.segments:
-            first = self.first_list()
-            wal = log.create(self, first, self.segment_bytes)
-            fresh = boot.in_memory(first)
-            return boot.Booted(fresh.members, fresh.storage, wal, True)
+    def _reopen(self) -> boot.Booted:
         wal, snapshot = log.open_newest(self, self.segment_bytes)
-        return self._resumed(wal, snapshot)
-
-    def _resumed(self, wal: Wal, snapshot: Snapshot | None) -> boot.Booted:
+        if snapshot is not None and snapshot.index > consistent_index(self.backend):
+            self.databases.take_over(self.backend, snapshot)
         assert wal.replay is not None
         start = snapshot.index if snapshot else 0
         last = max(start, wal.replay.entries[-1].index if wal.replay.entries else 0)
         self._check_consistent_index(start, last)
-        return boot.resumed(wal, snapshot, self._backend)
+        return boot.resumed(wal, snapshot, self.backend)
 
     def _check_consistent_index(self, snapshot: int, last: int) -> None:
         """snapshot <= consistent index <= last entry; it never goes back."""
-        index = schema.from_u64(self._backend.get(schema.META, schema.CONSISTENT_INDEX))
+        index = consistent_index(self.backend)
         if not snapshot <= index <= last:
             raise Violation(f"consistent index {index}, snapshot {snapshot}, last entry {last}")
         if index < self.consistent_index:
             raise Violation(f"consistent index {index} after {self.consistent_index}")
         self.consistent_index = index
-
-    def _campaign_alone(self) -> None:
-        """Like `Runtime` does."""
-        node = self.node
-        node.loop.begin(self.clock_ns())
-        node.loop.end()
-        node.driver.pump(node.proposals)
-        if node.state.conf_state.voters == (node.members.local,):
-            node.raft.campaign()
-            node.loop.end()
 
     def crash(self, *, power: bool) -> None:
         """Die now; boot again after a while."""
@@ -279,15 +213,17 @@ class SimMember:
         self.crash(power=power or self.world.chance(self.faults.power))
 
     def stop(self) -> None:
-        """End in good order, as SIGTERM does, without waiting for a commit under way."""
-        node = self.node
-        node.loop.stop()
-        if not node.commits.in_flight:
-            self._backend.flush_own()
-            batch = self._backend.seal(*node.state.backend_position)
-            if batch is not None and batch.write() is None:
-                self._backend.committed(batch)
-        self.crash(power=False)
+        """Send SIGTERM. The member is started again a while after it has exited."""
+        if self.is_up:
+            self.logger("info", "told to stop")
+            self.deliver((POSTED, (self._leave, None)))
+
+    def _exited(self) -> None:
+        self.crash(power=self.failure is not None and self.world.chance(self.faults.power))
+
+    def close(self) -> None:
+        """Delete the machine's real files at the end of a run."""
+        self.databases.files.close()
 
     # ---- the loop
 
@@ -303,37 +239,31 @@ class SimMember:
         self._turn_at_ns = at_ns
         self._turn_number += 1
         number = self._turn_number
-        self.later(at_ns - self.world.now_ns, lambda: self._turn(number))
+        self.later(at_ns - self.world.now_ns, lambda: self._poll(number))
 
-    def _turn(self, number: int) -> None:
+    def _poll(self, number: int) -> None:
         if number != self._turn_number:
             return  # an earlier one was asked for meanwhile
-        node, now_ns = self.node, self.clock_ns()
         self._turn_at_ns, self._stall_ns = None, 0
         events, self._inbox = self._inbox, []
-        try:
-            node.loop.begin(now_ns)
-            if events:
-                self.router.dispatch(events)
-            node.loop.end()
-            self._turned()
-        except OSError as error:
-            self.fatal("the loop failed", error)
-        if self._failure is not None:
-            self.world.trace(f"fatal: {self._failure}")
-            self.crash(power=self.world.chance(self.faults.power))
-            return
-        self._check_applied()
-        if now_ns >= self._next_purge_ns:
-            self._next_purge_ns = now_ns + PURGE_NS
-            self.jobs.start(lambda: self.disk.purge(3, 3), lambda _: None)
+        self._advance(events)
         if self.world.chance(self.faults.clean_stop):
             self.stop()
-            return
-        wait_ns = int(node.loop.wait_ms(now_ns) * NS_PER_MS / self.pace)
-        self._wake(max(wait_ns, self.world.delay(self.wake_ns)))
 
-    def _check_applied(self) -> None:
+    def _advance(self, events: list[TransportEvent] | None) -> None:
+        """Run the life cycle until it waits again; None starts it."""
+        try:
+            wait_ms = next(self._turns) if events is None else self._turns.send(events)
+        except StopIteration:
+            self._exited()
+        except OSError as error:
+            self.fatal("the loop failed", error)
+            self._exited()
+        else:
+            self._check_turn()
+            self._wake(max(int(wait_ms * NS_PER_MS / self.pace), self.world.delay(self.wake_ns)))
+
+    def _check_turn(self) -> None:
         """State machine safety: an index holds the same entry on every member and after every
         restart."""
         node = self.node
@@ -389,27 +319,31 @@ class SimMember:
             return 0
         return SYNC_ERRORS[self.crashes % len(SYNC_ERRORS)]
 
-    # ---- ports of the node
+    # ---- the environment of the life cycle
 
-    @property
-    def snapshots(self) -> LogFiles:
-        """The log also keeps the snapshots."""
-        return self.log
+    def _make_http(self) -> HttpRouter:
+        transport, emulated = cast(Transport, self.network), EMULATED[DEFAULT]
+        return HttpRouter(self.services, self.calls, transport, emulated, Rules(), self.metrics)
 
-    def save(self, snapshot: Snapshot) -> None:
-        """`.snap` files of the log."""
-        self.disk.save(snapshot)
+    def _make_peers(self) -> Peers:
+        raise Violation("a lone member talks to another")
+
+    def _received_backends(self) -> Databases:
+        return self.databases
+
+    def _purge(self) -> list[str]:
+        self.disk.purge(3, 3)
+        return []
+
+    def _refuse_new_calls(self) -> None:
+        self.network.is_draining = True
+
+    def _has_client_calls(self) -> bool:
+        return self.network.has_calls
 
     def logger(self, level: str, message: str, /, **fields: object) -> None:
         """A line for operators."""
         self.world.trace(f"{level}: {message}")
-
-    def published(self) -> None:
-        """Ready to serve."""
-
-    def removed(self) -> None:
-        """A lone member is never removed."""
-        raise Violation("removed")
 
     def bug(self, where: str, error: Exception) -> None:
         """A bug that a member would survive fails the run."""
@@ -419,26 +353,17 @@ class SimMember:
         """Wall time."""
         return self.world.unix_ns
 
-    def members_changed(self) -> None:
-        """A lone member has no peers."""
-
-    def leaderless(self) -> None:
-        """End the streams that require a leader."""
-        self.calls.no_leader()
-
-    def send(self, messages: list[Message]) -> None:
-        """A lone member has no peers."""
-        raise Violation(f"a lone member sends {messages}")
-
     def install(self, snapshot: Snapshot) -> None:
-        """A lone member never receives a snapshot."""
-        raise Violation("a lone member got a snapshot")
+        super().install(snapshot)
+        self.consistent_index = max(self.consistent_index, snapshot.index)
+        self._checked_index = snapshot.index
 
     def fatal(self, message: str, error: BaseException) -> None:
         """Stop after this turn; only the disk may be the reason."""
         if not isinstance(error, OSError | BackendError):
             raise Violation(message) from error
-        self._failure = self._failure or error
+        self.world.trace(f"fatal: {error}")
+        super().fatal(message, error)
 
 
 def _compare(applied: dict[int, tuple[int, bytes]], entry: Entry) -> None:

@@ -123,7 +123,7 @@ class ClusterWorkload(Workload):
             alarms = listed.response.alarms if listed.succeeded else ()
             if alarms and self.features.quota_bytes:
                 yield from self._free_space(client)
-            if alarms and not self._disarms_late:
+            if alarms and not (self._disarms_late or self.features.recovers_space):
                 self.alarmed.append((listed.returned, self.world.ticket()))
             for alarm in alarms:
                 disarm = rpc.AlarmRequest(

@@ -227,9 +227,7 @@ class Chaos:
 
     def _farewell(self) -> Iterator[Later]:
         """SIGTERM."""
-        machine = self._any()
-        if machine.is_up:
-            machine.later(0, machine.leave)
+        self._any().stop()
         yield self._sleep(NS_PER_S)
 
     def _standstill(self) -> Iterator[Later]:

@@ -6,15 +6,20 @@ features exist.
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from random import Random
 from typing import Final
 
+from corum.backend.thresholds import DEFAULT, SMALL, Thresholds
 from corum.values import value
 
 QUOTAS: Final = (28, 30, 34)
 """Quotas in kiB; an empty backend has 20, and a fully compacted one 24 or 28."""
 QUOTA_WITH_AUTH_MIN: Final = 64
 """Compaction waits for the watchers, which may have lost their permission."""
+LMDB_SHARE: Final = 0.25
+LMDB_QUOTA_FACTOR: Final = 8
+"""LMDB takes a page for each bucket, and copies the pages that it changes."""
 
 
 @value
@@ -30,6 +35,11 @@ class Features:
     downgrades: bool = False
     promotions: bool = False
     """Whether a client retries the promotion of learners."""
+    lmdb: bool = False
+    """Whether the backends are LMDB files instead of dictionaries."""
+    thresholds: Thresholds = DEFAULT
+    recovers_space: bool = False
+    """Whether members end their NOSPACE alarms themselves."""
 
     @property
     def crowded(self) -> bool:
@@ -47,10 +57,27 @@ def random_features(seed: int) -> Features:
     quota_kib = rng.choice(QUOTAS) if rng.random() < 0.25 else 0
     if auth and quota_kib:
         quota_kib = max(quota_kib, QUOTA_WITH_AUTH_MIN)
+    lmdb = rng.random() < LMDB_SHARE
+    if lmdb:
+        quota_kib *= LMDB_QUOTA_FACTOR
     return Features(
         v2=v2,
         auth=auth,
         quota_bytes=quota_kib * 1_024,
         downgrades=rng.random() < 0.2,
         promotions=rng.random() < 0.8,
+        lmdb=lmdb,
+        recovers_space=rng.random() < 0.5,
+        thresholds=_random_thresholds(rng),
     )
+
+
+def _random_thresholds(rng: Random) -> Thresholds:
+    """Make none, about half or all of the thresholds so small that a few keys reach them."""
+    share = rng.choice((0.0, 0.5, 0.5, 1.0))
+    drawn = {
+        name: min(small * rng.randint(1, 3), getattr(DEFAULT, name))
+        for name, small in asdict(SMALL).items()
+        if rng.random() < share
+    }
+    return Thresholds(**drawn)

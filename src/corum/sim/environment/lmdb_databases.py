@@ -1,0 +1,93 @@
+"""A simulated member's backend in real LMDB files, with the daemon's code for received databases.
+
+The files are in a temporary directory. Each commit and each rename is one step of the simulation,
+so a crash comes before or after it. No measured time reaches the member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final
+
+from corum.backend.backend import Backend, BackendError
+from corum.backend.layers import Data, Overlay
+from corum.backend.lmdb_backend import LmdbBackend, _Batch
+from corum.backend.thresholds import Thresholds
+from corum.daemon.received_databases import Arriving, Received, take_over
+from corum.raft import Snapshot
+from corum.sim.environment.disk import Disk
+from corum.values import MIB
+from corum.wal import DataDir, SnapshotFiles
+
+MAP_BYTES: Final = 256 * MIB
+"""All members share one address space."""
+
+
+class _FillableBackend(LmdbBackend):
+    """Its commits fail while the simulated disk is full."""
+
+    def __init__(self, path: Path, disk: Disk, thresholds: Thresholds) -> None:
+        super().__init__(path, map_bytes=MAP_BYTES, thresholds=thresholds, durable=False)
+        self.disk = disk
+
+    def _batch(self, sealed: dict[str, Data], overlays: Sequence[Overlay]) -> _Batch:
+        return _FillableBatch(self, sealed, overlays)
+
+
+class _FillableBatch(_Batch):
+    def write(self) -> BackendError | None:
+        assert isinstance(self._backend, _FillableBackend)
+        return self._backend.disk.backend.error or super().write()
+
+
+class LmdbFiles:
+    """See `databases.Files`."""
+
+    def __init__(self, disk: Disk) -> None:
+        self._disk = disk
+        self._directory = TemporaryDirectory(prefix="corum-sim-")
+        self._data = DataDir(Path(self._directory.name), None)
+        self._data.create()
+        self._opened: list[Backend | Arriving] = []
+
+    def open(self, thresholds: Thresholds) -> Backend:
+        self._close_files()
+        self._received = Received(self._data)
+        backend = _FillableBackend(self._data.backend, self._disk, thresholds)
+        self._opened.append(backend)
+        return backend
+
+    def create(self) -> Arriving:
+        file = self._received.create()
+        self._opened.append(file)
+        return file
+
+    def discard(self, file: Any) -> None:
+        self._received.discard(file)
+
+    def keep(self, file: Any, index: int) -> None:
+        self._received.keep(file, index)
+
+    def prepare(self, file: Any, index: int, term: int) -> None:
+        self._disk.check_space()
+        self._received.prepare(file, index, term)
+
+    def install(self, backend: Any, snapshot: Snapshot) -> None:
+        self._received.install(backend, snapshot)
+
+    def release(self, index: int) -> None:
+        self._received.release(index)
+
+    def take_over(self, backend: Any, snapshot: Snapshot) -> None:
+        take_over(SnapshotFiles(self._data.snap).database_path(snapshot.index), backend, snapshot)
+
+    def close(self) -> None:
+        self._close_files()
+        self._directory.cleanup()
+
+    def _close_files(self) -> None:
+        """Close the files of the last process, as the kernel would."""
+        while self._opened:
+            self._opened.pop().close()
