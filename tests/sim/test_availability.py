@@ -7,6 +7,7 @@ from statistics import median
 
 import pytest
 
+from corum import errors
 from corum.pb import rpc
 from corum.sim.environment.machines import Machine
 from corum.sim.workloads.sessions import Operation
@@ -105,6 +106,19 @@ def test_a_member_whose_log_hangs_renews_leases_and_serves_stale_reads(hits_lead
         read = rpc.RangeRequest(key=b"k", serializable=True)
         assert scene.ask(sick, "KV/Range", read, within_s=1).succeeded
         scene.wait(1)
+
+
+@pytest.mark.parametrize("hits_leader", [True, False])
+def test_a_linearizable_read_times_out_at_a_member_whose_log_hangs(hits_leader: bool) -> None:
+    scene = healthy()
+    sick, well = (scene.leader, scene.followers[0]) if hits_leader else scene.followers
+    sick.log_hangs_until_ns = scene.world.now_ns + 12 * NS_PER_S
+    scene.put(b"k", b"1", at=well)
+    scene.wait(3)
+    scene.put(b"k", b"2", at=well)
+    read = scene.ask(sick, "KV/Range", rpc.RangeRequest(key=b"k"), within_s=8)
+    assert read.text == errors.TIMEOUT.text
+    assert scene.get(b"k", at=sick) == b"2"
 
 
 def test_a_renewal_does_not_wait_for_a_silent_former_leader() -> None:

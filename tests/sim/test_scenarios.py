@@ -113,6 +113,7 @@ def test_a_lease_with_a_negative_id_is_one_like_any_other_also_after_a_restart()
 def test_a_full_backend_refuses_writes_and_loses_nothing() -> None:
     scene = Scene(batch_interval_ns=NS_PER_MS)
     scene.put(b"k", b"before")
+    scene.settle()
     scene.member.disk.fill(log=False)
     scene.put(b"k", b"meanwhile")
     scene.wait(2)
@@ -129,6 +130,7 @@ def test_a_full_backend_refuses_writes_and_loses_nothing() -> None:
 def test_a_log_without_room_refuses_writes_and_goes_on_when_there_is_room() -> None:
     scene = Scene()
     scene.put(b"k", b"promised")
+    scene.settle()
     scene.member.disk.fill(log=True)
     assert scene.put(b"k", b"nobody knows").is_unknown
     assert not scene.put(b"k", b"refused").succeeded

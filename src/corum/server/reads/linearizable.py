@@ -33,7 +33,8 @@ class Reads:
         self._timeout_ns = timeout_ns
         self._gathered: list[Read] = []
         self._rounds: dict[bytes, tuple[list[Read], int]] = {}
-        self._confirmed: deque[tuple[int, list[Read]]] = deque()
+        self._confirmed: deque[tuple[int, list[Read], int]] = deque()
+        """(index, reads, deadline) of rounds that wait for their index to be applied."""
         self._count = 0
         self._round = first_round
         self._retry_at_ns = 0
@@ -68,7 +69,7 @@ class Reads:
         """Raft confirmed that `index` was committed when the round began."""
         found = self._rounds.pop(context, None)
         if found is not None:
-            self._confirmed.append((index, found[0]))
+            self._confirmed.append((index, found[0], found[1]))
 
     def ready(self, applied: int) -> list[Read]:
         """Reads whose index has been applied, in order of their rounds."""
@@ -97,6 +98,9 @@ class Reads:
                 break
             late += reads
             del self._rounds[context]
+        confirmed = self._confirmed  # nothing is applied while this member's log hangs
+        while confirmed and confirmed[0][2] <= now_ns:
+            late += confirmed.popleft()[1]
         self._count -= len(late)
         self.failed_total += len(late)
         return late
