@@ -59,6 +59,6 @@ def run_seed(
         findings = list(dict.fromkeys(findings + judge.findings))
     if not findings:
         with _collecting(findings):
-            checked["restores"] = compare_restores(backup, seed)
+            checked["restores"] = compare_restores(backup, seed, setup.restores)
     cluster.note("\n".join(findings) or "no findings")
     return Outcome(findings, checked)

@@ -25,6 +25,8 @@ class Setup:
     snapshot_count: int = 50
     balancer: Kind | None = None
     """Stands between the Python clients and the members."""
+    restores: int = 100
+    """Revisions at which the backup is compared with the cluster."""
 
 
 def draw_setup(seed: int, releases: Sequence[str], mix: str | None = None) -> Setup:

@@ -16,11 +16,13 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the faults need
 
 RUNS = {
     "tls": (
-        Setup(balancer="haproxy-tcp"),
+        Setup(balancer="haproxy-tcp", restores=10),
         ["hanging_disk", "kill+large_deletion", "wipe_and_run"],
     ),
     "beside-go": (
-        Setup(GO, (TESTED, TESTED, GO), has_tls=False, login="password", balancer="nginx"),
+        Setup(
+            GO, (TESTED, TESTED, GO), has_tls=False, login="password", balancer="nginx", restores=10
+        ),
         ["partition+permissions", "kill_all"],
     ),
 }
