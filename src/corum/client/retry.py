@@ -14,6 +14,7 @@ FAIL = 0  # tell the caller
 ELSEWHERE = 1  # the next endpoint, as long as there is time
 NEW_TOKEN = 2  # authenticate again, then the same call
 
+LEARNER = "etcdserver: rpc not supported for learner"
 _NEVER_SENT = (
     "connection error",
     "there is no address available",

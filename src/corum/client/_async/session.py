@@ -78,6 +78,9 @@ class Session:
         self._current: tuple[int, Channel] | None = None
         self._token = options.token
         self._metadata = _metadata(options.token)
+        self.reaches_voters = False
+        """A voter has served a stream, so a learner at the same endpoint is temporary: it is
+        being promoted, or is one of several members behind a load balancer."""
         self._needs_token = options.user is not None and options.token is None
         self._token_lock = Lock()
         self._look_ns = 0 if options.prefer_leader else NEVER_NS  # for the leader, next
@@ -143,9 +146,7 @@ class Session:
         while True:
             if failed is not None:
                 index, used, error = failed
-                decision = retry.decide(
-                    error.code, error.text, repeatable=method.repeatable, renewable=renewable
-                )
+                decision = self._decide(error, repeatable=method.repeatable, renewable=renewable)
                 if decision == retry.ELSEWHERE:
                     self._failed(index, error, causes)
                 elif decision == retry.NEW_TOKEN:
@@ -193,9 +194,7 @@ class Session:
                 return method.decode(answer)
             finally:
                 stream.cancel()
-            decision = retry.decide(
-                error.code, error.text, repeatable=method.repeatable, renewable=renewable
-            )
+            decision = self._decide(error, repeatable=method.repeatable, renewable=renewable)
             if decision == retry.ELSEWHERE:
                 self._failed(index, error, causes)
             elif decision == retry.NEW_TOKEN:
@@ -346,7 +345,7 @@ class Session:
     def stream_ended(self, stream: Stream, error: RpcError) -> ClientError | None:
         """Handle the end of a stream. Returns the error for its user, or None to retry."""
         renewable = self.options.user is not None
-        decision = retry.decide(error.code, error.text, repeatable=True, renewable=renewable)
+        decision = self._decide(error, repeatable=True, renewable=renewable)
         if decision == retry.NEW_TOKEN:
             self.expire(stream.token)
         elif decision == retry.FAIL:
@@ -369,6 +368,11 @@ class Session:
         self.was_reached = True
 
     # Inside ----------------------------------------------------------------------------------
+
+    def _decide(self, error: RpcError, *, repeatable: bool, renewable: bool) -> int:
+        if error.text == retry.LEARNER and (self.reaches_voters or len(self.endpoints) > 1):
+            return retry.ELSEWHERE  # a learner refuses a call before it does anything
+        return retry.decide(error.code, error.text, repeatable=repeatable, renewable=renewable)
 
     def _failed(self, index: int, error: RpcError, causes: Causes) -> None:
         """Leave an endpoint for a while. Raises Unreachable when all of them are hopeless.
@@ -464,7 +468,7 @@ class Session:
                     self._channel(index), methods.AUTHENTICATE.path, request, (), _left_s(end_ns)
                 )
             except RpcError as error:
-                decision = retry.decide(error.code, error.text, repeatable=True, renewable=False)
+                decision = self._decide(error, repeatable=True, renewable=False)
                 if decision != retry.ELSEWHERE:
                     raise self._failure(index, error, causes) from None
                 self._failed(index, error, causes)

@@ -204,6 +204,7 @@ class LeaseRenewer:
                     sleep(RETRY_S)
                 return
             session.works(stream.index)
+            session.reaches_voters = True
             self._renewed(item[1])
 
     def _due(self) -> tuple[list[int], bool]:

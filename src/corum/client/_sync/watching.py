@@ -226,6 +226,7 @@ class Watching:
         except ValueError as error:
             raise from_status(INTERNAL, f"not a watch response: {error}") from None
         if head.created:
+            self._session.reaches_voters = True
             self._logins, self._unverified = 0, head.header.revision
         return response
 
