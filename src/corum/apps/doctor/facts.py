@@ -208,7 +208,8 @@ def _expiries(cluster: Cluster, tls: Tls | None, peer_ca_file: str | None) -> tu
         name = cluster.name_of(answer)
         ports.append(("client port", name, target(answer.endpoint, tls=tls is not None)))
     for member in cluster.members:
-        ports += [("peer port", cluster.name(member.member_id), url) for url in member.peer_urls]
+        name = cluster.name(member.member_id)
+        ports.extend(("peer port", name, url) for url in member.peer_urls)
     with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
         chains = pool.map(partial(certificates.presented, tls=tls), [url for _, _, url in ports])
     mine = certificates.read_file(own.cert_file)

@@ -139,7 +139,8 @@ class Admin:
     def _leader(self, view: View) -> Client:
         """Connect to the leader if possible: a follower cannot forward a login by certificate."""
         other = view.endpoints[view.source.header.member_id]
-        arguments = self._arguments | {"endpoints": view.endpoints.get(view.source.leader, other)}
+        endpoint = view.endpoints.get(view.source.leader, other)
+        arguments: dict[str, Any] = {**self._arguments, "endpoints": endpoint}
         return Client(**arguments, timeout_s=CHANGE_TIMEOUT_S)
 
 
