@@ -23,7 +23,7 @@ from pathlib import Path
 
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.mvcc.reads import RangeOptions
-from corum.mvcc.store import RangeJob, Store
+from corum.mvcc.store import Store
 
 COUNT = RangeOptions(count_only=True)
 
@@ -142,13 +142,10 @@ def reads(loop: Loop, keys: int) -> None:
 
 
 def counted(store: Store) -> int:
-    plan = store.plan_range(b"key/", b"key0", COUNT)
-    if isinstance(plan, RangeJob):
-        plan.run()
-        result = store.finish(plan)
-        assert result is not None
-        return result.count
-    return plan.count
+    job = store.range_job(b"key/", b"key0", COUNT)
+    count = job.run().count
+    store.finish(job)
+    return count
 
 
 def caught_up(store: Store) -> None:
@@ -159,11 +156,10 @@ def caught_up(store: Store) -> None:
 
 def jobs(loop: Loop, keys: int, value: bytes) -> None:
     store = loop.store
-    plan = store.plan_range(b"key/", b"key0")
-    if isinstance(plan, RangeJob):
-        beside(f"range of {keys} keys beside puts", plan.run, loop, value)
-        store.finish(plan)
-        plan.result = None
+    job = store.range_job(b"key/", b"key0")
+    beside(f"range of {keys} keys beside puts", job.run, loop, value)
+    store.finish(job)
+    job.result = None
     beside("HashKV beside puts", store.hash_kv().run, loop, value)
     loop.commit(wait=True)
     loop.commit(wait=True)

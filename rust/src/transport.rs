@@ -23,6 +23,7 @@ use crate::runtime::dispatch::dispatch;
 use crate::runtime::inbox::{Event, Headers, Inbox, lock};
 use crate::runtime::loan::{Answer, LoanSlot};
 use crate::runtime::outbound::{Command, LARGE_BYTES};
+use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::Settings;
 use crate::runtime::stats::{Stats, count};
 use crate::runtime::url::Url;
@@ -381,6 +382,27 @@ impl Transport {
             });
         });
         result.map(|()| over)
+    }
+
+    #[pyo3(signature = (call, obj, /))]
+    fn track(&self, call: u64, obj: Py<PyAny>) {
+        self.shared.run(move |core| {
+            let receipt = Receipt::new(Arc::<Shared>::clone(&core.shared), obj);
+            let owner = core.calls.borrow_mut().owner(call);
+            if let Some(owner) = owner {
+                owner.conn.track(core, owner.stream, receipt);
+            }
+        });
+    }
+
+    #[pyo3(signature = (timeout_ms, /))]
+    fn drop_stalled(&self, timeout_ms: u64) {
+        self.shared.run(move |core| {
+            let conns: Vec<_> = core.conns.borrow().values().cloned().collect();
+            for conn in conns {
+                conn.drop_stalled(core, Duration::from_millis(timeout_ms));
+            }
+        });
     }
 
     fn http_reply(&self, call: u64, status: u16, headers: Headers, body: &[u8]) {

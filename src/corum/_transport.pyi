@@ -146,6 +146,7 @@ class Settings:
             tuple[str, Literal["unary", "server_stream", "client_stream", "bidi"]]
         ] = ...,
         metadata_keys: Sequence[str] = ...,
+        paced_methods: Sequence[int] = ...,
         recv_max_bytes: int = 4_194_304,
         http_body_max_bytes: int = 67_108_864,
         header_max_bytes: int = 1_048_576,
@@ -167,6 +168,8 @@ class Settings:
         """
         methods: gRPC paths ("/package.Service/Method") and their kinds; events carry the index.
         metadata_keys: lower-case request headers whose values events carry in `meta`.
+        paced_methods: indices of unary methods. A connection is not read while 2,048 of its calls
+            of them, or 16 MiB, are unanswered. Calls given to `track` do not count.
         recv_max_bytes: longest gRPC message accepted, before and after decompression; beyond it
             RESOURCE_EXHAUSTED "grpc: received message larger than max (N vs. M)".
         http_body_max_bytes: longest body of an `HTTP` event; beyond it 413. Not for streaming.
@@ -405,6 +408,18 @@ class Transport:
         object for neighbouring calls is handed over once.
         """
 
+    def track(self, call: int, obj: object, /) -> None:
+        """`post(obj)` once the call's answer is sent or the call has ended without one.
+
+        Call it at most once, before answering. For a dead id, `obj` is posted at once.
+        """
+
+    def drop_stalled(self, timeout_ms: int, /) -> None:
+        """Break off tracked answers of which less than 64 KiB was read in `timeout_ms`.
+
+        Progress is measured between calls of this method, so call it regularly.
+        """
+
     def http_reply(
         self, call: int, status: int, headers: Sequence[tuple[str, str]], body: bytes
     ) -> None:
@@ -473,7 +488,7 @@ class Transport:
         Counters: grpc_received_bytes, grpc_sent_bytes (frames and headers of gRPC connections),
         http_received_bytes, http_sent_bytes, accepted, accept_errors (mostly: no descriptors left),
         accept_waits (for others to leave, see `connections_max`), tls_errors, protocol_errors,
-        keepalive_goaways, stale_replies, calls_started, calls_refused.
+        keepalive_goaways, stale_replies, stalled_answers, calls_started, calls_refused.
         Gauges: connections, calls, inbox_events, inbox_bytes, partial_bytes.
         """
 

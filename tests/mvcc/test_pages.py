@@ -10,6 +10,7 @@ from corum.mvcc.pages import PageCounts
 from corum.mvcc.reads import RangeOptions, RangeResult
 from corum.mvcc.revision import key_of
 from corum.mvcc.store import RangeJob, Store
+from support.ranges import plan_range
 
 from .metered import MeteredBackend
 
@@ -31,7 +32,7 @@ def change(store: Store) -> None:
 
 
 def served(store: Store, start: bytes, options: RangeOptions) -> RangeResult:
-    plan = store.plan_range(start, b"l", options)
+    plan = plan_range(store, start, b"l", options)
     if isinstance(plan, RangeJob):
         kvs = [kv for piece in plan.stream() for kv in piece]
         result = store.finish(plan)
@@ -94,7 +95,7 @@ def test_a_recent_revision_is_counted_from_the_changes_since(compacts) -> None:
         assert any(compaction.step() for _ in range(100))
     for revision in range(50, store.revision):
         store.backend.start_metering()
-        page = store.plan_range(b"k", b"l", RangeOptions(revision, limit=500))
+        page = plan_range(store, b"k", b"l", RangeOptions(revision, limit=500))
         assert page.count == alive[revision]
         assert store.backend.rows < 1_500
 

@@ -16,6 +16,7 @@ from corum.mvcc.reads import RangeOptions
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.revision import key_of, stored_key
 from corum.mvcc.store import RangeJob, Store
+from support.ranges import plan_range
 
 from .metered import MeteredBackend
 
@@ -116,16 +117,16 @@ def test_big_ranges_become_jobs() -> None:
     """At the limit the loop answers itself; one key more is a worker's work."""
     store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=10))
     put(store, *[b"k%02d" % n for n in range(11)])
-    small = store.plan_range(b"k", b"k10")
+    small = plan_range(store, b"k", b"k10")
     assert not isinstance(small, RangeJob)
     assert small.count == 10
-    job = store.plan_range(b"k", b"l")
+    job = plan_range(store, b"k", b"l")
     assert isinstance(job, RangeJob)
     put(store, b"k99")
     result = job.run()
     assert (result.count, len(result.kvs)) == (11, 11)
     assert store.finish(job) is result
-    stream = store.plan_range(b"k", b"l")
+    stream = plan_range(store, b"k", b"l")
     assert isinstance(stream, RangeJob)
     assert sum(len(kvs) for kvs in stream.stream()) == 12
     assert store.finish(stream).count == 12
@@ -138,7 +139,7 @@ def test_a_big_count_is_kept_up_to_date() -> None:
     put(store, *[b"k%04d" % n for n in range(2_000)], b"other")
     store.backend.flush_own()
     commit(store, 1)
-    job = store.plan_range(b"k", b"l", COUNT)
+    job = plan_range(store, b"k", b"l", COUNT)
     assert isinstance(job, RangeJob)
     put(store, b"knew", b"k0000")  # after the job's view
     delete(store, b"k0001")
@@ -147,31 +148,28 @@ def test_a_big_count_is_kept_up_to_date() -> None:
     store.finish(job)
     for change in (lambda: None, lambda: put(store, b"k0001"), lambda: put(store, b"m")):
         change()
-        known = store.plan_range(b"k", b"l", COUNT)
+        known = plan_range(store, b"k", b"l", COUNT)
         assert not isinstance(known, RangeJob)
         assert known.count == store.range(b"k", b"l", COUNT).count
-    page = store.plan_range(b"k", b"l", RangeOptions(limit=1))
+    page = plan_range(store, b"k", b"l", RangeOptions(limit=1))
     assert not isinstance(page, RangeJob)
     assert (page.count, page.more) == (1_999, True)
 
 
 def test_one_worker_counts_for_all() -> None:
-    """A range that needs a count in progress must ask again. A range that needs no count is
-    served."""
+    """The loop serves pages once a worker has counted their range."""
     store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=10))
     put(store, *[b"k%04d" % n for n in range(2_000)])
     page = RangeOptions(limit=5)
-    job = store.plan_range(b"k", b"l", page)
+    job = plan_range(store, b"k", b"l", page)
     assert isinstance(job, RangeJob)
-    assert store.plan_range(b"k", b"l", page) is None
-    whole = store.plan_range(b"k", b"l")
+    whole = plan_range(store, b"k", b"l")
     assert isinstance(whole, RangeJob)
-    assert store.plan_range(b"k", b"k0005") == store.range(b"k", b"k0005")
+    assert plan_range(store, b"k", b"k0005") == store.range(b"k", b"k0005")
     assert whole.run().count == job.run().count == 2_000
     store.finish(whole)
-    assert store.plan_range(b"k", b"l", page) is None
     store.finish(job)
-    assert store.plan_range(b"k", b"l", page) == store.range(b"k", b"l", page)
+    assert plan_range(store, b"k", b"l", page) == store.range(b"k", b"l", page)
 
 
 def test_a_failed_count_is_forgotten() -> None:
@@ -181,7 +179,7 @@ def test_a_failed_count_is_forgotten() -> None:
     store.backend.flush_own()
     commit(store, 1)
     for _ in range(20):
-        job = store.plan_range(b"k", b"l", COUNT)
+        job = plan_range(store, b"k", b"l", COUNT)
         assert isinstance(job, RangeJob)
         assert store.finish(job) is None
     assert not store.buckets.counts
@@ -384,7 +382,7 @@ def test_few_keys_with_large_values_are_a_workers_job(options: RangeOptions) -> 
     put(store, *[b"k%03d" % n for n in range(20)], value=bytes(1 << 20))
     put(store, b"other")
     backend.start_metering()
-    job = store.plan_range(b"k", b"l", options)
+    job = plan_range(store, b"k", b"l", options)
     assert isinstance(job, RangeJob)
     assert backend.fetched_bytes < 2 << 20
     pieces = [sum(map(len, kvs)) for kvs in job.stream()]

@@ -18,6 +18,7 @@ from corum.mvcc.reads import RangeOptions
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import decode_kv, from_stored_key, key_of, stored_key
 from corum.mvcc.store import RangeJob, Store
+from support.ranges import plan_range
 
 from .model import Model, encoded
 
@@ -89,7 +90,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     def served(self, key: bytes, end: bytes, options: RangeOptions):
         """Read as the server does, which also fills the caches of counts."""
-        plan = self.store.plan_range(key, end, options)
+        plan = plan_range(self.store, key, end, options)
         if not isinstance(plan, RangeJob):
             return plan
         plan.run()

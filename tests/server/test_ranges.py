@@ -7,10 +7,9 @@ from corum.backend.thresholds import Thresholds
 from corum.mvcc.txn import plan_of
 from corum.pb import rpc
 from corum.server.reads.large_answers import CHUNK_BYTES
-from corum.server.reads.ranges import JOBS_MAX
 from corum.server.upkeep.maintenance import DOWNLOADS_MAX, HASHES_MAX
 from corum.server.writes import operations as op
-from support.lone_node import Lone
+from support.lone_node import CALLER, Lone
 
 KEYS = 2_000
 
@@ -34,8 +33,9 @@ def test_pages_wait_for_one_count(lone: Lone) -> None:
     ranges = lone.node.ranges
     page = rpc.RangeRequest(key=b"k", range_end=b"l", limit=3)
     for call in range(1_000, 1_010):
-        ranges.serve(call, page)
-    ranges.stream(1_010, page)
+        ranges.serve(call, page, CALLER)
+    ranges.stream(1_010, page, CALLER)
+    ranges.step()
     assert len(lone.jobs.queue) == 1
     lone.turn()
     for call in range(1_000, 1_010):
@@ -44,25 +44,8 @@ def test_pages_wait_for_one_count(lone: Lone) -> None:
     assert lone.transport.failures[1_010] == (0, "")
 
 
-def test_who_comes_late_waits_without_a_view(lone: Lone) -> None:
-    """However many ask at once, few views are open; all are answered, by and by."""
-    ranges, backend = lone.node.ranges, lone.node.backend
-    calls = range(1_000, 1_000 + 3 * JOBS_MAX)
-    for call in calls:
-        ranges.serve(call, rpc.RangeRequest(key=b"k", range_end=b"l"))
-    assert backend.open_views == len(lone.jobs.queue) == JOBS_MAX
-    ranges.serve(2_000, rpc.RangeRequest(key=b"k", range_end=b"k0050"))  # small: served at once
-    while lone.jobs.queue:
-        assert backend.open_views <= JOBS_MAX
-        lone.turn()
-    for call in calls:
-        assert len(rpc.RangeResponse.FromString(lone.transport.replies[call]).kvs) == KEYS
-    assert len(rpc.RangeResponse.FromString(lone.transport.replies[2_000]).kvs) == 50
-    assert backend.open_views == 0
-
-
 def test_a_transaction_that_reads_many_keys_is_a_workers(lone: Lone) -> None:
-    """Its answer is the one that the loop would have given, at the moment it was asked for."""
+    """Its answer is the one that the loop would have given, at the moment its turn came."""
     request = rpc.TxnRequest()
     compare = request.compare.add(key=b"k", range_end=b"l")
     compare.result, compare.target = rpc.Compare.GREATER, rpc.Compare.CREATE
@@ -71,22 +54,21 @@ def test_a_transaction_that_reads_many_keys_is_a_workers(lone: Lone) -> None:
         rpc.RangeRequest(key=b"k", range_end=b"l", limit=2)
     )
     ranges = lone.node.ranges
-    ranges.read_txn(1_000, plan_of(request))
-    ranges.read_txn(1_001, plan_of(request))
-    assert len(lone.jobs.queue) == 2
+    ranges.read_txn(1_000, plan_of(request), CALLER)
+    ranges.step()
+    assert len(lone.jobs.queue) == 1
     lone.propose(op.PUT, rpc.PutRequest(key=b"k0000", value=b"later"))
     lone.turn()
-    answers = [rpc.TxnResponse.FromString(lone.transport.replies[call]) for call in (1_000, 1_001)]
-    assert answers[0] == answers[1]
-    first, second = (one.response_range for one in answers[0].responses)
+    answer = rpc.TxnResponse.FromString(lone.transport.replies[1_000])
+    first, second = (one.response_range for one in answer.responses)
     assert (len(first.kvs), first.kvs[0].value, first.more) == (1_000, b"v" * 1_000, False)
     assert (len(second.kvs), second.count, second.more) == (2, KEYS, True)
     assert lone.node.backend.open_views == 0
     del request.compare[:], request.success[0]
-    ranges.read_txn(1_002, plan_of(request))
-    assert not lone.jobs.queue, "a page, whose count is known, is read on the loop"
+    ranges.read_txn(1_002, plan_of(request), CALLER)
+    assert not ranges.large.waiting, "a page, whose count is known, is read on the loop"
     request.success[0].request_range.revision = 10_000
-    ranges.read_txn(1_003, plan_of(request))
+    ranges.read_txn(1_003, plan_of(request), CALLER)
     lone.turn()
     assert lone.transport.failures[1_003][1] == errors.FUTURE_REV().text
 
@@ -110,24 +92,12 @@ def test_hashes_and_snapshots_are_refused_when_too_many_read(lone: Lone) -> None
     assert node.backend.open_views == 0
 
 
-def test_nobody_works_for_a_call_that_is_gone(lone: Lone) -> None:
-    """Waiting calls that were cancelled are dropped."""
-    ranges = lone.node.ranges
-    calls = range(1_000, 1_000 + 2 * JOBS_MAX)
-    for call in calls:
-        ranges.serve(call, rpc.RangeRequest(key=b"k", range_end=b"l"))
-    for call in calls[JOBS_MAX:]:
-        ranges.cancel(call)
-    lone.turn()
-    assert set(calls) & set(lone.transport.replies) == set(calls[:JOBS_MAX])
-
-
 def test_chunks_make_the_whole(lone: Lone) -> None:
     """The chunks of a stream, merged, are the answer of a range; several, and bounded."""
     ranges = lone.node.ranges
     everything = rpc.RangeRequest(key=b"k", range_end=b"l")
-    ranges.serve(1_000, everything)
-    ranges.stream(1_001, everything)
+    ranges.serve(1_000, everything, CALLER)
+    ranges.stream(1_001, everything, CALLER)
     lone.turn()
     chunks = lone.transport.sent
     merged = rpc.RangeResponse()

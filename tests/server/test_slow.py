@@ -12,7 +12,7 @@ from corum.server.writes import operations as op
 from corum.values import NS_PER_MS, NS_PER_S, LeaseId
 from corum.wal import Wal
 from daemon.test_log_files import Saved, Writer, fatal
-from support.lone_node import HandJobs, Lone
+from support.lone_node import CALLER, HandJobs, Lone
 
 
 def test_a_leader_whose_loop_stood_still_says_that_its_heartbeats_were_late() -> None:
@@ -114,9 +114,9 @@ def test_ranges_are_measured_by_the_batch() -> None:
     request = rpc.RangeRequest(key=b"k")
 
     def read(call: int) -> None:
-        def slow(call: int, request: Any) -> None:
+        def slow(call: int, request: Any, _: object) -> None:
             member.now_ns += 10
-            ranges.serve(call, request)
+            ranges.serve(call, request, CALLER)
 
         member.node.reads.add(slow, call, request)
 

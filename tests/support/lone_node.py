@@ -19,6 +19,7 @@ from corum.values import NS_PER_MS
 
 UNIX_NS = 1_700_000_000_000_000_000
 TURNS_MAX = 100
+CALLER = (None, None, None, None, 1, None, None)
 PEER = "http://127.0.0.1:2380"
 
 
@@ -61,6 +62,28 @@ class Wire:
         self.replies: dict[int, bytes] = {}
         self.failures: dict[int, tuple[int, str]] = {}
         self.sent: list[tuple[int, bytes]] = []
+        self.tracked: dict[int, Any] = {}
+        self.unread: set[int] = set()
+        """Calls whose client does not read the answer."""
+        self.stall_checks = 0
+
+    def track(self, call: int, obj: Any) -> None:
+        self.tracked[call] = obj
+
+    def drop_stalled(self, timeout_ms: int) -> None:
+        self.stall_checks += 1
+
+    def end(self, call: int) -> None:
+        """Report that a tracked call was read or cancelled."""
+        done, argument = self.tracked.pop(call)
+        done(argument)
+
+    def read(self) -> int:
+        """Let clients read their tracked answers, and return their number."""
+        answered = {call for call in self.tracked if call in self.replies or call in self.failures}
+        for call in answered - self.unread:
+            self.end(call)
+        return len(answered - self.unread)
 
     def reply(self, batch: Any) -> None:
         self.replies.update({call: whole(message) for call, message in batch})
@@ -124,7 +147,7 @@ class Lone:
             call()
         self.node.loop.end()
         for _ in range(TURNS_MAX):
-            if not self.jobs.run() and self.node.loop.wait_ms(self.now_ns):
+            if not self.jobs.run() + self.transport.read() and self.node.loop.wait_ms(self.now_ns):
                 return
             self.node.loop.begin(self.now_ns)
             self.node.loop.end()

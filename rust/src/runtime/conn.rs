@@ -18,6 +18,7 @@ use crate::runtime::handshakes;
 use crate::runtime::io::{Fill, Io};
 use crate::runtime::loan::Loan;
 use crate::runtime::outbound::Command;
+use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::Rules;
 use crate::runtime::stats::count;
 
@@ -111,6 +112,12 @@ pub trait Protocol: Any {
     }
     /// That thread has written the whole answer.
     fn answered_elsewhere(&mut self, core: &Core, stream: u32, data_bytes: usize) {}
+    /// Keep `receipt` until the stream's answer is sent or dropped.
+    fn track(&mut self, stream: u32, receipt: Receipt) {}
+    /// Drop the tracked answers that have stalled. `Close` discards the connection's output.
+    fn drop_stalled(&mut self, ctx: &mut Ctx<'_>, unsent: usize, timeout: Duration) -> Next {
+        Next::Go
+    }
 
     fn deadline(&mut self, ctx: &mut Ctx<'_>, stream: u32, call: u64) -> Next {
         Next::Go
@@ -469,7 +476,9 @@ impl Connection for Conn {
         if state.phase == Phase::Dead {
             return false;
         }
-        if matches!(command, Command::Consume { .. } | Command::HttpStart { .. }) {
+        if matches!(command, Command::Consume { .. } | Command::HttpStart { .. })
+            || !state.protocol.may_read(0)
+        {
             state.wake(); // it may have stopped reading
         }
         buffers::acquire(&mut state.io.output);
@@ -497,6 +506,7 @@ impl Connection for Conn {
     fn lend(&self, core: &Core, stream: u32, call: u64) {
         let state = &mut *self.state(core);
         if state.phase == Phase::Open
+            && state.protocol.may_read(0)
             && let Some(loan) = state.protocol.loan(&mut state.io, self.id, stream, call)
         {
             core.shared.loan_slot.lend(loan);
@@ -512,9 +522,28 @@ impl Connection for Conn {
         self.flush(core);
     }
 
+    fn track(&self, core: &Core, stream: u32, receipt: Receipt) {
+        let state = &mut *self.state(core);
+        state.protocol.track(stream, receipt);
+        state.wake(); // it may have stopped reading
+    }
+
+    fn drop_stalled(&self, core: &Rc<Core>, timeout: Duration) {
+        let state = &mut *self.state(core);
+        let unsent = state.io.unsent();
+        let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
+        if state.protocol.drop_stalled(&mut ctx, unsent, timeout) == Next::Close {
+            state.phase = Phase::Dead;
+        }
+        if state.io.unsent() > 0 {
+            state.wake();
+        }
+    }
+
     fn deadline(&self, core: &Rc<Core>, stream: u32, call: u64) {
         {
             let state = &mut *self.state(core);
+            state.wake(); // it may have stopped reading
             let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
             let next = state.protocol.deadline(&mut ctx, stream, call);
             if next == Next::Close {

@@ -24,6 +24,7 @@ use crate::runtime::inbox::{Batch, Event, Inbox, lock};
 use crate::runtime::loan::LoanSlot;
 use crate::runtime::outbound::{Command, Commands, OVERFULL};
 use crate::runtime::peer::PeerInfo;
+use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::Rules;
 use crate::runtime::stats::Stats;
 use crate::wire::grpc::code::DEADLINE_EXCEEDED;
@@ -50,6 +51,10 @@ pub trait Connection {
     fn lend(&self, core: &Core, stream: u32, call: u64);
     /// Go on with a piece of a streamed answer that its sender has begun to write.
     fn send_rest(&self, core: &Rc<Core>, rest: &[u8]);
+    /// Keep `receipt` until the stream's answer is sent or dropped.
+    fn track(&self, core: &Core, stream: u32, receipt: Receipt);
+    /// Drop the tracked answers that the client has not read for `timeout`.
+    fn drop_stalled(&self, core: &Rc<Core>, timeout: Duration);
     /// End a call whose deadline has passed.
     fn deadline(&self, core: &Rc<Core>, stream: u32, call: u64);
     /// Check the timeouts of handshake, lingering and keepalive.
@@ -95,6 +100,12 @@ pub struct Shared {
     pub closed: AtomicBool,
     pub process: OwnerProcess,
     pub rules: Arc<Rules>,
+}
+
+impl AsRef<Inbox> for Shared {
+    fn as_ref(&self) -> &Inbox {
+        &self.inbox
+    }
 }
 
 impl Shared {

@@ -17,6 +17,7 @@ pub mod loan;
 pub mod outbound;
 pub mod peer;
 pub mod rate;
+pub mod receipt;
 pub mod settings;
 pub mod socket;
 pub mod stats;

@@ -32,6 +32,7 @@ pub struct Rules {
     pub services: std::collections::HashSet<String>,
     pub metadata_keys: Vec<String>,
     pub recv_max: usize,
+    pub paced_methods: Vec<u16>,
     pub http_body_max: usize,
     pub header_max: usize,
     pub streams_max: u32,
@@ -75,6 +76,7 @@ impl Settings {
         *,
         methods = vec![],
         metadata_keys = vec![],
+        paced_methods = vec![],
         recv_max_bytes = 4_194_304,
         http_body_max_bytes = 67_108_864,
         header_max_bytes = 1_048_576,
@@ -97,6 +99,7 @@ impl Settings {
     fn new(
         methods: Vec<(String, String)>,
         metadata_keys: Vec<String>,
+        paced_methods: Vec<u16>,
         recv_max_bytes: usize,
         http_body_max_bytes: usize,
         header_max_bytes: usize,
@@ -141,6 +144,7 @@ impl Settings {
             methods: table,
             services,
             metadata_keys,
+            paced_methods,
             recv_max: recv_max_bytes,
             http_body_max: http_body_max_bytes,
             header_max: header_max_bytes.max(1024),
@@ -165,6 +169,7 @@ impl Settings {
 impl Settings {
     pub fn default_rules() -> PyResult<Arc<Rules>> {
         let settings = Settings::new(
+            vec![],
             vec![],
             vec![],
             4_194_304,

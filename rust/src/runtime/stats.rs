@@ -28,6 +28,7 @@ stats!(
     protocol_errors,
     keepalive_goaways,
     stale_replies,
+    stalled_answers,
     calls_started,
     calls_refused,
     connections,

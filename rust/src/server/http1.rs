@@ -16,6 +16,7 @@ use crate::runtime::inbox::{Event, Headers, HttpHead, SharedHeaders};
 use crate::runtime::io::Io;
 use crate::runtime::outbound::Command;
 use crate::runtime::peer::PeerInfo;
+use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::{Rules, STREAMED_BYTES_MAX};
 use crate::runtime::stats::count;
 use crate::wire::chunked::{self, Piece};
@@ -83,6 +84,8 @@ pub struct Server {
     streaming: bool,
     keep_alive: bool,
     head_begun: bool,
+    receipt: Option<Receipt>,      // of the open call
+    unsent_receipts: Vec<Receipt>, // of answers in the output
 }
 
 impl Protocol for Server {
@@ -195,7 +198,22 @@ impl Protocol for Server {
         out.extend_from_slice(rest);
     }
 
+    fn track(&mut self, _: u32, receipt: Receipt) {
+        self.receipt = Some(receipt);
+    }
+
+    fn drop_stalled(&mut self, ctx: &mut Ctx<'_>, unsent: usize, timeout: Duration) -> Next {
+        if !self.unsent_receipts.iter_mut().any(|receipt| receipt.has_stalled(unsent, timeout)) {
+            return Next::Go;
+        }
+        count(&ctx.core.stats().stalled_answers, self.unsent_receipts.drain(..).len() as u64);
+        Next::Close
+    }
+
     fn on_sent(&mut self, core: &Core, unsent: usize) {
+        if unsent == 0 {
+            self.unsent_receipts.clear();
+        }
         if self.queued > 0 && self.queued > unsent {
             let left = self.queued - unsent;
             self.queued = unsent;
@@ -210,6 +228,7 @@ impl Protocol for Server {
 
     fn gone(&mut self, core: &Core, _: u64) {
         self.give_up(core);
+        self.unsent_receipts.clear();
     }
 
     /// Let the sender of a streamed answer write to the socket, if it wants to and all is sent.
@@ -262,6 +281,8 @@ impl Server {
             streaming: false,
             keep_alive: true,
             head_begun: false,
+            receipt: None,
+            unsent_receipts: Vec::new(),
         }
     }
 
@@ -515,6 +536,7 @@ impl Server {
         if std::mem::take(&mut self.is_direct) {
             core.shared.direct.take_back(self.call);
         }
+        self.unsent_receipts.extend(self.receipt.take());
         std::mem::take(&mut self.call)
     }
 

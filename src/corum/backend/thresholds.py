@@ -30,7 +30,7 @@ class Thresholds:
 
     # ---- the store
     inline_keys_max: int = 1_000
-    """Keys that a read may look at on the loop (about 3 ms); more go to a worker."""
+    """Keys that a read may look at on the loop (about 3 ms), with 4 KiB each."""
     chunk_keys: int = 1_000
     """Keys that are read, deleted or encoded at a time. Heartbeats go out between chunks."""
     large_deletion_keys: int = 5_000
@@ -46,7 +46,19 @@ class Thresholds:
     long_revision_changes: int = 2_000
     """A revision with this many changes beyond a catch-up step is read in parts."""
 
+    # ---- reads of clients
+    medium_answers_bytes: int = 64 * MIB
+    """The budget for unread answers that the loop has built."""
+    large_answers_bytes: int = 128 * MIB
+    """The budget for workers' answers that are being built or are unread."""
+    waiting_reads_max: int = 1_024
+    """Reads of one client that may wait for the loop, and again for a worker."""
+    stalled_answer_ms: int = 5_000
+    """While reads wait for memory, an answer is dropped when it is not read for this long."""
+
     # ---- watch
+    blocked_streams_max: int = 32
+    """Unread streams of one client at which its watchers that start in the past wait."""
     slice_watchers_max: int = 512
     """Watchers in one catch-up step (as in etcd)."""
     slice_changes: int = 1_000
@@ -83,6 +95,7 @@ SMALL: Final = Thresholds(
     journal_keys_max=4,
     page_counts_max=5,
     long_revision_changes=1,
+    large_answers_bytes=400_000,
     slice_watchers_max=2,
     slice_changes=3,
     slice_stream_bytes=40,

@@ -78,6 +78,7 @@ class Jobs:
             except BaseException as error:  # the loop handles the error
                 result = error
             self._transport.post((done, result))
+            del job, run, done, result  # an idle worker must not keep a large answer alive
 
     def close(self) -> None:
         """Finish running and urgent jobs, drop the rest, and join the threads. Idempotent."""

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corum import _transport, versions
-from corum.api.grpc.methods import METHODS
+from corum.api.grpc.methods import METHODS, PACED_METHODS
 from corum.api.http.routes import HttpRouter
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
@@ -138,6 +138,7 @@ class Runtime(LifeCycle[_transport.Transport]):
         return _transport.Transport(
             _transport.Settings(
                 methods=METHODS,
+                paced_methods=PACED_METHODS,
                 metadata_keys=METADATA_KEYS,
                 recv_max_bytes=settings.node.message_bytes_max,
                 streams_max=settings.streams_max,

@@ -26,10 +26,6 @@ class OverBudget(Exception):
     """Signals that a read has too many keys for the loop."""
 
 
-class Uncounted(OverBudget):
-    """Signals that a read returns few keys, but its range has not been counted yet."""
-
-
 class KeyCounts:
     """See the module's docstring."""
 
@@ -68,7 +64,7 @@ class KeyCounts:
     ) -> int:
         """Live keys in [start, end); the whole index has `live` and `dead` ones.
 
-        With `budget`, raises Uncounted rather than walk over more than about that many rows.
+        With `budget`, raises OverBudget rather than walk over more than about that many rows.
         """
         if end is not None and end <= start:
             return 0
@@ -122,7 +118,7 @@ class KeyCounts:
         live: list[int] = []
         while at is not None:
             if budget and len(fences) * self._thresholds.segment_rows > budget:
-                raise Uncounted
+                raise OverBudget
             fences.append(at)
             found, at = walk(at, end, self._thresholds.segment_rows)
             live.append(found)
@@ -144,11 +140,6 @@ class KeyCounts:
         self._fences, self._live = fences, live
 
     # ---- counting in a worker
-
-    @property
-    def lent(self) -> bool:
-        """Is a worker counting, whose cuts others may use?"""
-        return self._lent is not None
 
     def lend(self) -> KeyCounts:
         """A copy for a worker, on a view made now; to be brought to `take_back`."""

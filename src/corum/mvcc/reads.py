@@ -57,7 +57,13 @@ _FIELDS: Final[dict[int, Callable[[bytes], bytes]]] = {
 _STEP_MIN: Final = 16
 _COUNT_DISCOUNT: Final = 8  # counting keys costs so much less than fetching them
 PIECE_BYTES: Final = 1 << 20
-"""Bytes of KeyValues that a worker copies at once, or that a read with a budget fetches."""
+"""Bytes of KeyValues that a worker copies at once."""
+BUDGET_KEY_BYTES: Final = 4_096
+"""A read with a budget may fetch this much for each key of the budget."""
+_SAMPLE_BYTES: Final = 64 << 10
+_SAMPLE_KEYS: Final = 16
+_ESTIMATE_KEYS: Final = 8_000
+_KEY_COST_BYTES: Final = 256
 _CHANGE_COST: Final = 16  # looking at one change takes as long as counting this many keys
 
 T = TypeVar("T")
@@ -250,6 +256,20 @@ class ReadView:
         for piece in self.pieces(found[:limit]):
             yield piece
         return count, key_of(piece[-1]) + b"\0" if len(found) > limit else None
+
+    def estimate(self, key: bytes, end: bytes, options: RangeOptions) -> int:
+        """Roughly estimate a range's cost in bytes, from a bounded count and its first values."""
+        start, stop = bounds(key, end)
+        keys, rest = self.index.current.count(start, stop, _ESTIMATE_KEYS)
+        if rest is not None:
+            keys *= 4
+        if options.plain and options.limit > 0:
+            keys = min(keys, options.limit)
+        if options.count_only or options.keys_only:
+            return keys * _KEY_COST_BYTES
+        records, _ = self._records(start, stop, 0, _SAMPLE_KEYS)
+        sample = self.key.get_some([record[STORED] for record in records], _SAMPLE_BYTES)
+        return keys * (_KEY_COST_BYTES + sum(map(len, sample)) // max(1, len(sample)))
 
     # ---- the parts of a range
 
@@ -490,13 +510,16 @@ class ReadView:
     def fetch(self, records: list[bytes], budget: int = 0) -> list[bytes]:
         """The KeyValues that these records point to.
 
-        With a `budget` of keys, raises OverBudget when they are more than one piece.
+        With a `budget` of keys, raises OverBudget as soon as the whole looks too large for it.
         """
-        kvs: list[bytes] = []
-        for piece in self.pieces(records):
-            kvs += piece
-            if budget and len(kvs) < len(records) and sum(map(len, kvs)) >= PIECE_BYTES:
+        if not budget:
+            return list(chain.from_iterable(self.pieces(records)))
+        keys = [record[STORED] for record in records]
+        kvs = self.key.get_some(keys, _SAMPLE_BYTES)
+        while (done := len(kvs)) < len(keys):
+            if sum(map(len, kvs)) * len(keys) > budget * BUDGET_KEY_BYTES * done:
                 raise OverBudget
+            kvs += self.key.get_some(keys[done:], PIECE_BYTES)
         return kvs
 
     def pieces(self, records: list[bytes]) -> Iterator[list[bytes]]:

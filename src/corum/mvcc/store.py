@@ -7,7 +7,7 @@ last committed batch, and the log brings the rest.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import Final
 
 from corum import errors
@@ -16,7 +16,7 @@ from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.mvcc.buckets import Buckets
 from corum.mvcc.changes import changes_of, changes_since
 from corum.mvcc.compaction import Compaction
-from corum.mvcc.counts import KeyCounts, OverBudget, Uncounted
+from corum.mvcc.counts import KeyCounts
 from corum.mvcc.hashing import HashJob, HashKvJob
 from corum.mvcc.index import INDEXED_KEY, LAYOUT, LAYOUT_KEY, LEASE
 from corum.mvcc.reads import (
@@ -65,7 +65,7 @@ class RangeJob:
             self._view.close()
         return self.result
 
-    def stream(self) -> Iterator[list[bytes]]:
+    def stream(self) -> Generator[list[bytes], None, None]:
         """Worker thread, instead of `run`: its KeyValues a few MiB at a time; then `result` is
         there, without them if it is a plain range of whatever size."""
         options = self.options
@@ -188,30 +188,16 @@ class Store:
         """
         return self.reads.range(key, end, options)
 
-    def plan_range(
-        self,
-        key: bytes,
-        end: bytes = b"",
-        options: RangeOptions = EVERYTHING,
-        *,
-        crowded: bool = False,
-    ) -> RangeResult | RangeJob | None:
-        """Like `range`, but returns a job for a worker if the range is too big for the loop.
-
-        Returns None if the workers are `crowded`, or if one of them is already making the counts
-        that this range needs. Call again after a `finish`.
-        """
+    def try_range(self, key: bytes, end: bytes, options: RangeOptions, budget: int) -> RangeResult:
+        """Like `range`, but raises OverBudget rather than look at more than about `budget` keys."""
         if not end:
             return self.reads.range(key, end, options)
-        counts = self.buckets.counts
-        try:
-            result = self.reads.range(key, end, options, budget=self.thresholds.inline_keys_max)
-        except OverBudget as over:
-            if crowded or (isinstance(over, Uncounted) and counts.lent):
-                return None
-        else:
-            self._remember(key, end, options, result, _next_key(options, result))
-            return result
+        result = self.reads.range(key, end, options, budget=budget)
+        self._remember(key, end, options, result, _next_key(options, result))
+        return result
+
+    def range_job(self, key: bytes, end: bytes, options: RangeOptions = EVERYTHING) -> RangeJob:
+        """Prepare a range for a worker."""
         counting = options.count_only or options.limit > 0 or not options.plain
         view, reads = self.lend(counting=counting)
         reads.pages = self.reads.pages.copy()

@@ -19,7 +19,15 @@ from typing import Any, Final, Literal, Protocol
 
 from corum import errors
 from corum.mvcc.counts import OverBudget
-from corum.mvcc.reads import ASCEND, BY_KEY, DESCEND, RangeOptions, RangeResult, ReadView
+from corum.mvcc.reads import (
+    ASCEND,
+    BUDGET_KEY_BYTES,
+    BY_KEY,
+    DESCEND,
+    RangeOptions,
+    RangeResult,
+    ReadView,
+)
 from corum.mvcc.revision import KeyValue, decode_kv
 from corum.mvcc.write import Write
 from corum.values import value
@@ -476,7 +484,7 @@ def read(reads: ReadView, plan: Plan, budget: int = 0) -> TxnResult:
         options = range_options(asked)
         result = reads.range(asked.key, asked.range_end, options, budget=left if budget else 0)
         results.append(result)
-        left -= len(result.kvs)
+        left -= max(1, len(result.kvs), sum(map(len, result.kvs)) // BUDGET_KEY_BYTES)
         if budget and left <= 0:
             raise OverBudget
     return TxnResult(path[0], [*results])

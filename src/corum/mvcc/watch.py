@@ -45,6 +45,7 @@ from corum.mvcc.watch_streams import (
     Stream,
     Watcher,
 )
+from corum.mvcc.watch_turns import CatchUpTurns
 
 Output = list[tuple[int, bytes]]
 """Encoded WatchResponses in sending order, each with the stream it belongs to."""
@@ -123,7 +124,7 @@ class WatchHub:
         self._fragment_bytes = fragment_bytes
         self._streams: dict[int, Stream] = {}
         self._index = RangeIndex()  # synced watchers only
-        self._unsynced = RevisionQueue(UNSYNCED)
+        self._unsynced = CatchUpTurns(thresholds.blocked_streams_max)
         self._future = RevisionQueue(FUTURE)
         self._long: RevisionInParts | None = None
         self._blocked = 0  # blocked streams
@@ -140,7 +141,7 @@ class WatchHub:
     @property
     def has_work(self) -> bool:
         """`sync_slice` has something to do: call it soon."""
-        return len(self._unsynced) > 0 or bool(self._ready) or self._long is not None
+        return self._unsynced.has_work or bool(self._ready) or self._long is not None
 
     @property
     def stream_count(self) -> int:
@@ -157,10 +158,12 @@ class WatchHub:
 
     # -- streams ------------------------------------------------------------------------------
 
-    def open(self, stream: int, now_ns: int, progress_interval_ns: int) -> None:
+    def open(
+        self, stream: int, now_ns: int, progress_interval_ns: int, client: object = None
+    ) -> None:
         """A Watch call began. The interval carries its jitter already (10 min + up to 10 %)."""
         assert stream not in self._streams, f"stream {stream} opened twice"
-        made = self._streams[stream] = Stream(stream, now_ns, progress_interval_ns)
+        made = self._streams[stream] = Stream(stream, now_ns, progress_interval_ns, client)
         heappush(self._timers, (made.progress_due_ns, stream))
         if len(self._timers) > 2 * len(self._streams) + 64:
             self._timers = [(each.progress_due_ns, each.id) for each in self._streams.values()]
@@ -174,22 +177,21 @@ class WatchHub:
         for watcher in closed.watchers.values():
             self._take_out(watcher)
         self._ready.pop(closed, None)
-        self._blocked -= closed.blocked
+        if closed.blocked:
+            self._set_blocked(closed, False)
 
     def blocked(self, stream: int) -> None:
         """The transport's queue of `stream` is over its high-water mark: send it no events."""
         found = self._streams.get(stream)
         if found is not None and not found.blocked:
-            found.blocked = True
-            self._blocked += 1
+            self._set_blocked(found, True)
 
     def unblocked(self, stream: int) -> None:
         """The queue drained (WRITABLE): its watchers may catch up."""
         found = self._streams.get(stream)
         if found is None or not found.blocked:
             return
-        found.blocked = False
-        self._blocked -= 1
+        self._set_blocked(found, False)
         for watcher in found.parked:
             self._unsynced.push(watcher)
         found.parked.clear()
@@ -322,7 +324,7 @@ class WatchHub:
         )
 
     def sync_slice(self) -> Output:
-        """One bounded step of catching up for the watchers that are furthest behind."""
+        """One bounded step of catching up for the next client, and others that need its changes."""
         self._follow()
         out: Output = []
         for stream in self._ready:
@@ -331,28 +333,27 @@ class WatchHub:
         if self._long is not None:
             self._step_long(self._long, out)
             return out
-        first = self._next_unsynced(out)
+        queues = self._unsynced.next_turn(self._thresholds.slice_watchers_max)
+        first: Watcher | None = None
+        for queue in queues:
+            if (first := self._next_unsynced(queue, out)) is not None:
+                break
         if first is None:
             return out
         try:
             changes = self._store.changes_since(first.next, self._thresholds.slice_changes)
         except LongRevision as long:
             if long.revision <= self.revision:
-                self._begin_long(long.revision, out)
+                self._begin_long(
+                    long.revision, self._choose(queues, first.next, long.revision, 0, out)
+                )
             return out
         high = changes[-1][0] if changes else self.revision
         assert high >= first.next, f"changes since {first.next} end at {high}"
         if high > self.revision:  # the store is ahead of `notify`, which will bring the rest
             high = self.revision
             changes = [change for change in changes if change[0] <= high]
-        chosen: list[Watcher] = []
-        while (
-            first is not None
-            and first.next <= high
-            and len(chosen) < self._thresholds.slice_watchers_max
-        ):
-            chosen.append(self._unsynced.pop())
-            first = self._next_unsynced(out)
+        chosen = self._choose(queues, first.next, high, self._thresholds.slice_watchers_max, out)
         self._catch_up(chosen, changes, high, out)
         return out
 
@@ -393,6 +394,12 @@ class WatchHub:
     def _response(self, id_field: bytes, body: bytes) -> bytes:
         return self._header(self.revision) + id_field + body
 
+    def _set_blocked(self, stream: Stream, is_blocked: bool) -> None:
+        change = 1 if is_blocked else -1
+        stream.blocked = is_blocked
+        self._blocked += change
+        self._unsynced.count_blocked(stream.client, change)
+
     def _follow(self) -> None:
         """Without synced or future watchers, a jump to the store's revision misses nothing."""
         if self.idle:
@@ -417,7 +424,7 @@ class WatchHub:
             self._leave_group(watcher)
         elif state == UNSYNCED:
             watcher.stream.behind -= 1
-            self._unsynced.forget()
+            self._unsynced.forget(watcher)
         elif state == PARKED:
             watcher.stream.behind -= 1
             del watcher.stream.parked[watcher]
@@ -503,12 +510,25 @@ class WatchHub:
 
     # -- catching up --------------------------------------------------------------------------
 
-    def _next_unsynced(self, out: Output) -> Watcher | None:
+    def _choose(
+        self, queues: list[RevisionQueue], low: int, high: int, limit: int, out: Output
+    ) -> list[Watcher]:
+        """Take up to `limit` watchers (0: all) that go on at a revision from `low` to `high`."""
+        chosen: list[Watcher] = []
+        for queue in queues:
+            while (watcher := self._next_unsynced(queue, out)) and low <= watcher.next <= high:
+                self._unsynced.pop(watcher)
+                chosen.append(watcher)
+                if len(chosen) == limit:
+                    return chosen
+        return chosen
+
+    def _next_unsynced(self, queue: RevisionQueue, out: Output) -> Watcher | None:
         """The watcher furthest behind that may be sent to; settles those that may not or cannot."""
-        while (watcher := self._unsynced.first()) is not None:
+        while (watcher := queue.first()) is not None:
             oldest = self._store.retained if watcher.was_synced else self._store.compacted
             if watcher.stream.blocked:
-                self._unsynced.pop()
+                self._unsynced.pop(watcher)
                 watcher.state = PARKED
                 watcher.stream.parked[watcher] = None
             elif watcher.next < oldest:
@@ -569,10 +589,10 @@ class WatchHub:
         self._place(watcher)
         self._answer_progress(watcher.stream, out)
 
-    def _begin_long(self, revision: int, out: Output) -> None:
+    def _begin_long(self, revision: int, watchers: list[Watcher]) -> None:
         long = self._long = RevisionInParts(revision)
-        while (watcher := self._next_unsynced(out)) is not None and watcher.next <= revision:
-            self._unsynced.pop().state = GATHERING
+        for watcher in watchers:
+            watcher.state = GATHERING
             long.join(watcher)
 
     def _step_long(self, long: RevisionInParts, out: Output) -> None:

@@ -62,6 +62,7 @@ class Stream:
     __slots__ = (
         "behind",
         "blocked",
+        "client",
         "id",
         "interval_ns",
         "next_id",
@@ -71,8 +72,9 @@ class Stream:
         "watchers",
     )
 
-    def __init__(self, stream_id: int, now_ns: int, interval_ns: int) -> None:
+    def __init__(self, stream_id: int, now_ns: int, interval_ns: int, client: object) -> None:
         self.id = stream_id
+        self.client = client
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0
         self.blocked = False

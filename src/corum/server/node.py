@@ -274,7 +274,16 @@ class Node:
             self.compaction_hashes,
             metrics.leases.ttl_total,
         )
-        self.ranges = Ranges(self.store, self.headers, self.out, ports, ports.jobs, metrics.server)
+        self.ranges = Ranges(
+            self.store,
+            self.auth,
+            self.headers,
+            self.out,
+            ports.transport,
+            ports,
+            ports.jobs,
+            metrics.server,
+        )
         self.apply_durations = ApplyDurations(metrics.server)
         self.committed_entries = CommittedEntries(
             state=self.state,
@@ -362,7 +371,7 @@ class Node:
             clock_ns,
             disk.backend_snapshot_duration_seconds,
         )
-        self.streams = Streams(self.watch, self.downloads, self.ranges)
+        self.streams = Streams(self.watch, self.downloads)
         contents = Contents(backend, self.members, store, self.lessor, self.alarms, self.auth)
         self.installation = Installation(
             state=self.state,
@@ -456,7 +465,7 @@ class Node:
             self.alarm_requests,
         )
         parts = (
-            disk_health,
+            *(disk_health, self.ranges),
             *(first_election, self.disk_space, self.timeouts, self.leases, self.leader_queries),
             *(self.handover, self.v2, self.auth, corruption, self.slowness, self.compactions),
             *(self.space_recovery, self.self_promotion, self.each_turn, self.deadlines),

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from corum.mvcc.watch import WatchHub
 from corum.server.reads.key_waiters import LongCall
-from corum.server.reads.ranges import Ranges
 from corum.server.upkeep.maintenance import Downloads
 
 
 class Streams:
     """Watches, snapshots being downloaded, and calls of several steps (locks, elections)."""
 
-    def __init__(self, watch: WatchHub, downloads: Downloads, ranges: Ranges) -> None:
+    def __init__(self, watch: WatchHub, downloads: Downloads) -> None:
         self._watch = watch
         self._downloads = downloads
-        self._ranges = ranges
         self.long_calls: dict[int, LongCall] = {}
 
     def blocked(self, call: int) -> None:
@@ -36,7 +34,6 @@ class Streams:
     def gone(self, call: int) -> None:
         """The client of a call went away."""
         self._downloads.cancel(call)
-        self._ranges.cancel(call)
         long = self.long_calls.get(call)
         if long is not None:
             long.gone()

@@ -126,13 +126,15 @@ class TurnLoop:
         reads = self.reads.ready(self.state.applied_index)
         if reads:
             self.ranges.timed(self.auth.authorizer.serve, reads)
+        self.ranges.step()
         self.upkeep.step(now_ns)
         for call in self.out.flush(self.transport):
             self.streams.blocked(call)
 
     def wait_ms(self, now_ns: int) -> int:
         """How long the loop may sleep when nothing arrives."""
-        if self.wants_turn or self.driver.wants_turn or self.versions.due(now_ns):
+        wants_turn = self.wants_turn or self.driver.wants_turn or self.ranges.wants_turn
+        if wants_turn or self.versions.due(now_ns):
             return 0
         next_ns = self.upkeep.next_ns(now_ns, self.ticks.next_ns)
         return max(0, -(-(next_ns - now_ns) // NS_PER_MS))

@@ -120,6 +120,20 @@ class Server:
         self.quota_used_ratio = r.gauge(
             "corum_quota_used_ratio", "Part of the database's size limit that is used: 0 to 1."
         )
+        self.reads_waiting = r.gauges(
+            "corum_reads_waiting", "Reads that wait for their turn.", "size"
+        )
+        self.read_answer_bytes = r.gauges(
+            "corum_read_answer_bytes", "Answers that are being built or are unread.", "size"
+        )
+        self.reads_refused_total = r.counters(
+            "corum_reads_refused_total",
+            "Reads refused because their client's queue was full.",
+            "size",
+        )
+        self.stalled_answers_total = r.counter(
+            "corum_stalled_answers_total", "Unread answers dropped to free memory for other reads."
+        )
         self.logins_failed_total = r.counter(
             "corum_logins_failed_total", "Wrong names or passwords, of v3 and v2."
         )

@@ -240,7 +240,7 @@ def test_everybody_may_look_at_themselves(users: Users) -> None:
 def test_reads_are_asked_about_when_they_are_served(users: Users) -> None:
     """A right that was taken away while the read waited for its index is gone."""
     served: list[int] = []
-    read = (lambda call, request: served.append(call), 1, rpc.RangeRequest(key=b"r"), meta("u"))
+    read = (lambda call, *_: served.append(call), 1, rpc.RangeRequest(key=b"r"), meta("u"))
     users.authorizer.serve([read])
     users.store.user_revoke_role("u", "u")
     users.authorizer.serve([read])
@@ -252,7 +252,7 @@ def test_a_refused_read_does_not_stop_the_next(users: Users) -> None:
     """One round serves reads of many callers; those that ask nothing of keys need no right."""
     served: list[int] = []
 
-    def serve(call: int, request: Any) -> None:
+    def serve(call: int, *_: Any) -> None:
         served.append(call)
 
     bad = (serve, 1, rpc.RangeRequest(key=b"x"), meta("u"))

@@ -61,7 +61,7 @@ impl Server {
         self.check_drained()
     }
 
-    fn drop_local(&mut self, ctx: &mut Ctx<'_>, id: u32, code: u32) {
+    pub(super) fn drop_local(&mut self, ctx: &mut Ctx<'_>, id: u32, code: u32) {
         if let Some(stream) = self.h2.reset(id, code, ctx.out) {
             self.drop_stream(ctx.core, stream);
         }
@@ -72,6 +72,7 @@ impl Server {
         if let Some(stream) = self.h2.streams.get_mut(&id) {
             let call = std::mem::take(&mut stream.app.call);
             let partial = std::mem::take(&mut stream.app.partial);
+            stream.app.paced = None;
             core.partial(partial, 0);
             self.open -= 1;
             core.release(call);
@@ -299,9 +300,7 @@ impl Server {
             return self.drop_local(ctx, id, h2::code::ENHANCE_YOUR_CALM);
         }
         if let Some(stream) = self.h2.streams.get_mut(&id) {
-            let bytes = body.len() + STREAM_BYTES;
-            total.set(total.get() + bytes);
-            stream.app.unsent = Some(Charge { total, bytes });
+            stream.app.unsent = Some(Charge::new(&total, body.len() + STREAM_BYTES));
         }
         self.http_head(ctx, id, status, headers, Some(body.len()));
         if !is_head && http::may_have_body(status) {

@@ -19,6 +19,7 @@ use crate::runtime::loan::Loan;
 use crate::runtime::outbound::Command;
 use crate::runtime::peer::PeerInfo;
 use crate::runtime::rate::Rate;
+use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::{MethodKind, Rules};
 use crate::runtime::stats::count;
 use crate::system;
@@ -79,12 +80,21 @@ struct Stream {
     unread: usize,  // of a stream whose client does not take our answers: window to return
     head_sent: bool,
     unsent: Option<Charge>,
+    paced: Option<Charge>,
+    receipt: Option<Box<Receipt>>,
 }
 
-/// Counts an HTTP answer in its connection's total until the stream ends.
+/// Counts bytes in a total of the connection until it is dropped.
 struct Charge {
     total: Rc<Cell<usize>>,
     bytes: usize,
+}
+
+impl Charge {
+    fn new(total: &Rc<Cell<usize>>, bytes: usize) -> Self {
+        total.set(total.get() + bytes);
+        Charge { total: Rc::clone(total), bytes }
+    }
 }
 
 impl Drop for Charge {
@@ -101,6 +111,10 @@ const UNREAD_ANSWERS_MAX: usize = 250;
 const UNREAD_BYTES_MAX: usize = 16 << 20;
 /// The approximate memory of a stream without its answer.
 const STREAM_BYTES: usize = 1 << 10;
+/// A connection is not read while its unanswered calls of `paced_methods` have this many bytes.
+const PACED_BYTES_MAX: usize = 16 << 20;
+/// Each counts as at least this much, which limits their number to 2,048.
+const PACED_CALL_BYTES_MIN: usize = 8 << 10;
 const METAS_MAX: usize = 16;
 const PING_STRIKES_MAX: u32 = 2;
 /// grpc-go's rule for clients without a call: one ping in two hours.
@@ -120,6 +134,7 @@ pub struct Server {
     metas: Vec<Arc<Meta>>,
     open: usize, // unanswered calls
     unread_bytes: Rc<Cell<usize>>,
+    paced_bytes: Rc<Cell<usize>>,
     strikes: u32,
     last_ping: Option<Instant>,
     resets: Rate,
@@ -145,6 +160,7 @@ impl Server {
             metas,
             open: 0,
             unread_bytes: Rc::default(),
+            paced_bytes: Rc::default(),
             strikes,
             last_ping,
             resets: Rate::new(RESET_FORGOTTEN),
@@ -386,7 +402,13 @@ impl Server {
             return;
         }
         let outcome = match &mut stream.kind {
-            Kind::Grpc { .. } => stream.grpc_end(ctx.core),
+            Kind::Grpc { method, .. } => {
+                if ctx.core.rules.paced_methods.contains(method) {
+                    let bytes = PACED_CALL_BYTES_MIN.max(stream.received as usize);
+                    stream.paced = Some(Charge::new(&self.paced_bytes, bytes));
+                }
+                stream.grpc_end(ctx.core)
+            }
             Kind::Http { length, .. } if length.is_some_and(|n| n != stream.received) => {
                 self.give_up(ctx.core, id);
                 self.h2.reset(id, h2::code::PROTOCOL, ctx.out);
@@ -519,6 +541,30 @@ impl Protocol for Server {
         arena: &[u8],
     ) -> Next {
         self.answer(ctx, stream, call, command, arena)
+    }
+
+    fn may_read(&self, _: usize) -> bool {
+        self.paced_bytes.get() < PACED_BYTES_MAX
+    }
+
+    fn track(&mut self, id: u32, receipt: Receipt) {
+        if let Some(stream) = self.h2.streams.get_mut(&id) {
+            stream.app.receipt = Some(Box::new(receipt));
+            // The call may wait until other answers are sent, which needs the window updates read.
+            stream.app.paced = None;
+        }
+    }
+
+    fn drop_stalled(&mut self, ctx: &mut Ctx<'_>, _: usize, timeout: Duration) -> Next {
+        let stalled = self.h2.streams.iter_mut().filter_map(|(id, stream)| {
+            let unsent = stream.queued();
+            stream.app.receipt.as_mut()?.has_stalled(unsent, timeout).then_some(*id)
+        });
+        for id in stalled.collect::<Vec<_>>() {
+            count(&ctx.core.stats().stalled_answers, 1);
+            self.drop_local(ctx, id, h2::code::ENHANCE_YOUR_CALM);
+        }
+        Next::Go
     }
 
     fn acks_wait(&self) -> bool {

@@ -142,6 +142,8 @@ impl Stream {
             unread: 0,
             head_sent: false,
             unsent: None,
+            paced: None,
+            receipt: None,
         }
     }
 

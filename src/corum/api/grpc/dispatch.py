@@ -160,7 +160,7 @@ class Calls:
     def _admit_stream(self, call: int, stream: _Stream) -> None:
         try:
             self._admission.admit(self._policies[stream.method], b"", stream.meta)
-            stream.service.opened(call)
+            stream.service.opened(call, stream.meta)
             stream.is_admitted = True
         except Postponed as reason:
             self._postpone_stream(reason, call, stream)

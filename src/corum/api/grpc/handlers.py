@@ -11,6 +11,7 @@ from corum.api.grpc.decoding import Decoder, OnMessage
 from corum.api.grpc.health import Health, Reflection
 from corum.api.grpc.kv import KvHandlers
 from corum.server import policies
+from corum.server.callers import Meta
 from corum.server.services.calls import Rpc
 from corum.server.services.cluster import checked_urls
 from corum.server.services.interface import Services
@@ -43,7 +44,7 @@ Refuse = Callable[[int, errors.EtcdError], None]
 class StreamService(Protocol):
     """Follows the life cycle of bidirectional streams."""
 
-    def opened(self, call: int) -> None: ...
+    def opened(self, call: int, meta: Meta) -> None: ...
     def closed(self, call: int) -> None: ...
     def half_closed(self, call: int) -> bool:
         """The client sends no more. Return False if the service ends the stream by itself."""

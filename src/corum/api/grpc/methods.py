@@ -9,3 +9,11 @@ from corum.pb.methods import Kind, methods
 METHODS: Final[tuple[tuple[str, Kind], ...]] = tuple(
     (method.path, method.kind) for method in methods().values()
 )
+
+PACED_METHODS: Final = tuple(
+    index
+    for index, (path, _) in enumerate(METHODS)
+    if path.rpartition("/")[2] in ("Put", "DeleteRange", "Txn", "LeaseGrant", "LeaseRevoke")
+)
+"""Writes, of which the transport takes only so many from one connection. They end within the
+request timeout. Locks are not among them: they may wait for a later call of their connection."""

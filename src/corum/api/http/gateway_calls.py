@@ -6,6 +6,7 @@ to a `_Call`, which turns them into JSON.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 from corum import errors
@@ -176,7 +177,7 @@ class Gateway:
         """The one answer of a unary call."""
         self._services.deadlines.forget(call.call)
         try:
-            body = gateway.encode(call.method, message)
+            body = call.body or gateway.encode(call.method, message)
         except Exception as error:  # the request was carried out, so the member must not exit
             self._services.report_bug(call.method.path, error)
             self.fail(call, errors.INTERNAL, f"the answer cannot be written as JSON: {error}")
@@ -229,7 +230,7 @@ class Gateway:
 class _Call:
     """One gateway call, which receives its handler's answers."""
 
-    __slots__ = ("_owner", "call", "method", "started", "streaming")
+    __slots__ = ("_owner", "body", "call", "method", "started", "streaming")
 
     def __init__(self, call: int, method: Method, owner: Gateway) -> None:
         self.call = call
@@ -237,6 +238,7 @@ class _Call:
         self._owner = owner
         self.streaming = False
         self.started = False
+        self.body = b""
 
     def begin(self) -> None:
         """Its answer is a stream."""
@@ -246,6 +248,12 @@ class _Call:
         """The body has been read: streams whose client only asks (keep-alive) end, watches stay."""
         if self.method.name != "Watch":
             self._owner.end(self.call)
+
+    def prepare(self, message: bytes) -> int:
+        """See `outbox.Converter`."""
+        with suppress(Exception):  # `reply` tries again and reports the error
+            self.body = gateway.encode(self.method, message)
+        return len(self.body)
 
     def reply(self, message: bytes) -> None:
         """See `outbox.Converter`."""

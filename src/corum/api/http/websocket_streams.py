@@ -139,6 +139,9 @@ class Socket:
         for message in messages:
             sockets.calls.stream_message(self._call, message)
 
+    def prepare(self, message: bytes) -> int:
+        return len(message)  # websockets carry no reads
+
     def reply(self, message: bytes) -> None:
         self.send(message)
         self.fail(0, "")

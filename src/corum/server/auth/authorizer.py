@@ -39,8 +39,8 @@ class OpenAuthorizer:
 
     def serve(self, reads: list[Read]) -> None:
         """Answer reads whose turn it is."""
-        for serve, call, request, _ in reads:
-            serve(call, request)
+        for serve, call, request, meta in reads:
+            serve(call, request, meta)
 
     def any_user(self, meta: Meta) -> bytes:
         """Any valid user."""
@@ -137,7 +137,7 @@ class Authorizer:
             except errors.EtcdError as error:
                 self._refuse(call, error)
             else:
-                serve(call, request)
+                serve(call, request, meta)
 
     def any_user(self, meta: Meta) -> bytes:
         """See `OpenAuthorizer`; a token of an older auth revision is accepted."""

@@ -11,11 +11,13 @@ from itertools import accumulate
 from threading import Lock
 from typing import Final
 
-from corum.mvcc.reads import RangeResult, in_pieces
+from corum.backend import View
+from corum.mvcc.reads import RangeResult, ReadView, in_pieces
 from corum.mvcc.store import RangeJob
-from corum.mvcc.txn import TxnResult
+from corum.mvcc.txn import TxnResult, read
 from corum.pb.wire import varint
 from corum.server.headers import revision_only
+from corum.server.reads.fair_queue import Ticket
 from corum.server.writes.apply import kv_fields, range_tail, txn_body
 
 CHUNK_BYTES: Final = 262_144
@@ -24,19 +26,29 @@ SLICE_KEYS: Final = 5_000
 TURN_S: Final = 0.02
 
 
-def big_body(job: RangeJob, header: bytes, reading: Lock) -> list[bytes]:
+class Cancelled(Exception):
+    """Ends a job whose call has ended."""
+
+
+def big_body(job: RangeJob, header: bytes, reading: Lock, ticket: Ticket) -> list[bytes]:
     """`range_body` of a job, made by a worker in pieces that are never joined. Copying a million
     records in one go would hold the interpreter, and with it all puts, for 200 ms."""
-    pieces = [header, *map(kv_fields, _read(job, reading))]
+    pieces = [header, *map(kv_fields, _read(job, reading, ticket))]
     pieces.append(_tail_of(job))
     return pieces
 
 
-def big_txn_body(result: TxnResult, header: bytes) -> list[bytes]:
+def big_txn_body(view: View, reads: ReadView, header: bytes, ticket: Ticket) -> list[bytes]:
     """`txn_body` of a transaction of ranges, in pieces like `big_body`."""
+    try:
+        result = read(reads, ticket.request)
+    finally:
+        view.close()
     pieces = [header + txn_body(TxnResult(result.succeeded, []))]
     for one in result.responses:
         assert isinstance(one, RangeResult), "a transaction without writes"
+        if ticket.has_ended:
+            raise Cancelled
         body = [revision_only(one.revision)]
         for at in range(0, len(one.kvs), SLICE_KEYS):
             kvs = one.kvs[at : at + SLICE_KEYS]
@@ -49,7 +61,7 @@ def big_txn_body(result: TxnResult, header: bytes) -> list[bytes]:
     return pieces
 
 
-def _read(job: RangeJob, reading: Lock) -> Iterator[list[bytes]]:
+def _read(job: RangeJob, reading: Lock, ticket: Ticket) -> Iterator[list[bytes]]:
     """Yield the job's pieces. Workers take turns, but wait at most `TURN_S` for a slow one.
 
     LMDB releases the GIL for each row, so two readers spend a third of their time passing it on.
@@ -64,6 +76,9 @@ def _read(job: RangeJob, reading: Lock) -> Iterator[list[bytes]]:
                 reading.release()
         if piece is None:
             return
+        if ticket.has_ended:
+            pieces.close()  # closes the view
+            raise Cancelled
         yield piece
 
 
@@ -90,6 +105,6 @@ def range_chunks(
     return chunks
 
 
-def big_stream(job: RangeJob, header: bytes, reading: Lock) -> list[bytes]:
+def big_stream(job: RangeJob, header: bytes, reading: Lock, ticket: Ticket) -> list[bytes]:
     """`range_chunks` of a job."""
-    return range_chunks(_read(job, reading), header, lambda: _tail_of(job))
+    return range_chunks(_read(job, reading, ticket), header, lambda: _tail_of(job))

@@ -21,8 +21,8 @@ WAITING_MAX: Final = 200_000
 RETRY_NS: Final = 500 * NS_PER_MS
 
 Read: TypeAlias = tuple[Callable[..., None], Any, Any, Any]
-"""(serve, call, request, meta): `serve(call, request)` runs when the read may be answered, if the
-gate lets the caller that `meta` tells of; `serve` raises nothing."""
+"""(serve, call, request, meta): `serve(call, request, meta)` runs when the read may be answered,
+if the caller has the permission; `serve` raises nothing."""
 
 
 class Reads:

@@ -1,66 +1,90 @@
-"""Serving reads from the store: small ones at once, big ones by a worker on a view."""
+"""Serves reads from the store, and shares time and memory for them fairly among clients.
+
+    small    up to `SMALL_KEYS` and `SMALL_BYTES`: at once, whatever else is going on
+    medium   up to `Thresholds.inline_keys_max`: on the loop, for `SLICE_NS` at a time
+    large    by a worker, on a view
+
+A read's class is found by trying it with a budget. Medium and large reads each have a `FairQueue`.
+A read that has waited sees the store and the permissions of the moment at which it starts.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
 from threading import Lock
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from corum import errors
 from corum.mvcc.counts import OverBudget
-from corum.mvcc.reads import RangeResult
-from corum.mvcc.store import RangeJob, Store
-from corum.mvcc.txn import range_options, read
+from corum.mvcc.reads import BUDGET_KEY_BYTES, RangeResult
+from corum.mvcc.store import Store
+from corum.mvcc.txn import range_options, read, steps_of
 from corum.pb.varints import varint
+from corum.server.auth.authenticator import Auth
+from corum.server.callers import PEER, Meta
 from corum.server.headers import Headers
-from corum.server.outbox import Outbox
+from corum.server.outbox import Answers, Converter, Message, Outbox, size_of, whole
 from corum.server.ports import Clock, Jobs
+from corum.server.reads.fair_queue import FairQueue, Ticket
 from corum.server.reads.large_answers import big_body, big_stream, big_txn_body, range_chunks
 from corum.server.writes.apply import range_body, range_tail, txn_body
 from corum.telemetry.metrics import Server
+from corum.values import NS_PER_MS
 
-JOBS_MAX: Final = 32
-"""Big ranges that workers have or that wait for one, each with its view; others wait without."""
+SMALL_KEYS: Final = 16
+SMALL_BYTES: Final = SMALL_KEYS * BUDGET_KEY_BYTES
+SLICE_NS: Final = 5 * NS_PER_MS
+"""The loop's time in one turn for new reads, and again for each queue."""
+JOBS_MAX: Final = 2
+"""Large reads that run at once. More would wait in the workers' queue, which is not fair."""
 
-ForCall: TypeAlias = Callable[[int, Any], None]
-"""Does something for a call, with its request or with its result."""
+KEY: Final = 0
+RANGE: Final = 1
+STREAM: Final = 2
+TXN: Final = 3
 
 
 class Ranges:
-    """Answers confirmed reads, through `serve`, `stream` and `read_txn`."""
+    """Answers confirmed reads, through `serve_key`, `serve`, `stream` and `read_txn`."""
 
     def __init__(
         self,
         store: Store,
+        auth: Auth,
         headers: Headers,
         out: Outbox,
+        transport: Answers,
         clock: Clock,
         jobs: Jobs,
         metrics: Server,
     ) -> None:
         self._store = store
+        self._auth = auth
         self._headers = headers
         self._out = out
+        self._transport = transport
         self._jobs = jobs
-        self._later: dict[int, tuple[ForCall, Any]] = {}
-        """Calls that wait for a free worker or for a worker's count. The limit on calls bounds
-        them."""
-        self._jobs_out = 0
+        self._limits = limits = store.thresholds
+        self.medium = FairQueue(limits.medium_answers_bytes, limits.waiting_reads_max)
+        self.large = FairQueue(limits.large_answers_bytes, limits.waiting_reads_max)
+        self.wants_turn = False
+        """Reads wait only for the loop's time."""
+        self._spent_ns = 0
+        self._running = 0
         self._reading = Lock()
         self.ranges_total = 0
+        self._queued_total = 0
         self._clock = clock.clock_ns
-        self._in_workers = 0
         self._durations = metrics.range_duration_seconds.labels("true")
         self._requests = metrics.request_duration_seconds.labels("Range", "true")
 
     def timed(self, serve: Callable[[Any], None], reads: object) -> None:
-        """Serve a batch of reads: its time is shared evenly by its ranges, but for the big ones,
-        which workers measure."""
-        before = self.ranges_total - self._in_workers
+        """Serve a batch of reads. The ranges that are answered at once share its time evenly."""
+        before = self.ranges_total - self._queued_total
         start_ns = self._clock()
         serve(reads)
-        count = self.ranges_total - self._in_workers - before
+        count = self.ranges_total - self._queued_total - before
         if count > 0:
             self._measured((self._clock() - start_ns) // count, count)
 
@@ -69,132 +93,200 @@ class Ranges:
         self._durations.observe_ns(took_ns, times)
         self._requests.observe_ns(took_ns, times)
 
-    def _work(
-        self, call: int, run: Callable[[], object], send: ForCall, finish: Callable[[], object]
-    ) -> None:
-        """Let a worker `run` a large read, then `send` its result and call `finish`."""
-        self._in_workers += 1
-        self._jobs_out += 1
-        start_ns = self._clock()
+    # ---- new reads
 
-        def ended(result: object) -> None:
-            self._measured(self._clock() - start_ns, 1)
-            send(call, result)
-            finish()
-            self._jobs_out -= 1
-            self._wake()
-
-        self._jobs.start(run, ended)
-
-    def serve_key(self, call: int, key: bytes) -> None:
+    def serve_key(self, call: int, key: bytes, meta: Meta) -> None:
         """Answer a RangeRequest for one key and nothing else, the commonest read."""
-        store = self._store
         self.ranges_total += 1
-        kv = store.get(key)
-        body = b"" if kv is None else b"\x12" + varint(len(kv)) + kv + b"\x20\x01"
-        self._out.replies.append((call, self._headers.at(store.revision) + body))
+        kv = self._store.get(key)
+        if kv is None or len(kv) <= SMALL_BYTES:
+            self._out.replies.append((call, self._key_body(kv)))
+        else:
+            self._enqueue(self._ticket(KEY, call, key, meta), self.medium)
 
-    def serve(self, call: int, request: Any) -> None:
+    def serve(self, call: int, request: Any, meta: Meta) -> None:
         """Answer a RangeRequest."""
         self.ranges_total += 1
-        self._serve(call, request)
+        self._arrive(RANGE, call, request, meta)
 
-    def _serve(self, call: int, request: Any) -> None:
-        plan = self._planned(call, request, self._serve)
-        if isinstance(plan, RangeResult):
-            header = self._headers.at(plan.revision)
-            self._out.replies.append((call, range_body(plan, header)))
-        elif plan is not None:
-            header = self._headers.at(self._store.revision)
-            finish = partial(self._store.finish, plan)
-            self._work(
-                call, lambda: big_body(plan, header, self._reading), self._out.answer, finish
-            )
-
-    def stream(self, call: int, request: Any) -> None:
+    def stream(self, call: int, request: Any, meta: Meta) -> None:
         """Answer a RangeRequest in chunks (RangeStream, 3.7)."""
         self.ranges_total += 1
-        self._stream(call, request)
+        self._arrive(STREAM, call, request, meta)
 
-    def _stream(self, call: int, request: Any) -> None:
-        plan = self._planned(call, request, self._stream)
-        if isinstance(plan, RangeResult):
-            header = self._headers.at(plan.revision)
-            self._send_chunks(call, range_chunks([plan.kvs], header, lambda: range_tail(plan)))
-        elif plan is not None:
-            header = self._headers.at(self._store.revision)
-            run = partial(big_stream, plan, header, self._reading)
-            self._work(call, run, self._send_chunks, partial(self._store.finish, plan))
-
-    def _send_chunks(self, call: int, chunks: Any) -> None:
-        if isinstance(chunks, BaseException):
-            self._out.error(call, chunks)
-            return
-        self._out.messages += [(call, chunk) for chunk in chunks]
-        self._out.finish(call)
-
-    def read_txn(self, call: int, request: Any) -> None:
+    def read_txn(self, call: int, plan: Any, meta: Meta) -> None:
         """Answer a transaction without writes."""
-        store, counts = self._store, self._store.buckets.counts
-        header = self._headers.at(store.revision)
-        try:
-            result = read(store.reads, request, budget=store.thresholds.inline_keys_max)
-        except errors.EtcdError as error:
-            self._out.error(call, error)
-            return
-        except OverBudget:
-            if self._crowded:
-                self._later[call] = self.read_txn, request
-                return
-        else:
-            self._out.answer(call, header + txn_body(result))
-            return
-        try:
-            view, reads = store.lend()
-        except errors.EtcdError as error:
-            self._out.error(call, error)
-            return
-
-        def run() -> list[bytes]:
-            try:
-                return big_txn_body(read(reads, request), header)
-            finally:
-                view.close()
-
-        finish = partial(counts.take_back, reads.counts, failed=False)
-        self._work(call, run, self._out.answer, finish)
+        self._arrive(TXN, call, plan, meta)
 
     def now(self, request: Any) -> RangeResult:
         """The result at once, for a range that is known to be small."""
         return self._store.range(request.key, request.range_end, range_options(request))
 
-    def _wake(self) -> None:
-        """Plan the waiting calls again."""
-        for call in tuple(self._later):
-            if self._jobs_out >= JOBS_MAX:
-                return
-            answer, request = self._later.pop(call)
-            answer(call, request)
-
-    def cancel(self, call: int) -> None:
-        """Forget a cancelled call. A worker that has started on it still finishes."""
-        self._later.pop(call, None)
-
-    @property
-    def _crowded(self) -> bool:
-        """Whether a job must wait."""
-        return self._jobs_out >= JOBS_MAX
-
-    def _planned(self, call: int, request: Any, again: ForCall) -> RangeResult | RangeJob | None:
-        """How to serve `request`; None when the call was refused, or has to wait: `again` is then
-        called with it later."""
+    def _arrive(self, kind: int, call: int, request: Any, meta: Meta) -> None:
+        start_ns = self._clock()
+        has_turn = self._spent_ns < SLICE_NS and self.medium.is_open(meta[PEER])
+        budget = self._limits.inline_keys_max
         try:
-            plan = self._store.plan_range(
-                request.key, request.range_end, range_options(request), crowded=self._crowded
-            )
+            answer = self._try(kind, request, budget if has_turn else min(budget, SMALL_KEYS))
         except errors.EtcdError as error:
             self._out.error(call, error)
+            return
+        if answer is not None and size_of(answer) <= SMALL_BYTES:
+            self._send(kind, call, answer)
+        elif has_turn:
+            self._tried(self._ticket(kind, call, request, meta), answer, self.medium)
+        else:
+            self._enqueue(self._ticket(kind, call, request, meta), self.medium)
+        self._spent_ns += self._clock() - start_ns
+
+    def _try(self, kind: int, request: Any, budget: int) -> Message | None:
+        """Return the answer, or None if it needs more than `budget` keys. Raises EtcdError."""
+        store = self._store
+        if kind == KEY:
+            return self._key_body(store.get(request))
+        header = self._headers.at(store.revision)
+        try:
+            if kind == TXN:
+                return header + txn_body(read(store.reads, request, budget=budget))
+            result = store.try_range(request.key, request.range_end, range_options(request), budget)
+        except OverBudget:
             return None
-        if plan is None:
-            self._later[call] = again, request
-        return plan
+        if kind == STREAM:
+            return range_chunks([result.kvs], header, partial(range_tail, result))
+        return range_body(result, header)
+
+    def _key_body(self, kv: bytes | None) -> bytes:
+        header = self._headers.at(self._store.revision)
+        return header if kv is None else b"%b\x12%b%b\x20\x01" % (header, varint(len(kv)), kv)
+
+    def _tried(self, ticket: Ticket, answer: Message | None, queue: FairQueue) -> None:
+        """Send the answer that the loop has built, or pass the read on towards a worker."""
+        if answer is not None:
+            answer, size_bytes = _converted(answer, self._out.converters.get(ticket.call))
+            queue.hold(ticket, size_bytes)
+            self._send(ticket.kind, ticket.call, answer)
+        elif queue is self.medium:
+            self._enqueue(ticket, self.large)
+        else:
+            self._start_job(ticket)
+
+    def _send(self, kind: int, call: int, answer: Message) -> None:
+        if kind == STREAM:
+            assert isinstance(answer, list)
+            self._out.messages += [(call, chunk) for chunk in answer]
+            self._out.finish(call)
+        else:
+            self._out.replies.append((call, answer))
+
+    # ---- waiting reads
+
+    def _ticket(self, kind: int, call: int, request: Any, meta: Meta) -> Ticket:
+        ticket = Ticket(kind, call, request, meta)
+        self._transport.track(call, (self._ended, ticket))
+        return ticket
+
+    def _ended(self, ticket: Ticket) -> None:
+        """The answer is sent, or the call was cancelled. A worker stops at its next piece."""
+        ticket.has_ended = True
+        if ticket.queue is not None and not ticket.is_running:
+            ticket.queue.remove(ticket)
+
+    def _enqueue(self, ticket: Ticket, queue: FairQueue) -> None:
+        if ticket.kind != TXN:
+            self._queued_total += 1
+        try:
+            queue.add(ticket, self._estimate(ticket) if queue is self.large else 1)
+        except errors.EtcdError as error:
+            self._out.error(ticket.call, error)
+
+    def _estimate(self, ticket: Ticket) -> int:
+        """Estimate a read's cost in bytes. A transaction's first ranges stand for all of them."""
+        request, reads = ticket.request, self._store.reads
+        ranges = [one for _, one in steps_of(request)] if ticket.kind == TXN else [request]
+        costs = [reads.estimate(one.key, one.range_end, range_options(one)) for one in ranges[:4]]
+        return SMALL_BYTES + sum(costs) * len(ranges) // max(1, len(costs))
+
+    def step(self) -> None:
+        """Start the waiting reads whose turn has come. Call it once in each turn."""
+        self._spent_ns, self.wants_turn = 0, False
+        if self.medium.waiting:
+            self._serve_slice(self.medium)
+        if self.large.waiting:
+            self._serve_slice(self.large)
+
+    def _serve_slice(self, queue: FairQueue) -> None:
+        until_ns = self._clock() + SLICE_NS
+        while queue is self.medium or self._running < JOBS_MAX:
+            ticket = queue.take()
+            if ticket is None:
+                return
+            start = partial(self._start, ticket, queue)
+            self._auth.authorizer.serve([(start, ticket.call, ticket.request, ticket.meta)])
+            if self._clock() >= until_ns:
+                self.wants_turn = True
+                return
+
+    def _start(self, ticket: Ticket, queue: FairQueue, call: int, request: Any, _: Meta) -> None:
+        start_ns = self._clock()
+        try:
+            # A large read is tried again: a page is cheap once a worker has counted its range.
+            answer = self._try(ticket.kind, request, self._limits.inline_keys_max)
+            self._tried(ticket, answer, queue)
+        except errors.EtcdError as error:
+            self._out.error(call, error)
+            return
+        if answer is not None:
+            self._measured(self._clock() - start_ns, 1)
+
+    def tick(self, now_ns: int) -> None:
+        """Take memory back from clients that have stopped reading, if others wait for it."""
+        if self.medium.lacks_memory or self.large.lacks_memory:
+            self._transport.drop_stalled(self._limits.stalled_answer_ms)
+
+    # ---- workers
+
+    def _start_job(self, ticket: Ticket) -> None:
+        build, finish = self._job(ticket)
+        converter = self._out.converters.get(ticket.call)
+        start_ns = self._clock()
+
+        def run() -> object:
+            return _converted(build(), converter)
+
+        def done(result: Any) -> None:
+            self._measured(self._clock() - start_ns, 1)
+            self._running -= 1
+            self.large.remove(ticket)
+            finish()
+            if ticket.has_ended:
+                return
+            if isinstance(result, BaseException):
+                self._out.error(ticket.call, result)
+            else:
+                answer, size_bytes = result
+                self.large.hold(ticket, size_bytes)
+                self._send(ticket.kind, ticket.call, answer)
+
+        self._running += 1
+        self.large.hold(ticket, ticket.cost_bytes, is_running=True)
+        self._jobs.start(run, done)
+
+    def _job(self, ticket: Ticket) -> tuple[Callable[[], Message], Callable[[], object]]:
+        """Open a view. Returns the worker's function, and one for the loop to call after it."""
+        store, request = self._store, ticket.request
+        header = self._headers.at(store.revision)
+        if ticket.kind == TXN:
+            view, reads = store.lend()
+            finish = partial(store.buckets.counts.take_back, reads.counts, failed=False)
+            return partial(big_txn_body, view, reads, header, ticket), finish
+        job = store.range_job(request.key, request.range_end, range_options(request))
+        build = big_stream if ticket.kind == STREAM else big_body
+        return partial(build, job, header, self._reading, ticket), partial(store.finish, job)
+
+
+def _converted(answer: Message, converter: Converter | None) -> tuple[Message, int]:
+    """Return the answer with its size on the wire. JSON is encoded here, within the read's turn."""
+    if converter is None:
+        return answer, size_of(answer)
+    message = whole(answer)
+    return message, converter.prepare(message)

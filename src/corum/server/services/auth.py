@@ -58,7 +58,7 @@ class AuthService:
     def authenticate(self, call: Rpc, refuse: Callable[[int, errors.EtcdError], None]) -> None:
         """Issue a token. A read index comes first, so a changed password counts at once."""
 
-        def log_in(call_id: int, request: Any) -> None:
+        def log_in(call_id: int, request: Any, _: object) -> None:
             try:
                 self._auth.authenticate(call_id, request, address_of(call.meta[PEER]), refuse)
             except errors.EtcdError as error:

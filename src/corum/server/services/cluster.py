@@ -84,7 +84,7 @@ class ClusterService:
     def member_list(self, call: Rpc) -> None:
         answer = partial(self._answer, rpc.MemberListResponse())
         if call.request.linearizable:
-            self._reads.add(answer, call.id, None)
+            self._reads.add(lambda *_: answer(call.id, None), call.id, None)
         else:
             answer(call.id, None)
 

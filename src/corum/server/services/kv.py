@@ -38,7 +38,7 @@ class KvService:
         """Read one key without options."""
         if serializable:
             self._auth.authorizer.read(meta, key, b"")
-            self._ranges.serve_key(call, key)
+            self._ranges.serve_key(call, key, meta)
         else:
             self._reads.add(self._ranges.serve_key, call, key, meta)
 
@@ -49,10 +49,12 @@ class KvService:
         """Send a range in chunks; the last one carries header, `more` and `count`."""
         self._read(call, request, meta, self._ranges.stream)
 
-    def _read(self, call: int, request: Any, meta: Meta, serve: Callable[[int, Any], None]) -> None:
+    def _read(
+        self, call: int, request: Any, meta: Meta, serve: Callable[[int, Any, Meta], None]
+    ) -> None:
         if request.serializable:
             self._auth.authorizer.read(meta, request.key, request.range_end)
-            serve(call, request)
+            serve(call, request, meta)
         else:
             self._reads.add(serve, call, request, meta)
 
@@ -60,7 +62,7 @@ class KvService:
         """Serve a transaction without writes as a read."""
         if all(request.serializable for _, request in steps_of(plan)):
             self._auth.authorizer.txn(meta, plan)
-            self._ranges.read_txn(call, plan)
+            self._ranges.read_txn(call, plan, meta)
         else:
             self._reads.add(self._ranges.read_txn, call, plan, meta)
 

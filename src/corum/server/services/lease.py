@@ -11,6 +11,7 @@ from typing import Any, Final
 from corum.lease import Lessor
 from corum.mvcc.store import Store
 from corum.pb import rpc
+from corum.server.callers import Meta
 from corum.server.headers import Headers
 from corum.server.leases import Leases
 from corum.server.outbox import Outbox
@@ -75,7 +76,7 @@ class LeaseService:
         """Delete the lease and every key attached to it, in one revision."""
         self._proposals.add(LEASE_REVOKE, call.message, call.request, call.id, prefix=call.user)
 
-    def opened(self, call: int) -> None:
+    def opened(self, call: int, meta: Meta) -> None:
         """A keep-alive stream has no state until its first renewal."""
 
     def half_closed(self, call: int) -> bool:

@@ -57,6 +57,10 @@ def _server(server: Server, node: Node) -> None:
     server.lease_expired_total.value = node.leases.expired_total
     server.auth_revision.set(node.auth.store.revision)
     server.logins_failed_total.value = node.auth.logins.failed_total
+    for size, queue in (("medium", node.ranges.medium), ("large", node.ranges.large)):
+        server.reads_waiting.labels(size).set(queue.waiting)
+        server.read_answer_bytes.labels(size).set(queue.held_bytes)
+        server.reads_refused_total.labels(size).value = queue.refused_total
 
 
 def _mvcc(mvcc: Mvcc, node: Node) -> None:
@@ -118,6 +122,7 @@ def refresh(
     _peers(metrics, node)
     metrics.network.client_grpc_received_bytes_total.value = moved["grpc_received_bytes"]
     metrics.network.client_grpc_sent_bytes_total.value = moved["grpc_sent_bytes"]
+    server.stalled_answers_total.value = moved.get("stalled_answers", 0)
     for reason, count in node.reconfiguration.promotions_failed.items():
         server.learner_promote_failures.labels(reason).value = count
     server.alarms.clear()

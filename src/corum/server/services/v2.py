@@ -42,7 +42,7 @@ class V2Service:
 
     def linearize(self, serve: Callable[..., None], call: Call, request: object) -> None:
         """Call `serve(call, request)` when this member has applied all that is committed now."""
-        self._reads.add(serve, call, request)
+        self._reads.add(lambda *_: serve(call, request), call, request)
 
     def propose(self, request: Request, call: Call, answer: Answer) -> None:
         """Replicate a request, then call `answer(call, Event | V2Error)`."""

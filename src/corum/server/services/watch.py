@@ -11,7 +11,7 @@ from corum.mvcc.watch import WatchHub
 from corum.pb import rpc
 from corum.server.auth.authenticator import Auth, EarlyToken
 from corum.server.auth.open_readers import OpenReaders, cancel_reason
-from corum.server.callers import Meta
+from corum.server.callers import PEER, Meta
 from corum.server.outbox import Outbox
 from corum.server.ports import NodeConfig
 from corum.server.services.calls import Rpc
@@ -34,11 +34,11 @@ class WatchService:
     _out: Outbox
     _rng: Random
 
-    def opened(self, call: int) -> None:
+    def opened(self, call: int, meta: Meta) -> None:
         """A stream began; its progress interval carries up to 10 % of jitter."""
         interval = self._config.watch_progress_ns
         jitter = int(interval * PROGRESS_JITTER * self._rng.random())
-        self._hub.open(call, self._state.now_ns, interval + jitter)
+        self._hub.open(call, self._state.now_ns, interval + jitter, meta[PEER])
 
     def half_closed(self, call: int) -> bool:
         """Return True: as in etcd, watches go on after the client has closed its half."""

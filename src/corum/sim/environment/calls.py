@@ -101,6 +101,7 @@ class Network:
         self._world = world
         self._server = server
         self._calls: dict[int, Call] = {}
+        self._tracked: dict[int, object] = {}
         self._numbers = 0
         self.is_draining = False
         """The member is stopping and refuses new calls."""
@@ -154,6 +155,7 @@ class Network:
         call.arrived_ns = max(call.arrived_ns, world.now_ns + world.delay(NETWORK_NS))
         if event[0] == _transport.CANCELLED:
             del self._calls[call.number]
+            self._report_end(call.number)
 
         def arrive() -> None:
             if server.is_up and server.incarnation == incarnation:
@@ -178,6 +180,23 @@ class Network:
         for number, code, text in batch:
             self._answer(number, (code, text))
 
+    def track(self, call: int, obj: object, /) -> None:
+        """Post `obj` some time after the call is answered or cancelled."""
+        self._tracked[call] = obj
+        if call not in self._calls:
+            self._report_end(call)
+
+    def drop_stalled(self, timeout_ms: int, /) -> None:
+        """Simulated clients read all unary answers."""
+
+    def _report_end(self, number: int) -> None:
+        def post() -> None:
+            if number in self._tracked and self._server.is_up:
+                self._server.deliver((_transport.POSTED, self._tracked.pop(number)))
+
+        if number in self._tracked:
+            self._world.after(self._world.delay(NETWORK_NS), post)
+
     def http_replies(self, batch: Sequence[tuple[int, int, bytes, bytes]], /) -> None:
         """Send whole answers."""
         for number, status, lines, body in batch:
@@ -200,6 +219,7 @@ class Network:
     def _answer(self, number: int, *items: tuple[int, bytes | str]) -> None:
         call = self._calls.pop(number, None)
         if call is not None:
+            self._report_end(number)
             call.pending += items
             self._move(call)
 
@@ -248,6 +268,7 @@ class Network:
     def server_died(self) -> None:
         """Deliver some of the messages in flight, then end every call."""
         self.is_draining = False
+        self._tracked.clear()
         calls, self._calls = self._calls, {}
         for call in calls.values():
             survivors = self._world.between(0, len(call.pending))

@@ -1,0 +1,36 @@
+"""Clients take turns when their watchers catch up."""
+
+from corum.backend.thresholds import Thresholds
+from corum.mvcc.watch import WatchHub
+from support.watch_fakes import FakeStore, header
+
+OTHER = 100
+
+
+def flooded_hub() -> WatchHub:
+    """One client replays the history on ten streams; another needs only the last revision."""
+    store = FakeStore()
+    for _ in range(50):
+        store.transact((b"k", b"v"))
+    hub = WatchHub(store, header, thresholds=Thresholds(slice_changes=2, blocked_streams_max=2))
+    for stream in range(10):
+        hub.open(stream, 0, 1, "greedy")
+        hub.create(stream, b"k", start_revision=1)
+    hub.open(OTHER, 0, 1, "other")
+    hub.create(OTHER, b"k", start_revision=store.revision)
+    return hub
+
+
+def test_a_watcher_does_not_wait_for_older_ones_of_another_client() -> None:
+    hub = flooded_hub()
+    assert OTHER in dict(hub.sync_slice() + hub.sync_slice())
+
+
+def test_a_client_with_many_unread_streams_waits_until_it_reads() -> None:
+    hub = flooded_hub()
+    hub.blocked(0)
+    hub.blocked(1)
+    assert list(dict(hub.sync_slice())) == [OTHER]
+    assert not hub.has_work
+    hub.unblocked(0)
+    assert len(dict(hub.sync_slice())) == 9

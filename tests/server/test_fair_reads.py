@@ -1,0 +1,162 @@
+"""Clients share the loop, the workers and the memory for answers."""
+
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
+
+from corum import errors
+from corum.backend.thresholds import Thresholds
+from corum.mvcc.txn import plan_of
+from corum.pb import rpc
+from corum.server.callers import http_meta
+from corum.server.reads.fair_queue import FULL_QUEUES_MAX, FairQueue, Ticket
+from corum.server.reads.ranges import SLICE_NS
+from corum.server.writes import operations as op
+from corum.values import MIB
+from support.lone_node import Lone
+
+FLOOD, OTHER = range(1_000, 1_030), 2_000
+SMALL, MEDIUM, LARGE, ALL = 5, 90, 110, 1_000
+"""Numbers of keys, of 1 kB each."""
+
+
+class Member(Lone):
+    def __init__(self, **thresholds: int) -> None:
+        self.clock_step_ns = 0
+        super().__init__(thresholds=Thresholds(inline_keys_max=100, **thresholds))
+        request = rpc.TxnRequest()
+        for n in range(ALL):
+            request.success.add(request_put={"key": b"k%04d" % n, "value": bytes(1_000)})
+        request.success.add(request_put={"key": b"value", "value": bytes(100_000)})
+        self.propose(op.TXN, request)
+        self.transport.replies.clear()
+        self.ranges = self.node.ranges
+
+    def clock_ns(self) -> int:
+        self.now_ns += self.clock_step_ns
+        return self.now_ns
+
+    def ask(self, client: object, calls: Iterable[int], keys: int, method: str = "serve") -> None:
+        request: Any = rpc.RangeRequest(key=b"k", range_end=b"k%04d" % keys)
+        if method == "read_txn":
+            request = plan_of(rpc.TxnRequest(success=[{"request_range": request}]))
+        elif method == "serve_key":
+            request = b"value"
+        for call in calls:
+            getattr(self.ranges, method)(call, request, http_meta("", client))
+
+    @property
+    def answered(self) -> list[int]:
+        ended = [call for call, (code, _) in self.transport.failures.items() if not code]
+        return [*self.transport.replies, *ended]
+
+
+@pytest.mark.parametrize("method", ["serve", "stream", "read_txn"])
+def test_clients_take_turns(method: str) -> None:
+    member = Member()
+    member.ask("greedy", FLOOD, ALL, method)
+    member.ask("other", [OTHER], ALL, method)
+    member.turn()
+    assert member.answered.index(OTHER) <= 1
+    assert sorted(member.answered) == [*FLOOD, OTHER]
+    assert member.ranges.large.held_bytes == member.backend.open_views == 0
+
+
+@pytest.mark.parametrize("connections", [1, len(FLOOD)])
+def test_a_cheap_list_overtakes_expensive_ones(connections: int) -> None:
+    member = Member()
+    for call in FLOOD:
+        member.ask(call % connections, [call], ALL)
+    member.ranges.step()
+    member.ask(0, [OTHER], LARGE)
+    member.turn()
+    assert member.answered.index(OTHER) <= 2
+
+
+def test_a_turn_ends_when_its_time_for_reads_is_used() -> None:
+    member = Member()
+    member.clock_step_ns = SLICE_NS
+    member.ask("greedy", FLOOD, MEDIUM)
+    member.ask("other", [OTHER], MEDIUM)
+    member.node.loop.end()
+    assert len(member.answered) == 2
+    member.turn()
+    assert member.answered.index(OTHER) == 2
+    assert len(member.answered) == len(FLOOD) + 1
+
+
+@pytest.mark.parametrize(("keys", "method"), [(ALL, "serve"), (MEDIUM, "serve"), (1, "serve_key")])
+def test_unread_answers_beyond_the_budget_stop_only_their_client(keys: int, method: str) -> None:
+    member = Member(medium_answers_bytes=80_000, large_answers_bytes=80_000)
+    member.transport.unread.update(FLOOD)
+    member.ask("greedy", FLOOD, keys, method)
+    member.turn()
+    member.ask("other", [OTHER], keys, method)
+    member.ask("greedy", [OTHER + 1], SMALL)
+    member.turn(100)
+    assert sorted(member.answered) == [*FLOOD[:2], OTHER, OTHER + 1]
+    assert member.transport.stall_checks == 0
+    member.transport.unread.clear()
+    member.turn()
+    assert len(member.answered) == len(FLOOD) + 2
+
+
+def test_many_clients_that_do_not_read_stay_within_the_budget() -> None:
+    member = Member(large_answers_bytes=8 * MIB)
+    member.transport.unread.update(FLOOD)
+    for call in FLOOD:
+        member.ask(call, [call], ALL)
+    member.turn()
+    member.ask("other", [OTHER], LARGE)
+    member.turn(100)
+    assert 4 * MIB < member.ranges.large.held_bytes <= 8 * MIB
+    assert OTHER in member.answered
+    assert member.transport.stall_checks == 1
+
+
+@pytest.mark.parametrize("method", ["serve", "stream", "read_txn"])
+def test_cancelled_reads_are_dropped(method: str) -> None:
+    member = Member()
+    member.ask("greedy", FLOOD, ALL, method)
+    member.ranges.step()
+    for call in FLOOD:
+        member.transport.end(call)
+    assert member.jobs.run() == 1
+    member.turn()
+    assert not member.answered
+    assert not member.transport.failures
+    assert member.ranges.large.held_bytes == member.backend.open_views == 0
+
+
+def test_only_the_client_with_a_full_queue_is_refused() -> None:
+    member = Member(waiting_reads_max=10)
+    member.ask("greedy", FLOOD, ALL)
+    member.ask("other", [OTHER], ALL)
+    member.turn()
+    error = errors.TOO_MANY_REQUESTS()
+    assert member.transport.failures == dict.fromkeys(FLOOD[10:], (error.code, error.text))
+    assert sorted(member.answered) == [*FLOOD[:10], OTHER]
+
+
+def ticket(client: object) -> Ticket:
+    return Ticket(0, 0, None, http_meta("", client))
+
+
+def test_an_expensive_read_is_not_starved_by_cheap_ones() -> None:
+    queue = FairQueue(MIB, 10)
+    queue.add(expensive := ticket("patient"), 100)
+    taken = []
+    for client in range(20):
+        queue.add(ticket(client), 10)
+        taken.append(queue.take())
+    assert expensive in taken
+
+
+def test_a_full_member_refuses_only_clients_above_the_average() -> None:
+    queue = FairQueue(MIB, 4)
+    for n in range(4 * FULL_QUEUES_MAX):
+        queue.add(ticket(n // 2), 1)
+    with pytest.raises(errors.TOO_MANY_REQUESTS):
+        queue.add(ticket(0), 1)
+    queue.add(ticket("other"), 1)

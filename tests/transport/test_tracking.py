@@ -1,0 +1,78 @@
+"""`track`, `drop_stalled` and `paced_methods`."""
+
+import socket
+import struct
+from collections.abc import Callable
+from threading import Event
+
+import pytest
+
+from corum import _transport
+from support.waiting import until
+
+from .conftest import NEVER, EchoServer
+from .test_http2 import CANCEL, DATA, RST_STREAM, Connect, connect
+
+__all__ = ["connect"]
+
+
+def drops_stalled(server: EchoServer) -> bool:
+    server.transport.drop_stalled(0)
+    return server.transport.stats()["stalled_answers"] == 1
+
+
+@pytest.mark.parametrize("end", ["cancel", "close", "stall"])
+def test_an_unread_answer_is_reported_when_it_is_dropped(connect: Connect, end: str) -> None:
+    server, wire = connect()
+    wire.call(1, b"/test.Echo/Never")
+    call, ended = server.wait_for(_transport.UNARY)[0][1], Event()
+    server.transport.track(call, ended.set)
+    server.transport.reply([(call, bytes(8 << 20))])
+    wire.next(DATA)
+    assert not ended.is_set()
+    if end == "cancel":
+        wire.send(RST_STREAM, 0, 1, struct.pack(">I", CANCEL))
+    elif end == "close":
+        wire.socket.close()
+    else:
+        until(lambda: drops_stalled(server))
+    until(ended.is_set)
+
+
+def test_a_dead_call_is_reported_at_once(server: EchoServer) -> None:
+    server.transport.track(12345, (ended := Event()).set)
+    until(ended.is_set)
+
+
+@pytest.mark.parametrize("reads", [True, False])
+def test_http_answers_are_tracked(server: EchoServer, address: str, reads: bool) -> None:
+    server.http = lambda _: None
+    host, port = address.split(":")
+    with socket.create_connection((host, int(port)), 30) as wire, wire.makefile("rb") as answer:
+        wire.sendall(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+        call, ended = server.wait_for(_transport.HTTP)[0][1], Event()
+        server.transport.track(call, ended.set)
+        server.transport.http_reply(call, 200, [], bytes(32 << 20))
+        answer.readline()
+        assert not ended.is_set()
+        if reads:
+            answer.read(32 << 20)
+        else:
+            until(lambda: drops_stalled(server))
+        until(ended.is_set)
+
+
+def test_a_connection_with_many_paced_calls_waits_for_answers(
+    start_server: Callable[..., EchoServer], client: _transport.Transport
+) -> None:
+    server = start_server(paced_methods=[NEVER])
+    address = server.transport.listen("http://127.0.0.1:0").address
+    greedy, other = client.connect(address), client.connect(address)
+    for count in range(1, 9):
+        greedy.start_unary("/test.Echo/Never", bytes(2 << 20))
+        first = server.wait_for(_transport.UNARY, count)[0]
+    greedy.start_unary("/test.Echo/Never", b"held back")
+    assert other.unary("/test.Echo/Unary", b"other") == b"other"
+    assert server.wait_for(_transport.UNARY, 9)[-1][3] == b"other"
+    server.transport.reply([(first[1], b"")])
+    assert server.wait_for(_transport.UNARY, 10)[-1][3] == b"held back"
