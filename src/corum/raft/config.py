@@ -38,6 +38,9 @@ class Config:
     heartbeat_ticks: int = 1
     applied: int = 0
     check_quorum: bool = True
+    # Check the quorum at every tick. etcd checks once per election timeout, so a leader that hears
+    # nobody goes on sending heartbeats, and preventing an election, for up to two.
+    check_quorum_each_tick: bool = False
     pre_vote: bool = True
     read_only: ReadOnly = ReadOnly.SAFE
     async_storage_writes: bool = False

@@ -35,6 +35,11 @@ if TYPE_CHECKING:
 
 def tick(raft: Raft) -> None:
     """Send heartbeats, and check the quorum once per election timeout."""
+    for member in raft.peers:
+        raft.progress[member].silent_ticks += 1
+    if raft.config.check_quorum_each_tick and raft.peers and not _hears_quorum(raft):
+        raft.become_follower(raft.term, NO_MEMBER)
+        return
     raft.heartbeat_elapsed += 1
     if raft.election_elapsed >= raft.config.election_ticks:
         raft.election_elapsed = 0
@@ -46,6 +51,12 @@ def tick(raft: Raft) -> None:
     if raft.role == Role.LEADER and raft.heartbeat_elapsed >= raft.config.heartbeat_ticks:
         raft.heartbeat_elapsed = 0
         raft.step(Message(MessageType.BEAT))
+
+
+def _hears_quorum(raft: Raft) -> bool:
+    limit, conf = raft.config.election_ticks, raft.configuration
+    heard = {member: progress.silent_ticks <= limit for member, progress in raft.progress.items()}
+    return joint_vote_result(conf.incoming, conf.outgoing, heard) == VoteResult.WON
 
 
 def _on_beat(raft: Raft, msg: Message) -> None:
@@ -200,6 +211,7 @@ def _on_append_resp(raft: Raft, msg: Message) -> None:
     if progress is None:
         return
     progress.recent_active = True
+    progress.silent_ticks = 0
     if msg.reject:
         _on_rejection(raft, msg, progress)
         return
@@ -256,6 +268,7 @@ def _on_heartbeat_resp(raft: Raft, msg: Message) -> None:
     if progress is None:
         return
     progress.recent_active = True
+    progress.silent_ticks = 0
     progress.paused_until_answer = False
     # Send an empty message even when the inflights are full. If all of them were lost, the follower
     # rejects the empty one, and replication starts again from there.

@@ -84,6 +84,7 @@ class Progress:
         "pending_snapshot",
         "recent_active",
         "sent_commit",
+        "silent_ticks",
         "state",
     )
 
@@ -94,6 +95,7 @@ class Progress:
         self.sent_commit = 0
         self.pending_snapshot = 0  # index of the snapshot under way, only in SNAPSHOT
         self.recent_active = False  # heard from since the last check-quorum
+        self.silent_ticks = 0  # since it was last heard from
         self.paused_until_answer = False  # a probe is out, or the inflights are full
         self.inflights = inflights
         self.is_learner = is_learner
@@ -105,6 +107,7 @@ class Progress:
         other.sent_commit = self.sent_commit
         other.pending_snapshot = self.pending_snapshot
         other.recent_active = self.recent_active
+        other.silent_ticks = self.silent_ticks
         other.paused_until_answer = self.paused_until_answer
         return other
 

@@ -105,6 +105,9 @@ class DiskHealth:
         """Followers that took longer than that to acknowledge an entry."""
         self._tried: set[int] = set()
         """Successors chosen during the current stall."""
+        self._blocked_ticks = 0
+        """Ticks for which entries that this leader has synced have waited for a quorum."""
+        self._committed = 0
         self._next_ns = 0
         self._next_slow_ns = 0
         self._slow_pause_ns = SLOW_PAUSE_NS
@@ -118,6 +121,7 @@ class DiskHealth:
         if not (self.wal.is_stalled or self.backend.is_stalled):
             self._tried.clear()
         if not self._raft.is_leader or len(self._raft.raft.configuration.incoming) < VOTERS_MIN:
+            self._blocked_ticks = 0
             self._last_indexes.clear()
             self._unfit_until_ns.clear()
             return
@@ -130,6 +134,8 @@ class DiskHealth:
                 self._tried.clear()
         elif self.backend.hangs:
             self._hand_over(self.backend, "stalled", now_ns)
+        elif self._blocked_ticks > self._config.election_ticks:
+            self._leave_blocked_quorum(now_ns)
         elif self._race.is_lost and now_ns >= self._next_slow_ns:
             self._leave_slow_disk(now_ns)
 
@@ -155,6 +161,10 @@ class DiskHealth:
     def _observe_followers(self, now_ns: int) -> None:
         raft, indexes = self._raft.raft, self._last_indexes
         indexes.append(raft.log.last_index)
+        own = raft.progress.get(raft.id)
+        is_blocked = own is not None and own.match > raft.log.committed == self._committed
+        self._blocked_ticks = self._blocked_ticks + 1 if is_blocked else 0
+        self._committed = raft.log.committed
         for member in raft.peers:
             if len(indexes) < (indexes.maxlen or 0):  # too early in this term to judge
                 self._unfit_until_ns[member] = now_ns
@@ -163,22 +173,45 @@ class DiskHealth:
 
     def _leave_slow_disk(self, now_ns: int) -> None:
         if self._hand_over(self.wal, "slow", now_ns):
-            if now_ns > self._next_slow_ns + SLOW_PAUSE_MAX_NS:
-                self._slow_pause_ns = SLOW_PAUSE_NS
-            self._next_slow_ns = now_ns + self._slow_pause_ns
-            self._slow_pause_ns = min(2 * self._slow_pause_ns, SLOW_PAUSE_MAX_NS)
+            self._pause(now_ns)
 
-    def _hand_over(self, timer: StallTimer, reason: str, now_ns: int) -> bool:
-        """Start a handover; False if no follower is fit to lead."""
+    def _leave_blocked_quorum(self, now_ns: int) -> None:
+        """Hand over if a follower may reach voters that this leader cannot.
+
+        A follower whose log hangs still answers heartbeats, so Raft's check of the quorum passes.
+        """
+        raft, limit = self._raft.raft, self._config.election_ticks
+        voters, fit = raft.configuration.incoming, self._fit(now_ns)
+        silent = sum(raft.progress[member].silent_ticks > limit for member in voters)
+        if now_ns < self._next_slow_ns or not silent or 2 * (len(fit) + silent) <= len(voters):
+            return
+        successor = self._handover.successor(fit)
+        if successor:
+            text = "transferring leadership because too few members acknowledge entries"
+            self._logger("warn", text, transferee=f"{successor:x}")
+            self._handover.start(successor, self._ended)
+            self._pause(now_ns)
+
+    def _pause(self, now_ns: int) -> None:
+        if now_ns > self._next_slow_ns + SLOW_PAUSE_MAX_NS:
+            self._slow_pause_ns = SLOW_PAUSE_NS
+        self._next_slow_ns = now_ns + self._slow_pause_ns
+        self._slow_pause_ns = min(2 * self._slow_pause_ns, SLOW_PAUSE_MAX_NS)
+
+    def _fit(self, now_ns: int) -> set[int]:
+        """Return the other voters that acknowledge entries promptly."""
         raft = self._raft.raft
-        voters = raft.configuration.incoming
-        fit = {
+        return {
             member
-            for member in voters
+            for member in raft.configuration.incoming
             if member != raft.id
             and raft.progress[member].recent_active
             and now_ns > self._unfit_until_ns.get(member, 0)
         }
+
+    def _hand_over(self, timer: StallTimer, reason: str, now_ns: int) -> bool:
+        """Start a handover; False if no follower is fit to lead."""
+        voters, fit = self._raft.raft.configuration.incoming, self._fit(now_ns)
         # Without a fit majority the election may fail, so wait longer. Do not wait for ever: the
         # others may reach members that this one cannot.
         if 2 * len(fit) <= len(voters) and timer.ticks <= 2 * self._config.election_ticks:
