@@ -9,7 +9,9 @@ import pytest
 
 from corum import errors
 from corum.pb import rpc
+from corum.sim.checkers.availability import Availability
 from corum.sim.environment.machines import Machine
+from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Operation
 from corum.values import MIB, NS_PER_MS, NS_PER_S
 
@@ -173,3 +175,37 @@ def test_a_leader_is_elected_although_syncs_take_longer_than_the_election_timeou
         machine.sync_ns = 2 * NS_PER_S
     scene.leader.crash(power=False)
     scene.wait_for_leader()
+
+
+@pytest.mark.parametrize("offset_s", [0, 0.3, 0.6])
+def test_a_leader_that_hears_nobody_steps_down_after_one_election_timeout(offset_s: float) -> None:
+    scene = healthy()
+    scene.wait(offset_s)
+    old = scene.leader
+    scene.cluster.fabric.cut_links([(each.name, old.name) for each in scene.followers])
+    scene.wait(0.9)
+    assert old.node.state.is_leader
+    scene.wait(0.3)
+    assert not old.node.state.is_leader
+
+
+def test_a_leader_whose_quorum_depends_on_a_hanging_follower_hands_over() -> None:
+    scene = healthy(members=5)
+    old, (sick, _, *unreached) = scene.leader, scene.followers
+    log_hangs(scene, sick)
+    scene.cluster.fabric.cut_links([(old.name, each.name) for each in unreached])
+    Availability(scene.cluster).start()
+    scene.wait(6)
+    assert scene.leader is not old
+
+
+def test_the_check_notices_an_outage_only_while_a_majority_is_healthy() -> None:
+    scene = healthy()
+    Availability(scene.cluster).start()
+    for machine in scene.followers:
+        log_hangs(scene, machine)
+    scene.wait(12)
+    for machine in scene.cluster.machines:
+        machine.network.is_draining = True  # refuses all calls
+    with pytest.raises(Violation, match="no write for 3"):
+        scene.wait(4)

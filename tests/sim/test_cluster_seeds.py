@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from corum.backend.thresholds import SMALL
 from corum.sim.__main__ import run
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.coverage import summary
+from corum.sim.workloads.features import Features
 
 SEEDS, LONG_SEEDS = 4, 300
 FEW = 12
@@ -48,8 +50,8 @@ def test_whatever_fails_nothing_is_lost_and_all_come_together_again(seed: int) -
 
 
 @pytest.mark.slow
-def test_what_failed_once_stays_repaired(long: bool) -> None:
-    for members, seed, plain in FAILED_ONCE if long else FAILED_ONCE[1:4]:
+def test_what_failed_once_stays_repaired() -> None:
+    for members, seed, plain in FAILED_ONCE:
         assert run(seed, members, False, 20, plain)[2] == "", f"{members}/{seed}"
 
 
@@ -68,10 +70,12 @@ def test_many_seeds(long: bool) -> None:
 
 
 @pytest.mark.slow
-def test_the_same_seed_is_exactly_the_same_run() -> None:
-    first = ClusterSimulation(1003, operations=10)
+@pytest.mark.parametrize("lmdb", [False, True])
+def test_the_same_seed_is_exactly_the_same_run(lmdb: bool) -> None:
+    features = Features(lmdb=lmdb, thresholds=SMALL, quota_bytes=140 * 1_024)
+    first = ClusterSimulation(1003, operations=10, features=features)
     first.run()
-    again = ClusterSimulation(1003, operations=10)
+    again = ClusterSimulation(1003, operations=10, features=features)
     again.run()
     assert again.world.trace_hash == first.world.trace_hash
 

@@ -19,15 +19,9 @@ FAILED_ONCE = [int(word) for word in _WORDS if "/" not in word]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1, SEEDS + 1))
+@pytest.mark.parametrize("seed", sorted({*range(1, SEEDS + 1), *FAILED_ONCE}))
 def test_nothing_wrong_happens_and_everything_comes_to_an_end(seed: int) -> None:
     """Random clients, crashes, torn writes, full disks; then calm, and the judges."""
-    simulate(seed)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", sorted({*FAILED_ONCE} - {*range(1, SEEDS + 1)}))
-def test_what_failed_once_stays_repaired(seed: int) -> None:
     simulate(seed)
 
 

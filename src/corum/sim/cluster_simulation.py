@@ -14,6 +14,7 @@ from corum.backend import schema
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
 from corum.sim.checkers.auth import check_auth, probe
+from corum.sim.checkers.availability import Availability
 from corum.sim.checkers.kv import check_alarms
 from corum.sim.checkers.linearizability import check_linearizable
 from corum.sim.checkers.v2 import check_v2, check_waits
@@ -29,6 +30,7 @@ from corum.sim.workloads.cluster import ClusterWorkload
 from corum.sim.workloads.faults import Chaos
 from corum.sim.workloads.features import Features, random_features
 from corum.sim.workloads.kv import KEYS
+from corum.sim.workloads.minority import FAULT_NS, strike_minority
 from corum.sim.workloads.sessions import Client, Operation, Process, Steps, spawn
 from corum.sim.workloads.v2 import V2Workload
 from corum.values import NS_PER_MS, NS_PER_S
@@ -128,6 +130,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
             operations=operations // 2 if self.features.crowded else operations,
             clients=rng.randint(2, 4),
         )
+        self.availability = Availability(self.cluster)
         self.compared = 0
         self.told = self.world.counts
         """Events of the first phase, by kind (`coverage`)."""
@@ -144,6 +147,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
             spawn(process)
         spawn(self._compare())
         self.chaos.begin()
+        self.availability.start()
         self.run_phase(lambda: not workload.busy(), "the clients are not done")
         self.told = self.world.counts.copy()
         self.world.trace("phase two")
@@ -181,6 +185,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         if self.features.downgrades:
             self._end_downgrades()
         self._converge()
+        self._survive_minority()
         self.let_leases_expire()
         if self.features.quota_bytes:
             self._alarms_end()
@@ -203,6 +208,14 @@ class ClusterSimulation(Phases[ClusterWorkload]):
             complaint = "who waits for v2 events does not get them"
             self.run_phase(self.workload.v2.caught_up, complaint, CONVERGED_NS)
         return after.revision
+
+    def _survive_minority(self) -> None:
+        """Test the availability in every seed: phase one seldom spares a majority for long."""
+        strike_minority(self.cluster)
+        self.world.run_for(FAULT_NS)
+        self.chaos.stop()
+        self._converge()
+        self.availability.stop()
 
     def _await_late_writes(self) -> None:
         """Wait for writes that are still on their way, also those whose clients gave up."""
@@ -247,6 +260,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
             judge = self.workload.client("judge")
             while not (yield from ask(judge)):
                 yield judge.sleep(100 * NS_PER_MS)
+                judge = self.workload.client("judge")  # perhaps at another member
             done.append(True)
 
         while not done:

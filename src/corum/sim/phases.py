@@ -43,11 +43,12 @@ class Phases(Generic[W]):
 
     def ask(self, name: str, request: Any) -> Operation:
         """Ask until there is an answer."""
-        client = self.workload.client("judge")
         found: list[Operation] = []
 
         def process() -> Process:
             while not found:
+                # Choose anew: a member that was removed before it got any entry never answers.
+                client = self.workload.client("judge")
                 operation: Operation = yield client.ask(name, request, self.timeout_ns)
                 if operation.succeeded:
                     found.append(operation)

@@ -24,7 +24,7 @@ MARKS: Final = (
     ("its clock runs", "clocks of other speeds"),
     ("its disk is slow", "slow disks"),
     ("disk full", "full disks"),
-    ("Input/output error", "disks that fail"),
+    ("fdatasync", "disks that fail"),
     ("boot: repaired", "torn tails repaired"),
     ("elected leader", "elections"),
     ("the leader is gone: campaigning", "early successions"),

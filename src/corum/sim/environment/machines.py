@@ -30,6 +30,8 @@ LATE_NS: Final = 100 * NS_PER_MS
 """How late a message is that others overtake, typically."""
 NEVER_TWICE: Final = (MessageType.PROP,)
 """A proposal that arrives twice is proposed twice; no connection does that."""
+SLOW_SYNC_NS: Final = 100 * NS_PER_MS
+"""A disk does not count as healthy during a sync that takes longer."""
 _OFTEN: Final = ("log: ", "job: ")
 
 
@@ -142,6 +144,9 @@ class Machine(SimMember):
         self._paused_until_ns = 0
         self._held: list[Callable[[], None]] = []
         """Work that is due while the process stands still."""
+        self.campaigns: dict[int, int] = {}
+        """When this member asked for votes, by term."""
+        self._slow_until_ns = 0
         self._first = first
         self._clock_offset_ns = 0
         for url in urls:
@@ -149,6 +154,21 @@ class Machine(SimMember):
 
     def __repr__(self) -> str:
         return self.name
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether the process runs, its disk works and it gets all messages in time."""
+        if not self.is_up or self._paused_until_ns or self._stop_wanted or self.disk.is_full:
+            return False
+        until_ns = max(self.log_hangs_until_ns, self.backend_hangs_until_ns, self._slow_until_ns)
+        return self.world.now_ns >= until_ns and not (self.mangling.lost or self.mangling.late)
+
+    def sync_duration_ns(self) -> int:
+        took_ns = super().sync_duration_ns()
+        if took_ns > SLOW_SYNC_NS:
+            start_ns = max(self.world.now_ns, self.log_hangs_until_ns, self._slow_until_ns)
+            self._slow_until_ns = start_ns + took_ns
+        return took_ns
 
     # ---- clocks
 
@@ -288,6 +308,8 @@ class Machine(SimMember):
         """To other members."""
         for message in messages:
             self.promises.sent(message)
+            if message.type == MessageType.VOTE:
+                self.campaigns[message.term] = self.world.now_ns
         super().send(messages)
 
     def removed(self) -> None:

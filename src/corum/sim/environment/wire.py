@@ -106,6 +106,14 @@ class Fabric:
         self.delay_ns = NETWORK_NS
         self.slow: set[Link] = set()
         """Links that take `SLOW_NS` for everything."""
+        self._late_until_ns: dict[Link, int] = {}
+        """When the last data arrives that was sent while the link was slow."""
+
+    def works(self, link: Link) -> bool:
+        """Whether the link is neither cut nor slow."""
+        if link in self.cut or link in self.slow or self.delay_ns > NETWORK_NS:
+            return False
+        return self.world.now_ns >= self._late_until_ns.get(link, 0)
 
     def call_id(self) -> int:
         """Return an unused call id."""
@@ -178,6 +186,8 @@ class Fabric:
         link = (sender.host.name, to.host.name)
         delay_ns = SLOW_NS if link in self.slow else self.delay_ns
         to.arrived_ns = max(to.arrived_ns, world.now_ns + world.delay(delay_ns))
+        if delay_ns > NETWORK_NS:
+            self._late_until_ns[link] = max(self._late_until_ns.get(link, 0), to.arrived_ns)
 
         def arrive() -> None:
             if link in self.cut or self._waiting.get(link):

@@ -1,5 +1,5 @@
 """Simulated clients and the faults that are injected while they run.
 
 `sessions` shows how a client is written. `kv`, `watchers`, `auth` and `v2` exercise one API each,
-`cluster` spreads them over members, and `faults` breaks links, disks and machines.
+`cluster` spreads them over members, and `faults` and `minority` break links, disks and machines.
 """

@@ -248,7 +248,7 @@ class Chaos:
         machine.sync_ns = self.world.rng.choice((30, 300, 1_000)) * NS_PER_MS
         self.world.trace(f"{machine.name}: its disk is slow")
         yield self._sleep(2 * NS_PER_S)
-        machine.sync_ns = before
+        machine.sync_ns = CALM_SYNC_NS if self.is_over else before
 
     def _hanging_disk(self) -> Iterator[Later]:
         machine = self._any()
@@ -256,9 +256,9 @@ class Chaos:
         part = self.world.rng.choice(("log", "backend", "disk"))
         self.world.trace(f"{machine.name}: its {part} hangs")
         if part != "backend":
-            machine.log_hangs_until_ns = until_ns
+            machine.log_hangs_until_ns = max(machine.log_hangs_until_ns, until_ns)
         if part != "log":
-            machine.backend_hangs_until_ns = until_ns
+            machine.backend_hangs_until_ns = max(machine.backend_hangs_until_ns, until_ns)
         yield self._sleep(2 * NS_PER_S)
 
     def _full_disk(self) -> Iterator[Later]:

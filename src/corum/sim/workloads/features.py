@@ -18,7 +18,7 @@ QUOTAS: Final = (28, 30, 34)
 QUOTA_WITH_AUTH_MIN: Final = 64
 """Compaction waits for the watchers, which may have lost their permission."""
 LMDB_SHARE: Final = 0.25
-LMDB_QUOTA_FACTOR: Final = 8
+LMDB_QUOTA_FACTOR: Final = 5
 """LMDB takes a page for each bucket, and copies the pages that it changes."""
 
 
