@@ -7,7 +7,7 @@ import * as bytes from "../../../src/corum/api/console/static/bytes.mjs";
 
 const of = (...numbers) => Uint8Array.from(numbers);
 
-test("any bytes come back from what is shown of them", () => {
+test("escaping round-trips any bytes", () => {
   const samples = [
     [bytes.utf8("/registry/pods/a b"), "/registry/pods/a b"],
     [bytes.utf8("schlüssel→🔑"), "schlüssel→🔑"],
@@ -26,7 +26,7 @@ test("any bytes come back from what is shown of them", () => {
   assert.deepEqual(bytes.parsed(bytes.shown(all)), all);
 });
 
-test("a backslash that means nothing is refused", () => {
+test("an invalid escape is refused", () => {
   assert.throws(() => bytes.parsed("C:\\files"), /write \\\\ for a backslash/);
   assert.throws(() => bytes.parsed("end\\"), /backslash/);
 });

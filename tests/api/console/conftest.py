@@ -1,17 +1,26 @@
-"""One browser for each test file that asks for it."""
+"""The system's Chromium, driven by Playwright."""
 
+import asyncio
 from collections.abc import Iterator
 
 import pytest
+from playwright.sync_api import Browser, sync_playwright
 
-from .browser import Page, browser, program
+from support.tools import need
+
+from .browser import Page, new_page
 
 
 @pytest.fixture(scope="module")
-def blank(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
-    """An empty tab; the test is skipped where there is no browser."""
-    executable = program()
-    if executable is None:
-        pytest.skip("there is no Chromium on PATH")
-    with browser(executable, tmp_path_factory.mktemp("browser") / "profile") as opened:
-        yield opened
+def chromium() -> Iterator[Browser]:
+    """Playwright occupies the thread's event loop, so it must not outlive a test module."""
+    executable = need("chromium")
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=executable, args=["--disable-gpu"])
+    asyncio.run(asyncio.sleep(0))  # raises if a loop is still running
+
+
+@pytest.fixture(scope="module")
+def blank(chromium: Browser) -> Iterator[Page]:
+    with new_page(chromium) as page:
+        yield page

@@ -1,11 +1,11 @@
-// Run by `node --test`, from test_logic.py: lists, histories, figures and warnings.
+// Run by `node --test`, from test_logic.py: lists, histories, numbers and warnings.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { isBefore, shortened, shown, utf8 } from "../../../src/corum/api/console/static/bytes.mjs";
 import { difference } from "../../../src/corum/api/console/static/diff.mjs";
-import * as figures from "../../../src/corum/api/console/static/figures.mjs";
+import * as numbers from "../../../src/corum/api/console/static/numbers.mjs";
 import { versions } from "../../../src/corum/api/console/static/history.mjs";
 import { crumbs, folderAround, isListed, list } from "../../../src/corum/api/console/static/listing.mjs";
 import {
@@ -14,10 +14,11 @@ import {
   majority,
   outageOf,
 } from "../../../src/corum/api/console/static/quorum.mjs";
-import { missingRight } from "../../../src/corum/api/console/static/rights.mjs";
+import { missingPermission } from "../../../src/corum/api/console/static/permissions.mjs";
 import { hrefOf, routeOf, subjectOf } from "../../../src/corum/api/console/static/route.mjs";
 import { search } from "../../../src/corum/api/console/static/search.mjs";
 import { languageOf, partsOf, problemIn } from "../../../src/corum/api/console/static/syntax.mjs";
+import { layout } from "../../../src/corum/api/console/static/treemap.mjs";
 
 const order = (a, b) => Buffer.compare(a, b);
 
@@ -74,7 +75,7 @@ test("pages follow one another without a gap, whatever their size", async () => 
   }
 });
 
-test("what is typed halfway lists what begins so; slashes at the beginning belong to a name", async () => {
+test("a partial name lists its matches, and leading slashes belong to a name", async () => {
   const store = storeOf(["/registry/pods/a", "/registry/pods/b", "/registry/nodes/c", "//x"]);
   const found = await list({ prefix: utf8("/registry/po"), isTree: true, size: 9 }, store.range);
   assert.deepEqual(said(found), ["/registry/pods/ 2"]);
@@ -87,7 +88,7 @@ test("what is typed halfway lists what begins so; slashes at the beginning belon
 });
 
 /** The record of a key at a revision, from what was done to it: [revision, "put" or "delete"]. */
-function pastOf(done, compacted = 0n) {
+function historyCard(done, compacted = 0n) {
   return async (revision) => {
     if (revision && revision < compacted) throw new Error("required revision has been compacted");
     let record = null;
@@ -108,7 +109,7 @@ async function told(done, compacted) {
   const isKept = ([at, what]) => what === "delete" && at >= (compacted ?? 0n);
   const gone = async () => done.filter(isKept).map(([at]) => BigInt(at));
   const found = [];
-  for await (const one of versions(pastOf(done, compacted), gone)) {
+  for await (const one of versions(historyCard(done, compacted), gone)) {
     found.push(one.deleted ? `deleted ${one.deleted}` : one.record.mod_revision);
   }
   return found;
@@ -133,58 +134,58 @@ test("a key's history goes back through its deletions, as far as it is kept", as
 
 test("rates are taken from the sums of a metric, and a restart is a gap", () => {
   const text = '# HELP a b\na_total{x="1 2"} 10\na_total{x="}"} 5\nb 1.5e+03\n';
-  const sums = figures.sums(text);
+  const sums = numbers.sums(text);
   assert.deepEqual(sums, { a_total: 15, b: 1500 });
   const at = (seconds, number) => ({ at: seconds * 1000, sums: { a_total: number } });
-  assert.equal(figures.rate(at(0, 10), at(2, 50), "a_total"), 20);
-  assert.equal(figures.rate(at(0, 10), at(2, 5), "a_total"), null);
-  assert.equal(figures.linePath([0, null, 5, 10], 4, 30, 10), "M0.0 10.0M20.0 5.0L30.0 0.0");
+  assert.equal(numbers.rate(at(0, 10), at(2, 50), "a_total"), 20);
+  assert.equal(numbers.rate(at(0, 10), at(2, 5), "a_total"), null);
+  assert.equal(numbers.linePath([0, null, 5, 10], 4, 30, 10), "M0.0 10.0M20.0 5.0L30.0 0.0");
 });
 
 test("members that were reached later count from then on", () => {
   const samples = (...numbers) => numbers.map((a, at) => ({ at: at * 1000, sums: { a } }));
-  assert.deepEqual(figures.rates([samples(0, 1, 3, 6), samples(0, 10)], "a"), [1, 2, 13]);
-  assert.deepEqual(figures.rates([samples(5, 1), samples(7, 0)], "a"), [null]);
-  assert.deepEqual(figures.rates([samples(1)], "a"), []);
+  assert.deepEqual(numbers.rates([samples(0, 1, 3, 6), samples(0, 10)], "a"), [1, 2, 13]);
+  assert.deepEqual(numbers.rates([samples(5, 1), samples(7, 0)], "a"), [null]);
+  assert.deepEqual(numbers.rates([samples(1)], "a"), []);
 });
 
-test("figures as people read them", () => {
-  assert.equal(figures.bytes("1536"), "1.50 KiB");
-  assert.equal(figures.bytes(undefined), "0 B");
-  assert.equal(figures.bytes(1010 * 1024), "1010 KiB");
-  assert.equal(figures.bytes(3 * 2 ** 40), "3072 GiB");
-  assert.equal(figures.whole("18446744073709551615"), "18,446,744,073,709,551,615");
-  assert.equal(figures.duration("3661"), "1 h 1 min");
-  assert.equal(figures.duration(0), "0 s");
-  assert.equal(figures.many("1", "key"), "1 key");
-  assert.equal(figures.hexId("-1"), "ffffffffffffffff");
-  assert.equal(figures.idOf("ffffffffffffffff"), "-1");
-  assert.equal(figures.idOf(figures.hexId("7587862094807301627")), "7587862094807301627");
-  assert.throws(() => figures.idOf("lease"), /hexadecimal/);
+test("numbers are formatted for reading", () => {
+  assert.equal(numbers.bytes("1536"), "1.50 KiB");
+  assert.equal(numbers.bytes(undefined), "0 B");
+  assert.equal(numbers.bytes(1010 * 1024), "1010 KiB");
+  assert.equal(numbers.bytes(3 * 2 ** 40), "3072 GiB");
+  assert.equal(numbers.whole("18446744073709551615"), "18,446,744,073,709,551,615");
+  assert.equal(numbers.duration("3661"), "1 h 1 min");
+  assert.equal(numbers.duration(0), "0 s");
+  assert.equal(numbers.many("1", "key"), "1 key");
+  assert.equal(numbers.hexId("-1"), "ffffffffffffffff");
+  assert.equal(numbers.idOf("ffffffffffffffff"), "-1");
+  assert.equal(numbers.idOf(numbers.hexId("7587862094807301627")), "7587862094807301627");
+  assert.throws(() => numbers.idOf("lease"), /hexadecimal/);
 });
 
-test("who adds or removes a member is told what it does to the quorum", () => {
+test("membership changes warn about their effect on the quorum", () => {
   assert.deepEqual([1, 2, 3, 4, 5].map(majority), [1, 2, 2, 3, 3]);
-  const alone = beforeAdding({ voters: 1, well: 1 }).join(" ");
-  assert.match(alone, /Only 1 runs now.*cannot be taken back/);
-  assert.doesNotMatch(beforeAdding({ voters: 3, well: 3 }).join(" "), /Only/);
-  assert.match(beforeAdding({ voters: 3, well: 3 }).join(" "), /even number/);
-  assert.match(beforeRemoving({ voters: 3, well: 2, isWell: true }).join(" "), /would stop/);
+  const alone = beforeAdding({ voters: 1, healthy: 1 }).join(" ");
+  assert.match(alone, /Only 1 is running.*cannot be undone/);
+  assert.doesNotMatch(beforeAdding({ voters: 3, healthy: 3 }).join(" "), /Only/);
+  assert.match(beforeAdding({ voters: 3, healthy: 3 }).join(" "), /even number/);
+  assert.match(beforeRemoving({ voters: 3, healthy: 2, isHealthy: true }).join(" "), /would stop/);
   assert.match(
-    beforeRemoving({ voters: 3, well: 2, isWell: false }).join(" "),
-    /none may fail then/,
+    beforeRemoving({ voters: 3, healthy: 2, isHealthy: false }).join(" "),
+    /tolerate no failed/,
   );
   assert.match(
-    beforeRemoving({ voters: 1, well: 1, isWell: true }).join(" "),
+    beforeRemoving({ voters: 1, healthy: 1, isHealthy: true }).join(" "),
     /only voting member/,
   );
   assert.match(
-    beforeRemoving({ voters: 3, well: 3, isWell: true, isLeader: true }).join(" "),
+    beforeRemoving({ voters: 3, healthy: 3, isHealthy: true, isLeader: true }).join(" "),
     /leader/,
   );
 });
 
-test("an address brings one back to where one was", () => {
+test("routes round-trip through the URL", () => {
   const details = { prefix: "/a b/\\x00&=#?", from: null, view: "" };
   const { page, query } = routeOf(hrefOf("keys", details));
   assert.equal(page, "keys");
@@ -192,15 +193,15 @@ test("an address brings one back to where one was", () => {
   assert.equal(routeOf("").page, "overview");
 });
 
-test("an outage is told of by the members that answer", () => {
+test("the outage message depends on the reachable members", () => {
   const members = (...states) =>
     states.map((state) => ({
       status: state === "gone" ? undefined : {},
       isLeader: state === "leader",
       isLearner: state === "learner",
     }));
-  assert.match(outageOf(members("", "gone", "gone")), /^1 of 3 members answers: nothing can be/);
-  assert.match(outageOf(members("", "", "gone", "gone", "learner")), /^2 of 4 members answer:/);
+  assert.match(outageOf(members("", "gone", "gone")), /^1 of 3 members is reachable/);
+  assert.match(outageOf(members("", "", "gone", "gone", "learner")), /^2 of 4 members are reachable/);
   assert.match(outageOf(members("", "", "gone")), /electing a leader/);
   assert.match(outageOf(members("", "leader", "")), /Open the console of another member/);
 });
@@ -242,7 +243,7 @@ test("differences are lines, and equal ones far from them are counted", () => {
   const found = difference(lines.join("\n"), changed.join("\n"));
   const marks = { old: "-", new: "+", same: "=", skipped: "." };
   assert.equal(found.map(({ kind }) => marks[kind]).join(""), ".===-+=+===.");
-  assert.equal(found[0].text, "… 7 equal lines");
+  assert.equal(found[0].text, "… 7 unchanged lines");
   assert.deepEqual(difference("a", "a"), [{ kind: "same", text: "a" }]);
 });
 
@@ -270,24 +271,42 @@ test("YAML that is correct has no problem, and the usual mistakes have a line", 
   ];
   assert.deepEqual(correct.map((text) => problemIn("YAML", text)), correct.map(() => null));
   const wrong = {
-    "a: 1\na: 2": /^Line 2: a is there twice/,
+    "a: 1\na: 2": /^Line 2: a is defined twice/,
     "a:\n\tb: 1": /^Line 2: .*tab/,
     "a: [1, 2\nb: 3": /^Line 1: \[ is not closed/,
-    "a:\n    b: 1\n  c: 2": /^Line 3: .*indented/,
-    "a: 1\n  b: 2": /^Line 2: .*value already/,
-    "a: 1\nb\nc: 2": /^Line 2: a colon/,
+    "a:\n    b: 1\n  c: 2": /^Line 3: .*indentation/,
+    "a: 1\n  b: 2": /^Line 2: .*already has a value/,
+    "a: 1\nb\nc: 2": /^Line 2: expected a colon/,
   };
   for (const [text, said] of Object.entries(wrong)) assert.match(problemIn("YAML", text) ?? "", said);
 });
 
-test("a refusal names the right that is missing", () => {
-  assert.match(missingRight("guest", "kv/range", { key: "YQ==", range_end: "Yg==" }), /read a\*\./);
-  assert.match(missingRight("guest", "kv/txn", { compare: [{ key: "YQ==" }] }), /change a\./);
-  assert.match(missingRight("guest", "auth/user/list", {}), /lacks the role root/);
+test("a refusal names the missing permission", () => {
+  assert.match(missingPermission("guest", "kv/range", { key: "YQ==", range_end: "Yg==" }), /read a\*\./);
+  assert.match(missingPermission("guest", "kv/txn", { compare: [{ key: "YQ==" }] }), /change a\./);
+  assert.match(missingPermission("guest", "auth/user/list", {}), /needs the root role/);
 });
 
 test("a form outlives a change of the list beside it, and nothing else", () => {
   const [one, searched, other] = ["key=a", "key=a&find=x", "key=b"].map((it) => subjectOf(`#/keys?${it}`));
   assert.equal(one, searched);
   assert.notEqual(one, other);
+});
+
+test("treemap tiles have proportional areas and do not overlap", () => {
+  const sizes = [6, 6, 4, 3, 2, 2, 1];
+  const boxes = layout(sizes, { x: 0, y: 0, width: 6, height: 4 });
+  const ends = (a, b) => a.x + a.width < b.x + 1e-9 || a.y + a.height < b.y + 1e-9;
+  for (const [at, box] of boxes.entries()) {
+    assert.ok(Math.abs(box.width * box.height - sizes[at]) < 1e-9);
+    assert.ok(box.x + box.width < 6.001 && box.y + box.height < 4.001);
+    assert.ok(boxes.slice(at + 1).every((later) => ends(box, later)));
+  }
+});
+
+test("free pages count toward the quota only without space recovery", () => {
+  const status = { dbSize: "102", dbSizeInUse: "10" };
+  assert.equal(numbers.usedBytes(status, { corum_quota_used_ratio: 0.12 }, 100), 12);
+  assert.equal(numbers.usedBytes(status, {}, 100), 10);
+  assert.equal(numbers.usedBytes({ ...status, errors: ["alarm:NOSPACE"] }, {}, 100), 102);
 });

@@ -104,13 +104,13 @@ def test_the_guide_names_every_page_and_no_flag_that_is_not() -> None:
     """docs/console.md beside the menu and the flags of etcd."""
     guide = (Path(__file__).resolve().parents[3] / "docs/console.md").read_text()
     menu = re.findall(r"^  \w+: \[\"([^\"]+)\"", (app.STATIC / "app.mjs").read_text(), re.M)
-    assert len(menu) == 8
+    assert len(menu) == 10
     for title in menu:
         assert f"\n| {title} |" in guide
     assert set(re.findall(r"^\| `--([a-z-]+)", guide, re.M)) <= set(FLAGS)
 
 
-def test_gzip_is_taken_at_its_word() -> None:
+def test_gzip_follows_accept_encoding() -> None:
     """A weight of 0 means no."""
     for accepted, is_packed in (("gzip;q=0", False), ("identity", False), ("*", True)):
         answer = app.answer("GET", "/console/", {"accept-encoding": accepted}, ())

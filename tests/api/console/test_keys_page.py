@@ -29,10 +29,10 @@ def page(blank: Page, member: corum.Member, request: pytest.FixtureRequest) -> I
     """The console, freshly loaded; a test fails when the page complains of anything."""
     blank.resize(*SIZES[request.param])
     blank.open("about:blank")
-    blank.complaints.clear()
+    blank.errors.clear()
     blank.open(f"http://{member.endpoint}/console/")
     yield blank
-    assert not blank.complaints
+    assert not blank.errors
     blank.go("#/overview")
 
 
@@ -63,13 +63,13 @@ def test_unsaved_edits_are_left_only_after_a_question(page: Page, client: corum.
     page.sees("Discard your changes?")
     page.click("Keep editing")
     page.wait("location.hash === '#/keys?key=draft' && !document.querySelector('dialog')")
-    assert page.run("field('Value').value") == "typed for an hour"
+    assert page.field("Value").input_value() == "typed for an hour"
     page.click("Cancel")
     page.sees("Discard your changes?")
     page.click("Keep editing")
     page.wait("!document.querySelector('dialog')")
     page.run("(history.back(), true)")
-    page.click("Discard them")
+    page.click("Discard")
     page.wait("!document.querySelector('textarea')")
     assert client.get("draft").value == b"before"
 
@@ -82,19 +82,19 @@ def test_search_finds_text_inside_keys_while_typing(page: Page, client: corum.Cl
         client.put(key, "x")
     page.go("#/keys?prefix=find%2F")
     page.sees("3 keys")
-    page.run("(field('Search keys').focus(), true)")
-    page.send("Input.insertText", text="nee")
+    page.field("Search keys").focus()
+    page.tab.keyboard.insert_text("nee")
     shows(page, "find/a/Needle/1", "find/b/2needle")
-    page.send("Input.insertText", text="dle/")
+    page.tab.keyboard.insert_text("dle/")
     shows(page, "find/a/Needle/1")
     assert page.run("document.querySelector('mark').textContent") == "Needle/"
-    page.send("Input.insertText", text="?")
+    page.tab.keyboard.insert_text("?")
     page.sees("No key here contains “needle/?”.")
     client.put("find/d/needle/?", "new")
     shows(page, "find/d/needle/?")
 
 
-def test_the_key_beside_the_list_is_one_of_the_list(
+def test_the_open_key_is_always_in_the_list(
     page: Page, client: corum.Client, is_phone: bool
 ) -> None:
     """A link to a key opens its folder; a list without the key closes it."""
@@ -107,7 +107,9 @@ def test_the_key_beside_the_list_is_one_of_the_list(
     shows(page, "beside/a/1", "beside/a/2")
     page.click("2")
     page.sees("value of beside/a/2")
-    page.run("(write(document.querySelector('input[type=search]'), 'a/1'), true)")
+    if is_phone:  # the open key covers the search field
+        page.click("Back")
+    page.fill("Search keys", "a/1")
     page.wait("!document.querySelector('.is-open')")
     page.go("#/keys?prefix=beside%2F")
     shows(page, "beside/a/", "beside/b/")
@@ -136,7 +138,7 @@ def test_long_keys_are_shortened(page: Page, client: corum.Client) -> None:
     page.go("#/keys?view=list&prefix=long%2F")
     page.wait("document.querySelector('.row span')?.textContent.length === 48")
     page.click(page.run("document.querySelector('.row span').textContent"))
-    page.click("Show the whole key")
+    page.click("Show full key")
     page.wait(f"document.querySelector('h2.key').textContent.length === {len(key)}")
     assert page.run("document.documentElement.scrollWidth <= innerWidth")
 
@@ -147,7 +149,7 @@ def test_any_two_versions_are_compared_and_one_restored(page: Page, client: coru
     for value in ("size: 1\nname: a", "size: 2\nname: a", "size: 3\nname: a"):
         client.put("past", value)
     page.go("#/keys?key=past")
-    page.click("Show its history")
+    page.click("Show history")
     page.sees("size: 1 name: a")
     values = "[...document.querySelectorAll('.preview')].map((one) => one.textContent[6])"
     assert page.run(f"{values}.slice(0, 3).join('')") == "321"
@@ -157,20 +159,20 @@ def test_any_two_versions_are_compared_and_one_restored(page: Page, client: coru
     assert [line.strip() for line in page.run(lines)] == ["− size: 1", "+ size: 3", "name: a"]
     page.run("([...document.querySelectorAll('.version button')].filter("
              "(one) => one.textContent === 'Restore…')[1].click(), true)")  # fmt: skip
-    page.click("Restore it")
+    page.click("Restore")
     page.wait(f"{values}.slice(0, 4).join('') === '1321'")
     assert client.get("past").value == b"size: 1\nname: a"
 
 
 def test_json_and_yaml_are_coloured_and_checked(page: Page, client: corum.Client) -> None:
-    """A mistake is told of while it is typed; saving it stays possible."""
+    """Errors appear during typing, and do not prevent saving."""
     client.put("conf.yaml", "port: 1\nhosts: [a, b] # two")
     page.go("#/keys?key=conf.yaml")
     page.wait("document.querySelectorAll('pre.value .key').length === 2")
     page.click("Edit")
     page.sees("Valid YAML")
     page.fill("Value", "port: 1\nport: 2")
-    page.sees("Not valid YAML. Line 2: port is there twice")
+    page.sees("Not valid YAML. Line 2: port is defined twice")
     page.fill("Value", '{"port": }')
     page.sees("Not valid YAML")  # its name says that it is one
     page.fill("Value", "port: 3")
@@ -197,10 +199,10 @@ def test_a_new_key_takes_a_time_to_live(page: Page, client: corum.Client, is_pho
 def test_the_quota_is_on_the_overview(page: Page) -> None:
     """With the part that is used, and its trend."""
     page.sees("of 2.00 GiB, under 1 % full")
-    page.sees("Watching how it grows")
+    page.sees("Measuring growth")
 
 
-def test_every_icon_has_its_word(page: Page) -> None:
+def test_every_icon_has_a_label(page: Page) -> None:
     """And all of them are on the screen."""
     words = page.run(
         "[...document.querySelectorAll('#nav span')].filter((one) => one.checkVisibility()"
@@ -208,14 +210,14 @@ def test_every_icon_has_its_word(page: Page) -> None:
     )
     assert words == [
         *("Overview", "Keys", "Watch", "Leases"),
-        *("Members", "Maintenance", "Users", "v2 keys"),
+        *("Members", "Maintenance", "Users", "v2 keys", "Usage", "Clients"),
     ]
 
 
-def test_a_user_without_rights_is_told_what_is_missing(
+def test_a_refusal_names_the_missing_permission(
     page: Page, client: corum.Client, member: corum.Member
 ) -> None:
-    """By the key or the role that it takes; what may be read is a click away."""
+    """The page also links to the keys that the user may read."""
     auth = client.auth
     for user in ("root", "guest"):
         auth.add_user(user, "secret")
@@ -230,16 +232,16 @@ def test_a_user_without_rights_is_told_what_is_missing(
         page.fill("name", "guest")
         page.fill("password", "secret")
         page.click("Log in")
-        page.sees("guest has no right to read all keys.")
+        page.sees("guest has no permission to read all keys.")
         page.click("open/*")
         page.click("door")
         page.sees("come in")
         page.go("#/users")
-        page.sees("guest lacks the role root")
+        page.sees("guest needs the root role")
     finally:
         with corum.Client(member.endpoint, user="root", password="secret") as root:
             root.auth.disable()
             for user in ("root", "guest"):
                 root.auth.delete_user(user)
             root.auth.delete_role("reader")
-    page.complaints.clear()  # a browser takes each refusal for an error
+    page.errors.clear()  # a browser takes each refusal for an error

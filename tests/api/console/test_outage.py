@@ -7,7 +7,7 @@ import corum
 from .browser import Page
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
-PROBLEM = "1 of 3 members answers: nothing can be written."
+PROBLEM = "1 of 3 members is reachable, so the cluster has no quorum."
 
 
 def test_without_a_quorum_the_console_says_so(blank: Page) -> None:
@@ -21,11 +21,11 @@ def test_without_a_quorum_the_console_says_so(blank: Page) -> None:
         blank.sees("leader")
         cluster.stop("m2", "m3")
         blank.sees(PROBLEM)
-        blank.sees("no answer")
+        blank.sees("unreachable")
         blank.resize(390, 844)
         blank.open("about:blank")
         blank.open(f"{console}#/keys?key=motd")
         blank.sees(PROBLEM)
         blank.sees("still here")
         cluster.start("m2", "m3")
-        blank.wait("!document.body.innerText.includes('nothing can be written')")
+        blank.wait("!document.body.innerText.includes('may be out of date')")

@@ -1,26 +1,19 @@
-"""The console in a real browser, before a real cluster."""
+"""The console in a real browser, against a real cluster."""
 
 from collections.abc import Iterator
 from hashlib import sha256
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import Browser, Route
 
 import corum
 from corum.api.console import app
 from support import servers
-from support.waiting import until
 
-from .browser import Page, browser, program
+from .browser import Page, new_page
 
-BROWSER = program()
-pytestmark = [
-    pytest.mark.process,
-    pytest.mark.slow,
-    pytest.mark.skipif(BROWSER is None, reason="there is no Chromium on PATH"),
-]
-UNCHECKED = "--disable-features=LocalNetworkAccessChecks"
-"""A page that we answer for has no address of its own, so it might not speak to a loopback one."""
+pytestmark = [pytest.mark.process, pytest.mark.slow]
 PAGES = ("overview", "keys", "watch", "leases", "members", "maintenance", "users", "v2")
 
 
@@ -37,19 +30,17 @@ def client(cluster: corum.LocalCluster) -> Iterator[corum.Client]:
 
 
 @pytest.fixture(scope="module")
-def tab(cluster: corum.LocalCluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
-    assert BROWSER is not None
-    with browser(BROWSER, tmp_path_factory.mktemp("browser") / "profile") as opened:
-        opened.open(f"{cluster.members['m1'].client_url}/console/")
-        yield opened
+def tab(cluster: corum.LocalCluster, blank: Page) -> Page:
+    blank.open(f"{cluster.members['m1'].client_url}/console/")
+    return blank
 
 
 @pytest.fixture
 def page(tab: Page) -> Iterator[Page]:
     """The tab; a test fails when anything went wrong in it, broken rules of the policy too."""
-    tab.complaints.clear()
+    tab.errors.clear()
     yield tab
-    assert not tab.complaints
+    assert not tab.errors
     assert (
         tab.run("[...document.querySelectorAll('.message.bad')].map((one) => one.innerText)") == []
     )
@@ -59,25 +50,25 @@ def test_members_are_seen_from_one_of_them(page: Page, cluster: corum.LocalClust
     """The page asks each member itself; one that does not answer is named."""
     page.wait("document.querySelectorAll('tr[data-id]').length === 3")
     page.sees("leader")
-    page.wait("!document.body.innerText.includes('no answer')")
+    page.wait("!document.body.innerText.includes('unreachable')")
     victim = next(name for name in ("m2", "m3") if name != cluster.leader())
     cluster.stop(victim)
-    page.sees("no answer")
+    page.sees("unreachable")
     cluster.start(victim)
-    page.wait("!document.body.innerText.includes('no answer')")
-    page.complaints.clear()  # that nobody was there
+    page.wait("!document.body.innerText.includes('unreachable')")
+    page.errors.clear()  # refused connections
 
 
 def test_every_page_opens(page: Page) -> None:
     """Without an error, and without anything that the policy forbids."""
-    for name in PAGES:
+    for name in (*PAGES, "usage", "clients"):
         page.go(f"#/{name}")
         page.wait(f"document.querySelector('.page.{name} .card')")
         assert page.run("document.querySelector('#nav [aria-current]').hash") == f"#/{name}"
 
 
-def test_nobodys_change_is_overwritten(page: Page, client: corum.Client) -> None:
-    """Create, edit, be told that somebody else was quicker, put one's own in its place."""
+def test_a_conflicting_edit_needs_confirmation(page: Page, client: corum.Client) -> None:
+    """Saving fails after another client's change, until the user chooses to overwrite it."""
     page.go("#/keys")
     page.click("New key")
     page.fill("key", "motd")
@@ -89,16 +80,16 @@ def test_nobodys_change_is_overwritten(page: Page, client: corum.Client) -> None
     page.click("Edit")
     page.fill("Value", "mine")
     client.put("motd", "theirs")
-    page.sees("while you edit it")
+    page.sees("while you were editing")
     page.click("Save")
-    page.sees("Nothing of yours was written")
+    page.sees("Your changes were not saved")
     assert client.get("motd").value == b"theirs"
-    page.click("Put mine in its place")
+    page.click("Overwrite")
     page.sees("Created at revision")
     assert client.get("motd").value == b"mine"
 
 
-def test_a_key_is_followed(page: Page, client: corum.Client) -> None:
+def test_an_open_key_updates_live(page: Page, client: corum.Client) -> None:
     """Others' changes appear by themselves, in the list and beside it; history is there."""
     client.put("followed/one", "first")
     page.go("#/keys?prefix=followed%2F&key=followed%2Fone")
@@ -108,13 +99,13 @@ def test_a_key_is_followed(page: Page, client: corum.Client) -> None:
     client.put("followed/one", "second")
     page.sees("second")
     client.delete("followed/one")
-    page.sees("There is no such key now.")
-    page.click("Show its history")
+    page.sees("This key does not exist.")
+    page.click("Show history")
     page.sees("Deleted at revision")
     page.sees("created")
 
 
-def test_bytes_stay_what_they_are(page: Page, client: corum.Client) -> None:
+def test_binary_data_is_preserved(page: Page, client: corum.Client) -> None:
     """Keys and values that are no text, or look like markup, are shown and kept."""
     key, value = b"\x00\xff<img src=x onerror=alert(1)>", bytes(range(256)) * 6000
     client.put(key, value)
@@ -130,11 +121,11 @@ def test_bytes_stay_what_they_are(page: Page, client: corum.Client) -> None:
     assert (found.value, found.version) == (value, 2)
 
 
-def test_a_watch_tells(page: Page, client: corum.Client) -> None:
+def test_a_watch_shows_events(page: Page, client: corum.Client) -> None:
     """Puts and deletions below a prefix, as they happen."""
     page.go("#/watch")
     page.fill("prefix", "seen/")
-    page.run("(document.querySelector('form button').click(), true)")
+    page.field("prefix").press("Enter")
     page.sees("live")
     client.put("unseen", "x")
     client.put("seen/a", "value of a")
@@ -153,14 +144,14 @@ def test_leases(page: Page, client: corum.Client) -> None:
     page.go("#/leases")
     page.click("Grant a lease")
     page.fill("ID", "c0ffee")
-    page.click("Grant it")
+    page.click("Grant")
     page.sees("c0ffee")
     client.put("leased", "x", lease=0xC0FFEE)
     page.sees("leased")
     page.click("Renew")
     page.click("Revoke…")
-    page.sees("1 key will be deleted at once.")
-    page.click("Revoke it")
+    page.sees("1 key will be deleted immediately.")
+    page.click("Revoke")
     page.sees("There are no leases.")
     assert client.get("leased") is None
 
@@ -170,12 +161,12 @@ def test_a_leader_is_moved(page: Page, cluster: corum.LocalCluster) -> None:
     before = cluster.leader()
     page.go("#/members")
     page.click("Make leader…")
-    page.click("Make it leader")
+    page.click("Transfer leadership")
     page.wait("!document.querySelector('dialog')")
     assert cluster.leader() != before
 
 
-def test_maintenance(page: Page, client: corum.Client, tmp_path: Path) -> None:
+def test_maintenance(page: Page, client: corum.Client) -> None:
     """Equal hashes, a compaction, and a snapshot that is whole."""
     page.go("#/maintenance")
     page.click("Compare")
@@ -183,12 +174,9 @@ def test_maintenance(page: Page, client: corum.Client, tmp_path: Path) -> None:
     page.click("Compact…")
     page.click("Compact")
     page.sees("Compacted up to revision")
-    page.send("Page.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
-    page.click("Download a snapshot")
-    page.sees("saved")
-    until(lambda: [*tmp_path.glob("etcd-*.db")])
-    (snapshot,) = tmp_path.glob("etcd-*.db")
-    content = snapshot.read_bytes()
+    with page.tab.expect_download() as download:
+        page.click("Download a snapshot")
+    content = download.value.path().read_bytes()
     assert sha256(content[:-32]).digest() == content[-32:]
 
 
@@ -198,7 +186,7 @@ def test_v2(page: Page) -> None:
     page.click("New key")
     page.fill("path", "/app/name")
     page.fill("value", "corum")
-    page.click("Create it")
+    page.click("Create")
     page.sees("Created at index")
     page.click("app")
     page.click("name")
@@ -212,9 +200,9 @@ def test_authentication(page: Page, client: corum.Client) -> None:
     page.go("#/users")
     page.click("Turn on…")
     page.fill("password", "secret")
-    page.click("Turn it on")
+    page.click("Turn on")
     page.click("Log out")
-    page.sees("This cluster wants to know who asks.")
+    page.sees("This cluster requires authentication.")
     page.fill("name", "root")
     page.fill("password", "wrong")
     page.click("Log in")
@@ -222,21 +210,26 @@ def test_authentication(page: Page, client: corum.Client) -> None:
     page.fill("password", "secret")
     page.click("Log in")
     page.click("Turn off…")
-    page.click("Turn it off")
+    page.click("Turn off")
     page.sees("Turn on…")
-    page.complaints.clear()  # a browser takes each refusal for an error
+    page.errors.clear()  # a browser takes each refusal for an error
+
+
+def serve_file(route: Route) -> None:
+    name = route.request.url.partition("/console/")[2] or "index.html"
+    kind = "text/javascript" if name.endswith(".mjs") else None
+    route.fulfill(path=app.STATIC / name, content_type=kind)
 
 
 @pytest.mark.compat
-def test_beside_go_etcd(go_program: servers.Program, tmp_path: Path) -> None:
+def test_beside_go_etcd(chromium: Browser, go_program: servers.Program, tmp_path: Path) -> None:
     """The same page on Go etcd's own API: members, a key, its history, live changes."""
-    assert BROWSER is not None
     with (
         servers.running(go_program, tmp_path / "go") as server,
-        browser(BROWSER, tmp_path / "profile", UNCHECKED) as page,
+        new_page(chromium, permissions=["local-network-access"]) as page,
         corum.Client(server.endpoint) as client,
     ):
-        page.serve(app.STATIC)
+        page.tab.route("**/console/**", serve_file)
         page.open(f"{server.client_url}/console/")
         page.sees("leader")
         page.go("#/keys?make=1")
@@ -247,9 +240,9 @@ def test_beside_go_etcd(go_program: servers.Program, tmp_path: Path) -> None:
         client.delete("a/b")
         client.put("a/b", "again")
         page.sees("again")
-        page.click("Show its history")
+        page.click("Show history")
         page.sees("Deleted at revision 3")
         for name in PAGES[:-1]:
             page.go(f"#/{name}")
             page.wait(f"document.querySelector('.page.{name} .card')")
-        assert not page.complaints
+        assert not page.errors

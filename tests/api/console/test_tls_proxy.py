@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import Browser
 
 import corum
 from support.certificates import Authority
@@ -10,7 +11,7 @@ from support.load_balancers import LoadBalancer
 from support.servers import Program
 from support.tools import need
 
-from .browser import browser
+from .browser import new_page
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -26,15 +27,15 @@ class TlsProxy(LoadBalancer):
         return super()._nginx().replace("http2;", tls).replace("grpc_pass grpc://members;", forward)
 
 
-def test_the_watch_works_without_cors(tmp_path: Path) -> None:
-    nginx, chromium = Program("nginx", (str(need("nginx")),)), str(need("chromium"))
+def test_the_watch_works_without_cors(chromium: Browser, tmp_path: Path) -> None:
+    nginx = Program("nginx", (str(need("nginx")),))
     with corum.Member() as member, corum.Client(member.endpoint) as client:
         proxy = TlsProxy(nginx, tmp_path, upstreams=[member.endpoint]).start()
         try:
-            with browser(chromium, tmp_path / "profile", "--ignore-certificate-errors") as page:
+            with new_page(chromium, ignore_https_errors=True) as page:
                 page.open(f"https://{proxy.endpoint}/console/#/watch")
                 page.fill("prefix", "through")
-                page.run("(document.querySelector('form button').click(), true)")
+                page.field("prefix").press("Enter")
                 page.sees("live")
                 client.put("through-the-proxy", "1")
                 page.sees("through-the-proxy")

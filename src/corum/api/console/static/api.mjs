@@ -1,109 +1,123 @@
-// The member's public API as a browser reaches it: calls, watches, v2, metrics. Who is logged in is
-// known to this module only, and forgotten with the page.
+// The member's public API: calls, watches and v2. The login is kept in memory only.
 
 import { fromBase64, toBase64 } from "./bytes.mjs";
 import { CALLS } from "./calls.mjs";
-import { missingRight } from "./rights.mjs";
+import { missingPermission } from "./permissions.mjs";
 
-/** Where the API begins: what stands before console/, so that a proxy may add a path. */
+/** The base URL of the API. It is relative to the page, because a proxy may add a path. */
 export const ROOT = new URL("..", location.href.split("#")[0]).href;
 const TIMEOUT_MS = 15_000;
-const AGAIN_MS = 1_000;
-/** Nobody there, gRPC's timeout and no leader, v2's raft errors, a proxy's. */
+const RETRY_MS = 1_000;
+/** Codes worth a retry: no connection, gRPC timeout or no leader, v2 Raft errors, proxy errors. */
 const TEMPORARY = [undefined, 4, 14, 300, 301, 502, 503, 504];
 
 const session = { user: null, token: null, v2: null };
 let isLocal = false; // without a quorum only this member's own copy can be read
-let entering = null; // what waits for somebody to log in
-let askWho = null;
+let pendingLogin = null; // the promise of the open login dialog
+let promptLogin = null;
 export const readLocally = (isOn) => (isLocal = isOn);
-export const whoIsIn = () => session.user;
+export const currentUser = () => session.user;
 
-/** `ask()` ends when `logIn` has succeeded; it is called when etcd wants to know who asks. */
-export const onLogin = (ask) => (askWho = ask);
+/** Set the function that prompts for a login. Its promise resolves after `logIn` succeeds. */
+export const onLogin = (prompt) => (promptLogin = prompt);
 
-/** An answer that says no; `message` is etcd's own text. */
-export class Refused extends Error {
+/** A failed request; `message` is etcd's error text. */
+export class ApiError extends Error {
   constructor(text, code) {
     super(text);
     this.code = code;
   }
 
-  /** The same question may get another answer soon. */
+  /** True if a retry may succeed. */
   get isTemporary() {
     return TEMPORARY.includes(this.code);
   }
 }
 
-const wantsLogin = (error) =>
+const needsLogin = (error) =>
   /user name is empty|invalid auth token|revision of auth store is old/.test(error.message);
+
+export const isCertificateRefused = (error) => /^CommonName of client/.test(error.message);
 
 export const isDenied = (error) => /permission denied/.test(error.message);
 
-/** Ends when somebody else than `token` is in: all calls that need it wait for the same login. */
-async function entered(token) {
+/** Wait for a token other than `token`. Concurrent calls share one login dialog. */
+async function waitForLogin(token, cause) {
   if (token !== session.token) return;
-  entering ??= askWho().finally(() => (entering = null));
-  await entering;
+  pendingLogin ??= promptLogin(cause).finally(() => (pendingLogin = null));
+  await pendingLogin;
 }
 
-export async function ask(root, path, options) {
+export async function fetchFrom(root, path, options) {
   const { signal, timeout = TIMEOUT_MS, ...rest } = options;
   const signals = [signal, timeout ? AbortSignal.timeout(timeout) : null].filter(Boolean);
   try {
-    // No credentials: a browser would ask for v2's passwords in a window of its own.
     return await fetch(root + path, {
-      credentials: "omit",
       ...rest,
       signal: AbortSignal.any(signals),
     });
   } catch (error) {
     if (signal?.aborted) throw error;
     const where = root === ROOT ? "This member" : new URL(root).host;
-    if (error.name === "TimeoutError") throw new Refused(`${where} did not answer in time`);
-    throw new Refused(`${where} cannot be reached from this browser`);
+    if (error.name === "TimeoutError") throw new ApiError(`${where} did not respond in time`);
+    throw new ApiError(`${where} cannot be reached from this browser`);
   }
 }
 
-async function post(name, body, { root = ROOT, signal, timeout } = {}) {
-  const unknown = Object.keys(body).filter((field) => !CALLS[name].includes(field));
-  if (unknown.length) throw new Error(`calls.mjs does not list ${name}: ${unknown}`);
+/** Send a request with the token, and repeat it after a login if the member requires one. */
+async function authorized(path, request, { root = ROOT, signal, timeout } = {}) {
   for (;;) {
     const { token } = session;
-    const answer = await ask(root, `v3/${name}`, {
-      method: "POST",
-      headers: { "content-type": "application/json", ...(token && { authorization: token }) },
-      body: JSON.stringify(body),
-      signal,
-      timeout,
-    });
+    const headers = { "content-type": "application/json", ...(token && { authorization: token }) };
+    const answer = await fetchFrom(root, path, { ...request, headers, signal, timeout });
     if (answer.ok) return answer;
-    const error = await refusalOf(answer);
-    if (isDenied(error))
-      error.message = `${missingRight(session.user, name, body)} (${error.message})`;
-    if (!wantsLogin(error)) throw error;
-    await entered(token);
+    const error = await errorOf(answer);
+    if (!needsLogin(error) && !(root === ROOT && isCertificateRefused(error))) throw error;
+    await waitForLogin(token, error);
   }
 }
 
-export async function refusalOf(answer) {
+async function post(name, body, options) {
+  const unknown = Object.keys(body).filter((field) => !CALLS[name].includes(field));
+  if (unknown.length) throw new Error(`calls.mjs does not list ${name}: ${unknown}`);
+  try {
+    return await authorized(`v3/${name}`, { method: "POST", body: JSON.stringify(body) }, options);
+  } catch (error) {
+    if (isDenied(error))
+      error.message = `${missingPermission(session.user, name, body)} (${error.message})`;
+    throw error;
+  }
+}
+
+/** Fetch one of the reports below /corum/. */
+export async function report(path, options) {
+  try {
+    return await (await authorized(`corum/${path}`, {}, options)).json();
+  } catch (error) {
+    if (isDenied(error)) error.message = missingPermission(session.user, path, {});
+    if (error.code === 404) error.message = "Go etcd and older versions of corum lack this report.";
+    throw error;
+  }
+}
+
+export async function errorOf(answer) {
   const text = (await answer.text()).trim();
   try {
     const found = JSON.parse(text);
-    return new Refused(found.message ?? found.error ?? text, found.code);
+    return new ApiError(found.message ?? found.error ?? text, found.code);
   } catch {
     const isOff = text === "404 page not found" && answer.url.includes("/v3/");
     const what = isOff ? "This member serves no JSON API: see --enable-grpc-gateway" : text;
-    return new Refused(what || `HTTP ${answer.status}`, answer.status);
+    return new ApiError(what || `HTTP ${answer.status}`, answer.status);
   }
 }
 
-/** The answer to a v3 call, as etcd's JSON; numbers of 64 bits are text. Throws Refused. */
+/** Make a v3 call and return its JSON, in which 64-bit numbers are strings. Throws ApiError. */
 export async function call(name, body = {}, options) {
   return (await post(name, body, options)).json();
 }
 
-/** Messages of a call that answers with many, as they come. */
+/** Yield the messages of a streaming call. */
 export async function* stream(name, body, options) {
   const answer = await post(name, body, { ...options, timeout: 0 });
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -119,11 +133,11 @@ export async function* stream(name, body, options) {
 }
 
 function resultOf(message) {
-  if (message.error) throw new Refused(message.error.message, message.error.code);
+  if (message.error) throw new ApiError(message.error.message, message.error.code);
   return message.result;
 }
 
-/** A record with its bytes as bytes. */
+/** Decode the base64 fields of a record. */
 export function recordOf(kv) {
   return { ...kv, key: fromBase64(kv.key), value: fromBase64(kv.value), lease: kv.lease ?? "0" };
 }
@@ -143,10 +157,10 @@ export async function get(key, more, options) {
   return { record: kvs[0] ?? null, revision };
 }
 
-/** Change a key if nobody else has since `record` was read (null: if it is not there).
+/** Change a key unless it was modified after `record` was read (null: it must not exist).
  *
- * `operation` is etcd's request_put or request_delete_range without its key. Gives null when done,
- * else `{theirs}`: the record that stands there now, or null. */
+ * `operation` is etcd's request_put or request_delete_range without its key. Returns null on
+ * success, otherwise `{theirs}` with the current record or null. */
 export async function changeIfSame(key, record, operation) {
   const name = toBase64(key);
   const [[kind, fields]] = Object.entries(operation);
@@ -162,21 +176,21 @@ export async function changeIfSame(key, record, operation) {
   return { theirs: found ? recordOf(found[0]) : null };
 }
 
-/** A websocket for watches; `hear` gets its answers, `ended` what ended it (once). */
-function socket(hear, ended) {
+/** Open a watch websocket. `onResponse` gets each response, `ended` the final error. */
+function socket(onResponse, ended) {
   const url = new URL("v3/watch", ROOT);
   url.protocol = url.protocol === "https:" ? "wss:" : "ws:";
   const wire = new WebSocket(url, session.token ? ["Bearer", session.token] : []);
   wire.onmessage = ({ data }) => {
     try {
-      hear(resultOf(JSON.parse(data)));
+      onResponse(resultOf(JSON.parse(data)));
     } catch (error) {
       wire.onclose = null;
       wire.close();
       ended(error);
     }
   };
-  wire.onclose = () => ended(new Refused("The connection of the watch has ended"));
+  wire.onclose = () => ended(new ApiError("The watch was disconnected"));
   const close = () => {
     wire.onmessage = wire.onclose = null;
     wire.close();
@@ -186,13 +200,13 @@ function socket(hear, ended) {
   return { wire, send, close };
 }
 
-/** Tell `heard(events)` of all changes in a range until `signal`: across lost connections.
+/** Call `onEvents(events)` for all changes in a range, reconnecting until `signal` aborts.
  *
- * `said(state)` hears "live", or why it is not. `compacted(revision)` says that changes before it
- * are gone for good; the watch goes on from there. `reached(revision)` answers `askProgress`. */
+ * `onState` gets "live" or an error text. `compacted(revision)` reports that earlier changes are
+ * lost; the watch resumes at that revision. `reached(revision)` answers `askProgress`. */
 export function watch(
   { key, end, from, filters, previous },
-  { heard, said, compacted, reached, signal },
+  { onEvents, onState, compacted, reached, signal },
 ) {
   let next = from ? BigInt(from) : 0n;
   let open = null;
@@ -200,10 +214,10 @@ export function watch(
   const begin = () => {
     if (signal.aborted) return;
     const { token } = session;
-    open = socket(hear, (error) => {
-      said?.(error.message);
-      if (wantsLogin(error)) entered(token).then(begin);
-      else if (!isDenied(error)) timer = setTimeout(begin, AGAIN_MS);
+    open = socket(onResponse, (error) => {
+      onState?.(error.message);
+      if (needsLogin(error)) waitForLogin(token).then(begin);
+      else if (!isDenied(error)) timer = setTimeout(begin, RETRY_MS);
     });
     open.wire.onopen = () => {
       const create = { key: toBase64(key), start_revision: next.toString() };
@@ -213,7 +227,7 @@ export function watch(
       open.send({ create_request: create });
     };
   };
-  const hear = (answer) => {
+  const onResponse = (answer) => {
     if (answer.compact_revision) {
       next = BigInt(answer.compact_revision);
       compacted?.(answer.compact_revision);
@@ -221,13 +235,13 @@ export function watch(
       begin();
       return;
     }
-    if (answer.canceled) throw new Refused(answer.cancel_reason ?? "The watch was cancelled");
+    if (answer.canceled) throw new ApiError(answer.cancel_reason ?? "The watch was cancelled");
     if (answer.events) {
       next = BigInt(answer.events.at(-1).kv.mod_revision) + 1n;
-      heard(answer.events.map(eventOf));
+      onEvents(answer.events.map(eventOf));
     } else if (answer.created) {
       next ||= BigInt(answer.header.revision) + 1n;
-      said?.("live");
+      onState?.("live");
     } else {
       reached?.(BigInt(answer.header.revision));
     }
@@ -245,9 +259,9 @@ function eventOf({ type, kv, prev_kv }) {
   return { isDelete: type === "DELETE", record: recordOf(kv), old };
 }
 
-// ---- who is in
+// ---- login
 
-/** The window hears of it as "session". */
+/** Store the login and dispatch a "session" event. */
 function enter(user, token) {
   Object.assign(session, { user, token });
   window.dispatchEvent(new Event("session"));
@@ -260,7 +274,6 @@ export async function logIn(name, password) {
 
 export const logOut = () => enter(null, null);
 
-/** Is authentication on? */
 export async function isAuthOn(options) {
   try {
     return (await call("auth/status", {}, options)).enabled ?? false;
@@ -270,22 +283,23 @@ export async function isAuthOn(options) {
   }
 }
 
-/** Ask who it is where that matters; etcd tells of its members to everybody. */
-export async function admit() {
-  if (!session.token && (await isAuthOn())) await entered(null);
+/** Prompt for a login if authentication is on, even if the first calls would not need one. */
+export async function requireLogin() {
+  if (!session.token && (await isAuthOn())) await waitForLogin(null);
 }
 
 // ---- v2
 
-/** One request to /v2/keys: `{node, index}`. Throws Refused with etcd's cause, code and index. */
+/** One request to /v2/keys: `{node, index}`. Throws ApiError with etcd's cause, code and index. */
 export async function v2(method, path, fields = {}, { signal, timeout } = {}) {
   const form = new URLSearchParams(fields);
   const where = `v2/keys${path.split("/").map(encodeURIComponent).join("/")}`;
   const inBody = method === "PUT" || method === "POST";
   const authorization = session.v2 ?? session.token;
-  const answer = await ask(ROOT, inBody ? where : `${where}?${form}`, {
+  const answer = await fetchFrom(ROOT, inBody ? where : `${where}?${form}`, {
     method,
     headers: authorization ? { authorization } : {},
+    credentials: "omit", // otherwise a 401 opens the browser's own password dialog
     body: inBody ? form : undefined,
     signal,
     timeout,
@@ -297,17 +311,17 @@ export async function v2(method, path, fields = {}, { signal, timeout } = {}) {
     found = JSON.parse(text);
   } catch {
     const isOff = answer.status === 404;
-    throw new Refused(isOff ? "This member does not serve the v2 API" : text.trim(), answer.status);
+    throw new ApiError(isOff ? "This member does not serve the v2 API" : text.trim(), answer.status);
   }
   if (answer.ok) return { ...found, index };
-  const error = new Refused(
+  const error = new ApiError(
     [found.message, found.cause].filter(Boolean).join(": "),
     found.errorCode,
   );
   throw Object.assign(error, { needsLogin: answer.status === 401, index: found.index });
 }
 
-/** v2 may have users of its own; without them, whoever is logged in asks. */
+/** Set credentials for the v2 API, which may have its own users. The default is the v3 login. */
 export function useForV2(name, password) {
   const raw = new TextEncoder().encode(`${name}:${password}`);
   session.v2 = `Basic ${toBase64(raw)}`;

@@ -1,16 +1,18 @@
-// The frame: which page is shown, who is logged in, light or dark, and what went wrong.
+// The application shell: navigation, login state, theme and error messages.
 
-import { admit, logOut, onLogin, whoIsIn } from "./api.mjs";
-import { button, h, icon, state, tell } from "./dom.mjs";
+import { requireLogin, logOut, onLogin, currentUser } from "./api.mjs";
+import * as clients from "./clients.mjs";
+import { button, h, icon, state, notify } from "./dom.mjs";
 import { isUnsaved, mayLeave } from "./drafts.mjs";
 import * as keys from "./keys.mjs";
 import * as leases from "./leases.mjs";
 import { login } from "./login.mjs";
 import * as maintenance from "./maintenance.mjs";
 import * as members from "./members.mjs";
-import { keepLooking, look } from "./outage.mjs";
+import { checkOutage, pollOutage } from "./outage.mjs";
 import * as overview from "./overview.mjs";
 import { hrefOf, routeOf, subjectOf } from "./route.mjs";
+import * as usage from "./usage.mjs";
 import * as users from "./users.mjs";
 import * as v2 from "./v2.mjs";
 import * as watch from "./watch.mjs";
@@ -24,18 +26,20 @@ const PAGES = {
   maintenance: ["Maintenance", maintenance],
   users: ["Users", users],
   v2: ["v2 keys", v2],
+  usage: ["Usage", usage],
+  clients: ["Clients", clients],
 };
 const THEMES = ["auto", "light", "dark"];
-const THEME = "corum-theme"; // the one thing that the browser keeps
+const THEME = "corum-theme"; // the only localStorage key
 
 const place = document.getElementById("page");
 let leave = new AbortController();
 let current = { page: null, update: null };
-let address = location.hash; // of what is shown
-let at = history.state?.at ?? 0; // its place among those that the back button knows
+let address = location.hash; // of the current page
+let at = history.state?.at ?? 0; // position in the browser's history
 history.replaceState({ at }, "");
 
-/** The address has changed: follow it, unless that would lose an edit that is to be kept. */
+/** Navigate to the new address, after a confirmation if there are unsaved edits. */
 async function moved() {
   const wanted = location.hash;
   const steps = (history.state?.at ?? at + 1) - at;
@@ -53,7 +57,7 @@ async function moved() {
   return null;
 }
 
-/** Ends when the browser is that many addresses further; before, it would forget a second travel. */
+/** Move through the history and wait for it: the browser ignores overlapping moves. */
 function travel(steps) {
   return new Promise((done) => {
     window.addEventListener("popstate", done, { once: true });
@@ -61,7 +65,8 @@ function travel(steps) {
   });
 }
 
-/** Show what the address says. A page that gave an `update` hears of new details itself. */
+/** Render the current route. A page that returned an `update` function handles new queries
+ * itself. */
 async function follow() {
   const { page: wanted, query } = routeOf(location.hash);
   const page = Object.hasOwn(PAGES, wanted) ? wanted : "overview";
@@ -83,18 +88,18 @@ async function follow() {
   if (!signal.aborted) current.update = update;
 }
 
-/** The page from its beginning, for whoever is in; etcd tells of much without asking who it is. */
+/** Render the page from scratch, after a login if one is needed. */
 async function begin() {
   leave.abort();
   current = { page: null, update: null };
   place.replaceChildren();
-  // Without a quorum nobody can log in, and asking takes seconds.
-  if (!(await look())) await admit().catch(() => null); // the page tells of a member that is gone
+  // Without a quorum, the request for the authentication status would time out.
+  if (!(await checkOutage())) await requireLogin().catch(() => null); // the page reports connection errors
   return follow();
 }
 
 function showSession() {
-  const user = whoIsIn();
+  const user = currentUser();
   const leaving = async () => {
     if (!(await mayLeave())) return null;
     logOut();
@@ -104,7 +109,7 @@ function showSession() {
     user ? h("span", { class: "who" }, user, button("Log out", leaving, { class: "quiet" })) : "",
     button(`Theme: ${theme()}`, nextTheme, {
       class: "quiet",
-      title: "Light, dark, or as the system",
+      title: "Switch between light, dark and system theme",
     }),
   );
 }
@@ -118,22 +123,22 @@ function nextTheme() {
   localStorage.setItem(THEME, next);
 }
 
-function keptTheme() {
+function savedTheme() {
   try {
     return localStorage.getItem(THEME) ?? "auto";
   } catch {
-    return "auto"; // browsers may be told to keep nothing
+    return "auto"; // storage may be disabled
   }
 }
 
-/** Whatever a page did not expect ends here, in etcd's own words. */
+/** Show errors that no page has handled. */
 window.addEventListener("unhandledrejection", (event) => {
   const error = event.reason;
   event.preventDefault();
-  if (error?.name !== "AbortError") tell(error?.message ?? String(error), "bad");
+  if (error?.name !== "AbortError") notify(error?.message ?? String(error), "bad");
 });
 
-/** "/" goes to the first field, Escape leaves it, digits go to the pages, arrows along a list. */
+/** Keyboard shortcuts; docs/console.md lists them. */
 window.addEventListener("keydown", (event) => {
   const isTyping = event.target.closest("input, textarea, select, dialog");
   if (event.key === "Escape" && isTyping && !event.target.closest("dialog")) event.target.blur();
@@ -148,19 +153,19 @@ window.addEventListener("keydown", (event) => {
   } else if (event.key === "/") {
     event.preventDefault();
     place.querySelector("input")?.focus();
-  } else if (names[event.key - 1]) {
-    location.hash = hrefOf(names[event.key - 1]);
+  } else if (/^\d$/.test(event.key)) {
+    location.hash = hrefOf(names.at(event.key - 1));
   }
 });
 
-document.documentElement.dataset.theme = keptTheme();
+document.documentElement.dataset.theme = savedTheme();
 document
   .getElementById("nav")
   .append(
     ...Object.entries(PAGES).map(([page, [title]], at) =>
       h(
         "a",
-        { href: hrefOf(page), title: `${title} (${at + 1})` },
+        { href: hrefOf(page), title: `${title} (${(at + 1) % 10})` },
         icon(page),
         h("span", null, title),
       ),
@@ -171,4 +176,4 @@ onLogin(login);
 window.addEventListener("session", showSession);
 window.addEventListener("hashchange", moved);
 begin();
-keepLooking();
+pollOutage();

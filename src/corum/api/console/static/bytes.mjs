@@ -1,10 +1,10 @@
-// Keys and values are bytes. Here they become text that loses nothing, and come back. Pure.
+// Lossless conversions between bytes and text. Pure.
 
 const encoder = new TextEncoder();
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const HIDDEN = /[\p{Cc}\p{Cf}\p{Cn}\p{Co}\p{Cs}\p{Zl}\p{Zp}\\]/u;
 const NAMED = { "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
-const MEANT = { "\\": 92, n: 10, r: 13, t: 9 };
+const UNESCAPED = { "\\": 92, n: 10, r: 13, t: 9 };
 
 export const utf8 = (text) => encoder.encode(text);
 
@@ -23,7 +23,7 @@ export function toBase64(bytes) {
   return btoa(raw);
 }
 
-/** The text that these bytes are in UTF-8, or null. */
+/** Decode UTF-8, or return null if it is invalid. */
 export function textOf(bytes) {
   try {
     return strict.decode(bytes);
@@ -32,7 +32,7 @@ export function textOf(bytes) {
   }
 }
 
-/** One line for people: what is no visible character stands as \n or \xNN, a backslash as \\. */
+/** Return one line of text, with invisible characters as \n or \xNN and a backslash as \\. */
 export function shown(bytes) {
   const text = textOf(bytes);
   if (text !== null && !HIDDEN.test(text)) return text;
@@ -54,27 +54,27 @@ function lengthOfCharacter(bytes, at) {
   return textOf(bytes.subarray(at, at + size)) === null || at + size > bytes.length ? 0 : size;
 }
 
-/** A long text without its middle; `tail` characters of its end stay. */
+/** Shorten a text in the middle, keeping its last `tail` characters. */
 export function shortened(text, most = 48, tail = Math.floor(most / 2)) {
   const all = [...text];
   if (all.length <= most) return text;
   return `${all.slice(0, most - tail - 1).join("")}…${tail ? all.slice(-tail).join("") : ""}`;
 }
 
-/** The bytes that `shown` wrote so. Throws for a backslash that means nothing. */
+/** The inverse of `shown`. Throws on an invalid escape. */
 export function parsed(text) {
   const out = [];
   for (const part of text.match(/\\x[0-9a-fA-F]{2}|\\.?|[^\\]+/gsu) ?? []) {
     if (part[0] !== "\\") for (const byte of utf8(part)) out.push(byte);
     else if (part.length === 4) out.push(parseInt(part.slice(2), 16));
-    else if (part[1] in MEANT) out.push(MEANT[part[1]]);
+    else if (part[1] in UNESCAPED) out.push(UNESCAPED[part[1]]);
     else
-      throw new Error(`${part} means nothing here: write \\\\ for a backslash, \\x00 for a byte`);
+      throw new Error(`Invalid escape ${part}: write \\\\ for a backslash, \\x00 for a byte`);
   }
   return Uint8Array.from(out);
 }
 
-/** The first key behind all that begin with `prefix`; if there is none a zero byte, "no end". */
+/** Return the range end of a prefix; a zero byte means that the range is unbounded. */
 export function prefixEnd(prefix) {
   for (let at = prefix.length - 1; at >= 0; at--) {
     if (prefix[at] < 0xff) {
@@ -133,15 +133,15 @@ export const hexOf = (bytes) =>
     .join(" ")
     .replace(/((?:.. ){15}..) /g, "$1\n");
 
-/** Bytes written as pairs of hexadecimal digits, blanks and lines as one likes. */
+/** Parse pairs of hexadecimal digits, ignoring whitespace. */
 export function parsedHex(text) {
   const digits = text.replace(/\s+/g, "");
   if (!/^([0-9a-fA-F]{2})*$/.test(digits))
-    throw new Error("Write two hexadecimal digits for a byte.");
+    throw new Error("Enter two hexadecimal digits per byte.");
   return Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 }
 
-/** JSON over several lines, its numbers and strings as they were written; null if it is none. */
+/** Indent JSON without changing its numbers or strings. Returns null for other text. */
 export function prettyJson(text) {
   try {
     const found = JSON.parse(text);

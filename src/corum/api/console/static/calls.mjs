@@ -1,5 +1,5 @@
-// Every v3 call that the console makes, with the fields that it may send: `api.mjs` makes no other.
-// tests/api/console asks them of a member; for it, what stands between the braces is JSON.
+// Every v3 call that the console makes, with the fields that it may send. The tests parse this
+// object as JSON and try each call on a member.
 // prettier-ignore
 export const CALLS = {
   "kv/range": ["key", "range_end", "limit", "revision", "keys_only", "count_only", "serializable"],

@@ -1,10 +1,10 @@
-// The cluster's members: who there is, what each says of itself, and what a change would do.
+// Reads the members, their status, metrics and alarms.
 
-import { ROOT, ask, call, refusalOf } from "./api.mjs";
+import { ROOT, call, errorOf, fetchFrom } from "./api.mjs";
 
 const STATUS_MS = 3_000;
 
-/** All members, each with `root`, where to ask it, and `isOwn` for the one that serves us. */
+/** Return all members. `root` is a member's base URL; `isOwn` marks the one that serves the page. */
 export async function members(options) {
   const answer = await call("cluster/member/list", { linearizable: false }, options);
   const own = answer.header.member_id;
@@ -24,12 +24,12 @@ function rootOf(urls = []) {
 
 export const hasLeader = (status) => BigInt(status.leader ?? 0) !== 0n;
 
-/** The same with `status`, or with `problem`: why there is none. */
+/** Return all members, each with its `status`, or with an error text in `problem`. */
 export async function cluster(signal) {
   const found = await members({ signal });
   return Promise.all(
     found.map(async (member) => {
-      if (!member.root) return { ...member, problem: "has never run" };
+      if (!member.root) return { ...member, problem: "has not been started" };
       try {
         const options = { root: member.root, signal, timeout: STATUS_MS };
         const status = await call("maintenance/status", {}, options);
@@ -42,13 +42,23 @@ export async function cluster(signal) {
   );
 }
 
+/** True if this member reports that it has no leader. Needs no login. */
+export async function isLeaderless() {
+  try {
+    const path = "health?exclude=NOSPACE&exclude=CORRUPT";
+    return (await fetchFrom(ROOT, path, { timeout: STATUS_MS })).status === 503;
+  } catch {
+    return false;
+  }
+}
+
 export async function metrics(root, signal) {
-  const answer = await ask(root, "metrics", { signal, timeout: STATUS_MS });
-  if (!answer.ok) throw await refusalOf(answer);
+  const answer = await fetchFrom(root, "metrics", { signal, timeout: STATUS_MS });
+  if (!answer.ok) throw await errorOf(answer);
   return answer.text();
 }
 
-/** The alarms that members raised; without a leader nobody can tell, and there are none. */
+/** Return the active alarms, or none without a leader, when they cannot be read. */
 export async function alarms(found, signal) {
   if (!leaderOf(found)) return [];
   const options = { signal, timeout: STATUS_MS }; // the leader may just have been lost
@@ -58,7 +68,7 @@ export async function alarms(found, signal) {
 
 export const leaderOf = (found) => found.find((member) => member.isLeader);
 
-/** Entries that a member has not applied and the leader has; null while either is unknown. */
+/** Return how many entries a member is behind the leader, or null if unknown. */
 export function lag(member, leader) {
   if (!member.status || !leader) return null;
   const behind = BigInt(leader.status.raftIndex) - BigInt(member.status.raftAppliedIndex);

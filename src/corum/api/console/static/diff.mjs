@@ -1,6 +1,6 @@
 // The lines in which two texts differ. Pure.
 
-const CELLS_MAX = 4_000_000; // of the table of common lines: beyond it, a part counts as replaced
+const CELLS_MAX = 4_000_000; // larger comparisons count as a complete replacement
 const AROUND = 3; // equal lines that are shown beside a change
 
 /** Lines as {kind, text}: "old", "new", "same", or "skipped" for many equal ones. */
@@ -21,7 +21,7 @@ export function difference(before, after) {
 
 const linesOf = (kind, lines) => lines.map((text) => ({ kind, text }));
 
-/** The shortest change between lines that differ at both ends, by their longest common part. */
+/** Compute a minimal diff from the longest common subsequence. */
 function middle(a, b) {
   if (a.length * b.length > CELLS_MAX) return [...linesOf("old", a), ...linesOf("new", b)];
   const width = b.length + 1;
@@ -44,7 +44,7 @@ function middle(a, b) {
   return [...found, ...linesOf("old", a.slice(i)), ...linesOf("new", b.slice(j))];
 }
 
-/** Equal lines far from every change become one line that counts them. */
+/** Collapse long runs of unchanged lines. */
 function shortenedRuns(lines) {
   const isNear = new Uint8Array(lines.length);
   for (const [at, { kind }] of lines.entries()) {
@@ -54,7 +54,7 @@ function shortenedRuns(lines) {
   for (let at = 0; at < lines.length;) {
     let next = at;
     while (next < lines.length && !isNear[next]) next++;
-    if (next - at > 1) found.push({ kind: "skipped", text: `… ${next - at} equal lines` });
+    if (next - at > 1) found.push({ kind: "skipped", text: `… ${next - at} unchanged lines` });
     else found.push(...lines.slice(at, next));
     if (next < lines.length) found.push(lines[next++]);
     at = next;

@@ -1,4 +1,4 @@
-// Elements, dialogs, messages. Whatever comes from the cluster becomes a text node, never markup.
+// Elements, dialogs and messages. Data from the cluster always becomes text, never markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -22,7 +22,7 @@ export const svg = (tag, props, ...children) =>
 export const icon = (name) =>
   svg("svg", { class: "icon", "aria-hidden": "true" }, svg("use", { href: `#icon-${name}` }));
 
-/** A button whose work is not begun again before it has ended. */
+/** A button that ignores clicks while `work` is running. */
 export function button(text, work, more) {
   const onclick = async () => {
     if (made.ariaBusy) return;
@@ -37,7 +37,7 @@ export function button(text, work, more) {
   return made;
 }
 
-/** An ARIA state is "true" or not there. */
+/** Set an ARIA attribute to "true", or remove it. */
 export const state = (element, name, isOn) =>
   isOn ? element.setAttribute(name, "true") : element.removeAttribute(name);
 
@@ -52,7 +52,7 @@ export const facts = (pairs) =>
       .map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value))),
   );
 
-/** A table that becomes a list of cards where there is no room; a row is {id, cells}. */
+/** A table that turns into cards on narrow screens; a row is {id, cells}. */
 export function table(heads, rows, empty) {
   if (!rows.length) return note(empty, "empty");
   const line = ({ id, cells }) =>
@@ -73,21 +73,21 @@ export function table(heads, rows, empty) {
   );
 }
 
-/** Put `made` in `place`; what says the same stays: it may have the focus, or a finger on it.
+/** Replace the table in `place`, keeping unchanged cells so that they do not lose focus or
+ * clicks.
  *
- * Rows with the same ids in the same order are compared cell by cell, so the buttons of a row may
- * rely on its id and nothing else. */
+ * A kept cell also keeps its event handlers, so these may depend only on the row's id. */
 export function renew(place, made) {
   const [before, now] = [place, made].map((root) => [...root.querySelectorAll("tr[data-id]")]);
   const isSame =
     now.length === before.length &&
     now.every((row, at) => row.dataset.id === before[at].dataset.id);
   if (!now.length || !isSame) return place.replaceChildren(made);
-  return now.forEach((row, at) => settle(before[at], [...row.cells]));
+  return now.forEach((row, at) => patchChildren(before[at], [...row.cells]));
 }
 
-/** The same for elements without handlers, by their places. */
-export function settle(place, made) {
+/** Replace only those children of `place` that differ. */
+export function patchChildren(place, made) {
   const before = [...place.children];
   for (const [at, element] of made.entries()) {
     if (!before[at]) place.append(element);
@@ -99,8 +99,8 @@ export function settle(place, made) {
 export const card = (title, ...children) =>
   h("section", { class: "card" }, title && h("h2", null, title), children);
 
-/** A short message in the corner; errors stay until they are clicked away, or another page comes. */
-export function tell(text, kind = "") {
+/** Show a notification. Errors stay until they are clicked or the page changes. */
+export function notify(text, kind = "") {
   const place = document.getElementById("messages");
   const message = h(
     "button",
@@ -109,14 +109,14 @@ export function tell(text, kind = "") {
   );
   place.append(message);
   if (place.matches(":popover-open")) place.hidePopover();
-  place.showPopover(); // above a dialog that was opened since
+  place.showPopover(); // reopening puts it above any open dialog
   if (kind !== "bad") setTimeout(() => message.remove(), 4000);
 }
 
-/** Ask in a dialog. `run(values)` does it; what it throws is shown there, and nothing is lost.
+/** Show a form in a dialog, and call `run(values)` on submit. If that throws, the dialog stays
+ * open and shows the error. Resolves to undefined on cancel.
  *
- * A field is {name, label, type, value, hint, options, required}: an input, a "textarea", a
- * "checkbox", or a list when it has options. Gives undefined to who goes back. */
+ * A field is {name, label, type, value, hint, options, required}; with `options` it is a select. */
 export function ask({ title, text = [], fields = [], action, back = "Cancel", isDanger, run }) {
   return new Promise((done) => {
     const problem = h("p", { class: "note bad", role: "alert", hidden: true });
@@ -189,7 +189,7 @@ export function fieldOf({ name, label, type = "text", value, hint, options, ...m
   );
 }
 
-/** What a form holds: {name: text, or true and false for a checkbox}. */
+/** Return a form's values by name: strings, or booleans for checkboxes. */
 export function valuesOf(form) {
   const named = [...form.elements].filter((one) => one.name);
   return Object.fromEntries(
@@ -205,9 +205,7 @@ export function save(name, parts) {
 
 export const pause = (milliseconds) => new Promise((done) => setTimeout(done, milliseconds));
 
-/** Do `work` now and every so often until `signal`; not while nobody looks.
- *
- * A member that does not answer is told of above the page, and asked again. */
+/** Run `work` periodically while the tab is visible. Temporary errors are shown and retried. */
 export async function repeat(work, milliseconds, signal) {
   const state = document.getElementById("state");
   while (!signal.aborted) {
@@ -217,7 +215,7 @@ export async function repeat(work, milliseconds, signal) {
     } catch (error) {
       if (signal.aborted) return;
       if (!error.isTemporary) throw error;
-      state.textContent = `${error.message}. Trying again.`;
+      state.textContent = `${error.message}. Retrying…`;
       state.hidden = false;
     }
     await pause(milliseconds);

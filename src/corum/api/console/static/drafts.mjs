@@ -1,28 +1,28 @@
-// Forms with edits that are not saved: nothing replaces one of them without a question.
+// Tracks forms with unsaved edits, and asks for confirmation before they are discarded.
 
 import { ask } from "./dom.mjs";
 
 const edited = new Set();
 let asking = null;
 
-/** Remember `form` from the first thing that is typed into it; gives it back. */
+/** Mark `form` as unsaved on its first input. Returns the form. */
 export function draft(form) {
   form.addEventListener("input", () => edited.add(form));
   return form;
 }
 
-/** What is in `form` has been saved. */
+/** Mark `form` as saved. */
 export const saved = (form) => edited.delete(form);
 
 export const isUnsaved = () => [...edited].some((form) => form.isConnected);
 
-/** May the page replace its forms? Asks if one of them has unsaved edits. */
+/** Resolves to true if there are no unsaved edits, or the user discards them. */
 export async function mayLeave() {
   if (!isUnsaved()) return true;
   asking ??= ask({
     title: "Discard your changes?",
-    text: "What you typed is not saved yet.",
-    action: "Discard them",
+    text: "You have unsaved changes.",
+    action: "Discard",
     back: "Keep editing",
     isDanger: true,
     run: () => edited.clear(),

@@ -1,26 +1,26 @@
-// The form for a key's value, lease and time to live. It never overwrites somebody else's change.
+// The form for a key's value, lease and TTL. It detects concurrent changes.
 
 import { call, changeIfSame } from "./api.mjs";
 import { parsed, shown, toBase64 } from "./bytes.mjs";
-import { button, card, fieldOf, h, note, tell, valuesOf } from "./dom.mjs";
+import { button, card, fieldOf, h, note, notify, valuesOf } from "./dom.mjs";
 import { draft, saved } from "./drafts.mjs";
-import { hexId, idOf } from "./figures.mjs";
+import { hexId, idOf } from "./numbers.mjs";
 import { valueField, valueView } from "./value.mjs";
 
-const KEY_HINT = "Write \\\\ for a backslash and \\x00 for a byte that is no text.";
+const KEY_HINT = "Use \\\\ for a backslash and \\x00 for a non-printable byte.";
 const KEY = { name: "key", label: "Key", required: true, hint: KEY_HINT };
 const TTL = {
   name: "ttl",
-  label: "Seconds to live",
-  placeholder: "for ever",
+  label: "TTL (seconds)",
+  placeholder: "no expiry",
   inputmode: "numeric",
   pattern: "[1-9][0-9]*",
   hint: "The key is deleted after this time, unless its lease is renewed.",
 };
 
-/** A form for a value; `record` is what it was read from, null for a key that is not there.
+/** Return a form that edits `record`, or creates a key if that is null.
  *
- * Without a `key` it asks for one, too. `done(key)` follows when it is written. */
+ * Without `key`, the form has a field for it. Calls `done(key)` after saving. */
 export function editor({ key, prefix, record, value, done, cancel }) {
   const conflict = h("div", { role: "alert" });
   const lease = {
@@ -28,7 +28,7 @@ export function editor({ key, prefix, record, value, done, cancel }) {
     label: "Lease",
     value: record && record.lease !== "0" ? hexId(record.lease) : "",
     placeholder: "none",
-    hint: "An id, as on the page Leases: the key goes when the lease does.",
+    hint: "An ID from the Leases page. The key is deleted when the lease expires.",
   };
   const nameNow = () => (key ? shown(key) : valuesOf(form).key);
   const field = valueField(value, nameNow);
@@ -42,7 +42,7 @@ export function editor({ key, prefix, record, value, done, cancel }) {
       const fields = { value: content, lease: held.id };
       refused = await changeIfSame(where, known, { request_put: fields });
     } catch (error) {
-      await held.giveBack();
+      await held.release();
       throw error;
     }
     const end = () => {
@@ -50,10 +50,10 @@ export function editor({ key, prefix, record, value, done, cancel }) {
       return done(where);
     };
     if (refused) {
-      await held.giveBack();
+      await held.release();
       return conflict.replaceChildren(conflictOf(refused.theirs, put, end));
     }
-    tell("Saved");
+    notify("Saved");
     return end();
   };
   const onsubmit = async (event) => {
@@ -79,18 +79,18 @@ export function editor({ key, prefix, record, value, done, cancel }) {
   return draft(form);
 }
 
-/** The lease that is named, or a new one for `ttl` seconds; `giveBack` ends the new one. */
+/** Return the given lease, or grant one for `ttl` seconds; `release` revokes a new lease. */
 async function leaseOf(id, ttl) {
-  if (id && ttl) throw new Error("Give a lease or the seconds to live, not both.");
-  if (!ttl) return { id: id ? idOf(id) : "0", giveBack: () => null };
+  if (id && ttl) throw new Error("Enter either a lease or a TTL, not both.");
+  if (!ttl) return { id: id ? idOf(id) : "0", release: () => null };
   const { ID } = await call("lease/grant", { TTL: ttl });
-  return { id: ID, giveBack: () => call("lease/revoke", { ID }).catch(() => null) }; // it ends anyway
+  return { id: ID, release: () => call("lease/revoke", { ID }).catch(() => null) }; // it expires anyway
 }
 
 function conflictOf(theirs, put, done) {
   const what = theirs
-    ? `Changed by somebody else at revision ${theirs.mod_revision}. Nothing of yours was written.`
-    : "Deleted by somebody else. Nothing of yours was written.";
+    ? `Another client changed this key at revision ${theirs.mod_revision}. Your changes were not saved.`
+    : "Another client deleted this key. Your changes were not saved.";
   return h(
     "div",
     { class: "conflict" },
@@ -99,12 +99,12 @@ function conflictOf(theirs, put, done) {
     h(
       "div",
       { class: "bar" },
-      button("Take theirs", done),
-      button("Put mine in its place", () => put(theirs), { class: "danger" }),
+      button("Discard my changes", done),
+      button("Overwrite", () => put(theirs), { class: "danger" }),
     ),
   );
 }
 
-/** A form for a key that is not there yet; `done(key)` follows when it is written. */
+/** Return a form for a new key. Calls `done(key)` after saving. */
 export const newKey = (prefix, done, cancel) =>
   card("New key", editor({ prefix, record: null, value: new Uint8Array(), done, cancel }));

@@ -1,4 +1,4 @@
-// All versions of a key that are still there, newest first.
+// Iterates over the stored versions of a key, newest first.
 
 /** Gives `{record}` for a version and `{deleted}` (a revision) for a deletion, lazily.
  *

@@ -1,19 +1,19 @@
-// One key: its value and history, and changes that never overwrite somebody else's.
+// The detail view of one key: value, history and actions.
 
 import { changeIfSame, get, watch } from "./api.mjs";
 import { shortened, shown } from "./bytes.mjs";
-import { ask, button, card, facts, h, note, tell } from "./dom.mjs";
+import { ask, button, card, facts, h, note, notify } from "./dom.mjs";
 import { mayLeave } from "./drafts.mjs";
 import { editor } from "./editor.mjs";
-import { hexId } from "./figures.mjs";
-import { pastOf } from "./past.mjs";
+import { hexId } from "./numbers.mjs";
+import { historyCard } from "./historycard.mjs";
 import { hrefOf } from "./route.mjs";
 import { valueView } from "./value.mjs";
 
 const NAME_MAX = 200;
 const EMPTY = new Uint8Array();
 
-/** Shows `key` in `place` until `signal`, as it is and as it becomes. */
+/** Show `key` in `place`, and keep it up to date until `signal` aborts. */
 export async function keyView(place, key, { signal, close }) {
   const name = shown(key);
   const warning = h("p", { class: "note warn", role: "status", hidden: true });
@@ -21,19 +21,19 @@ export async function keyView(place, key, { signal, close }) {
   const body = h("div");
   const past = h("div", { class: "history" });
   const back = button("Back", close, { class: "quiet back" });
-  let now = null; // the record as last heard of
+  let now = null; // the latest known record
   let known = 0n; // the store's revision when it was read
   let isEditing = false;
 
   const look = () => {
     isEditing = false;
     warning.hidden = true;
-    const change = now ? "Edit" : "Create it";
+    const change = now ? "Edit" : "Create";
     actions.replaceChildren(
       button(change, () => edit(), { class: "primary" }),
       now ? button("Delete…", () => remove(key, now), { class: "quiet" }) : "",
     );
-    const nothing = [note("There is no such key now.", "empty")];
+    const nothing = [note("This key does not exist.", "empty")];
     body.replaceChildren(
       ...(now ? [valueView(now.value, name.split("/").at(-1)), about(now)] : nothing),
     );
@@ -56,7 +56,7 @@ export async function keyView(place, key, { signal, close }) {
   let history = null;
   const drawPast = (isOpen) => {
     const again = async () => (await mayLeave()) && read(true);
-    history = pastOf(key, { signal, edit, now: () => now, again, isOpen });
+    history = historyCard(key, { signal, edit, now: () => now, again, isOpen });
     past.replaceChildren(history.element);
   };
 
@@ -65,23 +65,23 @@ export async function keyView(place, key, { signal, close }) {
     past,
   );
   await read();
-  const heard = (events) => {
+  const onEvents = (events) => {
     const { isDelete, record } = events.at(-1);
-    if (BigInt(record.mod_revision) <= known) return; // our own change, read again since
+    if (BigInt(record.mod_revision) <= known) return; // already shown
     now = isDelete ? null : record;
     history.outdated();
     if (!isEditing) return look();
-    warning.textContent = `Somebody changed it at revision ${record.mod_revision}, while you edit it.`;
+    warning.textContent = `This key changed at revision ${record.mod_revision} while you were editing.`;
     warning.hidden = false;
   };
-  watch({ key, from: (known + 1n).toString() }, { heard, signal });
+  watch({ key, from: (known + 1n).toString() }, { onEvents, signal });
 }
 
-/** The key as a title; a very long one in short, until it is clicked. */
+/** Return the heading. A long key is shortened until the user expands it. */
 function nameOf(name) {
   const title = h("h2", { class: "key" }, shortened(name, NAME_MAX));
   if (title.textContent === name) return title;
-  const whole = button("Show the whole key", () => title.replaceChildren(name), { class: "quiet" });
+  const whole = button("Show full key", () => title.replaceChildren(name), { class: "quiet" });
   title.append(whole);
   return title;
 }
@@ -93,7 +93,7 @@ function about(record) {
       : h("a", { href: hrefOf("leases", { id: hexId(record.lease) }) }, hexId(record.lease));
   return facts([
     ["Version", record.version],
-    ["Changed at revision", record.mod_revision],
+    ["Modified at revision", record.mod_revision],
     ["Created at revision", record.create_revision],
     ["Lease", lease],
   ]);
@@ -103,14 +103,14 @@ const remove = (key, record) =>
   ask({
     title: "Delete this key?",
     text: shown(key),
-    action: "Delete it",
+    action: "Delete",
     isDanger: true,
     run: async () => {
       const refused = await changeIfSame(key, record, { request_delete_range: {} });
       if (refused)
         throw new Error(
-          "Somebody changed the key meanwhile: look at it again before you delete it.",
+          "The key has changed. Review its new value before deleting it.",
         );
-      tell("Deleted");
+      notify("Deleted");
     },
   });

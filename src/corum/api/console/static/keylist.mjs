@@ -1,9 +1,9 @@
-// The list of keys: one page of a folder or of a search, drawn again when something below changes.
+// One page of a folder or of search results, refreshed when its keys change.
 
 import { call, isDenied, range, watch } from "./api.mjs";
 import { concat, isBefore, parsed, rangeOf, shortened, shown, toBase64 } from "./bytes.mjs";
-import { ask, badge, button, h, note, repeat, settle, tell } from "./dom.mjs";
-import { many } from "./figures.mjs";
+import { ask, badge, button, h, note, repeat, patchChildren, notify } from "./dom.mjs";
+import { many } from "./numbers.mjs";
 import { list } from "./listing.mjs";
 import { readableInstead } from "./readable.mjs";
 import { search } from "./search.mjs";
@@ -13,15 +13,15 @@ const SLASH = 47;
 const NO_OFTENER_MS = 1_000;
 const PAGES_MAX = 1_000;
 
-const pageBefore = new Map(); // where a page begins -> where the one before it does
+const pageBefore = new Map(); // first key of a page -> first key of the previous page
 
-/** Draw the list, wait for a change below it, draw again: at most once a second.
+/** Draw the list, and redraw it after changes, at most once a second.
  *
- * `where` is {prefix, from, isTree, find}; `drawn(next)` hears where the following page begins. */
+ * `where` is {prefix, from, isTree, find}; `drawn(next)` gets the first key of the next page. */
 export function follow(where, { rows, foot, open, href, drawn, signal }) {
   const known = new Map();
   let isFirst = true;
-  rows.replaceChildren(note(where.find ? "Searching…" : "Reading…", "empty"));
+  rows.replaceChildren(note(where.find ? "Searching…" : "Loading…", "empty"));
   foot.replaceChildren();
   return repeat(
     async () => {
@@ -36,7 +36,7 @@ export function follow(where, { rows, foot, open, href, drawn, signal }) {
       }
       if (signal.aborted) return;
       const made = found.entries.map((entry) => rowOf(entry, where, known, isFirst, href));
-      settle(rows, made.length ? made : [note(nothingIn(where, found), "empty")]);
+      patchChildren(rows, made.length ? made : [note(nothingIn(where, found), "empty")]);
       drawn(found.next);
       drawFoot(foot, where, found, open);
       isFirst = false;
@@ -57,25 +57,25 @@ async function entriesOf({ find, ...where }, signal) {
     return await search({ ...asked, text: find }, read);
   } catch (error) {
     if (!isDenied(error)) throw error;
-    // Not all keys here may be read; perhaps those that begin with the text may.
+    // The user may not read the whole folder, so try the text as a prefix.
     return list({ ...asked, prefix: concat(where.prefix, parsed(find)), isTree: false }, read);
   }
 }
 
 function nothingIn({ prefix, find }, { next }) {
   if (find) return next ? "Nothing found so far." : `No key here contains “${find}”.`;
-  return prefix.length ? "No key begins so." : "There are no keys yet. “New key” makes the first.";
+  return prefix.length ? "No keys have this prefix." : "No keys yet. Click “New key” to add one.";
 }
 
-/** Ends with the first change below `prefix` from the revision `from` on. */
+/** Resolves at the first change below `prefix` since revision `from`. */
 function changed(prefix, from, signal) {
   const [key, end] = rangeOf(prefix);
   const one = new AbortController();
   const both = AbortSignal.any([one.signal, signal]);
   return new Promise((done) => {
     both.addEventListener("abort", done);
-    const heard = () => one.abort();
-    watch({ key, end, from }, { heard, compacted: heard, signal: both });
+    const onEvents = () => one.abort();
+    watch({ key, end, from }, { onEvents, compacted: onEvents, signal: both });
   });
 }
 
@@ -108,7 +108,7 @@ function rowOf({ key, keys, record }, { prefix, from, find }, known, isFirst, hr
   );
 }
 
-/** `name` with the first place that holds `find` marked. */
+/** Highlight the first occurrence of `find` in `name`. */
 function marked(name, find) {
   const at = find ? name.toLowerCase().indexOf(find.toLowerCase()) : -1;
   if (at < 0) return name;
@@ -131,15 +131,15 @@ function drawFoot(foot, { prefix, from, find }, { entries, next, total }, open) 
     h("span", null, all),
     from && before !== null ? button("First page", () => open({ from: null })) : "",
     from && before !== undefined ? button("Previous page", () => open({ from: before })) : "",
-    next ? button(find && entries.length < PAGE_SIZE ? "Search on" : "Next page", forward) : "",
+    next ? button(find && entries.length < PAGE_SIZE ? "Search more" : "Next page", forward) : "",
     total && !find ? button("Delete all…", () => deleteAll(prefix), { class: "quiet" }) : "",
   );
 }
 
-/** Is `key` on a page behind the one that ends before `next`? */
+/** True if `key` is on the page that starts at `next`, or on a later one. */
 export const isBehind = (key, next) => next !== null && !isBefore(key, next);
 
-/** Deletes what begins with a prefix; the number is asked for again, as it stands then. */
+/** Count the keys below a prefix, and delete them after a confirmation. */
 async function deleteAll(prefix) {
   const [key, range_end] = rangeOf(prefix);
   const { count } = await range({ key, range_end, count_only: true });
@@ -147,18 +147,18 @@ async function deleteAll(prefix) {
   await ask({
     title: `Delete ${many(count, "key")}?`,
     text: name
-      ? `All keys that begin with ${name} are deleted in one step.`
-      : "These are all keys of the cluster.",
-    fields: [{ name: "typed", label: `Write ${count} to go on`, inputmode: "numeric" }],
-    action: "Delete them",
+      ? `All keys that begin with ${name} will be deleted.`
+      : "This deletes every key in the cluster.",
+    fields: [{ name: "typed", label: `Type ${count} to confirm`, inputmode: "numeric" }],
+    action: "Delete",
     isDanger: true,
     run: async ({ typed }) => {
-      if (typed !== String(count)) throw new Error("The number is another one.");
+      if (typed !== String(count)) throw new Error("The number does not match.");
       const { deleted = 0 } = await call("kv/deleterange", {
         key: toBase64(key),
         range_end: toBase64(range_end),
       });
-      tell(`${many(deleted, "key")} deleted`);
+      notify(`${many(deleted, "key")} deleted`);
     },
   });
 }

@@ -1,4 +1,4 @@
-// The page of v3 keys: a list on one side, and on the other a key of that list.
+// The Keys page: a list of v3 keys, and the selected key beside it.
 
 import { concat, parsed, shortened, shown } from "./bytes.mjs";
 import { button, h, note, state } from "./dom.mjs";
@@ -11,7 +11,7 @@ import { go, hrefOf, replace, whenChanged } from "./route.mjs";
 const TYPING_MS = 150;
 
 export function show(place, query, signal) {
-  /** The address's details with a change; the key stays open only if the list still shows it. */
+  /** Apply a change to the route's parameters, and close the key if it leaves the list. */
   const changedBy = (change) => {
     const details = { ...Object.fromEntries(query), ...change };
     return { ...details, key: isShown(details) ? details.key : null };
@@ -29,7 +29,7 @@ export function show(place, query, signal) {
   const side = h("section", { class: "card side" }, tools.element, path, rows, foot);
   place.append(h("div", { class: "browser" }, side, detail));
 
-  /** Mark the open key. If it is on a later page, go there: the list shows what is beside it. */
+  /** Highlight the selected key, and go to its page if that is a later one. */
   let next = null; // where the following page begins
   const mark = () => {
     const key = query.get("key");
@@ -47,7 +47,7 @@ export function show(place, query, signal) {
     signal,
     ([prefix, from, view, find], ended) => {
       next = null;
-      path.replaceChildren(...crumbsOf(new Uint8Array(), open)); // a way out of a wrong prefix
+      path.replaceChildren(...crumbsOf(new Uint8Array(), open)); // stays if the prefix is invalid
       const where = {
         prefix: parsed(prefix ?? ""),
         from: from && parsed(from),
@@ -63,7 +63,7 @@ export function show(place, query, signal) {
     const made = (found) => go("keys", { view: query.get("view"), key: shown(found) });
     if (make) detail.replaceChildren(newKey(query.get("prefix") ?? "", made, close));
     else if (key !== null) keyView(detail, parsed(key), { signal: ended, close });
-    else detail.replaceChildren(note("Choose a key to see its value and history.", "empty"));
+    else detail.replaceChildren(note("Select a key to see its value and history.", "empty"));
     detail.parentElement.classList.toggle("is-open", Boolean(make || key !== null));
   });
   const update = (now) => {
@@ -83,7 +83,7 @@ export function show(place, query, signal) {
   return update;
 }
 
-/** Is the key of these details in the list that they describe? */
+/** True if the route's key is in the route's list. */
 function isShown({ key, prefix, view, find }) {
   if (!key) return false;
   return isListed(parsed(key), { prefix: parsed(prefix ?? ""), isTree: !view, find });
@@ -109,14 +109,14 @@ function toolsOf({ open, find }) {
   const make = button("New key", () => open({ key: null, make: "1" }), { class: "primary" });
   const update = (query) => {
     view = query.get("view");
-    toggle.textContent = view ? "As folders" : "As list";
-    toggle.hidden = query.has("find"); // what is found is always a list
+    toggle.textContent = view ? "Folder view" : "List view";
+    toggle.hidden = query.has("find"); // search results are always a flat list
     if (document.activeElement !== search) search.value = query.get("find") ?? "";
   };
   return { element: h("div", { class: "bar" }, search, toggle, make), update };
 }
 
-/** Steps up to `prefix`; during a search also one to all keys that begin with its text. */
+/** Return breadcrumbs for `prefix`. During a search, the last one uses the text as a prefix. */
 function crumbsOf(prefix, open, find) {
   const step = (name, to) =>
     button(shortened(name, 32), () => open({ prefix: to, from: null, find: null }), {
@@ -142,6 +142,6 @@ function beginning(prefix, find, step) {
   try {
     return step(`${find}*`, shown(concat(prefix, parsed(find))));
   } catch {
-    return ""; // half an escape is typed
+    return ""; // incomplete escape sequence
   }
 }

@@ -1,14 +1,14 @@
-// Leases: how long they live still, and which keys go with them.
+// The Leases page: remaining time and attached keys.
 
 import { call } from "./api.mjs";
 import { fromBase64, shown } from "./bytes.mjs";
-import { ask, button, card, h, renew, repeat, table, tell } from "./dom.mjs";
-import { duration, hexId, idOf, many, whole } from "./figures.mjs";
+import { ask, button, card, h, renew, repeat, table, notify } from "./dom.mjs";
+import { duration, hexId, idOf, many, whole } from "./numbers.mjs";
 import { go, hrefOf } from "./route.mjs";
 
-const A_PAGE = 50;
+const PAGE_SIZE = 50;
 const KEYS_SHOWN = 5;
-const EVERY_MS = 2_000;
+const REFRESH_MS = 2_000;
 
 export function show(place, query, signal) {
   const first = Number(query.get("first") ?? 0);
@@ -19,12 +19,12 @@ export function show(place, query, signal) {
     const all = only
       ? [idOf(only)]
       : ((await call("lease/leases", {}, { signal })).leases ?? []).map((one) => one.ID);
-    const ids = all.slice(first, first + A_PAGE);
+    const ids = all.slice(first, first + PAGE_SIZE);
     const found = await Promise.all(
       ids.map((ID) => call("lease/timetolive", { ID, keys: true }, { signal })),
     );
     const living = found.filter((lease) => Number(lease.TTL ?? 0) >= 0);
-    const heads = ["Lease", "Left", "Of", "Keys", ""];
+    const heads = ["Lease", "Remaining", "TTL", "Keys", ""];
     renew(
       list,
       table(
@@ -37,11 +37,11 @@ export function show(place, query, signal) {
       h("span", null, many(all.length, "lease")),
       first
         ? button("Previous page", () =>
-            go("leases", { first: Math.max(0, first - A_PAGE) || null }),
+            go("leases", { first: Math.max(0, first - PAGE_SIZE) || null }),
           )
         : "",
-      all.length > first + A_PAGE
-        ? button("Next page", () => go("leases", { first: first + A_PAGE }))
+      all.length > first + PAGE_SIZE
+        ? button("Next page", () => go("leases", { first: first + PAGE_SIZE }))
         : "",
       only ? button("All leases", () => go("leases")) : "",
     );
@@ -55,7 +55,7 @@ export function show(place, query, signal) {
     ),
     card(null, list, foot),
   );
-  repeat(draw, EVERY_MS, signal);
+  repeat(draw, REFRESH_MS, signal);
 }
 
 function rowOf({ ID, TTL = "0", grantedTTL, keys = [] }, draw) {
@@ -89,20 +89,20 @@ function rowOf({ ID, TTL = "0", grantedTTL, keys = [] }, draw) {
 const grant = (draw) =>
   ask({
     title: "Grant a lease",
-    text: "Keys that are put with it are deleted when it is not renewed in time.",
+    text: "Keys attached to a lease are deleted when it expires.",
     fields: [
-      { name: "TTL", label: "Seconds to live", type: "number", min: 1, value: 60, required: true },
+      { name: "TTL", label: "TTL (seconds)", type: "number", min: 1, value: 60, required: true },
       {
         name: "ID",
-        label: "Id",
-        placeholder: "etcd chooses",
+        label: "ID",
+        placeholder: "automatic",
         hint: "Up to 16 hexadecimal digits.",
       },
     ],
-    action: "Grant it",
+    action: "Grant",
     run: async ({ TTL, ID }) => {
       const lease = await call("lease/grant", { TTL, ID: ID.trim() ? idOf(ID.trim()) : "0" });
-      tell(`Lease ${hexId(lease.ID)} lives for ${duration(lease.TTL)}`);
+      notify(`Lease ${hexId(lease.ID)} granted for ${duration(lease.TTL)}`);
       await draw();
     },
   });
@@ -111,8 +111,8 @@ async function revoke(ID, draw) {
   const { keys = [] } = await call("lease/timetolive", { ID, keys: true });
   await ask({
     title: `Revoke lease ${hexId(ID)}?`,
-    text: keys.length ? `${many(keys.length, "key")} will be deleted at once.` : "It has no keys.",
-    action: "Revoke it",
+    text: keys.length ? `${many(keys.length, "key")} will be deleted immediately.` : "It has no keys.",
+    action: "Revoke",
     isDanger: true,
     run: async () => {
       await call("lease/revoke", { ID });

@@ -1,18 +1,16 @@
-// One folder of a flat key space, found by jumps: a folder costs one request, however many keys are
-// in it. Pure but for the `range` that it is given.
+// Lists a flat key space as folders. Skipping a subfolder takes one request, whatever its size.
 
 import { after, prefixEnd, rangeOf, startsWith } from "./bytes.mjs";
 import { contains } from "./search.mjs";
 
 const SLASH = 47;
-const KEYS_A_TIME = 500;
+const BATCH_KEYS = 500;
 
-/** What stands directly below `prefix`, from the key `from` on: `size` entries at most.
+/** List up to `size` entries directly below `prefix`, starting at the key `from`.
  *
- * `range({key, range_end, limit})` gives `{kvs, count, revision}`: records without values,
- * and the number of all keys in that range. Entries are `{key, record}`, or `{key, keys}` for a
- * folder (if `isTree`): what keys have in common up to a slash, and how many they are.
- * `next` is where the following page begins, or null. */
+ * `range({key, range_end, limit})` must return `{kvs, count, revision}`. An entry is `{key,
+ * record}`, or with `isTree` also a folder `{key, keys}`, where `keys` counts its keys. `next`
+ * is the first key of the next page, or null. */
 export async function list({ prefix, from, isTree, size }, range) {
   const [first, end] = rangeOf(prefix);
   const base = prefix.lastIndexOf(SLASH) + 1;
@@ -22,7 +20,7 @@ export async function list({ prefix, from, isTree, size }, range) {
   let revision = null;
   let total = null;
   while (at !== null) {
-    const answer = await range({ key: at, range_end: end, limit: isTree ? KEYS_A_TIME : size + 1 });
+    const answer = await range({ key: at, range_end: end, limit: isTree ? BATCH_KEYS : size + 1 });
     revision ??= answer.revision;
     total ??= answer.count;
     if (folder) folder.keys = Math.max(1, folder.keys - answer.count);
@@ -34,19 +32,19 @@ export async function list({ prefix, from, isTree, size }, range) {
       folder = null;
       if (entries.length === size) return { entries, next: record.key, revision, total };
       const name = isTree ? folderOf(record.key, base) : null;
-      // Its number is first that of all keys from here on; those behind it are taken off later.
+      // Start with the count of all remaining keys; those after the folder are subtracted later.
       if (name) folder = { key: name, keys: answer.count - index };
       entries.push(folder ?? { key: record.key, record });
     }
     if (answer.count > answer.kvs.length) {
       at = folder ? prefixEnd(folder.key) : after(answer.kvs.at(-1).key);
-      if (folder && at.length === 1 && at[0] === 0) at = null; // nothing is behind bytes of 0xff
+      if (folder && at.length === 1 && at[0] === 0) at = null; // no key follows this folder
     }
   }
   return { entries, next: null, revision, total };
 }
 
-/** The key up to the slash that ends its first name, or null; slashes before a name are its own. */
+/** Return the key's first folder after `base`, or null. Leading slashes belong to its name. */
 export function folderOf(key, base) {
   let at = base;
   while (key[at] === SLASH) at++;
@@ -54,7 +52,7 @@ export function folderOf(key, base) {
   return slash < 0 ? null : key.slice(0, slash + 1);
 }
 
-/** Is `key` itself, and not a folder around it, in the list of these details? */
+/** True if this list has a row for `key` itself, rather than for its folder. */
 export function isListed(key, { prefix, isTree, find }) {
   if (!startsWith(key, prefix)) return false;
   if (find) return contains(key, find);

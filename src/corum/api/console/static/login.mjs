@@ -1,12 +1,26 @@
-// Logging in, where authentication is on. The token lives in memory: reloading forgets it.
+// The login dialog.
 
-import { logIn } from "./api.mjs";
-import { fieldOf, h, valuesOf } from "./dom.mjs";
+import { isCertificateRefused, logIn } from "./api.mjs";
+import { isLeaderless } from "./cluster.mjs";
+import { fieldOf, h, pause, valuesOf } from "./dom.mjs";
 
-/** Ask until somebody is in, above the page: what was typed there is not lost. */
-export function login() {
+const REFRESH_MS = 2_000;
+const NO_QUORUM =
+  "This member has no leader: the cluster has lost its quorum, or the member is cut off. " +
+  "Logging in needs a quorum. Try another member, or run “corum doctor” to see which are down.";
+const CERTIFICATE_STEPS = String.raw`openssl req -newkey rsa:2048 -nodes -subj /O=console -keyout console.key |
+  openssl x509 -req -days 365 -CA clients-ca.crt -CAkey clients-ca.key -CAcreateserial \
+    -extfile <(echo extendedKeyUsage=clientAuth) -out console.crt
+openssl pkcs12 -export -in console.crt -inkey console.key -out console.p12
+etcdctl user add admin
+etcdctl user grant-role admin root`;
+
+/** Resolves after a successful login. The page stays below the dialog, so no edit is lost. */
+export function login(cause) {
+  if (cause && isCertificateRefused(cause)) return explainCertificate();
   return new Promise((done) => {
     const problem = h("p", { class: "note bad", role: "alert", hidden: true });
+    const outage = h("p", { class: "note bad", role: "alert", hidden: true }, NO_QUORUM);
     const onsubmit = async (event) => {
       event.preventDefault();
       const { name, password } = valuesOf(event.target);
@@ -24,7 +38,8 @@ export function login() {
       "form",
       { onsubmit },
       h("h2", null, "Log in"),
-      h("p", null, "This cluster wants to know who asks."),
+      h("p", null, "This cluster requires authentication."),
+      outage,
       fieldOf({ name: "name", label: "User", autocomplete: "username", required: true }),
       fieldOf({
         name: "password",
@@ -35,8 +50,38 @@ export function login() {
       problem,
       h("footer", null, h("button", { class: "primary" }, "Log in")),
     );
-    const dialog = h("dialog", { class: "login", onclose: () => dialog.showModal() }, form);
-    document.body.append(dialog);
-    dialog.showModal();
+    const dialog = openDialog("login", form);
+    showWhileLeaderless(outage);
   });
+}
+
+function openDialog(kind, ...content) {
+  const dialog = h("dialog", { class: kind, onclose: () => dialog.showModal() }, content);
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+async function showWhileLeaderless(warning) {
+  while (warning.isConnected) {
+    if (!document.hidden) warning.hidden = !(await isLeaderless());
+    await pause(REFRESH_MS);
+  }
+}
+
+/** Never resolves: only another certificate helps. */
+function explainCertificate() {
+  openDialog(
+    "certificate",
+    h("h2", null, "The console needs a different certificate"),
+    h(
+      "p",
+      null,
+      "Your browser's certificate has a common name, which etcd's JSON API does not accept. " +
+        "Create a certificate without one, and a user with a password:",
+    ),
+    h("pre", { class: "value" }, CERTIFICATE_STEPS),
+    h("p", null, "Import console.p12, restart the browser, select it, and log in as admin."),
+  );
+  return new Promise(() => {});
 }

@@ -1,12 +1,12 @@
-// What an operator does now and then: alarms, compaction, defragmentation, backups, hashes.
+// The Maintenance page: alarms, compaction, defragmentation, snapshots and hashes.
 
 import { call, stream } from "./api.mjs";
 import { fromBase64 } from "./bytes.mjs";
 import { alarms, cluster } from "./cluster.mjs";
-import { ask, badge, button, card, h, renew, repeat, save, table, tell } from "./dom.mjs";
-import { bytes, hexId, whole } from "./figures.mjs";
+import { ask, badge, button, card, h, renew, repeat, save, table, notify } from "./dom.mjs";
+import { bytes, hexId, whole } from "./numbers.mjs";
 
-const EVERY_MS = 3_000;
+const REFRESH_MS = 3_000;
 const LONG_MS = 10 * 60_000;
 
 export function show(place, query, signal) {
@@ -23,7 +23,7 @@ export function show(place, query, signal) {
     card("Alarms", raised),
     card(
       "Compaction",
-      h("p", null, "Forgets the history of all keys before a revision; what they hold now stays."),
+      h("p", null, "Discards the history before a revision. Current values are kept."),
       button("Compact…", () => compact(draw)),
     ),
     card(
@@ -31,19 +31,19 @@ export function show(place, query, signal) {
       h(
         "p",
         null,
-        "Gives back what was compacted. A member may answer nobody meanwhile: the leader last.",
+        "Returns unused space to the file system. A member may pause, so do the leader last.",
       ),
       sizes,
     ),
     card("Backup", backup(signal)),
     card(
-      "Do all members hold the same?",
-      h("p", null, "Compares a hash over all keys at one revision."),
+      "Consistency check",
+      h("p", null, "Compares the members' hashes of all keys at the same revision."),
       button("Compare", () => compare(hashes, signal)),
       hashes,
     ),
   );
-  repeat(draw, EVERY_MS, signal);
+  repeat(draw, REFRESH_MS, signal);
 }
 
 const nameOf = (id, found) => found.find((member) => member.ID === id)?.name ?? hexId(id);
@@ -51,7 +51,7 @@ const nameOf = (id, found) => found.find((member) => member.ID === id)?.name ?? 
 function alarmTable(raised, found, draw) {
   const advice = {
     NOSPACE: "Compact, defragment, then disarm; or give members a larger --quota-backend-bytes.",
-    CORRUPT: "Find the member whose hash differs, remove it, and let it join again, empty.",
+    CORRUPT: "Find the member whose hash differs, remove it, and add it again without its data.",
   };
   const rows = raised.map(({ memberID, alarm }) => ({
     id: `${memberID}/${alarm}`,
@@ -62,14 +62,14 @@ function alarmTable(raised, found, draw) {
       button("Disarm…", () => disarm(memberID, alarm, draw)),
     ],
   }));
-  return table(["Member", "Alarm", "What to do", ""], rows, "No alarm is raised.");
+  return table(["Member", "Alarm", "What to do", ""], rows, "No active alarms.");
 }
 
 const disarm = (memberID, alarm, draw) =>
   ask({
     title: `Disarm ${alarm}?`,
-    text: "Only when its cause is gone. The cluster takes writes again at once.",
-    action: "Disarm it",
+    text: "Fix the cause first. The cluster will accept writes again immediately.",
+    action: "Disarm",
     isDanger: true,
     run: async () => {
       await call("maintenance/alarm", { action: "DEACTIVATE", memberID, alarm });
@@ -81,7 +81,7 @@ async function compact(draw) {
   const { header } = await call("maintenance/status");
   await ask({
     title: "Compact the history",
-    text: "Reads of older revisions, and watches that want to begin there, are refused afterwards.",
+    text: "Older revisions can no longer be read or watched. This cannot be undone.",
     fields: [
       {
         name: "revision",
@@ -93,7 +93,7 @@ async function compact(draw) {
       },
       {
         name: "physical",
-        label: "Wait until it is gone from the disk",
+        label: "Wait until the history is removed from disk",
         type: "checkbox",
         value: true,
       },
@@ -102,7 +102,7 @@ async function compact(draw) {
     isDanger: true,
     run: async (values) => {
       await call("kv/compaction", values, { timeout: LONG_MS });
-      tell(`Compacted up to revision ${whole(values.revision)}`);
+      notify(`Compacted up to revision ${whole(values.revision)}`);
       await draw();
     },
   });
@@ -113,7 +113,7 @@ function sizeTable(found, draw) {
     const { status, problem, root } = member;
     const defragment = async () => {
       await call("maintenance/defragment", {}, { root, timeout: LONG_MS });
-      tell(`${member.name} is defragmented`);
+      notify(`Defragmented ${member.name}`);
       await draw();
     };
     return {
@@ -145,9 +145,9 @@ function backup(signal) {
       const part = fromBase64(blob);
       size += part.length;
       parts.push(part);
-      // A browser may keep a Blob on its disk, an array it may not.
+      // Unlike an array, a Blob can be paged out to disk.
       if (parts.length > 64) parts = [new Blob(parts)];
-      progress.textContent = `${bytes(size)}, ${bytes(left)} to come`;
+      progress.textContent = `${bytes(size)}, ${bytes(left)} remaining`;
     }
     save(`etcd-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}.db`, parts);
     progress.textContent = `${bytes(size)} saved`;
@@ -174,7 +174,7 @@ async function compare(place, signal) {
         return await call("maintenance/hashkv", { revision }, { root, signal, timeout: LONG_MS });
       } catch (error) {
         const isOld = error.code === 404 || error.code === 5;
-        return { problem: isOld ? "its version has no such call for browsers" : error.message };
+        return { problem: isOld ? "not supported by this version" : error.message };
       }
     }),
   );
@@ -186,7 +186,7 @@ async function compare(place, signal) {
     );
   const rows = found.map(({ name, ID }, at) => {
     const one = hashes[at];
-    if (one.problem) return { id: ID, cells: [name, one.problem, "", badge("not asked", "warn")] };
+    if (one.problem) return { id: ID, cells: [name, one.problem, "", badge("not checked", "warn")] };
     const says = isSame(one) ? badge("same", "good") : badge("differs", "bad");
     return {
       id: ID,
@@ -199,5 +199,5 @@ async function compare(place, signal) {
     };
   });
   const heads = ["Member", `Hash at revision ${whole(revision)}`, "Compacted at", ""];
-  place.replaceChildren(table(heads, rows, "No member answers."));
+  place.replaceChildren(table(heads, rows, "No member is reachable."));
 }

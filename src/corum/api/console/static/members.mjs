@@ -1,13 +1,13 @@
-// Members: who belongs to the cluster, and changes to that, with what one should know before.
+// The Members page: lists, adds, promotes and removes members.
 
 import { call } from "./api.mjs";
 import { cluster, leaderOf } from "./cluster.mjs";
-import { ask, button, card, h, renew, repeat, table, tell } from "./dom.mjs";
-import { hexId } from "./figures.mjs";
+import { ask, button, card, h, renew, repeat, table, notify } from "./dom.mjs";
+import { hexId } from "./numbers.mjs";
 import { roleOf } from "./overview.mjs";
 import { beforeAdding, beforeRemoving } from "./quorum.mjs";
 
-const EVERY_MS = 3_000;
+const REFRESH_MS = 3_000;
 
 export function show(place, query, signal) {
   const list = h("div");
@@ -23,7 +23,7 @@ export function show(place, query, signal) {
     joining,
     card(null, list),
   );
-  repeat(draw, EVERY_MS, signal);
+  repeat(draw, REFRESH_MS, signal);
 }
 
 function tableOf(found, draw) {
@@ -51,26 +51,26 @@ function tableOf(found, draw) {
 
 const lines = (urls = []) => urls.map((url) => h("code", { class: "url" }, url));
 
-/** The member as it is now, with what a change of members depends on. */
-async function looked(id) {
+/** Fetch a member's current state, and the numbers of voters and healthy voters. */
+async function currentState(id) {
   const found = await cluster();
   const voting = found.filter((member) => !member.isLearner);
-  const well = voting.filter((member) => member.status).length;
+  const healthy = voting.filter((member) => member.status).length;
   const member = found.find((one) => one.ID === id);
   if (id && !member) throw new Error("This member has been removed.");
-  return { found, member, voters: voting.length, well };
+  return { found, member, voters: voting.length, healthy };
 }
 
 const urlsOf = (text) => text.split(/[\s,]+/).filter(Boolean);
 
 async function add(draw, joining) {
-  const { found, voters, well } = await looked();
-  const asVoter = beforeAdding({ voters, well, isLearner: false });
+  const { found, voters, healthy } = await currentState();
+  const asVoter = beforeAdding({ voters, healthy, isLearner: false });
   await ask({
     title: "Add a member",
     text: [
       ...beforeAdding({ isLearner: true }),
-      `As a voting member at once: ${asVoter.join(" ")}`,
+      `If you add it as a voting member: ${asVoter.join(" ")}`,
     ],
     fields: [
       {
@@ -78,19 +78,19 @@ async function add(draw, joining) {
         label: "Name",
         required: true,
         placeholder: `m${found.length + 1}`,
-        hint: "As it will be started with.",
+        hint: "The new member's --name.",
       },
       { name: "urls", label: "Peer URLs", required: true, placeholder: "http://10.0.0.4:2380" },
       {
         name: "kind",
-        label: "Begins as",
+        label: "Initial role",
         options: [
           ["learner", "Learner, promoted later"],
           ["voter", "Voting member"],
         ],
       },
     ],
-    action: "Add it",
+    action: "Add",
     run: async ({ name, urls, kind }) => {
       const peerURLs = urlsOf(urls);
       const answer = await call("cluster/member/add", { peerURLs, isLearner: kind === "learner" });
@@ -112,22 +112,22 @@ function howToStart(name, { member, members }) {
   ].join("\n");
   const copy = async () => {
     await navigator.clipboard.writeText(text);
-    tell("Copied");
+    notify("Copied");
   };
   return card(
     `Start ${name} now`,
-    h("p", null, "With an empty data directory and these settings:"),
+    h("p", null, "Use an empty data directory and these settings:"),
     h("pre", { class: "value" }, text),
     navigator.clipboard && button("Copy", copy),
   );
 }
 
 async function promote(ID, draw) {
-  const { member, voters } = await looked(ID);
+  const { member, voters } = await currentState(ID);
   await ask({
     title: `Promote ${member.name}?`,
-    text: `It will be one of ${voters + 1} that vote. etcd refuses while it lags behind.`,
-    action: "Promote it",
+    text: `The cluster will have ${voters + 1} voting members. The learner must have caught up.`,
+    action: "Promote",
     run: async () => {
       await call("cluster/member/promote", { ID });
       await draw();
@@ -136,13 +136,13 @@ async function promote(ID, draw) {
 }
 
 async function lead(targetID, draw) {
-  const { found, member } = await looked(targetID);
+  const { found, member } = await currentState(targetID);
   const leader = leaderOf(found);
-  if (!leader) throw new Error("There is no leader that could be asked.");
+  if (!leader) throw new Error("The cluster has no leader.");
   await ask({
     title: `Make ${member.name} the leader?`,
-    text: `${leader.name} hands over to it. Writes wait for a moment.`,
-    action: "Make it leader",
+    text: `${leader.name} will step down. Writes pause briefly.`,
+    action: "Transfer leadership",
     run: async () => {
       await call("maintenance/transfer-leadership", { targetID }, { root: leader.root });
       await draw();
@@ -151,14 +151,14 @@ async function lead(targetID, draw) {
 }
 
 async function move(ID, draw) {
-  const { member } = await looked(ID);
+  const { member } = await currentState(ID);
   await ask({
     title: `Peer URLs of ${member.name}`,
-    text: "Where the other members reach it. Change them before it moves, one member at a time.",
+    text: "Other members connect to these URLs. Update them before moving a member, one at a time.",
     fields: [
       { name: "urls", label: "Peer URLs", value: member.peerURLs.join(", "), required: true },
     ],
-    action: "Change them",
+    action: "Save",
     run: async ({ urls }) => {
       await call("cluster/member/update", { ID, peerURLs: urlsOf(urls) });
       await draw();
@@ -167,19 +167,19 @@ async function move(ID, draw) {
 }
 
 async function remove(ID, draw) {
-  const { member, voters, well } = await looked(ID);
+  const { member, voters, healthy } = await currentState(ID);
   const { isLearner, isLeader, status } = member;
-  const name = member.root ? member.name : hexId(ID); // who never ran has no name
+  const name = member.root ? member.name : hexId(ID); // an unstarted member has no name
   await ask({
     title: `Remove ${name}?`,
-    text: beforeRemoving({ voters, well, isLearner, isLeader, isWell: Boolean(status) }),
-    fields: [{ name: "typed", label: `Write ${name} to go on`, required: true }],
-    action: "Remove it",
+    text: beforeRemoving({ voters, healthy, isLearner, isLeader, isHealthy: Boolean(status) }),
+    fields: [{ name: "typed", label: `Type ${name} to confirm`, required: true }],
+    action: "Remove",
     isDanger: true,
     run: async ({ typed }) => {
-      if (typed !== name) throw new Error("The name is another one.");
+      if (typed !== name) throw new Error("The name does not match.");
       await call("cluster/member/remove", { ID });
-      tell(`${name} is removed`);
+      notify(`Removed ${name}`);
       await draw();
     },
   });

@@ -1,16 +1,16 @@
-// A line above every page while the cluster takes no writes.
+// The banner above every page while the cluster accepts no writes.
 
 import { call, readLocally } from "./api.mjs";
 import { cluster, hasLeader } from "./cluster.mjs";
 import { pause } from "./dom.mjs";
 import { outageOf } from "./quorum.mjs";
 
-const EVERY_MS = 2_000;
+const REFRESH_MS = 2_000;
 const ANSWER_MS = 3_000;
-const READ_ONLY = "Keys are shown as this member has them.";
+const READ_ONLY = "Keys come from this member and may be out of date.";
 
-/** Look once; true while nothing can be written. Reads then come from this member alone. */
-export async function look() {
+/** Update the banner, and return true during an outage. Reads are then served locally. */
+export async function checkOutage() {
   const problem = await problemNow();
   const place = document.getElementById("outage");
   const text = problem && `${problem} ${READ_ONLY}`;
@@ -29,9 +29,9 @@ async function problemNow() {
   }
 }
 
-export async function keepLooking() {
+export async function pollOutage() {
   for (;;) {
-    await pause(EVERY_MS);
-    if (!document.hidden) await look();
+    await pause(REFRESH_MS);
+    if (!document.hidden) await checkOutage();
   }
 }

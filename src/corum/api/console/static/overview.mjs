@@ -1,24 +1,24 @@
-// The cluster at a glance: members, alarms, and how much there is to do.
+// The Overview page: members, alarms and load.
 
 import { ROOT } from "./api.mjs";
 import { alarms, cluster, lag, leaderOf, metrics } from "./cluster.mjs";
 import { badge, card, facts, h, renew, repeat, svg, table } from "./dom.mjs";
-import { bytes, hexId, linePath, perSecond, rates, sums, whole } from "./figures.mjs";
+import { bytes, hexId, linePath, perSecond, rates, sums, whole } from "./numbers.mjs";
 import { hrefOf } from "./route.mjs";
 import { spaceCard } from "./space.mjs";
 
-const EVERY_MS = 2_000;
+const REFRESH_MS = 2_000;
 const SAMPLES = 90;
-const SLOTS_MIN = 30; // a line that has just begun is drawn wider
+const SLOTS_MIN = 30; // short lines are stretched
 const WIDTH = 240;
 const HEIGHT = 48;
 
-// Name, metric, whether all members count (else the one asked), and how to write it.
+// Title, metric, whether to sum over all members, and formatter.
 const LINES = [
   ["Requests", "grpc_server_started_total", true, perSecond],
-  ["Keys put", "etcd_mvcc_put_total", false, perSecond],
-  ["Keys deleted", "etcd_mvcc_delete_total", false, perSecond],
-  ["Events to watchers", "etcd_debugging_mvcc_events_total", true, perSecond],
+  ["Puts", "etcd_mvcc_put_total", false, perSecond],
+  ["Deletes", "etcd_mvcc_delete_total", false, perSecond],
+  ["Watch events", "etcd_debugging_mvcc_events_total", true, perSecond],
   ["Entries committed", "etcd_server_proposals_committed_total", false, perSecond],
   [
     "Bytes sent",
@@ -62,12 +62,12 @@ export function show(place, query, signal) {
       const now = await alarms(found, signal);
       raised.replaceChildren(...now.map((alarm) => alarmOf(alarm, found)));
     },
-    EVERY_MS,
+    REFRESH_MS,
     signal,
   );
 }
 
-/** Keep what each member's /metrics says; gives that of the member asked. */
+/** Sample each member's metrics, and return those of the member that serves the page. */
 async function sample(found, samples, signal) {
   await Promise.all(
     found
@@ -97,15 +97,15 @@ function aboutCluster(found, own) {
     status && ["Revision", whole(status.header.revision)],
     status && ["Database", bytes(status.dbSize)],
     status && ["Version", status.version],
-    status && ["Cluster id", h("code", null, hexId(status.header.cluster_id))],
+    status && ["Cluster ID", h("code", null, hexId(status.header.cluster_id))],
   ]);
 }
 
 function alarmOf({ memberID, alarm }, found) {
   const name = found.find((member) => member.ID === memberID)?.name ?? hexId(memberID);
   const text = {
-    NOSPACE: "has no space left: nothing can be written",
-    CORRUPT: "found that members differ",
+    NOSPACE: "is out of space, so writes are refused",
+    CORRUPT: "has inconsistent data",
   };
   return h(
     "p",
@@ -117,7 +117,7 @@ function alarmOf({ memberID, alarm }, found) {
 
 export function roleOf(member) {
   if (!member.root) return badge("not started", "warn");
-  if (member.problem) return badge("no answer", "bad");
+  if (member.problem) return badge("unreachable", "bad");
   if (member.isLeader) return badge("leader", "good");
   return member.isLearner ? badge("learner", "warn") : badge("follower");
 }
@@ -128,7 +128,7 @@ function memberTable(found) {
     const { status, problem } = member;
     const name = [
       h("strong", null, member.name),
-      member.isOwn && h("small", null, " you are here"),
+      member.isOwn && h("small", null, " (this member)"),
     ];
     if (problem) return { id: member.ID, cells: [name, roleOf(member), problem, "", "", ""] };
     const behind = lag(member, leader);
@@ -147,7 +147,7 @@ function memberTable(found) {
     };
   });
   return table(
-    ["Member", "Role", "Database", "Index / term", "Behind", "Version"],
+    ["Member", "Role", "Database", "Index / term", "Lag", "Version"],
     rows,
     "There are no members.",
   );
@@ -178,7 +178,7 @@ function lineOf([name, metric, isOfAll, write]) {
     const left = WIDTH - (values.length - 1) * (WIDTH / (slots - 1));
     area.setAttribute("d", isWhole ? `${drawn}V${HEIGHT}H${left.toFixed(1)}Z` : "M0 0");
     now.textContent = write(values.at(-1));
-    most.textContent = `most ${write(Math.max(...values.map((one) => one ?? 0)))}`;
+    most.textContent = `peak ${write(Math.max(...values.map((one) => one ?? 0)))}`;
   };
   return { element: h("figure", null, h("figcaption", null, name, now, most), chart), draw };
 }

@@ -1,59 +1,59 @@
-// What a change of members does to the quorum, in words. Pure.
+// Describes outages, and the effect of membership changes on the quorum. Pure.
 
 export const majority = (voters) => Math.floor(voters / 2) + 1;
 
-/** Why the cluster takes no writes, in words, or null; `found` are its members, as `cluster` gives them. */
+/** Explain why writes fail, given the members as `cluster` returns them. */
 export function outageOf(found) {
   const voters = found.filter((member) => !member.isLearner);
-  const well = voters.filter((member) => member.status);
-  if (well.length < majority(voters.length)) {
-    const answer = well.length === 1 ? "answers" : "answer";
-    return `${well.length} of ${voters.length} members ${answer}: nothing can be written.`;
+  const healthy = voters.filter((member) => member.status);
+  if (healthy.length < majority(voters.length)) {
+    const answer = healthy.length === 1 ? "is" : "are";
+    return `${healthy.length} of ${voters.length} members ${answer} reachable, so the cluster has no quorum.`;
   }
-  if (well.some((member) => member.isLeader)) {
-    return "This member has lost the leader: nothing can be written here. Open the console of another member.";
+  if (healthy.some((member) => member.isLeader)) {
+    return "This member cannot reach the leader, so writes fail here. Open the console of another member.";
   }
-  return "The members are electing a leader: nothing can be written until there is one.";
+  return "The members are electing a leader. Writes resume after the election.";
 }
 
-/** What one should know before adding a member that votes (or, as a learner, does not yet). */
-export function beforeAdding({ voters, well, isLearner }) {
+/** Return the warnings to show before a member is added. */
+export function beforeAdding({ voters, healthy, isLearner }) {
   if (isLearner) {
-    return ["A learner gets all data and has no vote. Promote it when it has caught up."];
+    return ["A learner replicates all data but does not vote. Promote it when it has caught up."];
   }
   const now = voters + 1;
-  const found = [`Of ${now} voting members, ${majority(now)} will be needed for every write.`];
-  if (well < majority(now)) {
+  const found = [`The quorum will be ${majority(now)} of ${now} voting members.`];
+  if (healthy < majority(now)) {
     found.push(
-      `Only ${well} ${well === 1 ? "runs" : "run"} now: until the new member runs too, nothing can be ` +
-        "written, and this cannot be taken back. Add it as a learner instead.",
+      `Only ${healthy} ${healthy === 1 ? "is" : "are"} running, so writes will fail until the new ` +
+        "member starts, and this cannot be undone. Add it as a learner instead.",
     );
   }
-  if (now % 2 === 0) found.push("An even number stands no more failures than one member less.");
+  if (now % 2 === 0) found.push("Growing to an even number does not improve fault tolerance.");
   return found;
 }
 
-/** What one should know before removing a member; `isWell`: does it run? */
-export function beforeRemoving({ voters, well, isLearner, isWell, isLeader }) {
+/** Return the warnings to show before a member is removed. */
+export function beforeRemoving({ voters, healthy, isLearner, isHealthy, isLeader }) {
   const found = [
-    "It stops for good: to come back it has to join as a new member with an empty directory.",
+    "Removal is permanent. It can rejoin only as a new member with an empty data directory.",
   ];
   if (isLeader)
     found.push(
-      "It leads: another member will be elected. Move the leader first to avoid the pause.",
+      "It is the leader. Transfer leadership first to avoid a pause for an election.",
     );
   if (isLearner) return found;
   const left = voters - 1;
-  const leftWell = well - (isWell ? 1 : 0);
-  if (left === 0) found.push("It is the only voting member: without it there is no cluster.");
-  else if (leftWell < majority(left)) {
+  const leftHealthy = healthy - (isHealthy ? 1 : 0);
+  if (left === 0) found.push("It is the only voting member, so it cannot be removed.");
+  else if (leftHealthy < majority(left)) {
     found.push(
-      `Only ${leftWell} that run would stay, and ${majority(left)} are needed: the cluster would stop.`,
+      `The cluster would stop: its quorum would be ${majority(left)}, with only ${leftHealthy} running.`,
     );
   } else {
     const spare = left - majority(left);
     found.push(
-      `Of the ${left} that stay ${spare ? `${spare} may still fail` : "none may fail then"}.`,
+      `The cluster will tolerate ${spare || "no"} failed ${spare === 1 ? "member" : "members"}.`,
     );
   }
   return found;

@@ -1,6 +1,6 @@
-// Where one is stands behind the address's #, so that reloading, links and the back button work.
+// The route is kept in the URL fragment, so that reloading, links and the back button work.
 
-/** `#/keys?prefix=%2Fa`: a page and its details; what is null or empty is left out. */
+/** Return a link such as `#/keys?prefix=%2Fa`. Empty parameters are omitted. */
 export function hrefOf(page, details = {}) {
   const given = Object.entries(details).filter(
     ([, value]) => value !== null && value !== undefined && value !== "",
@@ -14,7 +14,7 @@ export function routeOf(hash) {
   return { page: path || "overview", query: new URLSearchParams(query) };
 }
 
-/** What the address shows in detail: a form there outlives every address with the same subject. */
+/** Identify the item that a route shows. An open form survives while this stays the same. */
 export function subjectOf(hash) {
   const { page, query } = routeOf(hash);
   return JSON.stringify([page, query.get("key"), query.get("make"), query.get("path")]);
@@ -22,16 +22,14 @@ export function subjectOf(hash) {
 
 export const go = (page, details) => (location.hash = hrefOf(page, details));
 
-/** The same without a step for the back button: for what changes while one types. */
+/** Like `go`, but without a history entry, for changes while the user types. */
 export function replace(page, details) {
   history.replaceState(history.state, "", hrefOf(page, details));
   window.dispatchEvent(new Event("hashchange"));
 }
 
-/** For a page whose parts follow some of the address's details each.
- *
- * Gives what is to be told of every new query: when one of `names` has another value in it,
- * `start(values, signal)` is called, and the signal of the call before it ends. */
+/** Return a function to call with each new query. When a parameter in `names` changes, it aborts
+ * the previous call of `start(values, signal)` and makes a new one. */
 export function whenChanged(names, signal, start) {
   let known = null;
   let running = new AbortController();

@@ -1,23 +1,23 @@
-// Keys that contain a text. etcd finds keys by their beginning only, so all names are read. Pure.
+// Substring search. etcd matches only prefixes, so this reads all key names. Pure.
 
 import { after, rangeOf, shown } from "./bytes.mjs";
 
-const KEYS_A_TIME = 5_000;
+const BATCH_KEYS = 5_000;
 const REQUESTS_MAX = 40;
 
-/** Does the key contain `text`, as both are shown, in capitals or not? */
+/** True if the key's displayed name contains `text`, ignoring case. */
 export const contains = (key, text) => shown(key).toLowerCase().includes(text.toLowerCase());
 
-/** Up to `size` keys below `prefix`, from `from` on, that contain `text`: as `list` gives them.
+/** Like `list`, for the keys that contain `text`.
  *
- * `next` is where to go on, also when too many keys were read to find a full page. */
+ * `next` is also set when the search reaches its read limit before the page is full. */
 export async function search({ prefix, text, from, size }, range) {
   const [first, end] = rangeOf(prefix);
   const entries = [];
   let at = from ?? first;
   let revision = null;
   for (let asked = 0; asked < REQUESTS_MAX; asked++) {
-    const answer = await range({ key: at, range_end: end, limit: KEYS_A_TIME });
+    const answer = await range({ key: at, range_end: end, limit: BATCH_KEYS });
     revision ??= answer.revision;
     for (const record of answer.kvs) {
       if (!contains(record.key, text)) continue;

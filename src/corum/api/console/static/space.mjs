@@ -1,18 +1,18 @@
-// How full the database is, beside its quota, and how fast it grows.
+// The card that shows the quota's usage and the database's growth.
 
 import { badge, card, h, svg } from "./dom.mjs";
-import { bytes, duration, growth, trendPath } from "./figures.mjs";
+import { bytes, duration, growth, trendPath, usedBytes } from "./numbers.mjs";
 import { hrefOf } from "./route.mjs";
 
 const POINTS_MAX = 400;
 const WIDTH = 240;
 const HEIGHT = 48;
-const FULL = 0.8; // from here on it is time to compact and defragment
+const FULL = 0.8; // warning threshold
 const points = []; // {at, size} of the fullest member; kept while other pages are shown
 
-/** The card, `{element, draw}`; `draw` gets the members and what their /metrics said last. */
+/** Return `{element, draw}`; `draw` takes the members and a getter for their latest metrics. */
 export function spaceCard() {
-  const bar = h("progress", { max: 1, "aria-label": "Part of the quota that is used" });
+  const bar = h("progress", { max: 1, "aria-label": "Quota usage" });
   const figure = h("p");
   const trend = h("p", { class: "note" });
   const path = svg("path", { class: "line" });
@@ -40,7 +40,7 @@ export function spaceCard() {
     );
     trend.replaceChildren(
       trendText(size, quota),
-      part >= FULL ? h("a", { href: hrefOf("maintenance") }, " Compact and defragment") : "",
+      part >= FULL ? h("a", { href: hrefOf("usage") }, " See what uses the space") : "",
     );
     path.setAttribute("d", trendPath(points, WIDTH, HEIGHT) || "M0 0");
   };
@@ -53,13 +53,13 @@ function fullestOf(found, sumsOf) {
     .map((member) => {
       const sums = sumsOf(member) ?? {};
       const quota = Number(member.status.dbSizeQuota ?? sums.etcd_server_quota_backend_bytes ?? 0);
-      return { name: member.name, size: Number(member.status.dbSize ?? 0), quota };
+      return { name: member.name, size: usedBytes(member.status, sums, quota), quota };
     });
   const part = ({ size, quota }) => (quota > 0 ? size / quota : 0);
   return all.sort((a, b) => part(b) - part(a) || b.size - a.size)[0];
 }
 
-/** Remember a size; when there are too many, every second one is forgotten. */
+/** Record a size. When the list is full, drop every other point. */
 function keep(size) {
   points.push({ at: performance.now(), size });
   if (points.length <= POINTS_MAX) return;
@@ -68,7 +68,7 @@ function keep(size) {
 
 function trendText(size, quota) {
   const { grown, seconds } = growth(points);
-  if (seconds < 10) return "Watching how it grows…";
+  if (seconds < 10) return "Measuring growth…";
   const since = `in the last ${duration(Math.round(seconds))}`;
   if (grown === 0) return `Unchanged ${since}.`;
   const change = `${grown > 0 ? "Grew" : "Shrank"} by ${bytes(Math.abs(grown))} ${since}`;

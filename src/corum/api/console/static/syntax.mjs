@@ -1,4 +1,4 @@
-// JSON and YAML: which of them a value is, its parts for colours, and its mistakes. Pure.
+// Detects, highlights and validates JSON and YAML. Pure.
 
 import { yamlProblem } from "./yaml.mjs";
 
@@ -8,7 +8,7 @@ const YAML_PARTS =
   /(?<comment>(?<=^|\s)#.*)|(?<key>(?<=^\s*(?:- +)*)(?:"(?:[^"\\]|\\.)*"|'[^']*'|[^\s#:"'][^:#\n]*?)(?=:(?:\s|$)))|(?<string>"(?:[^"\\\n]|\\.)*"|'[^'\n]*')|(?<number>(?<=[:[,-]\s*)-?\d[\d.]*(?=\s*(?:$|[,\]}#])))|(?<word>(?<=[:[,-]\s*)(?:true|false|null|~)(?=\s*(?:$|[,\]}#])))/gm;
 const YAML_LINE = /^(?:- +)?[\w."'/-]+:(?: |$)/;
 
-/** "JSON", "YAML" or null, by the key's last name and by how the text begins and ends. */
+/** Guess "JSON", "YAML" or null from the key's extension and the text. */
 export function languageOf(name, text) {
   if (/\.json$/i.test(name)) return "JSON";
   if (/\.ya?ml$/i.test(name)) return "YAML";
@@ -18,7 +18,7 @@ export function languageOf(name, text) {
   return lines.length > 1 && YAML_LINE.test(lines[0]) ? "YAML" : null;
 }
 
-/** The mistake in a text, or null. YAML is checked for the usual ones only. */
+/** Return the first syntax error, or null. YAML is checked only for common errors. */
 export function problemIn(language, text) {
   if (language === "YAML") return yamlProblem(text);
   try {
@@ -29,7 +29,7 @@ export function problemIn(language, text) {
   }
 }
 
-/** The text in parts: [kind, text], where the kind of what has no colour is "". */
+/** Split the text into [kind, text] tokens; plain text has the kind "". */
 export function partsOf(language, text) {
   const found = [];
   let end = 0;

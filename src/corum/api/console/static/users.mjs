@@ -1,9 +1,9 @@
-// Authentication: on or off, who there is, and which keys a role may read and write.
+// The Users page: authentication, users, roles and permissions.
 
 import { call, isAuthOn, isDenied, logIn, logOut } from "./api.mjs";
 import { fromBase64, parsed, rangeOf, toBase64 } from "./bytes.mjs";
 import { ask, badge, button, card, h, note, table } from "./dom.mjs";
-import { MAY, rangeText } from "./rights.mjs";
+import { ACCESS, rangeText } from "./permissions.mjs";
 
 export async function show(place, query, signal) {
   const body = h("div");
@@ -29,7 +29,7 @@ export async function show(place, query, signal) {
   await draw();
 }
 
-/** All users, or all roles, with what each has: [{name, roles, perm}]. */
+/** Fetch all users or all roles as [{name, roles, perm}]. */
 async function every(kind, field, signal) {
   const names = (await call(`auth/${kind}/list`, {}, { signal }))[`${kind}s`] ?? [];
   return Promise.all(
@@ -40,7 +40,7 @@ async function every(kind, field, signal) {
   );
 }
 
-/** Ask, call, draw again. */
+/** Show a dialog, run its action, then redraw. */
 const change = (draw, what, make) =>
   ask({
     ...what,
@@ -59,8 +59,8 @@ function authCard(isOn, users, draw) {
     const off = () =>
       ask({
         title: "Turn authentication off?",
-        text: "Everybody who reaches a member may then read and change everything.",
-        action: "Turn it off",
+        text: "Anyone who can connect will be able to read and change everything.",
+        action: "Turn off",
         isDanger: true,
         run: async () => {
           await call("auth/disable");
@@ -70,24 +70,24 @@ function authCard(isOn, users, draw) {
       });
     return card(
       "Authentication",
-      h("p", null, badge("on", "good"), " Who asks has to log in."),
+      h("p", null, badge("on", "good"), " Clients must log in."),
       button("Turn off…", off),
     );
   }
   const on = () =>
     ask({
       title: "Turn authentication on",
-      text: "From then on every client needs a user and a password.",
+      text: "Every client will need to log in.",
       fields: [
         {
           name: "password",
-          label: "Password of root",
+          label: "Password for root",
           type: "password",
           autocomplete: "current-password",
           required: true,
         },
       ],
-      action: "Turn it on",
+      action: "Turn on",
       isDanger: true,
       run: async ({ password }) => {
         await call("auth/enable");
@@ -102,7 +102,7 @@ function authCard(isOn, users, draw) {
       "p",
       null,
       badge("off", "warn"),
-      " Everybody who reaches a member may read and change everything.",
+      " Anyone who can connect can read and change everything.",
     ),
     isReady
       ? button("Turn on…", on)
@@ -128,13 +128,13 @@ function userCard(users, roles, draw) {
       has.map((role) =>
         chip(
           role,
-          `Take the role ${role} from ${name}`,
+          `Revoke the role ${role} from ${name}`,
           () => call("auth/user/revoke", { name, role }),
           draw,
         ),
       ),
       [
-        button("Give a role…", () => grant(name, roles, has, draw)),
+        button("Grant role…", () => grant(name, roles, has, draw)),
         button("Password…", () => password(name, draw), { class: "quiet" }),
         button("Delete…", () => removeUser(name, draw), { class: "quiet" }),
       ],
@@ -150,10 +150,10 @@ function userCard(users, roles, draw) {
           {
             ...PASSWORD,
             required: false,
-            hint: "Without one, only a client certificate with this name lets it in.",
+            hint: "Leave empty to allow login by client certificate only.",
           },
         ],
-        action: "Add it",
+        action: "Add",
       },
       ({ name, password }) => [
         "auth/user/add",
@@ -182,9 +182,9 @@ function grant(user, roles, has, draw) {
   return change(
     draw,
     {
-      title: `Give ${user} a role`,
+      title: `Grant a role to ${user}`,
       fields: [{ name: "role", label: "Role", options }],
-      action: "Give it",
+      action: "Grant",
     },
     ({ role }) => ["auth/user/grant", { user, role }],
   );
@@ -193,7 +193,7 @@ function grant(user, roles, has, draw) {
 const password = (name, draw) =>
   change(
     draw,
-    { title: `New password of ${name}`, fields: [PASSWORD], action: "Change it" },
+    { title: `New password for ${name}`, fields: [PASSWORD], action: "Save" },
     (values) => ["auth/user/changepw", { name, password: values.password }],
   );
 
@@ -202,8 +202,8 @@ const removeUser = (name, draw) =>
     draw,
     {
       title: `Delete the user ${name}?`,
-      text: "Its tokens end at once.",
-      action: "Delete it",
+      text: "The user is logged out immediately.",
+      action: "Delete",
       isDanger: true,
     },
     () => ["auth/user/delete", { name }],
@@ -218,7 +218,7 @@ function roleCard(roles, draw) {
       h("strong", null, name),
       name === "root" ? "everything" : perm.map((one) => permission(name, one, draw)),
       [
-        name !== "root" && button("Allow keys…", () => allow(name, draw)),
+        name !== "root" && button("Add permission…", () => allow(name, draw)),
         button("Delete…", () => removeRole(name, draw), { class: "quiet" }),
       ],
     ],
@@ -229,34 +229,34 @@ function roleCard(roles, draw) {
       {
         title: "Add a role",
         fields: [{ name: "name", label: "Name", required: true }],
-        action: "Add it",
+        action: "Add",
       },
       ({ name }) => ["auth/role/add", { name }],
     );
   return card(
     "Roles",
-    table(["Role", "May", ""], rows, "There are no roles."),
+    table(["Role", "Permissions", ""], rows, "There are no roles."),
     button("Add a role", add),
   );
 }
 
 function permission(role, { permType = "READ", key, range_end }, draw) {
-  const text = `${MAY[permType]} ${rangeText(fromBase64(key), fromBase64(range_end))}`;
+  const text = `${ACCESS[permType]} ${rangeText(fromBase64(key), fromBase64(range_end))}`;
   const work = () => call("auth/role/revoke", { role, key, range_end });
-  return chip(text, `Take this from ${role}`, work, draw);
+  return chip(text, `Revoke from ${role}`, work, draw);
 }
 
 const allow = (name, draw) =>
   change(
     draw,
     {
-      title: `What ${name} may do`,
+      title: `Add a permission to ${name}`,
       fields: [
-        { name: "permType", label: "May", options: Object.entries(MAY) },
-        { name: "key", label: "Key or prefix", hint: "Empty, as a prefix: all keys." },
-        { name: "isPrefix", label: "All keys that begin so", type: "checkbox", value: true },
+        { name: "permType", label: "Access", options: Object.entries(ACCESS) },
+        { name: "key", label: "Key or prefix", hint: "An empty prefix matches all keys." },
+        { name: "isPrefix", label: "Match as a prefix", type: "checkbox", value: true },
       ],
-      action: "Allow it",
+      action: "Grant",
     },
     ({ permType, key: text, isPrefix }) => {
       const [key, end] = isPrefix ? rangeOf(parsed(text)) : [parsed(text), null];
@@ -270,8 +270,8 @@ const removeRole = (role, draw) =>
     draw,
     {
       title: `Delete the role ${role}?`,
-      text: "Users lose what it allowed them.",
-      action: "Delete it",
+      text: "Users with this role lose its permissions.",
+      action: "Delete",
       isDanger: true,
     },
     () => ["auth/role/delete", { role }],

@@ -1,4 +1,4 @@
-// v2 keys: directories, times to live, hidden nodes. Nobody's change is overwritten, as in v3.
+// The v2 keys page: directories, TTLs and hidden nodes. Edits detect concurrent changes.
 
 import { useForV2, v2 } from "./api.mjs";
 import { textOf, utf8 } from "./bytes.mjs";
@@ -12,10 +12,10 @@ import {
   h,
   note,
   repeat,
-  tell,
+  notify,
   valuesOf,
 } from "./dom.mjs";
-import { duration } from "./figures.mjs";
+import { duration } from "./numbers.mjs";
 import { go, hrefOf, whenChanged } from "./route.mjs";
 import { valueField, valueView } from "./value.mjs";
 
@@ -27,7 +27,7 @@ const COMPARE_FAILED = 101;
 export function show(place, query, signal) {
   const search = h("input", {
     type: "search",
-    placeholder: "/path, also of a hidden _node",
+    placeholder: "/path or /_hidden/path",
     "aria-label": "Path",
     spellcheck: "false",
     autocapitalize: "off",
@@ -48,7 +48,7 @@ const clean = (path) => `/${path.split("/").filter(Boolean).join("/")}`;
 const parentOf = (path) => clean(path.slice(0, path.lastIndexOf("/")));
 const nameOf = (path) => path.slice(path.lastIndexOf("/") + 1);
 
-/** Draw a node, wait for a change at or below it, draw again; not over what somebody edits. */
+/** Draw a node, and redraw it after changes unless it is being edited. */
 function follow(body, path, signal) {
   const held = { path, node: null, isEditing: false };
   return repeat(
@@ -72,13 +72,13 @@ function follow(body, path, signal) {
 
 const expires = (node) => [node, ...(node?.nodes ?? [])].some((one) => one?.ttl !== undefined);
 
-/** Ends with the next change at or below `path`, or when it is time to look how long nodes live. */
+/** Resolves at the next change at or below `path`, or when TTLs need a refresh. */
 async function change(path, index, isTimed, signal) {
   const fields = { wait: true, recursive: true, waitIndex: Number(index) + 1 };
   try {
     await v2("GET", path, fields, { signal, timeout: isTimed ? TTL_MS : 0 });
   } catch (error) {
-    if (signal.aborted) throw error; // else: the index is too old, or nothing came: look again
+    if (signal.aborted) throw error; // after other errors, the caller reads the node again
   }
 }
 
@@ -92,7 +92,7 @@ function v2Login(done) {
   return h(
     "form",
     { onsubmit },
-    note("The v2 API has users of its own, and authentication is on there.", "warn"),
+    note("The v2 API requires a separate login.", "warn"),
     fieldOf({ name: "name", label: "User", autocomplete: "username", required: true }),
     fieldOf({
       name: "password",
@@ -100,7 +100,7 @@ function v2Login(done) {
       type: "password",
       autocomplete: "current-password",
     }),
-    h("button", { class: "primary" }, "Use them"),
+    h("button", { class: "primary" }, "Log in"),
   );
 }
 
@@ -123,9 +123,9 @@ const hiddenOf = (node) => nameOf(node.key ?? "").startsWith("_") && badge("hidd
 
 function draw(body, held) {
   const { path, node } = held;
-  const foot = (...more) => h("footer", { class: "bar" }, more, makers(path));
+  const foot = (...more) => h("footer", { class: "bar" }, more, createButtons(path));
   const parts = !node
-    ? [note("There is no such node.", "empty"), foot()]
+    ? [note("This node does not exist.", "empty"), foot()]
     : node.dir
       ? [rowsOf(node), foot(hiddenOf(node), ttlOf(node), path !== "/" && removal(node))]
       : leaf(body, held);
@@ -142,7 +142,7 @@ function rowsOf({ nodes = [] }) {
       h("small", null, dir ? "" : modifiedIndex),
     ),
   );
-  const nothing = note("This directory is empty, but for hidden nodes.", "empty");
+  const nothing = note("This directory has no visible nodes.", "empty");
   return h("div", { class: "rows" }, rows.length ? rows : nothing);
 }
 
@@ -161,36 +161,36 @@ function leaf(body, held) {
     h("div", { class: "bar" }, change, removal(node), hiddenOf(node), ttlOf(node)),
     valueView(utf8(node.value), nameOf(node.key)),
     facts([
-      ["Changed at index", node.modifiedIndex],
+      ["Modified at index", node.modifiedIndex],
       ["Created at index", node.createdIndex],
     ]),
   ];
 }
 
-/** A form for a node's value and TTL; etcd refuses it if the node was changed since.
+/** Return a form for a node's value and TTL. Saving fails if the node has changed.
  *
- * `done(node)` follows when it is written, `done()` when it is not wanted. */
+ * Calls `done(node)` after saving, and `done()` on cancel. */
 function editor(node, done) {
   const field = valueField(utf8(node.value));
   const ttl = {
     name: "ttl",
-    label: "Seconds to live",
+    label: "TTL (seconds)",
     value: node.ttl ?? "",
-    placeholder: "for ever",
+    placeholder: "no expiry",
     inputmode: "numeric",
     pattern: "[0-9]*",
   };
   const onsubmit = async (event) => {
     event.preventDefault();
     const value = textOf(field.value());
-    if (value === null) throw new Error("v2 values are text.");
+    if (value === null) throw new Error("v2 values must be text.");
     const fields = { value, ttl: valuesOf(event.target).ttl, prevIndex: node.modifiedIndex };
     try {
       done((await v2("PUT", node.key, fields)).node);
     } catch (error) {
       if (error.code !== COMPARE_FAILED) throw error;
       throw new Error(
-        "Somebody else changed this node. Nothing of yours was written: copy it, cancel, and look.",
+        "Another client changed this node. Your changes were not saved: copy them, then cancel to reload.",
       );
     }
   };
@@ -208,7 +208,7 @@ function editor(node, done) {
   );
 }
 
-function makers(path) {
+function createButtons(path) {
   const make = (isDirectory) =>
     ask({
       title: isDirectory ? "New directory" : "New key",
@@ -223,13 +223,13 @@ function makers(path) {
         !isDirectory && { name: "value", label: "Value", type: "textarea" },
         {
           name: "ttl",
-          label: "Seconds to live",
-          placeholder: "for ever",
+          label: "TTL (seconds)",
+          placeholder: "no expiry",
           inputmode: "numeric",
           pattern: "[0-9]*",
         },
       ].filter(Boolean),
-      action: "Create it",
+      action: "Create",
       run: async ({ path: name, value, ttl }) => {
         const fields = isDirectory ? { dir: true } : { value };
         const { node } = await v2("PUT", clean(name), { ...fields, ttl, prevExist: false });
@@ -246,11 +246,11 @@ function removal(node) {
       node.key,
       node.dir ? { recursive: true } : { prevIndex: node.modifiedIndex },
     );
-    tell("Deleted");
+    notify("Deleted");
     go("v2", { path: parentOf(node.key) });
   };
-  const text = node.dir ? "With everything below it." : "If nobody changed it meanwhile.";
-  const sure = () =>
-    ask({ title: `Delete ${node.key}?`, text, action: "Delete it", isDanger: true, run });
-  return button("Delete…", sure, { class: "quiet" });
+  const text = node.dir ? "Its contents will be deleted too." : "This cannot be undone.";
+  const confirm = () =>
+    ask({ title: `Delete ${node.key}?`, text, action: "Delete", isDanger: true, run });
+  return button("Delete…", confirm, { class: "quiet" });
 }

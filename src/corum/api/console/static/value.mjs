@@ -1,21 +1,21 @@
-// One value, to look at and to edit: as text, JSON or hexadecimal. Its bytes stay what they are.
+// Shows and edits a value as text, JSON or hex, preserving its bytes.
 
 import { hexDump, hexOf, parsedHex, prettyJson, textOf, utf8 } from "./bytes.mjs";
 import { button, h, note, save, state } from "./dom.mjs";
-import { bytes as size } from "./figures.mjs";
+import { bytes as size } from "./numbers.mjs";
 import { languageOf, partsOf, problemIn } from "./syntax.mjs";
 
 const SHOWN_MAX = 50_000; // characters drawn at once: breaking megabytes into lines takes seconds
 const CHECK_MS = 200;
-const CHECKED_MAX = 500_000; // characters that are checked while one types
-const HEX_MAX = 100_000; // bytes that a text field takes as hexadecimal before it gets slow
+const CHECKED_MAX = 500_000; // longest text that is validated during typing
+const HEX_MAX = 100_000; // larger values make the hex editor slow
 
 const COLOURED = { JSON: true, YAML: true };
 
 const coloured = (language, text) =>
   partsOf(language, text).map(([kind, part]) => (kind ? h("span", { class: kind }, part) : part));
 
-/** A value with a choice of forms; `name` is for the file that it is saved as. */
+/** Show a value with a tab for each format. `name` is the file name for downloads. */
 export function valueView(value, name) {
   const text = textOf(value);
   const json = text === null ? null : prettyJson(text);
@@ -41,11 +41,11 @@ export function valueView(value, name) {
     body.replaceChildren(...(form in COLOURED ? coloured(form, drawn) : [drawn]));
     more.replaceChildren(
       ...(isCut
-        ? [note("Only the beginning is shown."), button("Show all of it", () => draw(form, true))]
+        ? [note("Only the beginning is shown."), button("Show all", () => draw(form, true))]
         : []),
     );
   };
-  const saving = button("Save as file", () => save(name, [value]), { class: "quiet" });
+  const saving = button("Download", () => save(name, [value]), { class: "quiet" });
   const bar = h(
     "div",
     { class: "bar" },
@@ -58,13 +58,13 @@ export function valueView(value, name) {
   return h("div", { class: "value-view" }, bar, body, more);
 }
 
-/** May a text field hold it? Browsers change line ends there. */
+/** True if a textarea preserves the text. Browsers normalize line endings. */
 const isText = (value) => !/[\r\0]/.test(textOf(value) ?? "\0");
 
-/** A field for a value: `{element, value()}`, where `value` throws for what is no hexadecimal.
+/** Return `{element, value()}`; `value` throws on invalid hex.
  *
- * What is too large to be edited by hand is held as it is, until a file takes its place. JSON and
- * YAML are checked while one types; `name()` is the key, whose ending may tell which it is. */
+ * A value too large to edit can only be replaced by a file. `name()` returns the key, whose
+ * extension helps to choose between JSON and YAML validation. */
 export function valueField(value, name = () => "") {
   let isHex = !isText(value);
   let held = null;
@@ -78,14 +78,14 @@ export function valueField(value, name = () => "") {
       timer = setTimeout(check, CHECK_MS);
     },
   });
-  const said = h("p", { class: "check", role: "status" });
+  const status = h("p", { class: "check", role: "status" });
   let timer = 0;
   const check = () => {
     const text = held || isHex || area.value.length > CHECKED_MAX ? "" : area.value;
     const language = text.trim() ? languageOf(name(), text) : null;
     const problem = language && problemIn(language, text);
-    said.className = `check ${problem ? "wrong" : ""}`;
-    said.textContent = problem
+    status.className = `check ${problem ? "wrong" : ""}`;
+    status.textContent = problem
       ? `Not valid ${language}. ${problem}`
       : language
         ? `Valid ${language}`
@@ -106,14 +106,14 @@ export function valueField(value, name = () => "") {
   const form = button("", () => {
     const found = read();
     if (isHex && !isText(found))
-      throw new Error("These bytes are no text that a browser keeps as it is.");
+      throw new Error("This value cannot be edited as text without changing its bytes.");
     if (!isHex && found.length > HEX_MAX) throw new Error("This is too long to be edited as hex.");
     isHex = !isHex;
     fill(found);
   });
   const chosen = h("input", {
     type: "file",
-    "aria-label": "Take the value from a file",
+    "aria-label": "Upload a file",
     onchange: async () => {
       const [file] = chosen.files;
       if (file)
@@ -121,13 +121,13 @@ export function valueField(value, name = () => "") {
     },
   });
   if (isHex && value.length > HEX_MAX)
-    hold(value, `${size(value.length)} that are no text: choose a file to replace them.`);
+    hold(value, `${size(value.length)} of binary data. Choose a file to replace it.`);
   else fill(value);
   const element = h(
     "div",
     { class: "value-field" },
     area,
-    said,
+    status,
     h("div", { class: "bar" }, form, chosen),
   );
   return { element, value: read };

@@ -1,9 +1,9 @@
-// What changes, while it changes.
+// The Watch page: a live list of events.
 
 import { watch } from "./api.mjs";
 import { parsed, rangeOf, shown } from "./bytes.mjs";
 import { badge, button, card, fieldOf, h, note, valuesOf } from "./dom.mjs";
-import { bytes, many } from "./figures.mjs";
+import { bytes, many } from "./numbers.mjs";
 import { go, hrefOf, whenChanged } from "./route.mjs";
 
 const KEPT = 300;
@@ -20,7 +20,7 @@ export function show(place, query, signal) {
     { class: "line-form", onsubmit },
     fieldOf({
       name: "prefix",
-      label: "Keys that begin with",
+      label: "Prefix",
       value: query.get("prefix") ?? "",
       placeholder: "all keys",
     }),
@@ -32,7 +32,7 @@ export function show(place, query, signal) {
       inputmode: "numeric",
       pattern: "[0-9]*",
     }),
-    fieldOf({ name: "old", label: "With old values", type: "checkbox", value: query.get("old") }),
+    fieldOf({ name: "old", label: "Show previous values", type: "checkbox", value: query.get("old") }),
     h("button", { class: "primary" }, "Watch"),
   );
   const log = h("div");
@@ -66,7 +66,7 @@ function events([prefix, from, old], signal) {
     while (rows.childElementCount > KEPT) rows.lastChild.remove();
     counted.textContent = many(total, "event");
   };
-  const heard = (found) => {
+  const onEvents = (found) => {
     total += found.length;
     waiting.push(...found.slice(-KEPT));
     waiting.splice(0, waiting.length - KEPT);
@@ -75,17 +75,17 @@ function events([prefix, from, old], signal) {
   };
   const hold = button("Pause", () => {
     isPaused = !isPaused;
-    hold.textContent = isPaused ? "Go on" : "Pause";
+    hold.textContent = isPaused ? "Resume" : "Pause";
     draw();
   });
   const [key, end] = rangeOf(parsed(prefix ?? ""));
-  const said = (text) => {
+  const onState = (text) => {
     state.textContent = text;
     state.className = `badge ${text === "live" ? "good" : "bad"}`;
   };
   const compacted = (revision) =>
-    rows.prepend(h("li", null, note(`What was before revision ${revision} is compacted.`, "warn")));
-  watch({ key, end, from, previous: old }, { heard, said, compacted, signal });
+    rows.prepend(h("li", null, note(`Events before revision ${revision} were compacted.`, "warn")));
+  watch({ key, end, from, previous: old }, { onEvents, onState, compacted, signal });
   return [
     card(
       null,

@@ -1,11 +1,11 @@
-// The usual mistakes in YAML: tabs, indentation, keys given twice, what is not closed. Pure.
+// Finds common YAML errors: tabs, indentation, duplicate keys, unclosed brackets and quotes. Pure.
 
 const KEY =
   /^("(?:[^"\\]|\\.)*"|'(?:[^']|'')*'|[^\s#"'[\]{}&*!|>%@`,-][^#]*?|-[^\s#][^#]*?)\s*:(?:\s+(.*))?$/;
 const BLOCK = /(?:^|[\s:-])[|>][-+0-9]*\s*(?:#.*)?$/;
 const CLOSING = { "]": "[", "}": "{" };
 
-/** "Line 3: …" for the first mistake, or null. What it does not know counts as correct. */
+/** Return "Line 3: …" for the first error, or null. Unknown constructs are accepted. */
 export function yamlProblem(text) {
   const open = []; // brackets and quotes: {sign, line}
   let maps = []; // the mappings around a line: {indent, names, hasValue}
@@ -17,7 +17,7 @@ export function yamlProblem(text) {
     if (!whole.trim() || (block >= 0 && indent > block)) continue;
     block = -1;
     if (!isInside) {
-      if (whole[indent] === "\t") return `Line ${line}: indent with blanks, not with a tab`;
+      if (whole[indent] === "\t") return `Line ${line}: indent with spaces, not tabs`;
       if (whole[indent] === "#") continue;
       if (/^(---|\.\.\.|%)/.test(whole)) {
         maps = [];
@@ -37,7 +37,7 @@ export function yamlProblem(text) {
   return open.length ? `Line ${open[0].line}: ${open[0].sign} is not closed` : null;
 }
 
-/** One line outside brackets and quotes, as a part of the mappings around it. */
+/** Check a line outside brackets and quotes against its enclosing mappings. */
 function entry(whole, start, maps) {
   let indent = start;
   let rest = whole.slice(indent);
@@ -51,19 +51,19 @@ function entry(whole, start, maps) {
   const around = maps.at(-1);
   if (!found) {
     const isOfMap = around && !dashes && start <= around.indent && /^[\w"']/.test(rest);
-    return isOfMap ? "a colon and a blank are missing behind the name" : null;
+    return isOfMap ? "expected a colon and a space after the key" : null;
   }
   const [, name, value = ""] = found;
   let closed = null;
   while (maps.length && maps.at(-1).indent > indent) closed = maps.pop();
   let map = maps.at(-1);
   if (map?.indent !== indent) {
-    if (closed && !dashes) return "this is indented unlike the lines above";
-    if (map?.hasValue && !dashes) return "the name above has a value already: indent less";
+    if (closed && !dashes) return "inconsistent indentation";
+    if (map?.hasValue && !dashes) return "the key above already has a value: indent less";
     map = { indent, names: new Set(), hasValue: false };
     maps.push(map);
   }
-  if (map.names.has(name) && name !== "<<") return `${name} is there twice`;
+  if (map.names.has(name) && name !== "<<") return `${name} is defined twice`;
   map.names.add(name);
   map.hasValue = /^[^#&!|>]/.test(value);
   return null;
@@ -85,7 +85,7 @@ function follow(whole, line, open) {
     if (sign === "#" && (at === 0 || /\s/.test(whole[at - 1]))) return null;
     if (canBegin && "\"'[{".includes(sign)) open.push({ sign, line });
     else if (top && sign in CLOSING) {
-      if (open.pop().sign !== CLOSING[sign]) return `${sign} closes nothing`;
+      if (open.pop().sign !== CLOSING[sign]) return `${sign} has no opening bracket`;
     }
     if (/\s/.test(sign)) canBegin ||= /[:,-]/.test(whole[at - 1] ?? "");
     else canBegin = "[{".includes(sign) || (Boolean(top) && sign === ",");

@@ -1,4 +1,4 @@
-// Figures: from /metrics to rates and lines, and all numbers as people read them. Pure.
+// Computes rates and chart lines from /metrics, and formats numbers. Pure.
 
 /** Prometheus text as {name: sum over all its labels}. */
 export function sums(text) {
@@ -12,14 +12,14 @@ export function sums(text) {
   return found;
 }
 
-/** What grew between two samples `{at, sums}`, a second; null after a restart, when it shrank. */
+/** Return a counter's rate per second between two samples `{at, sums}`, or null after a reset. */
 export function rate(before, now, name) {
   const grown = (now.sums[name] ?? 0) - (before.sums[name] ?? 0);
   const seconds = (now.at - before.at) / 1000;
   return grown < 0 || seconds <= 0 ? null : grown / seconds;
 }
 
-/** What grew a second in all `series` together, sample by sample up to now; null where none says. */
+/** Return the summed rates of all `series`, aligned at their last samples; null marks a gap. */
 export function rates(series, name) {
   const length = Math.max(0, ...series.map((samples) => samples.length - 1));
   return Array.from({ length }, (_, at) => {
@@ -50,7 +50,7 @@ export function linePath(values, slots, width, height) {
     .join("");
 }
 
-/** What `points` ({at, size}, at in ms) grew by from the first to the last, and in which time. */
+/** Return the change in size and the time between the first and last point ({at, size}, in ms). */
 export function growth(points) {
   const [first, last] = [points[0], points.at(-1)];
   return { grown: last.size - first.size, seconds: (last.at - first.at) / 1000 };
@@ -68,6 +68,15 @@ export function trendPath(points, width, height) {
   return `M${places.join("L")}`;
 }
 
+/** Return the bytes that count toward the quota. With space recovery, free pages do not. */
+export function usedBytes({ dbSize = 0, dbSizeInUse = 0, errors = [] }, metrics, quota) {
+  const ratio = metrics.corum_quota_used_ratio;
+  if (ratio) return Math.round(ratio * quota);
+  // Without the metric, an oversized file that raises no alarm shows that space was recovered.
+  const isRecovered = quota > 0 && dbSize > quota && !errors.some((one) => /NOSPACE/.test(one));
+  return Number(isRecovered ? dbSizeInUse : dbSize);
+}
+
 export function bytes(count) {
   let number = Number(count ?? 0);
   const units = ["KiB", "MiB", "GiB"];
@@ -76,7 +85,7 @@ export function bytes(count) {
   return `${number < 100 ? number.toPrecision(3) : Math.round(number)} ${units[0]}`;
 }
 
-/** 12,345,678 exactly, whatever its size: etcd's numbers come as text. */
+/** Format an integer or decimal string of any size with thousands separators. */
 export const whole = (count) => BigInt(count ?? 0).toLocaleString("en");
 
 /** "1 key", "2 keys". */
@@ -104,8 +113,8 @@ export function duration(seconds) {
 /** An id as etcdctl writes it. Ids come as decimal text: they do not fit into a double. */
 export const hexId = (id) => BigInt.asUintN(64, BigInt(id ?? 0)).toString(16);
 
-/** An id as people write it, in hexadecimal, for a request; signed, as leases are. */
+/** Parse a hexadecimal ID into a signed decimal string, as lease requests need it. */
 export function idOf(text) {
-  if (!/^[0-9a-fA-F]{1,16}$/.test(text)) throw new Error("An id is up to 16 hexadecimal digits.");
+  if (!/^[0-9a-fA-F]{1,16}$/.test(text)) throw new Error("An ID has up to 16 hexadecimal digits.");
   return BigInt.asIntN(64, BigInt(`0x${text}`)).toString();
 }

@@ -2,10 +2,10 @@
 
 import { changeIfSame, get, watch } from "./api.mjs";
 import { hexDump, prettyJson, shortened, shown, textOf, toBase64 } from "./bytes.mjs";
-import { ask, badge, button, card, h, note, tell } from "./dom.mjs";
+import { ask, badge, button, card, h, note, notify } from "./dom.mjs";
 import { difference } from "./diff.mjs";
 import { mayLeave } from "./drafts.mjs";
-import { bytes as size } from "./figures.mjs";
+import { bytes as size } from "./numbers.mjs";
 import { versions } from "./history.mjs";
 import { valueView } from "./value.mjs";
 
@@ -14,15 +14,15 @@ const PROGRESS_MS = 200;
 const PREVIEW_BYTES = 400;
 const HEX_MAX = 20_000; // bytes that are compared as hexadecimal
 
-/** The card, `{element, outdated}`: `outdated()` offers to read it again.
+/** Return `{element, outdated}`; `outdated()` shows a button that reloads the history.
  *
- * `edit(value)` opens the editor, `now()` is the key's record, `again()` reads and draws all. */
-export function pastOf(key, { signal, edit, now, again, isOpen }) {
+ * `edit(value)` opens the editor, `now()` returns the current record, and `again()` reloads. */
+export function historyCard(key, { signal, edit, now, again, isOpen }) {
   const rows = h("ol");
   const compared = h("div", { "aria-live": "polite" });
   const newer = h("div");
-  const more = button("Show its history", () => grow());
-  const hint = note("Tick two versions to compare them.");
+  const more = button("Show history", () => grow());
+  const hint = note("Select two versions to compare them.");
   hint.hidden = true;
   const at = async (revision) => {
     const asked = revision ? { revision: revision.toString() } : {};
@@ -45,7 +45,7 @@ export function pastOf(key, { signal, edit, now, again, isOpen }) {
     for (let count = 0; count < VERSIONS_A_TIME; count++) {
       const { value, done } = await found.next();
       if (done) {
-        more.replaceWith(note("That is all: what was older, if anything, is compacted.", "empty"));
+        more.replaceWith(note("No older versions are stored.", "empty"));
         return;
       }
       rows.append(
@@ -55,7 +55,7 @@ export function pastOf(key, { signal, edit, now, again, isOpen }) {
       );
       hint.hidden = rows.querySelectorAll("input").length < 2;
     }
-    more.textContent = "Show older ones";
+    more.textContent = "Show older versions";
   };
   const outdated = () => {
     if (!rows.firstChild) return;
@@ -72,7 +72,7 @@ function versionOf(record, { isNow, choose, restore, edit }) {
   const place = h("div", { class: "whole" });
   const open = () => {
     if (place.firstChild) return place.replaceChildren();
-    const again = button("Edit from here", () => edit(value));
+    const again = button("Edit this version", () => edit(value));
     return place.replaceChildren(valueView(value, `revision-${revision}`), again);
   };
   const box = h("input", {
@@ -87,7 +87,7 @@ function versionOf(record, { isNow, choose, restore, edit }) {
       "div",
       { class: "version" },
       box,
-      button(`Revision ${revision}`, open, { class: "quiet", title: "Show the whole value" }),
+      button(`Revision ${revision}`, open, { class: "quiet", title: "Show full value" }),
       isNow ? badge("now", "good") : "",
       version === "1" ? badge("created") : "",
       h("code", { class: "preview" }, preview(value)),
@@ -100,7 +100,7 @@ function versionOf(record, { isNow, choose, restore, edit }) {
 /** The beginning of a value on one line. */
 function preview(value) {
   if (!value.length) return "(empty)";
-  if (textOf(value) === null) return `${size(value.length)} that are no text`;
+  if (textOf(value) === null) return `${size(value.length)} of binary data`;
   const text = textOf(value).slice(0, PREVIEW_BYTES).replace(/\s+/g, " ").trim();
   return shortened(text, 80, 0);
 }
@@ -111,13 +111,13 @@ async function restored(key, record, { now, again }) {
   const lease = now()?.lease ?? "0";
   await ask({
     title: `Restore revision ${revision}?`,
-    text: `Its value becomes the newest version of ${shown(key)}. The history keeps what is there now.`,
-    action: "Restore it",
+    text: `Its value becomes the newest version of ${shown(key)}. The current value stays in the history.`,
+    action: "Restore",
     run: async () => {
       const operation = { request_put: { value: toBase64(value), lease } };
       const refused = await changeIfSame(key, now(), operation);
-      if (refused) throw new Error("Somebody changed the key meanwhile: look at it again first.");
-      tell(`Revision ${revision} restored`);
+      if (refused) throw new Error("The key has changed. Review its new value first.");
+      notify(`Revision ${revision} restored`);
       await again();
     },
   });
@@ -125,19 +125,19 @@ async function restored(key, record, { now, again }) {
 
 /** The lines that differ between two versions, whichever was chosen first. */
 function comparison(chosen) {
-  const [old, young] = chosen
+  const [old, newer] = chosen
     .map(({ record }) => record)
     .sort((a, b) => (BigInt(a.mod_revision) < BigInt(b.mod_revision) ? -1 : 1));
-  const isText = [old, young].every(({ value }) => textOf(value) !== null);
+  const isText = [old, newer].every(({ value }) => textOf(value) !== null);
   const linesOf = ({ value }) =>
     isText ? (prettyJson(textOf(value)) ?? textOf(value)) : hexDump(value.subarray(0, HEX_MAX));
-  const lines = difference(linesOf(old), linesOf(young));
+  const lines = difference(linesOf(old), linesOf(newer));
   const sign = { old: "− ", new: "+ ", same: "  ", skipped: "  " };
   const isSame = lines.every(({ kind }) => kind === "same" || kind === "skipped");
   return h(
     "div",
     { class: "comparison" },
-    h("h3", null, `From revision ${old.mod_revision} to ${young.mod_revision}`),
+    h("h3", null, `From revision ${old.mod_revision} to ${newer.mod_revision}`),
     isSame
       ? note("Both have the same value.", "empty")
       : h(
@@ -148,7 +148,7 @@ function comparison(chosen) {
   );
 }
 
-/** The revisions at which the key was deleted: a watch without puts, until it has caught up. */
+/** Return the revisions that deleted the key, by replaying a watch that filters out puts. */
 async function deletionsOf(key, signal) {
   const { revision } = await get(key, { keys_only: true }, { signal });
   const found = [];
@@ -156,10 +156,10 @@ async function deletionsOf(key, signal) {
   const both = AbortSignal.any([stop.signal, signal]);
   await new Promise((done) => {
     both.addEventListener("abort", done);
-    const heard = (events) =>
+    const onEvents = (events) =>
       found.push(...events.map((event) => BigInt(event.record.mod_revision)));
     const reached = (now) => now >= BigInt(revision) && stop.abort();
-    const wire = watch({ key, from: "1", filters: ["NOPUT"] }, { heard, reached, signal: both });
+    const wire = watch({ key, from: "1", filters: ["NOPUT"] }, { onEvents, reached, signal: both });
     const asking = setInterval(() => wire.askProgress(), PROGRESS_MS);
     both.addEventListener("abort", () => clearInterval(asking));
   });

@@ -1,0 +1,128 @@
+// The Clients page: the busiest clients of all members over the last minute.
+
+import { report } from "./api.mjs";
+import { members } from "./cluster.mjs";
+import { card, fieldOf, h, note, renew, repeat, svg, table } from "./dom.mjs";
+import { bytes, perSecond, whole } from "./numbers.mjs";
+import { go, hrefOf } from "./route.mjs";
+import { sum } from "./treemap.mjs";
+
+const REFRESH_MS = 2_500;
+const TIMEOUT_MS = 5_000;
+const ROWS_MAX = 25;
+const CHARTED = 5;
+const AMOUNTS = ["requests", "received_bytes", "sent_bytes", "seconds", "watchers"];
+const ORDERS = new Map([
+  ["Requests", (row) => row.requests],
+  ["Bytes", (row) => row.received_bytes + row.sent_bytes],
+  ["Time", (row) => row.seconds],
+  ["Watchers", (row) => row.watchers],
+]);
+
+export function show(place, query, signal) {
+  const order = ORDERS.has(query.get("sort")) ? query.get("sort") : "Requests";
+  const [problems, chart, list] = [h("div"), h("div"), h("div")];
+  const sorting = fieldOf({
+    name: "sort",
+    label: "Sort by",
+    value: order,
+    options: [...ORDERS.keys()].map((name) => [name, name]),
+    onchange: (event) => go("clients", { sort: event.target.value }),
+  });
+  place.append(
+    h("h1", null, "Clients"),
+    problems,
+    card("Requests per second", chart),
+    card(null, h("div", { class: "bar" }, h("h2", null, "Last minute"), sorting), list),
+  );
+  const draw = async () => {
+    const started = (await members({ signal })).filter((member) => member.root);
+    const answers = await Promise.all(started.map((member) => reportOf(member, signal)));
+    const reports = answers.filter((one) => !one.problem);
+    const failed = answers.filter((one) => one.problem);
+    problems.replaceChildren(...failed.map((one) => note(one.problem, "warn")));
+    chart.replaceChildren(...chartOf(reports));
+    renew(list, tableOf(reports, ORDERS.get(order)));
+  };
+  repeat(draw, REFRESH_MS, signal);
+}
+
+const reportOf = ({ name, root }, signal) =>
+  report("top", { root, signal, timeout: TIMEOUT_MS }).catch((error) => ({
+    problem: `${name} is not included: ${error.message}`,
+  }));
+
+const firstTwoFolders = (prefix) => prefix.match(/^.[^/]*\/[^/]*\//)?.[0] ?? prefix;
+
+function tableOf(reports, amountOf) {
+  const groups = Map.groupBy(
+    reports.flatMap((one) => one.rows),
+    (row) => JSON.stringify([row.user, row.address, firstTwoFolders(row.prefix)]),
+  );
+  const totals = [...groups].map(([id, rows]) => ({
+    id,
+    ...Object.fromEntries(AMOUNTS.map((name) => [name, sum(rows.map((row) => row[name]))])),
+  }));
+  const busiest = totals.sort((a, b) => amountOf(b) - amountOf(a)).slice(0, ROWS_MAX);
+  const heads = ["User", "Address", "Prefix", "Requests", "Received", "Sent", "Time", "Watchers"];
+  return table(heads, busiest.map(rowOf), "No requests in the last minute.");
+}
+
+function rowOf({ id, requests, received_bytes, sent_bytes, seconds, watchers }) {
+  const [user, address, prefix] = JSON.parse(id);
+  const link = h("a", { class: "key", href: hrefOf("keys", { prefix }) }, prefix);
+  const names = [user, address, prefix && prefix !== "(other)" ? link : prefix];
+  const amounts = [whole(requests), bytes(received_bytes), bytes(sent_bytes)];
+  return {
+    id,
+    cells: [...names.map((one) => one || "–"), ...amounts, `${seconds.toFixed(2)} s`, whole(watchers)],
+  };
+}
+
+const added = (lists) => lists[0].map((_, slot) => sum(lists.map((counts) => counts[slot])));
+
+/** Return the busiest clients as {name, color, counts}, followed by the sum of all others. */
+function seriesOf(reports) {
+  const groups = Map.groupBy(
+    reports.flatMap((one) => one.series),
+    ({ user, address }) => (user ? `${user} (${address})` : address),
+  );
+  const all = [...groups]
+    .map(([name, parts]) => ({ name, counts: added(parts.map((part) => part.requests)) }))
+    .filter(({ counts }) => sum(counts))
+    .sort((a, b) => sum(b.counts) - sum(a.counts))
+    .map((one, at) => ({ ...one, color: `color-${at}` }));
+  const rest = all.splice(CHARTED).map((one) => one.counts);
+  return rest.length ? [...all, { name: "others", color: "color-rest", counts: added(rest) }] : all;
+}
+
+/** Return stacked bars, one for each time slot, with their axis and legend. */
+function chartOf(reports) {
+  const series = seriesOf(reports);
+  if (!series.length) return [note("No data yet.", "empty")];
+  const seconds = reports[0].slot_seconds;
+  const totals = added(series.map((one) => one.counts));
+  const peak = Math.max(...totals);
+  const tops = totals.map(() => peak);
+  const bars = series.map(({ name, color, counts }) =>
+    counts.map((count, slot) => {
+      tops[slot] -= count;
+      const box = { x: slot + 0.06, y: tops[slot], width: 0.88, height: count };
+      const title = svg("title", null, `${name}: ${perSecond(count / seconds)} per second`);
+      return svg("rect", { class: color, ...box }, title);
+    }),
+  );
+  const view = { viewBox: `0 0 ${totals.length} ${peak}`, preserveAspectRatio: "none" };
+  const ends = [`${totals.length * seconds} s ago`, "now"].map((text) => h("small", null, text));
+  const legend = series.map(({ name, color }) => h("li", { class: color }, name));
+  return [
+    h(
+      "div",
+      { class: "bars" },
+      h("small", null, perSecond(peak / seconds)),
+      svg("svg", { ...view, role: "img", "aria-label": "Requests per second by client" }, bars),
+      h("div", { class: "bar" }, ends),
+    ),
+    h("ul", { class: "legend" }, legend),
+  ];
+}
