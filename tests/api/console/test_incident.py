@@ -107,6 +107,7 @@ def test_the_commands_name_the_client_and_its_prefix(cluster: Production, login:
         PREFIX,
     )
     assert output("usage", "/app/").splitlines()[2].endswith(PREFIX)
+    assert f"The prefix {PREFIX} holds" in output("doctor")
 
 
 def test_other_users_see_only_their_own_keys(cluster: Production) -> None:

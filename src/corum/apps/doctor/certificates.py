@@ -15,7 +15,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from corum.addresses import parse
-from corum.apps.doctor.pages import ssl_context
+from corum.apps.credentials import ssl_context
 from corum.client.options import DIAL_TIMEOUT_S, Tls
 from corum.values import value
 

@@ -14,11 +14,11 @@ from typing import Any, Final
 
 from corum import Client
 from corum.addresses import parse, split
+from corum.apps.credentials import with_token
 from corum.apps.doctor import certificates, live_data
 from corum.apps.doctor.certificates import Expiry, Use
 from corum.apps.doctor.pages import Page, connect_error, read_page
 from corum.apps.doctor.samples import Samples
-from corum.apps.doctor.tokens import with_token
 from corum.client import methods, results
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.client.options import Tls, target
@@ -73,7 +73,8 @@ class Cluster:
     answers: tuple[Answer, ...]
     expiries: tuple[Expiry, ...] = ()
     live: live_data.LiveData | None = None
-    """Measured only if space is short."""
+    """Measured only if space is short, like `largest_prefix`."""
+    largest_prefix: str = ""
 
     @property
     def statuses(self) -> list[tuple[Answer, Status]]:
@@ -133,7 +134,7 @@ def look(
             answers += pool.map(ask, further)
     cluster = Cluster(_best_list(answers), _ask_learners(answers, arguments, metrics_port))
     expiries = _expiries(cluster, arguments["tls"], peer_ca_file)
-    return replace(cluster, expiries=expiries, live=_live_data(cluster, arguments))
+    return _with_sizes(replace(cluster, expiries=expiries), arguments)
 
 
 def _best_list(answers: Sequence[Answer]) -> tuple[Member, ...]:
@@ -220,11 +221,13 @@ def _expiries(cluster: Cluster, tls: Tls | None, peer_ca_file: str | None) -> tu
     return tuple({(expiry.use, expiry.owner): expiry for expiry in found}.values())
 
 
-def _live_data(cluster: Cluster, arguments: dict[str, Any]) -> live_data.LiveData | None:
+def _with_sizes(cluster: Cluster, arguments: dict[str, Any]) -> Cluster:
     if not cluster.is_short_of_space or not cluster.serving:
-        return None
+        return cluster
     follower = cluster.serving[-1]
     assert follower.status is not None
     arguments = {**arguments, "endpoints": follower.endpoint}
     with Client(**arguments) as client:
-        return live_data.measure(client, follower.status, int(follower.metrics.total(COMPACTED)))
+        live = live_data.measure(client, follower.status, int(follower.metrics.total(COMPACTED)))
+    prefix = live_data.largest_prefix(arguments, follower.endpoint, follower.status)
+    return replace(cluster, live=live, largest_prefix=prefix)

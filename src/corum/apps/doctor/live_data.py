@@ -1,16 +1,23 @@
-"""Finds out whether current keys or their history fill a database."""
+"""Finds out whether current keys or their history fill a database, and below which prefix."""
 
 from __future__ import annotations
 
 import time
-from typing import Final
+from typing import Any, Final
 
 from corum import Client
+from corum.apps.progress import no_progress
+from corum.apps.reports import usage
+from corum.apps.reports.members import Members, ReportError
 from corum.client.errors import ClientError
 from corum.client.results import Status
-from corum.values import value
+from corum.gotext import human_bytes
+from corum.mvcc.usage import Query
+from corum.values import MIB, value
 
 SCAN_S: Final = 5.0
+USAGE_TIMEOUT_S: Final = 60.0
+SNAPSHOT_BYTES_MAX: Final = 256 * MIB
 PAGE_KEYS: Final = 100
 KEY_OVERHEAD_BYTES: Final = 100
 LIVE_PART_MAX: Final = 0.35
@@ -54,3 +61,23 @@ def _size_at(client: Client, revision: int) -> int:
             total = client.range(b"\0", b"\0", revision=revision, count_only=True).count
             return size * total // count
     return size
+
+
+def largest_prefix(arguments: dict[str, Any], endpoint: str, status: Status) -> str:
+    """Return a sentence about the prefix that fills the database, or "" if it is unknown."""
+    try:
+        try:
+            report = Members(arguments).fetch(endpoint, "/corum/usage", USAGE_TIMEOUT_S)
+        except ReportError:
+            if status.db_size > SNAPSHOT_BYTES_MAX:
+                return ""
+            with Client(**arguments) as client:
+                report = usage.of_snapshot(client, Query(), no_progress)
+    except (ReportError, ClientError):
+        return ""
+    node = usage.dominant_prefix(report["tree"])
+    if node is None:
+        return ""
+    share = usage.total_bytes(node) / usage.total_bytes(report["tree"])
+    sizes = f"{human_bytes(node['live_bytes'])} live, {human_bytes(node['history_bytes'])} history"
+    return f"The prefix {node['prefix']} holds {share:.0%} of the data ({sizes})."

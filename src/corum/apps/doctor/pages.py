@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import socket
-import ssl
 import time
 from contextlib import closing, suppress
 from email.utils import parsedate_to_datetime
@@ -12,6 +11,7 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Final
 
 from corum.addresses import parse
+from corum.apps.credentials import ssl_context
 from corum.apps.doctor.samples import Samples
 from corum.client.options import DIAL_TIMEOUT_S, TIMEOUT_S, Tls, target
 from corum.values import MIB, value
@@ -75,19 +75,6 @@ def read_page(endpoint: str, tls: Tls | None, metrics_port: int | None = None) -
             text, _ = _get(plain, "/metrics")
     has_no_leader = "RAFT NO LEADER" in health or "\netcd_server_has_leader 0" in text
     return Page(Samples(text) if text else None, arguments, ahead_s, has_no_leader)
-
-
-def ssl_context(tls: Tls) -> ssl.SSLContext:
-    """Return a context that accepts what the client accepts. Raises OSError."""
-    context = ssl.create_default_context(cafile=tls.ca_file)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    if tls.skip_verify:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    if tls.cert_file:
-        context.load_cert_chain(tls.cert_file, tls.key_file)
-    return context
 
 
 def _connect(host: str, port: int, scheme: str, tls: Tls | None) -> HTTPConnection:

@@ -34,10 +34,11 @@ def quota(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
         yield Finding("critical", "alarm", "", "the alarm NOSPACE is on", meaning, steps)
         steps = ("# Follow the steps for the alarm NOSPACE.",)
     if used >= QUOTA_WARNING:
+        cause = cluster.largest_prefix or "`corum usage` shows what fills the database."
         yield Finding(
             "critical" if used >= QUOTA_CRITICAL else "warning", "quota", cluster.name_of(answer),
             f"uses {used:.0%} of its quota ({_sizes(status)})",
-            "At 100 % the cluster refuses writes.", steps,
+            f"At 100 % the cluster refuses writes. {cause}", steps,
         )  # fmt: skip
 
 

@@ -11,8 +11,7 @@ from typing import Any, Final
 
 from corum import errors
 from corum.addresses import parse
-from corum.apps.doctor.pages import ssl_context
-from corum.apps.doctor.tokens import with_token
+from corum.apps.credentials import ssl_context, with_token
 from corum.client.options import TIMEOUT_S, Tls, target
 from corum.plain_text import printable
 from corum.values import MIB, JsonObject

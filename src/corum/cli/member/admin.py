@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from corum import Client
 from corum.addresses import parse, split
+from corum.apps.credentials import with_token
 from corum.apps.doctor.pages import connect_error, read_page
-from corum.apps.doctor.tokens import with_token
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.client.results import Member, Status
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER
