@@ -29,14 +29,14 @@ _LINE: Final = "{:>11} {:>9} {:>9} {:>6}  {}"
 @click.option("--depth", type=click.IntRange(1, 32), default=3, help="levels below PREFIX")
 @click.option("--limit", type=click.IntRange(1), default=10, help="entries per level and list")
 @click.option("--separator", default="/", help="the character that ends a level")
-@click.option("--no-history", is_flag=True, help="read the current keys instead of a snapshot")
+@click.option("--no-history", is_flag=True, help="read only the current keys")
 @click.option("--json", "as_json", is_flag=True, help="print one JSON object")
 @cluster_options
 def usage(snapshot: Path | None, no_history: bool, as_json: bool, **options: Any) -> None:
     """Show keys, live bytes and history bytes by prefix, like du.
 
-    Works with corum and Go etcd. History comes from a temporary snapshot, which needs the role
-    root; other users get the current keys of a PREFIX that they may read.
+    Works with corum and Go etcd. Measuring the history needs the role root; other users get
+    the current keys of a PREFIX that they may read.
     """
     from corum import Client
     from corum.apps.reports import usage as sources
@@ -55,10 +55,11 @@ def usage(snapshot: Path | None, no_history: bool, as_json: bool, **options: Any
         with progress_bar() as progress:
             if snapshot:
                 report = sources.of_file(snapshot, query, progress)
-            else:
-                read = sources.of_current_keys if no_history else sources.of_cluster
+            elif no_history:
                 with Client(**client_arguments(options)) as client:
-                    report = read(client, query, progress)
+                    report = sources.of_current_keys(client, query, progress)
+            else:
+                report = sources.of_cluster(client_arguments(options), query, progress)
     except AUTH_PERMISSION_DENIED as error:
         advice = "Name a PREFIX that this user may read, or use a user with the role root"
         raise click.ClickException(f"{error}. {advice}") from None
@@ -86,7 +87,7 @@ def _lines(report: JsonObject) -> Iterator[str]:
         yield f"\n{'VERSIONS':>11}  MOST REWRITTEN KEYS"
         yield from (f"{one['versions']:>11,}  {one['key']}" for one in rewritten)
     if not report["has_history"]:
-        yield "\nHistory was not measured: that takes a snapshot, which needs the role root."
+        yield "\nHistory was not measured: that needs the role root, without --no-history."
     if not report["is_exact"]:
         yield "\nSmall prefixes were merged into (other). For exact sizes, lower --depth."
 

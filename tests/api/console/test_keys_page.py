@@ -110,6 +110,7 @@ def test_the_open_key_is_always_in_the_list(
     if is_phone:  # the open key covers the search field
         page.click("Back")
     page.fill("Search keys", "a/1")
+    shows(page, "beside/a/1")
     page.wait("!document.querySelector('.is-open')")
     page.go("#/keys?prefix=beside%2F")
     shows(page, "beside/a/", "beside/b/")

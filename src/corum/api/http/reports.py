@@ -60,6 +60,8 @@ class Reports:
             services.admission.authorize(_POLICY, None, meta)
             if path == TOP:
                 self._reply(call, services.monitoring.identity() | services.meter.report())
+            elif query == "progress":
+                self._reply(call, services.usage.progress())
             else:
                 services.usage.measure(_parse(query), partial(self._reply, call))
         except Postponed as reason:

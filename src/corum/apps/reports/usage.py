@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import IO, BinaryIO, Final, cast
+from threading import Event, Thread
+from typing import IO, Any, BinaryIO, Final, cast
+from urllib.parse import urlencode
 
 from corum import Client, errors
+from corum.addresses import split
 from corum.apps.backup.snapshots import open_database
 from corum.apps.progress import Progress
-from corum.apps.reports.members import ReportError
+from corum.apps.reports.members import Members, ReportError
 from corum.backend import schema
 from corum.backend.backend import BackendError, Row
 from corum.backend.bbolt import BboltError, Database
@@ -23,7 +27,11 @@ from corum.values import MIB, JsonObject, value
 
 STEP_BYTES: Final = 4 * MIB
 SILENCE_MAX_S: Final = 120.0
+REPORT_TIMEOUT_S: Final = 600.0
+POLL_S: Final = 0.5
+_PROGRESS: Final = "/corum/usage?progress"
 PAGE_KEYS: Final = 500
+NOTABLE_PART: Final = 0.1
 DOMINANT_PART: Final = 0.5
 
 
@@ -56,12 +64,36 @@ def _measure(saved: Saved, query: Query, progress: Progress) -> JsonObject:
     return measure(scan, query)
 
 
-def of_cluster(client: Client, query: Query, progress: Progress) -> JsonObject:
-    """Measure a snapshot, or only the current keys if the user may not take one."""
+def of_cluster(arguments: dict[str, Any], query: Query, progress: Progress) -> JsonObject:
+    """Use the cheapest source that works: a member's report, a snapshot, or the current keys."""
+    if query.separator == Query().separator:
+        members = Members(arguments)
+        for endpoint in split(arguments["endpoints"]):
+            with suppress(ReportError):
+                return _of_member(members, endpoint, query, progress)
+    with Client(**arguments) as client:
+        try:
+            return of_snapshot(client, query, progress)
+        except errors.AUTH_PERMISSION_DENIED:
+            return of_current_keys(client, query, progress)
+
+
+def _of_member(members: Members, endpoint: str, query: Query, progress: Progress) -> JsonObject:
+    finished = Event()
+
+    def poll() -> None:
+        with suppress(ReportError, ClientError):
+            while not finished.wait(POLL_S):
+                state = members.fetch(endpoint, _PROGRESS)
+                progress("Measuring", state["done_bytes"], state["total_bytes"])
+
+    members.fetch(endpoint, _PROGRESS)  # fails sooner than the report if the member hangs
+    fields = urlencode({"prefix": query.prefix, "depth": query.depth, "limit": query.limit})
+    Thread(target=poll, daemon=True).start()
     try:
-        return of_snapshot(client, query, progress)
-    except errors.AUTH_PERMISSION_DENIED:
-        return of_current_keys(client, query, progress)
+        return members.fetch(endpoint, f"/corum/usage?{fields}", REPORT_TIMEOUT_S)
+    finally:
+        finished.set()
 
 
 def of_snapshot(client: Client, query: Query, progress: Progress) -> JsonObject:
@@ -108,8 +140,8 @@ def total_bytes(node: JsonObject) -> int:
 
 
 def dominant_prefix(tree: JsonObject) -> JsonObject | None:
-    """Return the longest prefix with most of the bytes, else the largest one at the top."""
-    if not tree["children"]:
+    """Return the longest prefix with most of the bytes, else the largest notable top-level one."""
+    if not tree["children"] or total_bytes(tree["children"][0]) < NOTABLE_PART * total_bytes(tree):
         return None
     node, most = tree["children"][0], DOMINANT_PART * total_bytes(tree)
     while node["children"] and total_bytes(node["children"][0]) > most:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
+from itertools import chain
 from typing import Final, TypeAlias
 
 from corum import errors
@@ -25,6 +26,7 @@ class UsageService:
         self._state = state
         self._backend = backend
         self._jobs = jobs
+        self._read_bytes = 0
         self._waiting: dict[Query, list[Done]] = {}
         """The first query is running. Callers with equal queries share its result."""
 
@@ -37,7 +39,12 @@ class UsageService:
         if is_idle:
             self._start()
 
+    def progress(self) -> JsonObject:
+        """Estimate how far the running query is. It reads the store twice."""
+        return {"done_bytes": self._read_bytes, "total_bytes": 2 * self._backend.size_in_use}
+
     def _start(self) -> None:
+        self._read_bytes = 0
         query = next(iter(self._waiting))
         try:
             view = self._backend.view()
@@ -51,6 +58,7 @@ class UsageService:
             for rows in view.bucket(schema.KEY).scan():
                 if self._state.stopping:
                     raise errors.STOPPED()
+                self._read_bytes += sum(map(len, chain.from_iterable(rows)))
                 yield rows
 
         with closing(view):

@@ -11,6 +11,7 @@ import { layout, sum } from "./treemap.mjs";
 const DEPTH = 3;
 const TILES_MAX = 24;
 const KEYS_SHOWN = 8;
+const CHARACTER_PX = 9;
 const COLORS = 6;
 const AMOUNTS = ["keys", "live_bytes", "history_bytes"];
 
@@ -86,10 +87,12 @@ function tile(node, box, area, index) {
   const size = `${bytes(totalOf(node))}, ${many(node.keys, "key")}`;
   const title = `${node.name}\n${size}, ${bytes(node.history_bytes)} of history`;
   const hasLabel = box.width > 70 && box.height > 44;
+  const fits = node.name.length * CHARACTER_PX < box.width;
+  const label = fits ? node.name : node.name.replace(/^.*\/(?=.)/, "");
   const element = h(
     "a",
     { class: `tile color-${index % COLORS}`, href: linkOf(node), title },
-    hasLabel && [h("b", null, node.name), h("span", null, size)],
+    hasLabel && [h("b", null, label), h("span", null, size)],
   );
   const percent = (part, total) => `${(100 * part) / total}%`;
   Object.assign(element.style, {
