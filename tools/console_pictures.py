@@ -1,0 +1,79 @@
+"""Take the screenshots in docs/pictures, on a local cluster with a runaway client."""
+
+import json
+import shutil
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+from playwright.sync_api import Page, sync_playwright
+
+import corum
+
+PICTURES = Path(__file__).resolve().parents[1] / "docs" / "pictures"
+PASSWORD = "example"
+SERVICES = {"sessions": 6, "catalog": 4, "orders": 3, "billing": 2, "search": 1, "mail": 1}
+LOAD_S = 60
+
+
+def add_users(cluster: corum.LocalCluster) -> None:
+    with corum.Client(cluster.endpoints) as client:
+        for replicas in (2, 3, 5):
+            client.put("/app/config/web", json.dumps({"image": "web:1.4", "replicas": replicas}))
+        for name in ("database", "features", "mail", "worker"):
+            client.put(f"/app/config/{name}", "{}")
+        for user in ("root", "importer", *SERVICES):
+            client.auth.add_user(user, PASSWORD)
+            client.auth.grant_role(user, "root")
+        client.auth.enable()
+
+
+def generate_load(cluster: corum.LocalCluster, page: Page) -> None:
+    with ExitStack() as stack:
+        clients = {
+            user: stack.enter_context(corum.Client(cluster.endpoints, user=user, password=PASSWORD))
+            for user in ("importer", *SERVICES)
+        }
+        began = time.monotonic()
+        while (second := int(time.monotonic() - began)) < LOAD_S:
+            for user, rate in SERVICES.items():
+                for number in range(rate):
+                    clients[user].put(f"/app/{user}/{second % 40}-{number}", "x" * 4_000)
+            for number in range(40 if second > LOAD_S / 2 else 0):
+                clients["importer"].put(f"/app/imports/batch-{number}", "x" * 400 * number)
+            page.wait_for_timeout(1_000 * (1 - (time.monotonic() - began) % 1))
+
+
+def save(page: Page, name: str, selector: str) -> None:
+    page.locator(selector).first.wait_for()
+    page.screenshot(path=PICTURES / f"console-{name}.png")
+
+
+def main() -> None:
+    with corum.LocalCluster(3, flags=["--bcrypt-cost=4"]) as cluster, sync_playwright() as driver:
+        add_users(cluster)
+        browser = driver.chromium.launch(executable_path=shutil.which("chromium"))
+        page = browser.new_page(viewport={"width": 1280, "height": 860})
+        console = f"{cluster.members['m1'].client_url}/console/"
+        page.goto(console)
+        page.fill("[name=name]", "root")
+        page.fill("[name=password]", PASSWORD)
+        page.keyboard.press("Enter")
+        generate_load(cluster, page)
+        save(page, "overview", "tbody")
+        page.goto(f"{console}#/clients")
+        save(page, "clients", ".legend")
+        page.goto(f"{console}#/usage")
+        save(page, "usage", ".tile")
+        page.goto(f"{console}#/keys?key=/app/config/web")
+        page.get_by_text("Show history").click()
+        save(page, "keys", "text=No older versions")
+        cluster.stop("m2", "m3")
+        page.locator("#outage").wait_for()
+        page.goto(f"{console}#/overview")
+        page.set_viewport_size({"width": 1280, "height": 600})
+        save(page, "outage", ".facts")
+
+
+if __name__ == "__main__":
+    main()
