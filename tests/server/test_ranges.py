@@ -3,6 +3,7 @@
 import pytest
 
 from corum import errors
+from corum.api.http import gateway
 from corum.backend.thresholds import Thresholds
 from corum.mvcc.txn import plan_of
 from corum.pb import rpc
@@ -107,3 +108,21 @@ def test_chunks_make_the_whole(lone: Lone) -> None:
     assert len(merged.kvs) == KEYS
     assert len(chunks) == KEYS * 1_024 // CHUNK_BYTES + 1
     assert all(len(chunk) < CHUNK_BYTES + 2_000 for _, chunk in chunks)
+
+
+def test_a_page_of_large_values_is_answered_on_the_loop(lone: Lone) -> None:
+    values = [bytes(3_000 + n % 3) for n in range(30)]
+    for n, value in enumerate(values):
+        lone.propose(op.PUT, rpc.PutRequest(key=b"p%02d" % n, value=value))
+    lone.node.ranges.serve(1_000, rpc.RangeRequest(key=b"p", range_end=b"q"), CALLER)
+    lone.node.out.flush(lone.transport)
+    answer = rpc.RangeResponse.FromString(lone.transport.replies[1_000])
+    assert ([kv.value for kv in answer.kvs], answer.count) == (values, 30)
+
+
+@pytest.mark.parametrize("runs", [0, 1, 3])
+def test_json_in_parts_equals_json_of_the_whole(runs: int) -> None:
+    fields = [{"header": {"revision": 2}}, *[{"kvs": [{"key": b"k"}]}, {}] * runs, {"count": runs}]
+    parts = [rpc.RangeResponse(**one).SerializeToString() for one in fields]
+    method = gateway.find("/v3/kv/range")
+    assert gateway.encode_parts(method, parts) == gateway.encode(method, b"".join(parts))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol, TypeAlias, cast
 
 from corum import errors
@@ -36,8 +36,11 @@ class Answers(Protocol):
 class Converter(Protocol):
     """A call that is not gRPC itself (the JSON gateway's): takes the answers instead."""
 
-    def prepare(self, message: bytes) -> int:
-        """Encode the message ahead of `reply`, on any thread. Returns the encoded size."""
+    def prepare(self, parts: Iterable[bytes]) -> int:
+        """Encode the answer ahead of `reply`, on any thread, and return the encoded size.
+
+        `parts`: the whole message, or a range's header, runs of KeyValues and remaining fields.
+        """
         ...
 
     def reply(self, message: bytes) -> None: ...

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from http import HTTPStatus
 from typing import Any, Final
@@ -188,6 +188,20 @@ def encode(method: Method, message: bytes) -> bytes:
     """A response's bytes as JSON."""
     text = json_messages.text(lenient.message(_response(method), message))
     return without_surrogates(text).encode()
+
+
+def encode_parts(method: Method, parts: Iterable[bytes]) -> bytes:
+    """Like `encode` of the joined parts (see `Converter.prepare`), but decodes one at a time."""
+    out: list[bytes] = []
+    kvs, in_kvs = b'"kvs":[', False
+    for part in filter(None, parts):
+        fields = encode(method, part)[1:-1]
+        if in_kvs and fields.startswith(kvs):
+            out[-1], fields = out[-1].removesuffix(b"]"), fields.removeprefix(kvs)
+        else:
+            in_kvs = fields.startswith(kvs)
+        out += [b",", fields]
+    return b"".join([b"{", *out[1:], b"}"])
 
 
 def encode_result(method: Method, message: bytes) -> bytes:

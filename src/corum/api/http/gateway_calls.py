@@ -6,6 +6,7 @@ to a `_Call`, which turns them into JSON.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -249,10 +250,10 @@ class _Call:
         if self.method.name != "Watch":
             self._owner.end(self.call)
 
-    def prepare(self, message: bytes) -> int:
+    def prepare(self, parts: Iterable[bytes]) -> int:
         """See `outbox.Converter`."""
         with suppress(Exception):  # `reply` tries again and reports the error
-            self.body = gateway.encode(self.method, message)
+            self.body = gateway.encode_parts(self.method, parts)
         return len(self.body)
 
     def reply(self, message: bytes) -> None:

@@ -6,7 +6,7 @@ streaming call (watches, renewals of leases) may be opened by a websocket handsh
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from wsproto.connection import Connection, ConnectionType
@@ -139,8 +139,8 @@ class Socket:
         for message in messages:
             sockets.calls.stream_message(self._call, message)
 
-    def prepare(self, message: bytes) -> int:
-        return len(message)  # websockets carry no reads
+    def prepare(self, parts: Iterable[bytes]) -> int:
+        return 0  # websockets carry no reads
 
     def reply(self, message: bytes) -> None:
         self.send(message)

@@ -68,7 +68,7 @@ class FairQueue:
         self.waiting = 0
         self.refused_total = 0
         self.lacks_memory = False
-        """The last `take` passed over a read because the budget is used up."""
+        """The last `peek` passed over a read because the budget is used up."""
 
     def is_open(self, client: object) -> bool:
         """Whether a read of this client may skip the queue."""
@@ -96,22 +96,26 @@ class FairQueue:
         self.waiting += 1
         self._schedule(account)
 
-    def take(self) -> Ticket | None:
-        """Remove and return the next read that may start."""
+    def peek(self) -> Ticket | None:
+        """Return the next read that may start."""
         self.lacks_memory = False
         for account in self._order:
-            if not self._may_start(account):
-                continue
-            ticket = account.waiting[0]
-            if not self._fits(account, ticket.cost_bytes):
+            if self._may_start(account):
+                if self._fits(account, account.waiting[0].cost_bytes):
+                    return account.waiting[0]
                 self.lacks_memory = True
-                continue
+        return None
+
+    def take(self) -> Ticket | None:
+        """Like `peek`, and remove the read."""
+        ticket = self.peek()
+        if ticket is not None:
+            account = self._accounts[ticket.client]
             self._clock += ticket.cost_bytes / len(self._order)
             account.clock += ticket.cost_bytes / len(account.waiting)
             account.since = self._clock
             self.remove(ticket)
-            return ticket
-        return None
+        return ticket
 
     def hold(self, ticket: Ticket, size_bytes: int, *, is_running: bool = False) -> None:
         """Count the ticket's answer. While `is_running`, the client's other reads wait."""

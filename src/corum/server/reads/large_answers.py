@@ -82,6 +82,14 @@ def _read(job: RangeJob, reading: Lock, ticket: Ticket) -> Iterator[list[bytes]]
         yield piece
 
 
+def with_pauses(pieces: list[bytes], reading: Lock) -> Iterator[bytes]:
+    """Yield the pieces, and wait between them while another thread reads the store."""
+    for piece in pieces:
+        if reading.acquire(timeout=TURN_S):
+            reading.release()
+        yield piece
+
+
 def _tail_of(job: RangeJob) -> bytes:
     assert job.result is not None, "a stream that has ended has a result"
     return range_tail(job.result)

@@ -27,10 +27,16 @@ from corum.server.headers import Headers
 from corum.server.outbox import Answers, Converter, Message, Outbox, size_of, whole
 from corum.server.ports import Clock, Jobs
 from corum.server.reads.fair_queue import FairQueue, Ticket
-from corum.server.reads.large_answers import big_body, big_stream, big_txn_body, range_chunks
+from corum.server.reads.large_answers import (
+    big_body,
+    big_stream,
+    big_txn_body,
+    range_chunks,
+    with_pauses,
+)
 from corum.server.writes.apply import range_body, range_tail, txn_body
 from corum.telemetry.metrics import Server
-from corum.values import NS_PER_MS
+from corum.values import NS_PER_MS, NS_PER_S
 
 SMALL_KEYS: Final = 16
 SMALL_BYTES: Final = SMALL_KEYS * BUDGET_KEY_BYTES
@@ -38,6 +44,8 @@ SLICE_NS: Final = 5 * NS_PER_MS
 """The loop's time in one turn for new reads, and again for each queue."""
 JOBS_MAX: Final = 2
 """Large reads that run at once. More would wait in the workers' queue, which is not fair."""
+UNJOINED_BYTES_MIN: Final = 2_048
+"""From this average size on, a range's KeyValues are not joined into one buffer."""
 
 KEY: Final = 0
 RANGE: Final = 1
@@ -124,7 +132,9 @@ class Ranges:
 
     def _arrive(self, kind: int, call: int, request: Any, meta: Meta) -> None:
         start_ns = self._clock()
-        has_turn = self._spent_ns < SLICE_NS and self.medium.is_open(meta[PEER])
+        has_turn = (
+            self._spent_ns < SLICE_NS and not self._running and self.medium.is_open(meta[PEER])
+        )
         budget = self._limits.inline_keys_max
         try:
             answer = self._try(kind, request, budget if has_turn else min(budget, SMALL_KEYS))
@@ -153,7 +163,7 @@ class Ranges:
             return None
         if kind == STREAM:
             return range_chunks([result.kvs], header, partial(range_tail, result))
-        return range_body(result, header)
+        return _range_answer(result, header)
 
     def _key_body(self, kv: bytes | None) -> bytes:
         header = self._headers.at(self._store.revision)
@@ -209,8 +219,12 @@ class Ranges:
     def step(self) -> None:
         """Start the waiting reads whose turn has come. Call it once in each turn."""
         self._spent_ns, self.wants_turn = 0, False
-        if self.medium.waiting:
+        if self.medium.waiting and self.medium.peek() is not None:
+            # LMDB releases the GIL for each row, and a busy worker would be slow to return it.
+            pauses_workers = self._reading.acquire(timeout=SLICE_NS / NS_PER_S)
             self._serve_slice(self.medium)
+            if pauses_workers:
+                self._reading.release()
         if self.large.waiting:
             self._serve_slice(self.large)
 
@@ -251,7 +265,11 @@ class Ranges:
         start_ns = self._clock()
 
         def run() -> object:
-            return _converted(build(), converter)
+            pieces = build()
+            if converter is None or ticket.kind == TXN:
+                return _converted(pieces, converter)
+            size_bytes = converter.prepare(with_pauses(pieces, self._reading))
+            return whole(pieces), size_bytes
 
         def done(result: Any) -> None:
             self._measured(self._clock() - start_ns, 1)
@@ -271,7 +289,7 @@ class Ranges:
         self.large.hold(ticket, ticket.cost_bytes, is_running=True)
         self._jobs.start(run, done)
 
-    def _job(self, ticket: Ticket) -> tuple[Callable[[], Message], Callable[[], object]]:
+    def _job(self, ticket: Ticket) -> tuple[Callable[[], list[bytes]], Callable[[], object]]:
         """Open a view. Returns the worker's function, and one for the loop to call after it."""
         store, request = self._store, ticket.request
         header = self._headers.at(store.revision)
@@ -284,9 +302,24 @@ class Ranges:
         return partial(build, job, header, self._reading, ticket), partial(store.finish, job)
 
 
+def _range_answer(result: RangeResult, header: bytes) -> Message:
+    """Encode a RangeResponse. Large KeyValues go to the transport as they are, without a copy."""
+    kvs = result.kvs
+    if len(kvs) <= SMALL_KEYS or size_of(kvs[:SMALL_KEYS]) < SMALL_KEYS * UNJOINED_BYTES_MIN:
+        return range_body(result, header)
+    pieces = [header]
+    heads: dict[int, bytes] = {}
+    for kv in kvs:
+        size = len(kv)
+        pieces.append(heads.get(size) or heads.setdefault(size, b"\x12" + varint(size)))
+        pieces.append(kv)
+    pieces.append(range_tail(result))
+    return pieces
+
+
 def _converted(answer: Message, converter: Converter | None) -> tuple[Message, int]:
     """Return the answer with its size on the wire. JSON is encoded here, within the read's turn."""
     if converter is None:
         return answer, size_of(answer)
     message = whole(answer)
-    return message, converter.prepare(message)
+    return message, converter.prepare([message])
