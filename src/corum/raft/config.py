@@ -42,6 +42,9 @@ class Config:
     # nobody goes on sending heartbeats, and preventing an election, for up to two.
     check_quorum_each_tick: bool = False
     pre_vote: bool = True
+    # Repeat a pre-vote at the next tick if it failed because its term was outdated. etcd waits a
+    # whole election timeout, although this member may be the only one whose log can win.
+    repeat_outdated_pre_vote: bool = False
     read_only: ReadOnly = ReadOnly.SAFE
     async_storage_writes: bool = False
     # Size of an append message. At least one entry always fits.

@@ -291,7 +291,10 @@ class Raft:
         if msg.type == MessageType.PRE_VOTE_RESP and not msg.reject:
             return True  # this member enters that term only when a majority has granted the vote
         from_leader = msg.type in _FROM_LEADER
+        was_refused = msg.type == MessageType.PRE_VOTE_RESP and self.role == Role.PRE_CANDIDATE
         self.become_follower(msg.term, msg.sender if from_leader else NO_MEMBER)
+        if was_refused and self.config.repeat_outdated_pre_vote:
+            self.election_elapsed = self._randomized_ticks - 1
         return True
 
     def _answer_lower_term(self, msg: Message) -> None:
