@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -22,7 +22,7 @@ from corum.server.traffic.window import ROWS_MAX, Table
 from corum.values import MIB
 from support.lone_node import Lone
 
-META = http_meta("", SimpleNamespace(address="127.0.0.7:4321"))
+META = http_meta("", Mock(address="127.0.0.7:4321"))
 
 
 class Member(Lone):
