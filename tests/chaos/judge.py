@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import json
+import select
+import signal
 import subprocess
 from pathlib import Path
 from typing import Any
 
 from support.servers import plain_environment
+
+REPLY_TIMEOUT_S = 300
 
 
 class Finding(Exception):
@@ -32,6 +36,8 @@ class Judge:
     def call(self, do: str, **arguments: object) -> dict[str, Any]:
         assert self.process.stdout
         print(json.dumps({"do": do, **arguments}), file=self.process.stdin, flush=True)
+        if not select.select([self.process.stdout], [], [], REPLY_TIMEOUT_S)[0]:
+            self.process.send_signal(signal.SIGQUIT)  # logs its goroutines and exits
         if not (line := self.process.stdout.readline()):
             raise RuntimeError(f"the judge exited: {self._log.read_text()[:2000]}")
         reply = json.loads(line)

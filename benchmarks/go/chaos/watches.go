@@ -21,12 +21,17 @@ type replay struct {
 // watch runs one watch on a stream of its own, until it ends or receive returns false.
 func (c client) watch(ctx context.Context, key string, options []clientv3.OpOption, receive func(clientv3.WatchResponse) bool) {
 	watcher := clientv3.NewWatcher(c.Client)
-	defer watcher.Close()
+	defer func() { go watcher.Close() }() // clientv3 can deadlock here after a refused watch
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for r := range watcher.Watch(ctx, key, options...) {
-		if !receive(r) {
+	for responses := watcher.Watch(ctx, key, options...); ; {
+		select {
+		case <-ctx.Done():
 			return
+		case r, open := <-responses:
+			if !open || !receive(r) {
+				return
+			}
 		}
 	}
 }
