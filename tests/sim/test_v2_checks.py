@@ -12,7 +12,7 @@ from corum.sim.environment.world import Violation
 from corum.sim.workloads.features import Features
 from corum.sim.workloads.v2 import V2Workload
 
-SEEDS = range(80_014, 80_022)
+SEEDS = range(80_024, 80_054)
 """One of these seeds has all wanted actions."""
 
 WANTED = {"set", "create", "compareAndSwap", "expire", "delete"}
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(scope="module")
 def v2() -> V2Workload:
     for seed in SEEDS:
-        simulation = ClusterSimulation(seed, features=Features(v2=True))
+        simulation = ClusterSimulation(seed, operations=60, features=Features(v2=True))
         simulation.run()
         found = simulation.workload.v2
         assert found is not None
