@@ -81,6 +81,7 @@ class MangledPeers(Peers):
         entries = [Entry(e.term, e.index, e.type, e.data) for e in message.entries]
         copy = replace(message, entries=entries)
         delay_ns = machine.world.delay(LATE_NS)
+        machine.late_until_ns = max(machine.late_until_ns, machine.world.now_ns + delay_ns)
         machine.later(delay_ns, lambda: machine.post(lambda: self._receive([copy])))
 
 
@@ -146,6 +147,8 @@ class Machine(SimMember):
         """Work that is due while the process stands still."""
         self.campaigns: dict[int, int] = {}
         """When this member asked for votes, by term."""
+        self.late_until_ns = 0
+        """When the last delayed message arrives. An old heartbeat restarts the election timer."""
         self._slow_until_ns = 0
         self._first = first
         self._clock_offset_ns = 0
@@ -160,8 +163,10 @@ class Machine(SimMember):
         """Whether the process runs, its disk works and it gets all messages in time."""
         if not self.is_up or self._paused_until_ns or self._stop_wanted or self.disk.is_full:
             return False
+        if self.mangling.lost or self.mangling.late or self.world.now_ns < self.late_until_ns:
+            return False
         until_ns = max(self.log_hangs_until_ns, self.backend_hangs_until_ns, self._slow_until_ns)
-        return self.world.now_ns >= until_ns and not (self.mangling.lost or self.mangling.late)
+        return self.world.now_ns >= until_ns
 
     def sync_duration_ns(self) -> int:
         took_ns = super().sync_duration_ns()
