@@ -55,7 +55,7 @@ class CheckPassword:
 
 @value
 class CheckPasswords:
-    """Which of these hashes does `password` belong to? All are tried: the time tells nothing."""
+    """Finds the hashes that `password` matches. All are tried, so timing reveals nothing."""
 
     password: str
     password_hashes: tuple[bytes, ...]
@@ -73,7 +73,7 @@ class HashPassword:
     password: str
     cost: int = COST_DEFAULT
     salt: bytes = b""
-    """16 bytes; without them they are drawn."""
+    """16 bytes; random if empty."""
 
     def run(self) -> bytes:
         import bcrypt
@@ -103,7 +103,7 @@ def unpack_hash(text: str) -> bytes:
 
 
 def decoy(like: bytes) -> bytes:
-    """A hash of no password that takes as long to check as `like`, or as one of usual cost."""
+    """Return a hash that matches no password, with the cost of `like` or else the default cost."""
     is_hash = len(like) == _HASH_BYTES
     settings = like[:_SETTINGS] if is_hash else f"$2a${COST_DEFAULT:02d}$".encode()
     return settings + b"." * (_HASH_BYTES - _SETTINGS)

@@ -1,8 +1,8 @@
 """Permission for a range whose end is before its key, which holds no key at all.
 
-etcd answers it by the shape of the red-black tree that it keeps a user's grants in: the search for
-a grant that holds the key turns away at a grant that lies between end and key. Members must agree
-on what a committed transaction may do, so this is the same tree, built on demand.
+etcd's answer depends on the shape of the red-black tree of the user's grants: its search stops at
+any grant that lies between the end and the key. Members must agree on what a committed transaction
+may do, so this is the same tree, built on demand.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class ReversedRanges:
         self._balance(grant)
 
     def _balance(self, grant: _Grant) -> None:
-        """No red grant below a red one."""
+        """Restore the red-black invariants after inserting `grant`."""
         while (parent := grant.parent) is not None and parent.is_red:
             top = parent.parent
             assert top is not None, "the root is black"
@@ -115,7 +115,7 @@ class ReversedRanges:
 
 
 def _measure(grant: _Grant | None) -> None:
-    """Set `last` from below; the tree's depth is about its logarithm."""
+    """Compute `last` bottom-up. The recursion depth is logarithmic in the tree's size."""
     if grant is None:
         return
     for child in (grant.left, grant.right):

@@ -37,7 +37,7 @@ NOBODY: Final = Identity()
 
 
 class TokenHolder(Protocol):
-    """The tokens of this member, as far as the store informs them of changes."""
+    """The token provider, which the store notifies when tokens become invalid."""
 
     def forget_user(self, user: str) -> None:
         """The user's tokens are no longer valid."""
@@ -62,10 +62,10 @@ class AuthStore:
         self.restore(backend)
 
     def restore(self, backend: Backend) -> None:
-        """Take everything from the buckets (at start, or after a snapshot was installed).
+        """Load all state from the buckets (at start, or after a snapshot was installed).
 
-        Tokens are forgotten: of what a snapshot leaps over, a change of a password or the user's
-        deletion may have ended them (etcd keeps them).
+        All tokens are dropped (etcd keeps them), because the entries that a snapshot skips may have
+        changed a password or deleted a user.
         """
         self._backend = backend
         self._tokens.forget_all()
@@ -126,7 +126,7 @@ class AuthStore:
         self._tokens.forget_user(name)
 
     def user_change_password(self, name: str, password_hash: bytes) -> None:
-        """Users without password stay without. Raises USER_NOT_FOUND."""
+        """Set the password, unless the user is passwordless. Raises USER_NOT_FOUND."""
         user = self._user(name)
         kept = b"" if user.no_password else password_hash
         self._put_user(User(name, kept, user.roles, user.no_password))
@@ -190,7 +190,10 @@ class AuthStore:
         self._advance()
 
     def role_delete(self, name: str) -> None:
-        """Users lose it. Raises ROLE_NOT_FOUND; INVALID_AUTH_MGMT for root while enabled."""
+        """Delete a role and revoke it from all users.
+
+        Raises ROLE_NOT_FOUND; INVALID_AUTH_MGMT for root while auth is enabled.
+        """
         if self.enabled and name == ROOT:
             raise errors.INVALID_AUTH_MGMT()
         self._role(name)
@@ -202,7 +205,7 @@ class AuthStore:
         self._advance()
 
     def role_get(self, name: str) -> list[Permission]:
-        """Role root shows as everything. Raises ROLE_NOT_FOUND."""
+        """Return the role's permissions; root has all of them. Raises ROLE_NOT_FOUND."""
         role = self._role(name)
         return [_EVERYTHING] if name == ROOT else list(role.permissions)
 
@@ -210,7 +213,8 @@ class AuthStore:
         return sorted(self._roles, key=bytes_of)
 
     def role_grant_permission(self, name: str, permission: Permission | None) -> None:
-        """The same range again replaces the kind. Raises PERMISSION_NOT_GIVEN, ROLE_NOT_FOUND.
+        """Grant a permission, replacing one for the same range. Raises PERMISSION_NOT_GIVEN,
+        ROLE_NOT_FOUND.
 
         Empty ranges and the empty key are INVALID_AUTH_MGMT, as in newer etcd (3.5.1 took them).
         """
@@ -231,7 +235,7 @@ class AuthStore:
         self._advance()
 
     def role_revoke_permission(self, name: str, key: bytes, range_end: bytes) -> None:
-        """Only the very range that was granted. Raises ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED."""
+        """Revoke the grant of exactly this range. Raises ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED."""
         role = self._role(name)
         kept = [each for each in role.permissions if each.bounds != (key, range_end)]
         if len(kept) == len(role.permissions):
@@ -267,7 +271,7 @@ class AuthStore:
     # -- checks: nothing happens, or the client's error is raised ------------------------------
 
     def check_admin(self, who: Identity) -> None:
-        """Role root. Raises USER_EMPTY, USER_NOT_FOUND, AUTH_PERMISSION_DENIED."""
+        """Require the root role. Raises USER_EMPTY, USER_NOT_FOUND, AUTH_PERMISSION_DENIED."""
         if not self.enabled:
             return
         if not who.user:
@@ -284,7 +288,7 @@ class AuthStore:
     def check_write(
         self, who: Identity, key: bytes, range_end: bytes = b"", *, prev_kv: bool = False
     ) -> None:
-        """Put and delete; `prev_kv` needs READ, too."""
+        """Check the permission for a put or delete; `prev_kv` also needs READ."""
         access = self._checked(who)
         if access is None:
             return
@@ -294,7 +298,7 @@ class AuthStore:
             raise errors.AUTH_PERMISSION_DENIED()
 
     def check_lease(self, who: Identity, keys: Iterable[bytes], *, write: bool) -> None:
-        """Every key attached to a lease."""
+        """Check the permission for every key attached to a lease."""
         access = self._checked(who)
         if access is None:
             return
@@ -363,6 +367,6 @@ class AuthStore:
         self._put_user(User(user.name, user.password_hash, roles, user.no_password))
 
     def _advance(self) -> None:
-        """The auth revision moves: tokens of older ones are refused."""
+        """Increment the auth revision, so that tokens of older revisions are refused."""
         self.revision += 1
         self._backend.put(schema.AUTH, _REVISION_KEY, schema.u64(self.revision))

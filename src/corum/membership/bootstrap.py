@@ -1,4 +1,4 @@
-"""How a cluster comes to be: from flags to ids and a first list of members.
+"""Cluster bootstrap: derives the ids and the initial member list from flags.
 
 `--initial-cluster` maps names to peer URLs; ids follow from URLs and token, so every member of a
 static cluster computes the same list by itself (peer-wire §7).
@@ -13,7 +13,7 @@ from corum.membership.members import Member, cluster_id, member_id
 from corum.values import ClusterId, MemberId, value
 
 Resolve = Callable[[str], str]
-"""A URL with an address in the place of its host name; raises OSError."""
+"""Replaces a URL's host name with its address; raises OSError."""
 
 FIRST_TERM: Final = 1
 """The term of the entries that a cluster is created with. Every leader has a later one."""
@@ -24,7 +24,7 @@ class BootstrapError(Exception):
 
 
 class WasRemoved(BootstrapError):
-    """This data directory is that of a member which is none any more, for good."""
+    """This data directory belongs to a member that was permanently removed."""
 
 
 class AlreadyBootstrapped(BootstrapError):
@@ -90,7 +90,7 @@ def static(
 def check_advertised(
     name: str, mine: Sequence[str], advertised: Sequence[str], resolve: Resolve
 ) -> None:
-    """`--initial-cluster` and `--initial-advertise-peer-urls` must lead to the same places."""
+    """Check that `--initial-cluster` and `--initial-advertise-peer-urls` resolve alike."""
     why = difference(advertised, mine, resolve)
     if why is None:
         return

@@ -30,7 +30,6 @@ Writes = list[tuple[str, bytes, bytes | None]]
 
 
 def write_rows(backend: Backend, writes: Writes) -> None:
-    """Carry them out."""
     for bucket, key, row in writes:
         if row is None:
             backend.delete(bucket, key)
@@ -68,10 +67,7 @@ class Member:
 
     @classmethod
     def from_json(cls, data: bytes | str, member: int | None = None) -> Member:
-        """The member that `data` (see `to_json`) describes, with the id `member` if it names none.
-
-        Raises ValueError when it describes none.
-        """
+        """Decode the output of `to_json`; `member` is the default id. Raises ValueError."""
         try:
             raw: JsonObject = json.loads(data)
             return cls(
@@ -247,7 +243,7 @@ class Members:
         voters = self.voters
         started = sum(m.started for m in voters)
         if started == 1 and len(voters) == 1:
-            return True  # growing from one: the only way to begin
+            return True  # a one-member cluster could never grow otherwise
         return started >= (len(voters) + 1) // 2 + 1
 
     def quorum_survives_remove(self, member: int) -> bool:
@@ -258,6 +254,6 @@ class Members:
         return sum(m.started for m in voters) >= len(voters) // 2 + 1
 
     def quorum_survives_promote(self) -> bool:
-        """Would started voters still be a quorum with one learner, which runs, among them?"""
+        """Would started voters still be a quorum after promoting a running learner?"""
         voters = self.voters
         return sum(m.started for m in voters) + 1 >= (len(voters) + 1) // 2 + 1

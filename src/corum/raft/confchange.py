@@ -77,7 +77,7 @@ def _ids(members: Iterable[int]) -> str:
 
 @value
 class Membership:
-    """A configuration with the progress of each of its members, and how to begin a new one's."""
+    """A configuration, each member's progress, and a factory for a new member's progress."""
 
     configuration: Configuration
     progress: dict[int, Progress]
@@ -85,7 +85,7 @@ class Membership:
 
 
 def apply(membership: Membership, change: ConfChangeV2) -> Membership:
-    """The membership after `change`, by whichever of the three ways it asks for.
+    """Return the membership after `change`: a simple change, or entering or leaving a joint one.
 
     Raises ConfChangeRefused.
     """
@@ -147,7 +147,7 @@ def leave_joint(membership: Membership) -> Membership:
 
 
 def restore(state: ConfState, new_progress: Callable[[bool], Progress]) -> Membership:
-    """The membership that a snapshot or the storage remembers."""
+    """Rebuild the membership from a stored ConfState."""
     configuration = Configuration(
         incoming=frozenset(state.voters),
         outgoing=frozenset(state.voters_outgoing),
@@ -225,7 +225,7 @@ class _Draft:
         self.incoming.add(member)
 
     def _make_learner(self, member: int) -> None:
-        """A voter of the outgoing half cannot be both: it waits in `learners_next`."""
+        """Make `member` a learner; an outgoing voter waits in `learners_next` instead."""
         self.incoming.discard(member)
         if member in self.outgoing:
             self.learners_next.add(member)

@@ -11,7 +11,7 @@ from corum.values import MIB
 
 
 class Rng(Protocol):
-    """Chance from outside; `random.Random` is one."""
+    """A source of random numbers, such as `random.Random`."""
 
     def randrange(self, stop: int, /) -> int: ...
 

@@ -58,7 +58,7 @@ def _on_append(raft: Raft, msg: Message) -> None:
 
 
 def _check_consecutive(msg: Message) -> None:
-    """The log relies on it; checked at the ends, so it costs the same for any batch."""
+    """Check the entries' indexes. Only the first and last are checked, to take constant time."""
     entries = msg.entries
     if entries and (
         entries[0].index != msg.index + 1 or entries[-1].index != msg.index + len(entries)
@@ -104,7 +104,7 @@ def _restore(raft: Raft, snapshot: Snapshot) -> bool:
 
 
 def _hear_leader(raft: Raft, msg: Message) -> None:
-    """A message of our term from its only leader; a candidate has lost then (Raft §5.2)."""
+    """Record a message from this term's leader; a candidate steps down (Raft §5.2)."""
     if raft.role != Role.FOLLOWER:
         raft.become_follower(msg.term, msg.sender)
     raft.election_elapsed = 0

@@ -75,7 +75,7 @@ def _heartbeats(raft: Raft, context: bytes) -> None:
 
 
 def _on_check_quorum(raft: Raft, msg: Message) -> None:
-    """A leader without a quorum steps down: its clients shall look for another (diss. §6.2)."""
+    """Step down without a quorum, so that clients look for another leader (diss. §6.2)."""
     active = {member: progress.recent_active for member, progress in raft.progress.items()}
     if raft.id in active:
         active[raft.id] = True
@@ -109,10 +109,10 @@ def _on_proposal(raft: Raft, msg: Message) -> None:
 
 
 def append(raft: Raft, entries: Sequence[Entry]) -> bool:
-    """Give `entries` their place in the log. False if too much is waiting already.
+    """Append `entries` to the log. Returns False if too many bytes are waiting to be applied.
 
-    A batch is always let in when nothing is waiting, and when it has no data at all, so that a new
-    leader's first entry and the leaving of a joint configuration are never refused.
+    A batch is always accepted when nothing is waiting, and when it has no data at all, so that a
+    new leader's first entry and the leaving of a joint configuration are never refused.
     """
     size = payload_bytes(entries)
     waiting = raft.uncommitted_bytes
@@ -162,7 +162,7 @@ def replicate(raft: Raft) -> None:
 
 
 def send_append(raft: Raft, member: int, *, even_empty: bool = True) -> bool:
-    """Send the next entries, or a snapshot if they are gone, unless paused. Sent something?"""
+    """Send the next entries, or a snapshot if they were compacted. False if nothing was sent."""
     progress = raft.progress[member]
     if progress.is_paused:
         return False
@@ -237,7 +237,7 @@ def _on_append_resp(raft: Raft, msg: Message) -> None:
 
 
 def _follow_acknowledgement(raft: Raft, msg: Message, progress: Progress) -> None:
-    """The states after `match` has moved."""
+    """Update the follower's progress state after its `match` advanced."""
     if progress.state == ProgressState.PROBE:
         progress.become_replicate()
     elif progress.state == ProgressState.REPLICATE:
@@ -284,7 +284,7 @@ def _on_heartbeat_resp(raft: Raft, msg: Message) -> None:
 
 
 def maybe_commit(raft: Raft) -> bool:
-    """Commit what a quorum has stored, if it is of this term (Raft §5.4.2). Any progress?"""
+    """Commit what a quorum has stored in this term (Raft §5.4.2). True if the commit advanced."""
     acked = {member: progress.match for member, progress in raft.progress.items()}
     conf = raft.configuration
     index = joint_committed_index(conf.incoming, conf.outgoing, acked)
@@ -338,11 +338,11 @@ def _release_postponed_reads(raft: Raft) -> None:
 
 
 def _confirm_read(raft: Raft, msg: Message) -> None:
-    """Answer when a quorum has confirmed us since the read came; a follower that asks, has.
+    """Answer a read once a quorum has confirmed this leader since the read arrived.
 
-    The follower took us for its leader when it asked, so it had not voted for a later leader that
-    might have committed more. That is all that the answer to a heartbeat would say. With three
-    voters it is a quorum, and no heartbeat is needed.
+    A forwarded read counts as its sender's confirmation, like a heartbeat response: when the
+    follower asked, it had not voted for a later leader that might have committed more. With three
+    voters that makes a quorum, so no heartbeat is needed.
     """
     index = raft.log.committed
     conf = raft.configuration
@@ -375,7 +375,7 @@ def _committed_in_own_term(raft: Raft) -> bool:
 
 
 def _on_transfer_leader(raft: Raft, msg: Message) -> None:
-    """Bring the transferee up to date, then tell it to campaign; a newer wish replaces an older."""
+    """Catch the transferee up, then tell it to campaign. Replaces any transfer in progress."""
     progress = raft.progress.get(msg.sender)
     if progress is None or progress.is_learner or msg.sender == raft.lead_transferee:
         return
@@ -391,7 +391,7 @@ def _on_transfer_leader(raft: Raft, msg: Message) -> None:
 
 
 def configuration_changed(raft: Raft) -> None:
-    """Follow up on a switch: fewer may be needed to commit, new members want the log."""
+    """After a configuration change, commit under the new quorum and replicate to new members."""
     if raft.role != Role.LEADER:
         return
     own = raft.progress.get(raft.id)

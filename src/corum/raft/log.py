@@ -1,4 +1,4 @@
-"""The log as Raft sees it: stored entries, the unstable tail, and three marks in it."""
+"""The Raft log: stored entries, the unstable tail, and the commit and apply indexes."""
 
 from __future__ import annotations
 
@@ -118,8 +118,8 @@ class Log:
         return term > last or (term == last and index >= self.last_index)
 
     def conflict_hint(self, index: int, term: int) -> tuple[int, int]:
-        """Where a log with `term` at `index` may agree with this one: largest index not after
-        `index` whose term is not above `term`, with its term (0 if it is not known).
+        """Return the last index up to `index` whose term is at most `term`, with its term (0 if
+        unknown). The two logs may agree there.
 
         Both sides skip whole terms this way, so that a probe costs one round per term and not
         one per entry (diss. §3.5 suggests one such step; etcd takes it on both sides).
@@ -188,7 +188,7 @@ class Log:
         )
 
     def take_committed(self, allow_unstable: bool) -> Sequence[Entry]:
-        """Entries to apply now; from here on they are being applied.
+        """Return the next committed entries and mark them as being applied.
 
         `allow_unstable`: also those that are not durable here yet (they will be, before they are
         applied). A snapshot that waits to be applied holds everything back.

@@ -1,9 +1,8 @@
 """Merges redundant messages that go to the same member in one batch.
 
-A leader says in one message that more is committed, and in the next what is new; a follower
-acknowledges one append after the other. Such a pair becomes one message, which its sender might as
-well have sent in the first place: to Raft nothing happened but that a message was lost. Messages
-that cannot be merged stay unchanged and in order.
+A leader often sends a new commit index and then new entries, and a follower acknowledges
+consecutive appends. Each such pair becomes one message. That is safe: to Raft it looks as if the
+other message was lost. Messages that cannot be merged stay unchanged and in order.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ _KINDS = frozenset({MessageType.APP, MessageType.APP_RESP})
 
 
 def merged(messages: Sequence[Message]) -> list[Message]:
-    """The same to the same members, in as few messages as can be."""
+    """Return `messages` with redundant appends and acknowledgements merged."""
     out: list[Message] = []
     last: dict[tuple[int, MessageType], int] = {}  # place in `out` of the last of its kind
     for message in messages:
@@ -34,7 +33,7 @@ def merged(messages: Sequence[Message]) -> list[Message]:
 
 
 def _joined(before: Message, after: Message) -> Message | None:
-    """One message in place of two of a kind for the same member; None if they are needed both."""
+    """Merge two messages of one type to the same member; None if both are needed."""
     if before.term != after.term or before.sender != after.sender:
         return None
     if after.type == MessageType.APP_RESP:

@@ -65,7 +65,7 @@ class MessageType(IntEnum):
     STORAGE_APPLY_RESP = 22
     FORGET_LEADER = 23
 
-    # Enum's own is Python code and would double the cost of finding a handler.
+    # Enum.__hash__ is Python code and would double the cost of looking up a handler.
     __hash__ = int.__hash__
 
 
@@ -142,7 +142,7 @@ class HardState:
 
 @value
 class SoftState:
-    """The leader and the own role; lost at a restart."""
+    """The current leader and this member's role. Not persisted."""
 
     leader: int
     role: Role
@@ -191,7 +191,7 @@ class ConfChangeType(IntEnum):
 
 
 class Transition(IntEnum):
-    """How a change of several members is left again (diss. §4.3)."""
+    """How a joint configuration is entered and left (diss. §4.3)."""
 
     AUTO = 0  # simple change if one member changes, otherwise like JOINT_IMPLICIT
     JOINT_IMPLICIT = 1  # joint, left by the leader as soon as it is applied
@@ -218,7 +218,7 @@ class ConfChangeSingle:
 
 @value
 class ConfChangeV2:
-    """A change of any number of members; without changes, the wish to leave a joint one."""
+    """A change of any number of members. An empty one leaves the joint configuration."""
 
     changes: tuple[ConfChangeSingle, ...] = ()
     transition: Transition = Transition.AUTO
@@ -254,7 +254,7 @@ class Message:
 
 @value
 class ReadState:
-    """`context` was asked for; a read is linearizable once `applied >= index` (diss. §6.4)."""
+    """The read named by `context` is linearizable once `applied >= index` (diss. §6.4)."""
 
     index: int
     context: bytes
@@ -262,7 +262,7 @@ class ReadState:
 
 @value
 class RoleChange:
-    """A `become_*` that happened since the last Ready, in order; for the log of the member."""
+    """A change of role since the last Ready, reported for logging."""
 
     role: Role
     term: int
@@ -286,7 +286,7 @@ class ProposalDropped(RaftError):
 
 
 class StepLocalMessage(RaftError):
-    """A message type that never travels came from the network."""
+    """A local-only message type arrived from the network."""
 
 
 class StepPeerNotFound(RaftError):

@@ -89,7 +89,7 @@ _THREADS = (APPEND_THREAD, APPLY_THREAD)
 
 @value
 class Ready:
-    """Work the driver owes to Raft, in this order. Fields are empty when there is nothing to do."""
+    """Work that the driver must do, in this order. Fields are empty when there is none."""
 
     soft_state: SoftState | None = None  # changed since the last Ready; not persisted
     hard_state: HardState | None = None  # changed: persist BEFORE sending messages
@@ -99,7 +99,7 @@ class Ready:
     read_states: Sequence[ReadState] = ()  # answer once applied >= read_state.index
     committed_entries: Sequence[Entry] = ()  # already durable; apply in order
     must_sync: bool = False  # False: the write may stay in the page cache
-    role_changes: Sequence[RoleChange] = ()  # for the log of the member
+    role_changes: Sequence[RoleChange] = ()  # for logging
 
 
 @value
@@ -176,7 +176,7 @@ class RawNode:
             if is_unknown and msg.type in _ANSWERS:
                 raise StepPeerNotFound("raft: cannot step as peer not found")
             if not msg.term and msg.type not in WITHOUT_TERM:
-                # Inside, term 0 means "whatever the term"; nobody else may say that.
+                # Term 0 skips the term checks, so peers may not use it.
                 raise MessageInvalid(f"{msg.type.name} without a term")
         self.raft.step(msg)
 
@@ -246,7 +246,7 @@ class RawNode:
         self.raft.step(Message(MessageType.TRANSFER_LEADER, sender=transferee))
 
     def forget_leader(self) -> None:
-        """Stop believing in the leader, so that another one may be elected at once (pre-vote)."""
+        """Forget the leader, so that this member grants pre-votes at once."""
         self.raft.step(Message(MessageType.FORGET_LEADER))
 
     def report_unreachable(self, member: int) -> None:
@@ -353,8 +353,10 @@ class RawNode:
 
     @property
     def takes_proposals(self) -> bool:
-        """Would `propose` take a batch, or pass it on? Nobody does without a leader, and a leader
-        does not while it hands over or after it was removed."""
+        """Whether `propose` would accept or forward a batch.
+
+        False without a leader, and on a leader that is transferring leadership or was removed.
+        """
         raft = self.raft
         if raft.role != Role.LEADER:
             return raft.leader != NO_MEMBER
@@ -381,7 +383,7 @@ class RawNode:
         return self._hard_state
 
     def _plan_advance(self, ready: Ready, after_append: list[Message]) -> None:
-        """Messages to others wait for the disk by contract; those to ourselves for advance()."""
+        """Add messages for peers to `ready`; hold those for this member until `advance`."""
         raft = self.raft
         steps = self._steps_on_advance
         for msg in after_append:

@@ -41,8 +41,7 @@ class Inflights:
 
     @property
     def full(self) -> bool:
-        """Whether the limit of messages or of bytes is reached. A message may overshoot the bytes,
-        then it is the last."""
+        """Whether the message or byte limit is reached. The last message may exceed the bytes."""
         return len(self._queue) >= self._messages_max or self._bytes >= self._bytes_max
 
     def add(self, last_index: int, size: int) -> None:
@@ -143,7 +142,7 @@ class Progress:
 
     @property
     def is_paused(self) -> bool:
-        """No append message now; an answer or a heartbeat's answer will lift it."""
+        """Whether appends are paused until the follower answers an append or a heartbeat."""
         return self.state == ProgressState.SNAPSHOT or self.paused_until_answer
 
     def sent(self, count: int, size: int) -> None:
@@ -160,7 +159,7 @@ class Progress:
                 self.paused_until_answer = True
 
     def acknowledged(self, index: int) -> bool:
-        """Record that the follower has all entries up to `index`. Was that news?"""
+        """Record that the follower has all entries up to `index`. True if `match` advanced."""
         if index <= self.match:
             return False
         self.match = index

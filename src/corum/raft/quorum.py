@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class VoteResult(IntEnum):
-    """State of a vote: open, or decided whatever the missing votes say."""
+    """The outcome of a vote; pending while the missing votes could still change it."""
 
     PENDING = 1
     LOST = 2

@@ -58,7 +58,7 @@ if TYPE_CHECKING:
 _EXTENSION_TIMEOUTS_MAX = 2
 """Election timeouts by which a slow write of the own vote can extend an election."""
 _SCAN_BYTES_MAX = 1024 * 1024
-"""Read at once when looking for configuration changes among committed entries."""
+"""Bytes read at a time when scanning committed entries for configuration changes."""
 
 
 class Roles:
@@ -236,7 +236,7 @@ class Raft:
     # Time
 
     def tick(self) -> None:
-        """One unit of time: the leader counts to the heartbeat, the others to an election."""
+        """Advance the heartbeat timer on the leader, and the election timer on other members."""
         if self._awaits_own_vote:
             # The other disks may be as slow as this one, so the election gets that much more time.
             extension_max = _EXTENSION_TIMEOUTS_MAX * self.config.election_ticks
@@ -273,10 +273,11 @@ class Raft:
             handler(self, msg)
 
     def _follow_higher_term(self, msg: Message) -> bool:
-        """Enter the term of `msg`, unless it is only asking. False: do nothing with it.
+        """Adopt the higher term of `msg`, except for pre-votes. False means: ignore `msg`.
 
         A vote is not given while the leader's lease lasts (diss. §4.2.3), so that a member that was
-        cut off cannot depose a healthy leader, unless the leader itself sent the candidate.
+        cut off cannot depose a healthy leader, unless the leader is transferring leadership to the
+        candidate.
         """
         if msg.type in (MessageType.VOTE, MessageType.PRE_VOTE):
             leased = (
@@ -298,7 +299,7 @@ class Raft:
         return True
 
     def _answer_lower_term(self, msg: Message) -> None:
-        """Mostly silence; but where silence would leave the sender stuck, tell it our term."""
+        """Ignore a message from an older term, unless its sender needs to learn the current one."""
         checks = self.config.check_quorum or self.config.pre_vote
         if checks and msg.type in (MessageType.HEARTBEAT, MessageType.APP):
             # This member was disconnected or removed and has advanced its term without winning an
@@ -344,7 +345,7 @@ class Raft:
         return own is not None and not own.is_learner and self.log.unstable.snapshot is None
 
     def hup(self, *, transfer: bool = False) -> None:
-        """Campaign if we may. `transfer`: the leader wants it, so without asking first."""
+        """Campaign if this member is eligible. A leadership `transfer` skips the pre-vote."""
         if self.role == Role.LEADER or not self.is_promotable:
             return
         if self._has_unapplied_conf_change():
@@ -398,7 +399,7 @@ class Raft:
     # Storage and application
 
     def applied_to(self, index: int, size: int) -> None:
-        """The application has applied up to `index`; a leader may then have to leave joint."""
+        """Record the applied index. A leader then leaves an auto-leave joint configuration."""
         self.log.applied_to(max(index, self.log.applied), size)
         if (
             self.configuration.auto_leave

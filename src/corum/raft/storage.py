@@ -66,10 +66,10 @@ class LogStorage(Protocol):
     def last_index(self) -> int: ...
 
     def snapshot(self) -> Snapshot:
-        """The newest one, to be sent. Raises SnapshotTemporarilyUnavailable.
+        """Return the newest snapshot. Raises SnapshotTemporarilyUnavailable.
 
-        A driver may put a newer one into the SNAP message. It must: a member that was added since
-        would ignore, again and again, a snapshot whose configuration does not name it.
+        The driver must put an up-to-date snapshot into the SNAP message: a member that was added
+        since would ignore, again and again, a snapshot whose configuration does not name it.
         """
         ...
 
@@ -180,7 +180,7 @@ class MemoryStorage:
         return self._snapshot
 
     def first_within(self, size: int, index: int) -> int:
-        """First of the newest entries up to `index` that hold `size` bytes together at most."""
+        """Return the first index of the longest run ending at `index` that fits in `size` bytes."""
         place = index - self._before
         while place > 0:
             size -= len(self._entries[place - 1].data)
@@ -192,7 +192,7 @@ class MemoryStorage:
     def compact(self, index: int) -> None:
         """Forget the entries up to and including `index`, which must be applied. Raises Compacted.
 
-        One memmove of what stays (8 bytes an entry) and the release of what goes.
+        Costs one memmove of the remaining entries (8 bytes each), plus freeing the others.
         """
         if index <= self._before:
             raise Compacted(f"already compacted to {self._before}, asked for {index}")

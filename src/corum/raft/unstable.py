@@ -37,13 +37,13 @@ class Unstable:
         return self.offset_in_progress <= self.last_index
 
     def take_entries(self) -> list[Entry]:
-        """Entries to write now; from here on they are in progress."""
+        """Return the entries to write next and mark them as in progress."""
         taken = self.entries[self.offset_in_progress - self.offset :]
         self.offset_in_progress += len(taken)
         return taken
 
     def take_snapshot(self) -> Snapshot | None:
-        """The snapshot to write now, if any; from here on it is in progress."""
+        """Return the snapshot to write next, if any, and mark it as in progress."""
         if self.snapshot_in_progress:
             return None
         self.snapshot_in_progress = self.snapshot is not None

@@ -1,7 +1,7 @@
 """Copying the v2 key space into v3 keys, from a tree or from the API's JSON.
 
-Files become keys under their own path, directories nothing. A v3 key has one lease, so a file in
-directories with a TTL gets the earliest end of them all. Order is that of the last changes.
+Each file becomes a key with the same path; directories are dropped. A v3 key has only one lease, so
+a file gets the earliest expiry of itself and its parents. Keys are ordered by last modification.
 """
 
 from __future__ import annotations
@@ -58,12 +58,12 @@ def of_json(root: Mapping[str, Any]) -> list[Copied]:
 
 
 def leases(keys: Iterable[Copied]) -> list[int]:
-    """Unix seconds at which keys end, ascending: one lease for all of a second, never too early."""
+    """Return the distinct expiry times in Unix seconds, ascending. Each needs one lease."""
     return sorted({end_s(key) for key in keys if key.expire_ns})
 
 
 def end_s(key: Copied) -> int:
-    """The second at whose beginning a key's lease ends."""
+    """Return the key's expiry in Unix seconds, rounded up so that it never expires early."""
     return -(-key.expire_ns // _NS)
 
 

@@ -1,4 +1,4 @@
-"""JSON however deep: Python's own reader gives up at the depth at which its calls do.
+"""Parses JSON of any depth; the standard parser stops at the recursion limit.
 
 A v2 snapshot nests two levels for every part of a path.
 """
@@ -18,7 +18,7 @@ _CLOSING: Final = {"{": "}", "[": "]"}
 
 
 def loads(data: bytes) -> Any:
-    """The value. Raises ValueError for what is no JSON."""
+    """Parse JSON. Raises ValueError if it is invalid."""
     try:
         return json.loads(data)
     except RecursionError:
@@ -26,10 +26,7 @@ def loads(data: bytes) -> Any:
 
 
 def _loads_deep(text: str) -> Any:
-    """The same by a loop, which takes some ten times as long.
-
-    Python's scanner reads what is no object and no list.
-    """
+    """Parse without recursion, about ten times slower. The standard scanner reads the scalars."""
     top: list[Any] = []
     inside: _Container = top
     name = ""
@@ -75,7 +72,7 @@ def _put(inside: _Container, name: str, found: object) -> None:
 
 
 def _blank(text: str, at: int) -> int:
-    """Behind the blanks at `at`."""
+    """Return the offset after any whitespace at `at`."""
     match = _BLANK.match(text, at)
     return match.end() if match else at
 

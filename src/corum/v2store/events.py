@@ -49,7 +49,7 @@ class NodeView:
 
 
 class FullView(NodeView):
-    """Any other node: a directory, one that expires, one that is gone."""
+    """A view of a directory, a file with a TTL, or a deleted node."""
 
     __slots__ = ("directory", "nodes", "ttl_s")
 
@@ -63,7 +63,7 @@ class FullView(NodeView):
         self.nodes: Sequence[NodeView] = ()
 
     def to_json_almost(self, prefix: str) -> str:
-        """The same; empty and zero fields are left out."""
+        """Like `NodeView.to_json_almost`, but omits empty and zero fields."""
         if self.nodes:
             return "".join(_texts(self, prefix))
         return f"{{{(self._first_fields(prefix) + self._last_fields())[1:]}}}"
@@ -90,8 +90,7 @@ class FullView(NodeView):
 
 
 def _texts(top: FullView, prefix: str) -> list[str]:
-    """JSON of a directory with all that is shown in it, in pieces: however deep it is, no piece is
-    copied again on every level."""
+    """Return a directory's JSON in pieces, so that no text is copied once per level."""
     texts: list[str] = []
     levels: list[tuple[Iterator[NodeView], str]] = []
     """The nodes still to be written in each open directory, and the text that closes it."""

@@ -36,7 +36,7 @@ def quote(text: str) -> str:
 
 
 def escape_rest(json: str) -> str:
-    """Go's JSON of that of Python, whose strings `encode_basestring` made.
+    """Add Go's extra escapes to JSON whose strings came from `encode_basestring`.
 
     This works on the whole text, because the differences occur only inside strings.
     """
@@ -46,7 +46,7 @@ def escape_rest(json: str) -> str:
 
 
 def _needs_more(quoted: str) -> bool:
-    """Five searches of a character take a tenth of the time of the expression's one."""
+    """Whether ASCII text may need Go's extra escapes. Ten times faster than the regex."""
     return (
         "<" in quoted
         or ">" in quoted

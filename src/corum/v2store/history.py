@@ -46,7 +46,6 @@ class EventHistory:
         self.last_index = event.node.modified_index
 
     def newest_first(self) -> Iterator[Event]:
-        """All that is kept."""
         for offset in reversed(range(self.size)):
             event = self.events[(self.front + offset) % len(self.events)]
             assert event is not None
@@ -132,7 +131,7 @@ class WaiterHub:
         return told
 
     def wait(self, waiter: Waiter) -> None:
-        """Give it its event from the history, or register it. Raises 401."""
+        """Give `waiter` a matching event from the history, or register it. Raises 401."""
         self.requests_total += 1
         event = self.history.scan(waiter.key, waiter.recursive, waiter.since, waiter.start_index)
         if event is not None:
@@ -216,7 +215,7 @@ def _below(path: str) -> str:
 
 
 def _hidden_below(watched: str, key: str) -> bool:
-    """The rest of `key` after the watched path leads through something hidden."""
+    """Whether `key` has a hidden component below the watched path."""
     if len(watched) > len(key):  # notified because a parent directory was deleted
         return False
     return "/_" in clean(key[len(watched) :])

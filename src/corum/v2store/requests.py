@@ -28,9 +28,9 @@ class Request:
 
 
 def apply(store: Store, request: Request, now_ns: int) -> Event | V2Error | None:
-    """Carry out one committed request; None for SYNC. Refusals are values: all members share them.
+    """Apply a committed request; None for SYNC. Errors are returned, and equal on all members.
 
-    Raises ValueError for a method that is no v2 method (etcd answers "unknown method").
+    Raises ValueError for an unknown method (etcd answers "unknown method").
     """
     try:
         return _perform(store, request, now_ns)

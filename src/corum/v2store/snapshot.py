@@ -99,7 +99,7 @@ class Captured:
         yield text
 
     def _opened(self, directory: Directory, key: str) -> tuple[str, Iterator[Node]]:
-        """Its JSON up to its children, and these in etcd's order."""
+        """Return the directory's JSON up to its children, and the children in etcd's order."""
         expire_ns, children = self._directories[directory]
         children.sort(key=bytes_of_name)
         return _fields(directory, key, expire_ns) + "{", iter(children)

@@ -156,7 +156,7 @@ class Store:
     def update(
         self, path: str, value: str, *, expire_ns: int = 0, refresh: bool = False, now_ns: int
     ) -> Event:
-        """New value and TTL of a file, or new TTL of a directory (empty value); created stays."""
+        """Update a file's value and TTL, or a directory's TTL. The created index is kept."""
         path = clean(path)
         try:
             self._refuse_roots(path)
@@ -180,7 +180,7 @@ class Store:
         refresh: bool = False,
         now_ns: int,
     ) -> Event:
-        """Update a file if it is as expected; "" and 0 expect nothing. Raises 101, 102."""
+        """Update a file if it matches; "" and 0 match anything. Raises 101, 102."""
         path = clean(path)
         try:
             self._refuse_roots(path)
@@ -192,7 +192,7 @@ class Store:
         return self._change(COMPARE_AND_SWAP, node, value, expire_ns, now_ns, refresh=refresh)
 
     def delete(self, path: str, *, directory: bool, recursive: bool, now_ns: int) -> Event:
-        """Directories only if asked for (102), and with their contents only `recursive` (108)."""
+        """Delete a node. Directories need a flag (102); non-empty ones need `recursive` (108)."""
         path = clean(path)
         try:
             self._refuse_roots(path)
@@ -220,7 +220,7 @@ class Store:
         return self._remove(COMPARE_AND_DELETE, node, now_ns)
 
     def delete_expired(self, cutoff_ns: int, now_ns: int) -> list[Event]:
-        """SYNC: everything due at `cutoff_ns` goes, the earliest first, each with its own event."""
+        """Apply SYNC: delete the nodes expired at `cutoff_ns`, earliest first, one event each."""
         events: list[Event] = []
         while (node := self.tree.expiry.due(cutoff_ns)) is not None:
             self.stats.counts["expireCount"] += 1
@@ -323,8 +323,8 @@ class Store:
     def _waited_at(self, node: Node, key: str) -> Iterable[str]:
         """Return paths of a node's subtree, including all that have waiters.
 
-        As many steps as there are paths, or paths waited at, whichever is less: all paths of a
-        deep tree are many times its size.
+        Iterates over the subtree or over the watched paths, whichever is smaller, because the paths
+        of a deep tree take many times its size.
         """
         if not node.children:
             return (key,)

@@ -23,7 +23,7 @@ deep tree much larger than the tree: one path of 23,000 one-letter parts reaches
 def clean(path: str) -> str:
     """The absolute path without empty, `.` and `..` components (Go's path.Clean("/" + path))."""
     if path[:1] == "/" and "//" not in path and "/." not in path and path[-1] != "/":
-        return path  # as nearly all are
+        return path  # the common case
     parts: list[str] = []
     for part in path.split("/"):
         if part == "..":
@@ -182,7 +182,7 @@ class Tree:
         return node
 
     def find_or_none(self, path: str, index: int) -> Node | None:
-        """The same, but None for a missing one."""
+        """Like `find`, but returns None for a missing node."""
         node: Node = self.root
         for name in path.split("/")[1:]:
             if not name:
@@ -220,7 +220,7 @@ class Tree:
         return node
 
     def add(self, node: Node, replaced: File | None = None) -> None:
-        """Put a node among its parent's children, in the place of a file or of nothing."""
+        """Add a node to its parent, replacing the file `replaced` if given."""
         assert node.parent is not None
         children = node.parent.children
         assert children.get(node.name) is replaced
@@ -236,12 +236,12 @@ class Tree:
         assert node.parent.children[node.name] is node
         del node.parent.children[node.name]
         gone = [node]
-        for each in gone:  # it grows
+        for each in gone:  # the list grows during the loop
             if each.expire_ns:
                 self.expiry.forget(each)
             if each.children:
                 gone += each.children.values()
-                each.children.clear()  # who has it still, as the queue's heap may, has only it
+                each.children.clear()  # so that a stale heap entry does not keep the subtree alive
 
     def paths(self, top: Node) -> Iterator[str]:
         """The paths of a node and all nodes below it, hidden ones included."""

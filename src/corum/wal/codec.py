@@ -21,7 +21,7 @@ U64_MAX: Final = 2**64 - 1
 
 
 class CodecError(ValueError):
-    """The bytes are no protobuf message of the expected kind."""
+    """The bytes are not a protobuf message of the expected type."""
 
 
 @value
@@ -75,7 +75,7 @@ def fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
 
 
 def numbers_and_bytes(data: bytes) -> tuple[dict[int, int], dict[int, bytes]]:
-    """The last value of each field, varints apart from length-delimited ones."""
+    """Return the last value of each field, in two dicts: numeric and length-delimited."""
     numbers: dict[int, int] = {}
     parts: dict[int, bytes] = {}
     for field, item in fields(data):

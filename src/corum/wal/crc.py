@@ -1,4 +1,4 @@
-"""The transport's help with checksums, or the same in Python where it is not built (slow).
+"""Checksums from the Rust extension, with slow Python fallbacks for when it is not built.
 
 CRC-32C is Castagnoli's.
 """
@@ -42,7 +42,7 @@ def slow_crc32c_chain(parts: Sequence[bytes], crc: int, /) -> list[int]:
 
 
 def no_log_records(image: bytes, at: int, crc: int, /) -> tuple[bytes, bytes, int, int]:
-    """A walk that ends at once: `records.decode` looks at each record itself."""
+    """Fallback that scans nothing, so that `records.decode` checks each record itself."""
     return b"", b"", at, crc
 
 

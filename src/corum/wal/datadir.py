@@ -77,7 +77,7 @@ class DataDir:
         self.wal.parent.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
 
     def lock(self) -> None:
-        """Keep other processes of ours away until `unlock`. Raises DataDirLocked.
+        """Keep other corum processes out until `unlock`. Raises DataDirLocked.
 
         The log's segments carry locks that a Go etcd sees; this one also guards a directory that
         has no log yet, and the backend.
@@ -92,7 +92,7 @@ class DataDir:
         self._lock_fd = fd
 
     def unlock(self) -> None:
-        """Let others in. Idempotent."""
+        """Release the lock. Idempotent."""
         if self._lock_fd is not None:
             os.close(self._lock_fd)
             self._lock_fd = None
@@ -109,7 +109,7 @@ class DataDir:
 
 
 def _purge(directory: Path, suffix: str, keep: int, *, spare_locked: bool) -> list[Path]:
-    """Names sort by age. Stops at the first locked file: those behind it are younger."""
+    """Remove all but the newest `keep` files; with `spare_locked`, stop at the first locked one."""
     if keep == 0:
         return []
     is_own = re.compile("([0-9a-f]{16}-)?[0-9a-f]{16}" + re.escape(suffix)).fullmatch

@@ -47,7 +47,7 @@ class SnapshotNotFound(WalError):
 
 @contextmanager
 def naming(path: Path) -> Generator[None]:
-    """Errors of calls that take a descriptor name the file, as those of `open` do."""
+    """Add `path` to any OSError that has no file name."""
     try:
         yield
     except OSError as error:

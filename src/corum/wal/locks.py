@@ -9,6 +9,6 @@ from corum.wal.errors import WalLocked
 
 
 def lock_file(fd: int, path: Path) -> None:
-    """`try_lock`, or WalLocked that names the file."""
+    """Lock the file, or raise WalLocked."""
     if not try_lock(fd):
         raise WalLocked(f"fileutil: file already locked ({path})")

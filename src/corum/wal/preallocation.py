@@ -48,7 +48,7 @@ class ZeroAhead:
 
     @property
     def due(self) -> bool:
-        """Half of the way ahead is used up."""
+        """Whether less than half of `AHEAD_BYTES` is zeroed ahead of the log."""
         return (
             self._position < self._end
             and self._position - self._log < AHEAD_BYTES // 2
@@ -80,7 +80,7 @@ class ZeroAhead:
         return True
 
     def close(self) -> None:
-        """Touch the file no more; waits for a slice that is being written."""
+        """Close the file, after waiting for any slice that is being written."""
         with self._lock:
             if not self._closed:
                 self._closed = True

@@ -84,7 +84,7 @@ def batch(hard_state: HardState | None, entries: Sequence[Entry]) -> list[tuple[
 def encode_batch(
     hard_state: HardState | None, entries: Sequence[Entry], crc: int
 ) -> tuple[bytes, int]:
-    """`encode` of `batch`."""
+    """Encode the records of one Ready; returns the frames and the new running CRC."""
     return encode(batch(hard_state, entries), crc)
 
 
@@ -104,7 +104,7 @@ Frame = tuple[int, int, int, bytes]
 
 @dataclass(slots=True)
 class Fault:
-    """Why reading ended at `offset` before the log did."""
+    """The reason why reading stopped early at `offset`."""
 
     offset: int
     reason: str
@@ -120,13 +120,13 @@ class Segment:
     def __init__(self, image: bytes, crc: int) -> None:
         self.image = image
         self.entries = array("Q")
-        """Offsets, in order."""
+        """Offsets of the entry records, in order."""
         self.notes = array("Q")
         """Offsets of all other records, in order."""
         self.end = 0
         """Offset behind the last good record."""
         self.crc = crc
-        """Running value there."""
+        """The running CRC at `end`."""
         self.fault: Fault | None = None
 
     def frame(self, offset: int) -> Frame:
@@ -142,7 +142,7 @@ class Segment:
 
     @property
     def records(self) -> list[Frame]:
-        """All of them, in order."""
+        """All records, in order."""
         return list(map(self.frame, sorted((*self.entries, *self.notes))))
 
 
@@ -178,7 +178,7 @@ def decode(image: bytes, crc: int, *, is_last: bool) -> Segment:
 
 
 def _look(image: bytes, at: int) -> tuple[Frame | None, int, Fault | None]:
-    """The record at `at` and the offset behind it; if there is none, why, unless the log ends."""
+    """Return the record at `at`, its end offset, and any fault. No record or fault: end of log."""
     if at + FRAME_ALIGN > len(image):
         return None, at, None
     field: int = _U64.unpack_from(image, at)[0]
@@ -224,10 +224,10 @@ def _sector_end(offset: int) -> int:
 
 
 def _has_zero_sector(image: bytes, offset: int) -> bool:
-    """Whether some sector's share of the record at `offset` is all zero: a torn write's mark.
+    """Whether the record at `offset` is all zero within some sector, which indicates a torn write.
 
-    A value of zeros has the same mark, so damage elsewhere in such a record passes for a tear, and
-    so it does in etcd: whether a record was synced is written nowhere.
+    A value full of zeros looks the same, so damage elsewhere in such a record is mistaken for a
+    torn write, as in etcd. The log does not record which writes were synced.
     """
     length: int = _U64.unpack_from(image, offset)[0] & _LENGTH_MASK
     at, stop = offset + FRAME_ALIGN, offset + FRAME_ALIGN + length
@@ -242,9 +242,9 @@ def _has_zero_sector(image: bytes, offset: int) -> bool:
 def _is_flipped(image: bytes, offset: int, crc: int) -> bool:
     """Whether one wrong bit in the length field is why the log seems to end or tear at `offset`.
 
-    A length of 0 passes for the end, one that reaches into the zeros behind the log for a torn
-    write, and repairing that would drop synced records. If the record is whole under a length that
-    differs in one bit, it is damage. (etcd goes on without what follows.)
+    A length of 0 looks like the end of the log, and one that extends into the trailing zeros looks
+    like a torn write. Repairing either would drop synced records. If the record is whole under a
+    length that differs in one bit, it is damage. (etcd goes on without what follows.)
     """
     start = offset + FRAME_ALIGN
     if not any(image[start : start + FRAME_ALIGN]):

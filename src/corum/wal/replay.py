@@ -101,7 +101,7 @@ def replay(
             raise kind(segment.path, found.fault.offset, found.fault.reason)
         reader.read(segment.path, found)
         crc, end = found.crc, found.end
-        del found  # 64 MB, before the next is read
+        del found  # free 64 MB before reading the next segment
     if not reader.matched:
         raise SnapshotNotFound(
             f"wal: snapshot not found (index {start.index}, term {start.term}, "
@@ -123,8 +123,9 @@ class _Reader:
         self.entries: list[Entry] = []
         self.last_index = 0
         self._term_at_start: int | None = None
-        """Term of the log's own entry at the snapshot's index. A back-up has none, but entries
-        behind the snapshot, and that comes last."""
+        """Term of the log entry at the snapshot's index. None in a backup, whose log holds only
+        later entries, followed by the snapshot record.
+        """
 
     def read(self, path: Path, segment: records.Segment) -> None:
         """Take in the records of one segment, checked already."""
@@ -159,7 +160,7 @@ class _Reader:
             raise WalCorrupt(path, offset, f"wal: unexpected record type {kind}")
 
     def _entry(self, path: Path, offset: int, entry: Entry) -> None:
-        """A later entry replaces an earlier one of the same index, and all behind that."""
+        """Append an entry, replacing all entries from its index on."""
         self.last_index = entry.index
         place = entry.index - self.start.index - 1
         if place < 0:
@@ -189,7 +190,7 @@ class _Reader:
 
 
 def read_file(path: Path) -> bytes:
-    """All of a segment. Raises OSError that names the offset: a map of it would end the process."""
+    """Read a whole segment. Raises OSError with the offset, where mmap would crash the process."""
     with path.open("rb", buffering=0) as file:
         size, pieces, at = os.fstat(file.fileno()).st_size, list[bytes](), 0
         while at < size:
@@ -250,10 +251,9 @@ def newest_snapshot(
 
 
 def repair(directory: Path) -> Path | None:
-    """Cut a torn last write off the newest segment; the copy of the file as it was, or None.
+    """Truncate a torn last write. Returns the path of a backup copy, or None if nothing is torn.
 
-    None means that nothing is torn. Raises WalCorrupt where damage is no torn write: that must not
-    be cut off. Only what never was synced goes.
+    Only unsynced data is removed. Any other damage raises WalCorrupt.
     """
     last = segment_names(directory)[-1]
     fd = os.open(last.path, os.O_RDWR | os.O_CLOEXEC)

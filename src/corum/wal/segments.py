@@ -102,8 +102,8 @@ class Wal:
     ) -> Wal:
         """A new log in `directory` (mode 0700), durable when this returns; it must not exist.
 
-        It appears whole or not at all, even if the machine dies: so what a new member begins with
-        (its first configuration changes, a restored snapshot's record) is given here.
+        Creation is atomic, even across a power failure. So pass a new member's initial records
+        here: its first configuration changes, or the record of a restored snapshot.
         """
         building = directory.with_name(directory.name + ".tmp")
         if building.exists():  # left by an interrupted creation; any other file in it is an error
@@ -138,10 +138,10 @@ class Wal:
     def open(
         cls, directory: Path, start: WalSnapshot, *, segment_bytes: int = SEGMENT_BYTES
     ) -> Wal:
-        """Lock the segments from `start.index` on, read and check them, be ready to append.
+        """Lock, read and check the segments from `start.index` on, and open the log for appending.
 
-        WalTorn: call `repair(directory)` and open once more. WalCorrupt, WalFilesMissing,
-        SnapshotNotFound, WalLocked: as they say.
+        Raises WalCorrupt, WalFilesMissing, SnapshotNotFound, WalLocked. After WalTorn, call
+        `repair(directory)` and open again.
         """
         segments = segments_from(directory, start.index)
         held: list[tuple[SegmentName, int]] = []
@@ -216,10 +216,10 @@ class Wal:
         return self._offset
 
     def drop_unsynced(self, offset: int) -> None:
-        """After a failed sync: cut the segment off at `offset`, behind all that was ever synced.
+        """After a failed sync: truncate the segment at `offset`, the end of the synced data.
 
-        The next start would read the rest from the page cache, take it for durable, and lose it in
-        a power failure. Raises OSError.
+        Otherwise the next start would read the rest from the page cache, take it for durable, and
+        lose it in a power failure. Raises OSError.
         """
         os.ftruncate(self._held[-1][1], offset)
 
@@ -272,7 +272,7 @@ class Wal:
             raise error
 
     def release_to(self, index: int) -> None:
-        """Entries up to `index` are in a snapshot: unlock segments that hold only such.
+        """Unlock the segments whose entries are all covered by the snapshot at `index`.
 
         Locked segments are never purged.
         """
@@ -301,7 +301,7 @@ class Wal:
         return self._ahead.run()
 
     def close(self) -> None:
-        """Give files and locks back. Prepared writes must be done. Idempotent."""
+        """Close the files and release their locks. Prepared writes must be done. Idempotent."""
         self._ahead.close()
         for _, fd in self._held:
             os.close(fd)
@@ -337,7 +337,7 @@ class Cut:
         self._segment_bytes = segment_bytes
 
     def run(self) -> OSError | None:
-        """Do it: a few ms. May be repeated after an error unless `failed_sync`; nothing is lost."""
+        """Cut the segment, in a few ms. Safe to retry after an error unless `failed_sync`."""
         building = self.segment.path.with_name("0.tmp")
         try:
             fd = _begin_segment(building, self.header, self._segment_bytes)
@@ -367,9 +367,9 @@ class Cut:
 
 
 def _begin_segment(path: Path, header: bytes, segment_bytes: int) -> int:
-    """A reserved, locked, synced file with this header; the descriptor stands behind it.
+    """Create, reserve, lock and sync a segment. Returns a descriptor positioned after `header`.
 
-    Raises OSError that names the file, which is gone then: a new one has to be synced anew.
+    On OSError the file is removed, so that a retry syncs a fresh one.
     """
     with naming(path):
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
