@@ -87,12 +87,11 @@ test-versions: dev native ## the quick tests on the newest Python, and with the 
 	@for tool in server:etcd etcdctl:etcdctl etcdutl:etcdutl; do \
 	  nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/$${tool#*:} go.etcd.io/etcd/$${tool%:*}/v3 || exit 1; done
 	@nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/ \
-	  $(if $(filter Linux,$(shell uname)),./...,./loadgen ./recipes)
+	  $(if $(filter Linux,$(shell uname)),./...,./loadgen ./realload ./recipes)
 	@touch $@
 
 bench: dev native .build/.go ## Go etcd and ours side by side (needs Go); BENCH="--quick" etc.
 	@$(BIN)/python benchmarks/run.py $(BENCH)
-	@$(if $(BENCH),,$(BIN)/python benchmarks/pauses.py)
 
 bench-sizes: dev native .build/.go ## time and memory of very large stores
 	@$(BIN)/python benchmarks/large_store.py

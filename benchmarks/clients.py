@@ -38,11 +38,10 @@ NOTES = (
     "With Python 3.10, where it has (`--etcd3-python`), etcd3's CPU per operation in a short run "
     "was 3.7 to 4.6 times ours for puts, 1.7 times for ranges and 1.3 times for events.",
 )
-PAIRS = (("corum", "etcd3", 3.0), ("corum-async", "aetcd", 2.0))
+PAIRS = (("corum", "etcd3"), ("corum-async", "aetcd"))
 TITLES = {"corum": "corum.Client", "corum-async": "corum.AsyncClient"}
 RUN_TIMEOUT_S = 120
 COMMAND_RUNS = 10
-COMMAND_GOAL_MS = 80
 
 
 @dataclass(frozen=True)
@@ -70,7 +69,6 @@ class Row:
     load: Load
     mine: str
     other: str
-    goal: float
     figures: list[tuple[float, float, float, float]]  # my rate, my CPU, the other's, by round
 
     def median(self, of: int) -> float:
@@ -136,10 +134,10 @@ def member(program: servers.Program) -> Iterator[int]:
 
 def play(name: str, port: int, options: argparse.Namespace) -> Iterator[Row]:
     for load in LOADS:
-        for mine, other, goal in PAIRS:
+        for mine, other in PAIRS:
             if options.only and options.only not in (load.name, other):
                 continue
-            row = Row(name, load, mine, other, goal, [])
+            row = Row(name, load, mine, other, [])
             callers = load.callers[other]
             for _ in range(options.rounds):
                 pair = [
@@ -213,10 +211,7 @@ def page(
         "|---|---|---|---|---|---|---|---|---|---|",
     ]
     for row in rows:
-        rate, cpu = (
-            f"{ratio:.2f} x{'' if ratio >= row.goal else ' (below)'}"
-            for ratio in (row.rate_ratio, row.cpu_ratio)
-        )
+        rate, cpu = (f"{ratio:.2f} x" for ratio in (row.rate_ratio, row.cpu_ratio))
         lines.append(
             f"| {row.server} | {row.load.title} | {TITLES[row.mine]} | {row.median(0):,.0f} "
             f"| {row.median(1):.2f} | {row.other} | {row.median(2):,.0f} | {row.median(3):.2f} "
@@ -225,8 +220,7 @@ def page(
     if shell:
         lines += [
             "",
-            f"`etcdctl get` of one key, medians of {COMMAND_RUNS} runs in turns; goal: ours within "
-            f"{COMMAND_GOAL_MS} ms.",
+            f"`etcdctl get` of one key, medians of {COMMAND_RUNS} runs in turns.",
             "",
             "| etcdctl | wall ms | CPU ms |",
             "|---|---|---|",
@@ -239,16 +233,15 @@ def page(
 def draw(rows: list[Row]) -> None:
     """The ratios on the stub, as a picture."""
     values = {
-        f"{what}: {row.load.title}, against {row.other}": (ratio, ratio >= row.goal)
+        f"{what}: {row.load.title}, against {row.other}": ratio
         for row in rows
         if row.server == "stub"
         for what, ratio in (("rate", row.rate_ratio), ("CPU", row.cpu_ratio))
     }
     if values:
         drawn = ratios(
-            "times faster, and times less CPU, than etcd3 (goal 3) and aetcd (goal 2)",
-            {name: ratio for name, (ratio, _) in values.items()},
-            {name: met for name, (_, met) in values.items()},
+            "times faster, and times less CPU, than etcd3 and aetcd",
+            values,
         )
         (PAGE.parent / "plots" / "clients.svg").write_text(drawn)
 

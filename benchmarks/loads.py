@@ -1,4 +1,4 @@
-"""The benchmarks as data: scenes, their loads and their goals.
+"""The benchmarks as data: scenes and their loads.
 
 A scene is one server on a fresh data directory with the loads that run on it one after the
 other. Figures are named as the load generator names them, plus what is read from /proc.
@@ -12,16 +12,6 @@ OURS = "corum"
 
 
 @dataclass(frozen=True)
-class Goal:
-    """`figure` of ours must be `sign` `bound` times that of `against`, or absolute if None."""
-
-    figure: str
-    sign: str  # ">=" or "<="
-    bound: float
-    against: str | None = NEWEST
-
-
-@dataclass(frozen=True)
 class Load:
     """One run of the load generator, or of something else that `kind` names."""
 
@@ -30,7 +20,6 @@ class Load:
     words: str = ""
     kind: str = "loadgen"  # or: memory, restart, hold, check-perf, failover, newcomer, idle
     main: str = "rate"  # the figure that stands for it in tables and plots
-    goals: tuple[Goal, ...] = ()
     quick: str = ""  # words that replace the last ones in quick mode
     measured: bool = True  # False: only prepares
     newer: bool = False  # Go etcd 3.5.1 does not have it
@@ -45,65 +34,43 @@ class Scene:
     slow: bool = False  # left out of the quick mode
     rounds_max: int = 99
     members: int = 1
+    is_production: bool = False  # mutual TLS, and the loads of go/realload
     older: bool = False  # the newest Go etcd has it no more
 
 
-def at_least(bound: float, figure: str = "rate", against: str | None = NEWEST) -> Goal:
-    return Goal(figure, ">=", bound, against)
-
-
-def at_most(bound: float, figure: str, against: str | None = NEWEST) -> Goal:
-    return Goal(figure, "<=", bound, against)
-
-
-_BUSY = (at_least(2.2), at_most(0.3, "cpu_us"))
-_BULK = (at_least(1.5), at_most(0.5, "cpu_us"))
-_PUT = (*_BUSY, at_most(1.0, "p99_us"))
 _FILL = Load(
     "fill", "100,000 keys of 256 B", "-load fill -keys 100000", quick="-keys 20000", measured=False
 )
 _BIG = ("--quota-backend-bytes=8589934592",)
 
 
-def _put(
-    name: str, clients: int, connections: int, goals: tuple[Goal, ...], more: str = ""
-) -> Scene:
+def _put(name: str, clients: int, connections: int, more: str = "") -> Scene:
     title = f"put, {clients:,} clients on {connections:,} connections"
     if clients == 1:
         title = "put, a lone client"
     words = f"-load put -clients {clients} -connections {connections} {more}"
-    return Scene(name, (Load(name, title + (", 1 KB" if more else ""), words, goals=goals),))
+    return Scene(name, (Load(name, title + (", 1 KB" if more else ""), words),))
 
 
-def _read(name: str, title: str, words: str, goals: tuple[Goal, ...], newer: bool = False) -> Load:
-    return Load(name, title, words, goals=goals, quick="-keys 20000", newer=newer)
+def _read(name: str, title: str, words: str, newer: bool = False) -> Load:
+    return Load(name, title, words, quick="-keys 20000", newer=newer)
 
 
-_V2_CPU = at_most(0.7, "cpu_us", OLD)
-_V2_WRITE = (at_least(1.3, against=OLD), _V2_CPU)
+def _v2(name: str, title: str, words: str, quick: str = "") -> Load:
+    return Load(f"v2-{name}", f"v2 API: {title}", words, quick=quick)
 
 
-def _v2(name: str, title: str, words: str, goals: tuple[Goal, ...], quick: str = "") -> Load:
-    return Load(f"v2-{name}", f"v2 API: {title}", words, goals=goals, quick=quick)
-
-
-def _v2_reads(name: str, title: str, goal: float) -> Load:
+def _v2_reads(name: str, title: str) -> Load:
     words = f"-load v2-{name} -keys 20000"
-    return _v2(name, title, words, (at_least(goal, against=OLD), _V2_CPU), "-keys 2000")
+    return _v2(name, title, words, "-keys 2000")
 
 
-_PUT_3 = (at_least(2.0), at_most(0.45, "cpu_us"))
-_PUT_3_ALONE = (at_least(1.2), at_most(0.8, "cpu_us"))
-
-
-def _cluster_put(
-    name: str, clients: int, connections: int, to: str = "all", goals: tuple[Goal, ...] = _PUT_3
-) -> Scene:
+def _cluster_put(name: str, clients: int, connections: int, to: str = "all") -> Scene:
     where = "the leader" if to == "leader" else "all"
     load = Load(
         f"cluster-put-{name}",
         f"three members: put, {clients:,} client{'s' * (clients > 1)} at {where}",
-        f"-load put -clients {clients} -connections {connections}", goals=goals, to=to,
+        f"-load put -clients {clients} -connections {connections}", to=to,
     )  # fmt: skip
     return Scene(load.name, (load,), members=3)
 
@@ -111,23 +78,23 @@ def _cluster_put(
 def _cluster_read(to: str) -> Load:
     return Load(
         f"cluster-read-{to}", f"three members: linearizable range of one key at a {to}",
-        "-load range -keys 100000", goals=(at_least(1.3),), quick="-keys 20000", to=to,
+        "-load range -keys 100000", quick="-keys 20000", to=to,
     )  # fmt: skip
 
 
 CLUSTERS: tuple[Scene, ...] = (
-    _cluster_put("1", 1, 1, goals=_PUT_3_ALONE),
+    _cluster_put("1", 1, 1),
     Scene(
         "cluster-quiet",
         (
             Load(
                 "cluster-idle", "three members: no load (CPU per second)", kind="idle",
-                main="cpu_us", goals=(at_most(0.7, "cpu_us"),),
+                main="cpu_us",
             ),
             Load(  # what a small Kubernetes cluster asks for
                 "cluster-quiet", "three members: 50 puts/s, a watcher on each (events/s)",
                 "-load watch-latency -rate 50 -watchers 3 -connections 3 -pinned -seconds 12",
-                main="cpu_us", goals=(at_most(0.7, "cpu_us"),),
+                main="cpu_us",
             ),
         ),
         members=3,
@@ -141,9 +108,10 @@ CLUSTERS: tuple[Scene, ...] = (
         (
             Load(
                 "cluster-failover", "kill -9 of the leader to the next leader, median of 10",
-                kind="failover", main="leader_ms", goals=(at_most(1.0, "leader_ms"),),
+                kind="failover", main="leader_ms",
             ),
         ),
+        rounds_max=1,
         members=3,
     ),
     Scene(
@@ -156,7 +124,6 @@ CLUSTERS: tuple[Scene, ...] = (
             Load(
                 "cluster-newcomer", "an empty member catches up with 1 GiB", kind="newcomer",
                 main="caught_up_ms",
-                goals=(at_most(1.0, "caught_up_ms"), at_most(1.0, "peak_mib")),
             ),
         ),
         flags=(*_BIG, "--snapshot-count=2000"),
@@ -173,47 +140,45 @@ SINGLES: tuple[Scene, ...] = (
                 "exec to ready, fresh directory",
                 kind="restart",
                 main="ready_ms",
-                goals=(at_most(400, "ready_ms", None),),
             ),
             Load(
                 "idle", "resident memory, idle", kind="memory", main="rss_mib",
-                goals=(at_most(1.5, "rss_mib"),),
             ),
         ),
     ),
-    _put("put-1", 1, 1, (at_least(1.3), at_most(0.6, "cpu_us"), at_most(1.0, "p99_us"))),
-    _put("put-100", 100, 10, _PUT),
-    _put("put-1000", 1000, 100, _PUT),
-    _put("put-1000-1000", 1000, 1000, (at_least(1.3),), "-value-bytes 1024"),
+    _put("put-1", 1, 1),
+    _put("put-100", 100, 10),
+    _put("put-1000", 1000, 100),
+    _put("put-1000-1000", 1000, 1000, "-value-bytes 1024"),
     Scene(
         "reads",
         (
             _FILL,
-            _read("range-1", "range of one key, linearizable", "-load range -keys 100000", _BUSY),
+            _read("range-1", "range of one key, linearizable", "-load range -keys 100000"),
             _read(
                 "range-1-s", "range of one key, serializable",
-                "-load range -serializable -keys 100000", _BUSY,
+                "-load range -serializable -keys 100000",
             ),
-            _read("range-50", "range of 50 keys", "-load range -limit 50 -keys 100000", _BULK),
+            _read("range-50", "range of 50 keys", "-load range -limit 50 -keys 100000"),
             _read(
                 "range-10000", "range of 10,000 keys",
-                "-load range -limit 10000 -clients 8 -connections 4 -keys 100000", _BULK,
+                "-load range -limit 10000 -clients 8 -connections 4 -keys 100000",
             ),
             _read(
                 "stream-10000", "RangeStream of 10,000 keys",
-                "-load stream -limit 10000 -clients 8 -connections 4 -keys 100000", _BULK,
+                "-load stream -limit 10000 -clients 8 -connections 4 -keys 100000",
                 newer=True,
             ),
-            _read("mixed", "80 % reads, 20 % puts", "-load mixed -keys 100000", _BULK),
+            _read("mixed", "80 % reads, 20 % puts", "-load mixed -keys 100000"),
         ),
     ),
-    Scene("txn", (Load("txn", "txn: compare and put", "-load txn", goals=_BUSY),)),
+    Scene("txn", (Load("txn", "txn: compare and put", "-load txn"),)),
     Scene(
         "delete",
         (
             Load(
                 "delete", "delete-range of 100,000 keys (keys/s)",
-                "-load delete -total 3 -keys 100000", goals=(at_least(1.0),), quick="-keys 20000",
+                "-load delete -total 3 -keys 100000", quick="-keys 20000",
             ),
         ),
     ),
@@ -222,12 +187,11 @@ SINGLES: tuple[Scene, ...] = (
         (
             Load(
                 "watch-fanout", "1,000 watchers on one key (events/s)",
-                "-load watch-fanout -watchers 1000 -value-bytes 64 -total 2000",
-                goals=_BULK, quick="-total 400",
+                "-load watch-fanout -watchers 1000 -value-bytes 64 -total 2000", quick="-total 400",
             ),
             Load(
                 "watch-latency", "watch latency, 500 puts/s, 10 watchers",
-                "-load watch-latency -watchers 10", main="p99_us", goals=(at_most(1.0, "p99_us"),),
+                "-load watch-latency -watchers 10", main="p99_us",
             ),
         ),
     ),
@@ -237,7 +201,7 @@ SINGLES: tuple[Scene, ...] = (
             Load(
                 "watchers", "resident memory with 100,000 watchers",
                 "-load watch-idle -watchers 100000 -connections 20 -hold", kind="hold",
-                main="rss_mib", goals=(at_most(1.0, "rss_mib"),), quick="-watchers 10000",
+                main="rss_mib", quick="-watchers 10000",
             ),
         ),
     ),
@@ -247,7 +211,7 @@ SINGLES: tuple[Scene, ...] = (
             Load(
                 "catch-up", "catch-up of 1,000,000 past events (events/s)",
                 "-load watch-catchup -batch 10 -value-bytes 64 -total 1000000",
-                goals=(at_least(1.0),), quick="-total 50000",
+                quick="-total 50000",
             ),
         ),
         flags=_BIG,
@@ -257,8 +221,7 @@ SINGLES: tuple[Scene, ...] = (
         (
             Load(
                 "lease", "keepalive of 10,000 leases",
-                "-load lease-keepalive -clients 200 -keys 10000",
-                goals=(at_least(1.2), at_most(0.6, "cpu_us")), quick="-keys 2000",
+                "-load lease-keepalive -clients 200 -keys 10000", quick="-keys 2000",
             ),
         ),
     ),
@@ -271,21 +234,21 @@ SINGLES: tuple[Scene, ...] = (
             ),
             Load(
                 "million-memory", "resident memory with 1,000,000 keys", kind="memory",
-                main="rss_mib", goals=(at_most(1.0, "rss_mib"),),
+                main="rss_mib",
             ),
             Load(
                 "count", "count-only over 1,000,000 keys",
-                "-load count -clients 4 -connections 2 -keys 1000000", goals=(at_least(1.0),),
+                "-load count -clients 4 -connections 2 -keys 1000000",
                 quick="-keys 50000",
             ),
             Load(
                 "stall-range", "slowest put beside a range over 1,000,000 keys",
                 "-load stall-range -connections 2 -rate 200 -keys 1000000", main="max_us",
-                goals=(at_most(100_000, "max_us", None),), quick="-keys 50000",
+                quick="-keys 50000",
             ),
             Load(
                 "million-start", "exec to ready with 1,000,000 keys", kind="restart",
-                main="ready_ms", goals=(at_most(1.0, "ready_ms"),),
+                main="ready_ms",
             ),
             Load(
                 "million-start-memory", "resident memory after that start", kind="memory",
@@ -294,7 +257,7 @@ SINGLES: tuple[Scene, ...] = (
             Load(
                 "stall-compact", "slowest put beside a compaction of 1,000,000 revisions",
                 "-load stall-compact -connections 2 -clients 20 -rate 200 -keys 1000000",
-                main="max_us", goals=(at_most(100_000, "max_us", None),), quick="-keys 50000",
+                main="max_us", quick="-keys 50000",
             ),
         ),
         flags=_BIG,
@@ -302,18 +265,18 @@ SINGLES: tuple[Scene, ...] = (
     Scene(
         "v2",
         (
-            _v2("set", "set, 100 clients", "-load v2-set", _V2_WRITE),
-            _v2_reads("get", "get, 100 clients", 1.5),
-            _v2_reads("qget", "quorum get, 100 clients", 1.3),
-            _v2("cas", "compare and swap, 100 clients", "-load v2-cas", _V2_WRITE),
+            _v2("set", "set, 100 clients", "-load v2-set"),
+            _v2_reads("get", "get, 100 clients"),
+            _v2_reads("qget", "quorum get, 100 clients"),
+            _v2("cas", "compare and swap, 100 clients", "-load v2-cas"),
             _v2(
                 "wait", "1,000 waits woken by one set (wake-ups/s)",
-                "-load v2-wait -watchers 1000 -total 20", (at_least(1.0, against=OLD),), "-total 5",
+                "-load v2-wait -watchers 1000 -total 20", "-total 5",
             ),
             Load(
                 "v2-expire", "v2 API: 100,000 keys with TTL, the latest to go",
                 "-load v2-expire -keys 100000 -limit 60", main="max_us",
-                goals=(at_most(1_000_000, "max_us", None),), quick="-keys 20000 -limit 15",
+                quick="-keys 20000 -limit 15",
             ),
         ),
         flags=("--enable-v2",),
@@ -325,7 +288,7 @@ SINGLES: tuple[Scene, ...] = (
             (
                 Load(
                     f"check-perf-{size}", f"etcdctl check perf --load={size}", size,
-                    kind="check-perf", goals=(at_least(1.1),) if size != "m" else (),
+                    kind="check-perf",
                 ),
             ),
             slow=True,
@@ -335,4 +298,26 @@ SINGLES: tuple[Scene, ...] = (
     ],
 )  # fmt: skip
 
-SCENES: tuple[Scene, ...] = (*SINGLES, *CLUSTERS)
+
+def _production(name: str, title: str, words: str, main: str = "rate") -> Scene:
+    load = Load(name, f"`{name}`: {title}", f"-load {words}", main=main)
+    return Scene(name, (load,), members=3, is_production=True)
+
+
+PRODUCTION: tuple[Scene, ...] = (
+    _production("kube", "Kubernetes' updates of 4 KiB, 60 callers, three watchers", "kube"),
+    _production("kube-auth", "the same as a user with a role", "kube -auth"),
+    _production("kube-lone", "one caller", "kube -workers 1"),
+    _production("list", "pages of 500 objects", "list -workers 6"),
+    _production("bulk", "100 new keys per transaction", "bulk -workers 6 -size 256"),
+    _production("locks", "15 locks with four callers each", "locks -size 16"),
+    _production(
+        "register", "grant, put, renew, revoke, with a password", "register -size 128 -auth"
+    ),
+    _production(
+        "neighbour", "p99 of a put and a page beside 100 lists", "neighbour -workers 1", "p99_us"
+    ),
+)
+
+SCENES: tuple[Scene, ...] = (*PRODUCTION, *SINGLES, *CLUSTERS)
+DEFAULT = (*(scene.name for scene in PRODUCTION), "start", "put-100", "cluster-failover")

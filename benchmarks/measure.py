@@ -61,6 +61,10 @@ def rss_mib(pid: int) -> float:
     return kib / 1024
 
 
+def peak_mib(pid: int) -> float:
+    return int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) / 1024
+
+
 def words_of(load: Load, quick: bool) -> list[str]:
     words = load.words.split()
     if quick:

@@ -1,11 +1,12 @@
 """Go etcd and corum side by side: the same loads, alternately, on the same machine.
 
-    python benchmarks/run.py                      everything, three rounds (about an hour)
+    python benchmarks/run.py                      the default scenes, three rounds
     python benchmarks/run.py --quick              one short round, for a first look
-    python benchmarks/run.py --only 'put-*'       some scenes; other figures stay as they are
+    python benchmarks/run.py --only 'put-*'       other scenes; '*' takes over an hour
     python benchmarks/run.py --report             only write the page from the figures
 
-Figures are kept in a JSON file, and docs/benchmarks.md with its plots is written from it.
+A run prints its table and saves its figures as JSON. A full run of the default scenes also
+rewrites docs/benchmarks.md.
 """
 
 import argparse
@@ -19,7 +20,9 @@ from pathlib import Path
 
 import clusters
 import measure as single
-from loads import NEWEST, OLD, OURS, SCENES, Load, Scene
+import production_loads
+import report
+from loads import DEFAULT, NEWEST, OLD, OURS, SCENES, Load, Scene
 from measure import LOADGEN, Figures, LoadFailed
 from support import servers
 
@@ -52,7 +55,7 @@ def machine() -> dict[str, str]:
     }
 
 
-def say(done: int, of: int, program: str, load: Load, figures: Figures | str) -> None:
+def print_progress(done: int, of: int, program: str, load: Load, figures: Figures | str) -> None:
     if isinstance(figures, str):
         shown = "FAILED " + figures[:200]
     else:
@@ -63,9 +66,8 @@ def say(done: int, of: int, program: str, load: Load, figures: Figures | str) ->
 
 
 def chosen(only: list[str], quick: bool) -> list[Scene]:
-    if only:
-        return [s for s in SCENES if any(fnmatch.fnmatch(s.name, pattern) for pattern in only)]
-    return [s for s in SCENES if not (quick and s.slow)]
+    named = [s for s in SCENES if any(fnmatch.fnmatch(s.name, one) for one in only or DEFAULT)]
+    return [scene for scene in named if not (quick and scene.slow)]
 
 
 def takes_part(program: servers.Program, scene: Scene, all_: list[servers.Program]) -> bool:
@@ -79,7 +81,7 @@ def play(
 ) -> list[tuple[Load, Figures | str]]:
     """All loads of a scene on one fresh server; a failed load is told, and the rest goes on."""
     told: list[tuple[Load, Figures | str]] = []
-    kind = clusters if scene.members > 1 else single
+    kind = production_loads if scene.is_production else clusters if scene.members > 1 else single
     with kind.fresh(program, scene, folder) as server:
         for load in scene.loads:
             if load.newer and program.name == "go-3.5.1":
@@ -96,6 +98,7 @@ def play(
 def run(options: argparse.Namespace, results: Results) -> None:
     scenes = chosen(options.only, options.quick)
     contestants = programs(options.programs.split(","))
+    contestants = [p for p in contestants if any(takes_part(p, s, contestants) for s in scenes)]
     rounds = 1 if options.quick else options.rounds
     for scene in scenes:
         for load in scene.loads:
@@ -111,7 +114,7 @@ def run(options: argparse.Namespace, results: Results) -> None:
                 if number >= scene.rounds_max or not takes_part(program, scene, contestants):
                     continue
                 for load, figures in play(scene, program, options.folder, options.quick):
-                    say(done, total, program.name, load, figures)
+                    print_progress(done, total, program.name, load, figures)
                     if not isinstance(figures, str):
                         results[load.name][program.name].append(figures)
                 save(options, contestants, results)
@@ -120,12 +123,11 @@ def run(options: argparse.Namespace, results: Results) -> None:
 def save(options: argparse.Namespace, contestants: list[servers.Program], results: Results) -> None:
     file: Path = options.data
     versions = {program.name: program.version() for program in contestants}
-    known = json.loads(file.read_text())["versions"] if file.exists() else {}
     file.parent.mkdir(parents=True, exist_ok=True)
     content = {
         "machine": machine(),
         "quick": options.quick,
-        "versions": known | versions,
+        "versions": versions,
         "results": results,
     }
     file.write_text(json.dumps(content, indent=1) + "\n")
@@ -152,18 +154,17 @@ def main() -> int:
         for scene in SCENES:
             print(f"{scene.name:18} {'; '.join(load.title for load in scene.loads)}")
         return 0
-    if not LOADGEN.exists():
-        print(f"{LOADGEN} is missing: `make bench` builds it where Go is installed")
-        return 2
-    results: Results = {}
-    if options.data.exists():
-        results = json.loads(options.data.read_text())["results"]
+    if not chosen(options.only, options.quick):
+        parser.error("no scene matches; --list names them")
+    if not (LOADGEN.exists() and production_loads.REALLOAD.exists()):
+        parser.error("the load generators are missing: `make bench` builds them with Go")
     if not options.report:
-        run(options, results)
-    import report
-
-    report.write(options.out, json.loads(options.data.read_text()))
-    print(f"wrote {options.out}")
+        run(options, {})
+    data = json.loads(options.data.read_text())
+    print("\n".join(report.table(data["results"])))
+    if options.report or not (options.only or options.quick):
+        report.write(options.out, data)
+        print(f"wrote {options.out}")
     return 0
 
 

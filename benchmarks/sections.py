@@ -14,11 +14,6 @@ def _split(page: Path, name: str) -> tuple[str, str, str]:
     return before + mark, inside, end + after
 
 
-def read(page: Path, name: str) -> list[str]:
-    """The lines of a section."""
-    return _split(page, name)[1].splitlines()
-
-
 def write(page: Path, name: str, lines: Sequence[str]) -> None:
     """Replace the lines of a section."""
     before, _, after = _split(page, name)

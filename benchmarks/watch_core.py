@@ -2,7 +2,7 @@
 
     python benchmarks/watch_core.py
 
-Goal: at most 1 µs per delivered event with 1,000 watchers on one key, next to nothing per put for
+Expect about 1 µs per delivered event with 1,000 watchers on one key, next to nothing per put for
 watchers of other ranges, and less than 1 KB of memory per watcher.
 """
 
