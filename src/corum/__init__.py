@@ -1,4 +1,4 @@
-"""corum: etcd in Python. The public names; nothing is imported before it is asked for."""
+"""corum: etcd in Python. The public names are imported lazily."""
 
 from __future__ import annotations
 

@@ -19,13 +19,17 @@ Events. `poll` returns tuples whose first item is one of the kinds below:
 | `STREAM_OPEN` | call, method, meta: tuple - a client-streaming or bidirectional call began |
 | `STREAM_MESSAGE` | call, message: bytes |
 | `STREAM_END` | call - the client has sent its last message; the call is still to be answered |
-| `CANCELLED` | call, code - the id is dead, answer nothing; code 1: client gone, 4: deadline passed, 8: see `queued_max_bytes` |
-| `WRITABLE` | call - its outbound bytes fell below `low_water_bytes` after a send told it was over |
+| `CANCELLED` | call, code - the id is dead, answer nothing; code 1: client gone, 4: deadline
+passed, 8: see `queued_max_bytes` |
+| `WRITABLE` | call - its outbound bytes fell below `low_water_bytes` after a send reported it over
+the high mark |
 | `HTTP` | call, listener, verb, target, headers, body: bytes, peer: Peer - a whole request |
 | `HTTP_OPEN` | call, listener, verb, target, headers, peer - a request to a `streaming` prefix |
-| `HTTP_CHUNK` | call, data: bytes - a piece of its body, or of what follows an answer 101; reopen the window with `consume` |
+| `HTTP_CHUNK` | call, data: bytes - a piece of its body, or of what follows an answer 101; reopen
+the window with `consume` |
 | `HTTP_END` | call, trailers |
-| `LOG_SYNCED` | token, error: TransportError, SyncFailed or None, nanoseconds the write and sync took |
+| `LOG_SYNCED` | token, error: TransportError, SyncFailed or None, nanoseconds the write and sync
+took |
 | `POSTED` | the object given to `post` |
 | `RESPONSE` | call, message: bytes, trailers - a unary gRPC call succeeded; the id is dead |
 | `RESPONSE_HEAD` | call, status: int, headers - of HTTP, or the first headers of a gRPC stream |
@@ -33,12 +37,13 @@ Events. `poll` returns tuples whose first item is one of the kinds below:
 | `RESPONSE_CHUNK` | call, data: bytes - a piece of an HTTP body; reopen the window with `consume` |
 | `RESPONSE_END` | call, code: int, text: str, trailers - the end, 0 is success; the id is dead |
 | `DRAINED` | server calls left unanswered when the drain was over (0: all finished) |
-| `HANDSHAKE_FAILED` | listener, peer: Peer, reason: str, suppressed: int - a TLS handshake with a listener failed; `suppressed` earlier failures were not reported |
+| `HANDSHAKE_FAILED` | listener, peer: Peer, reason: str, suppressed: int - a TLS handshake with a
+listener failed; `suppressed` earlier failures were not reported |
 
-Headers and trailers are `list[tuple[str, str]]`, names in lower case, bytes read as Latin-1;
-so they are written (what Latin-1 lacks becomes "?"). Headers of requests are a tuple instead, which
-requests of one connection share while they are equal.
-`listener` is `Listener.id`, `method` the index in `Settings.methods`. Per call the order of events is the order on the wire.
+Headers and trailers are `list[tuple[str, str]]`, names in lower case, bytes read as Latin-1; they
+are written the same way (other characters become "?"). Headers of requests are a tuple instead,
+which requests of one connection share while they are equal. `listener` is `Listener.id`, `method`
+the index in `Settings.methods`. Per call the order of events is the order on the wire.
 
 `meta` is `(*values, connection, peer, deadline_ns)`: one `str | None` for each of
 `Settings.metadata_keys`, the connection's id (int), its `Peer`, and the deadline as
@@ -137,7 +142,7 @@ class RpcError(Exception):
 
 @final
 class Settings:
-    """Rules of one `Transport`. Immutable; bad values raise ValueError."""
+    """Settings of one `Transport`. Immutable; bad values raise ValueError."""
 
     def __new__(
         cls,
@@ -259,7 +264,7 @@ class ClientTls:
 
 @final
 class ChannelSettings:
-    """Rules of one client `Channel`. Immutable."""
+    """Settings of one client `Channel`. Immutable."""
 
     def __new__(
         cls,
@@ -358,16 +363,19 @@ class Transport:
     ) -> Listener:
         """Accept connections at "http(s)://host:port" or "unix(s)://path".
 
-        HTTP/1.1 and HTTP/2 (with or without TLS) share the port; `tls` at a URL without it means
-        both, by the first byte of a connection. gRPC requests are answered by
-        this transport's `methods` unless `grpc` is False; other requests become `HTTP` events
-        unless `http` is False (then 415). Targets that begin with one of `streaming` become
-        `HTTP_OPEN`. With `reuse_port` several may listen at one address, if all of them say so;
-        the system shares connections out. `limited`: see `Settings`. Raises TransportError (address, certificate files), ValueError (url).
+        HTTP/1.1 and HTTP/2 (with or without TLS) share the port; with `tls` and a plaintext URL,
+        both are accepted and told apart by the first byte. gRPC requests are answered by this
+        transport's `methods` unless `grpc` is False; other requests become `HTTP` events unless
+        `http` is False (then 415). Targets that begin with one of `streaming` become `HTTP_OPEN`.
+        With `reuse_port` on all of them, several listeners can share an address, and the kernel
+        balances connections. `limited`: see `Settings`. Raises TransportError (address, certificate
+        files), ValueError (url).
         """
 
     def connect(self, target: str, settings: ChannelSettings | None = None) -> Channel:
-        """A channel to "http(s)://host:port", "host:port" or "unix(s)://path"; connects at use."""
+        """Return a lazily connected channel to "http(s)://host:port", "host:port" or
+        "unix(s)://path".
+        """
 
     # The inbox -------------------------------------------------------------------------------
 
@@ -379,7 +387,7 @@ class Transport:
         """
 
     def post(self, obj: object, /) -> None:
-        """Put `(POSTED, obj)` into the inbox and wake `poll`. The poster bounds itself."""
+        """Put `(POSTED, obj)` into the inbox and wake `poll`. The caller must limit its posts."""
 
     def fileno(self) -> int:
         """A descriptor that is readable while events wait, for asyncio and selectors."""
@@ -403,8 +411,8 @@ class Transport:
     def send(self, batch: Sequence[tuple[int, bytes]], /) -> list[int]:
         """Send stream messages, in order; returns the calls that are now over `high_water_bytes`.
 
-        They are sent nevertheless; the sender stops until their `WRITABLE`, so that a slow reader
-        costs one high-water mark (a sender that goes on meets `queued_max_bytes`). The same bytes
+        The messages are still sent. The caller should then wait for `WRITABLE`, which limits a slow
+        reader's buffer to the high-water mark; `queued_max_bytes` is the hard limit. The same bytes
         object for neighbouring calls is handed over once.
         """
 
@@ -442,10 +450,10 @@ class Transport:
     ) -> None:
         """Begin a streamed answer: chunked unless `headers` give a content-length.
 
-        `is_direct`: `http_send` writes to the socket itself while that takes everything, which is
-        cheaper for small pieces, few at a time.
-        With status 101 (HTTP/1.1) both sides then send as they like: what arrives are `HTTP_CHUNK`s
-        (see `consume`), `http_finish` closes the connection.
+        `is_direct`: `http_send` writes to the socket itself as long as the socket accepts all data,
+        which is cheaper for small pieces, few at a time. With status 101 (HTTP/1.1) the connection
+        becomes a raw stream: incoming data arrives as `HTTP_CHUNK`s (see `consume`), `http_finish`
+        closes the connection.
         """
 
     def http_send(self, call: int, chunk: bytes) -> bool:
@@ -469,7 +477,7 @@ class Transport:
         """A message of a client's gRPC stream; True: wait for `WRITABLE` (see `send`)."""
 
     def hold(self, call: int, is_held: bool) -> None:
-        """Take no more messages of a client's gRPC stream than its window (1 MiB), or go on.
+        """Pause or resume a client's gRPC stream. At most its window (1 MiB) arrives while paused.
 
         Use it when forwarding to a slower receiver. Messages that have arrived are still delivered.
         """
@@ -480,20 +488,20 @@ class Transport:
     def cancel(self, call: int) -> None:
         """Give up a client call: no further event for it."""
 
-    # Life ------------------------------------------------------------------------------------
+    # Life cycle ------------------------------------------------------------------------------
 
     def stats(self) -> dict[str, int]:
         """Counters since the start and gauges now.
 
         Counters: grpc_received_bytes, grpc_sent_bytes (frames and headers of gRPC connections),
         http_received_bytes, http_sent_bytes, accepted, accept_errors (mostly: no descriptors left),
-        accept_waits (for others to leave, see `connections_max`), tls_errors, protocol_errors,
-        keepalive_goaways, stale_replies, stalled_answers, calls_started, calls_refused.
-        Gauges: connections, calls, inbox_events, inbox_bytes, partial_bytes.
+        accept_waits (for a free connection slot, see `connections_max`), tls_errors,
+        protocol_errors, keepalive_goaways, stale_replies, stalled_answers, calls_started,
+        calls_refused. Gauges: connections, calls, inbox_events, inbox_bytes, partial_bytes.
         """
 
     def drain(self, timeout_ms: int) -> None:
-        """Begin to leave: listeners close, GOAWAY is sent, new calls get UNAVAILABLE or 503.
+        """Start a shutdown: listeners close, GOAWAY is sent, new calls get UNAVAILABLE or 503.
 
         Returns at once; go on polling and answering. `DRAINED` follows when the last server call
         is answered or after `timeout_ms`.
@@ -585,10 +593,11 @@ class LogWriter:
         """Append at the descriptor's offset; `LOG_SYNCED` follows. TransportError when full."""
 
     def write_now(self, fd: int, data: bytes, sync: bool) -> int:
-        """The same on the caller's thread, without the GIL; nanoseconds. Raises TransportError,
-        SyncFailed.
+        """Like `submit`, but on the caller's thread, without the GIL. Returns the nanoseconds
+        taken.
 
-        Only while nothing submitted is under way (else TransportError): it would overtake.
+        Raises TransportError or SyncFailed. Calling it while a submitted write is pending is a
+        TransportError, because the writes would be reordered.
         """
 
     def clear_error(self) -> None:
@@ -622,8 +631,8 @@ def crc32c_chain(parts: Sequence[bytes], crc: int, /) -> list[int]:
     """The running value after each part."""
 
 def log_records(image: bytes, at: int, crc: int, /) -> tuple[bytes, bytes, int, int]:
-    """Walk over the records of a log from `at` on, where the running checksum is `crc` (0: unknown
-    yet), to the first that is not whole or does not continue it.
+    """Scan log records from `at` until one is incomplete or breaks the CRC chain.
 
-    Offsets of entries and of other records (arrays of u64), where it stopped, and the checksum
-    there."""
+    `crc` is the running checksum at `at` (0: unknown). Returns the offsets of entries and of other
+    records (arrays of u64), the offset where the scan stopped, and the checksum there.
+    """

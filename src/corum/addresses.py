@@ -26,8 +26,11 @@ class BadAddress(ValueError):
 
 
 class Address(NamedTuple):
-    """`scheme` is "" where none was given; `host` stands without brackets, or is the path of a unix
-    socket, whose port is 0."""
+    """A parsed address.
+
+    `scheme` is "" if none was given. `host` has no brackets. For a unix socket, `host` is the path
+    and `port` is 0.
+    """
 
     scheme: str
     host: str
@@ -57,7 +60,7 @@ def tidied(text: str) -> str:
 
 
 def split(given: str | Iterable[str]) -> list[str]:
-    """The addresses of a list, tidied: divided by commas, semicolons or blanks, or one an item."""
+    """Split at commas, semicolons and whitespace, and normalize each address."""
     texts = [given] if isinstance(given, str) else given
     words: list[str] = []
     for text in texts:
@@ -67,9 +70,9 @@ def split(given: str | Iterable[str]) -> list[str]:
 
 
 def parse(text: str, usual_port: int = 0) -> Address:
-    """One address; 0 as `usual_port` demands that it names its port.
+    """Parse one address. With `usual_port` 0, the port is required.
 
-    A path behind the port is dropped, as addresses are often copied from URLs.
+    A path after the port is dropped, as addresses are often copied from URLs.
     """
     typed = tidied(text)
     found = _SCHEME.match(typed)

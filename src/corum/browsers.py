@@ -1,8 +1,8 @@
-"""Requests that browsers send for web pages, and which of them are for pages of others. Pure.
+"""Detects browser requests and cross-origin requests. Pure.
 
-A page may have its reader's browser send requests to any address, 127.0.0.1 among them, many of
-them without asking there first. Programs are told apart by headers that browsers add themselves and
-that no page can leave out (the Fetch standard's forbidden headers).
+A web page can make a browser send requests to any address, including 127.0.0.1, often without a
+preflight. Browsers are recognized by headers that they add and that a page cannot remove (the Fetch
+standard's forbidden headers).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _PRIVATE: Final = (
     *(".localhost", ".local", ".localdomain", ".internal", ".intranet", ".private", ".lan"),
     *(".home", ".home.arpa", ".corp", ".svc", ".test"),
 )
-"""Endings that public name servers do not answer for."""
+"""Domain suffixes that public DNS does not resolve."""
 
 Place = tuple[str, str, int]
 """Scheme, host and port."""
@@ -53,7 +53,7 @@ def is_among(origin: str, urls: Iterable[str]) -> bool:
 
 
 def place_of(url: str) -> Place | None:
-    """Where an origin or URL is; all names of this machine itself are one. None: it is none."""
+    """Return (scheme, host, port), or None if invalid. Loopback hosts become "localhost"."""
     try:
         parts = urlsplit(url)
         port = parts.port or _DEFAULT_PORTS.get(parts.scheme, 0)
@@ -66,7 +66,6 @@ def place_of(url: str) -> Place | None:
 
 
 def is_loopback(host: str) -> bool:
-    """Is this a name or address of the very machine that uses it?"""
     try:
         address = ip_address(host)
     except ValueError:
@@ -75,8 +74,10 @@ def is_loopback(host: str) -> bool:
 
 
 def is_public(host: str) -> bool:
-    """Whether an outsider could point this name at us (DNS rebinding). A page of such a name is of
-    the same origin as the server it was pointed to, so nothing but the name gives it away."""
+    """Whether an outsider could point this name at the server (DNS rebinding).
+
+    A page with that name then has the server's origin, so only the name reveals the attack.
+    """
     host = host.lower().rstrip(".")
     try:
         ip_address(host)

@@ -1,4 +1,4 @@
-"""THE table of errors that clients see: name, gRPC code, etcd's exact text.
+"""The table of errors that clients see: name, gRPC code, etcd's exact text.
 
 Clients match on the texts, so they are API. A *kind* is a subclass of `EtcdError`: `raise
 errors.COMPACTED()`, `except errors.COMPACTED`, `errors.COMPACTED.text`. Kinds carry etcd's own
@@ -159,7 +159,7 @@ AUTH_FAILED = _etcd(
     "AUTH_FAILED", INVALID_ARGUMENT, "authentication failed, invalid user ID or password"
 )
 PERMISSION_NOT_GIVEN = _etcd("PERMISSION_NOT_GIVEN", INVALID_ARGUMENT, "permission not given")
-# etcd: ErrGRPCPermissionDenied; that name is the code's here.
+# etcd: ErrGRPCPermissionDenied. PERMISSION_DENIED already names the gRPC code.
 AUTH_PERMISSION_DENIED = _etcd("AUTH_PERMISSION_DENIED", PERMISSION_DENIED, "permission denied")
 ROLE_NOT_GRANTED = _etcd("ROLE_NOT_GRANTED", FAILED_PRECONDITION, "role is not granted to the user")
 PERMISSION_NOT_GRANTED = _etcd(
@@ -217,9 +217,9 @@ NO_INFLIGHT_DOWNGRADE = _etcd(
 )
 UNKNOWN_METHOD = _etcd("UNKNOWN_METHOD", UNKNOWN, "unknown method")
 
-# Ends of calls.
+# Cancellation and deadlines.
 CANCELED_REQUEST = _etcd("CANCELED_REQUEST", CANCELLED, "request canceled")
-# etcd: ErrGRPCDeadlineExceeded; that name is the code's here.
+# etcd: ErrGRPCDeadlineExceeded. DEADLINE_EXCEEDED already names the gRPC code.
 CONTEXT_DEADLINE_EXCEEDED = _etcd(
     "CONTEXT_DEADLINE_EXCEEDED", DEADLINE_EXCEEDED, "context deadline exceeded"
 )

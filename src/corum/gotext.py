@@ -199,7 +199,7 @@ def unquote(text: str) -> bytes:
 
 
 def _unescape(body: str, at: int, bad: GoSyntaxError) -> tuple[bytes, int]:
-    """The bytes of the escape whose letter stands at `at`, and the place behind it."""
+    """Decode the escape whose letter is at `at`; returns its bytes and the next offset."""
     letter = body[at : at + 1]
     if letter in _UNESCAPES:
         return bytes((_UNESCAPES[letter],)), at + 1

@@ -47,7 +47,7 @@ class Lease:
         """A dict keeps the order of the puts. Where that is the order of the keys, sorting 100,000
         takes 5 ms instead of 100 ms."""
         self.deadline_ns: int | None = None
-        self.queued_ns: int | None = None  # the one entry of the deadline heap that counts
+        self.queued_ns: int | None = None  # time of its valid entry in the deadline heap
         self.checkpoint_due_ns: int | None = None
 
 
@@ -78,7 +78,7 @@ class Lessor:
     # -- replicated state, changed by apply ----------------------------------------------------
 
     def grant(self, lease_id: LeaseId, ttl_s: int, now_ns: int) -> int:
-        """New lease; the effective TTL in seconds. To be stored with `persist`.
+        """Create a lease and return its effective TTL in seconds. Store it with `persist`.
 
         The member that proposes a grant chooses an id for clients that name none, so an entry
         without one is refused. Raises LEASE_NOT_FOUND (id 0), LEASE_EXIST, LEASE_TTL_TOO_LARGE.
@@ -95,9 +95,10 @@ class Lessor:
         return lease.ttl_s
 
     def revoke(self, lease_id: LeaseId) -> list[bytes]:
-        """Forget the lease; its keys in order, for the caller to delete with the bucket's entry.
+        """Remove the lease and return its keys, for the caller to delete with the bucket's entry.
 
-        Raises LEASE_NOT_FOUND. The same order on every member: the deletes get sub-revisions.
+        The keys are sorted, so that every member assigns the same sub-revisions. Raises
+        LEASE_NOT_FOUND.
         """
         lease = self._leases.pop(lease_id, None)
         if lease is None:
@@ -109,7 +110,7 @@ class Lessor:
         return keys
 
     def attach(self, lease_id: LeaseId, key: bytes) -> None:
-        """`key` now lives as long as `lease_id`, and no longer with any other lease."""
+        """Attach `key` to `lease_id`, detaching it from any other lease."""
         before = self._lease_of.get(key)
         if before == lease_id:
             return
@@ -170,10 +171,10 @@ class Lessor:
     # -- the primary ---------------------------------------------------------------------------
 
     def promote(self, now_ns: int, extend_ns: int) -> None:
-        """This member leads: every lease gets its remaining TTL + `extend_ns`, spread out.
+        """Become the primary: each lease expires after its remaining TTL plus `extend_ns`.
 
         Clients could not renew while nobody led, hence the extension (an election timeout). Leases
-        that would expire in a heap are spread to 750 a second.
+        that would expire together are spread to 750 a second.
         """
         self.primary = True
         for lease in self._leases.values():
@@ -182,7 +183,7 @@ class Lessor:
             self._spread(now_ns, extend_ns)
 
     def demote(self) -> None:
-        """This member leads no more: no lease expires here."""
+        """Stop being the primary; leases no longer expire on this member."""
         self.primary = False
         self._deadlines = []
         self._checkpoints = []
@@ -191,7 +192,7 @@ class Lessor:
             lease.deadline_ns = lease.queued_ns = lease.checkpoint_due_ns = None
 
     def renew(self, lease_id: LeaseId, now_ns: int) -> int:
-        """Keepalive on the primary: the whole TTL again; its seconds.
+        """Restart the lease's full TTL and return it in seconds. Primary only.
 
         Raises LEASE_NOT_FOUND, also when the lease is due already and its revocation under way.
         """
@@ -202,8 +203,8 @@ class Lessor:
         if lease.remaining_s:
             self._renewed[lease_id] = None
         deadline_ns = lease.deadline_ns = now_ns + lease.ttl_s * NS_PER_S
-        # An entry that comes up too early is put right then; a heap push per keepalive would cost
-        # more. Too late is possible only just after `promote`, which extends.
+        # Avoid a heap push per keepalive: `expired` requeues an entry that is too early. An entry
+        # can be too late only after `promote` has extended the deadline.
         assert lease.queued_ns is not None
         if deadline_ns < lease.queued_ns:
             self._queue(lease, deadline_ns)
@@ -281,7 +282,7 @@ class Lessor:
         return sorted(self._find(lease_id).keys)
 
     def leases(self) -> list[LeaseId]:
-        """All leases, the first to expire first; where nothing expires, by id."""
+        """Return all lease ids, ordered by deadline on the primary and by id elsewhere."""
         return [lease.id for lease in self._by_deadline()]
 
     def all(self) -> list[Lease]:
@@ -309,7 +310,7 @@ class Lessor:
         self._schedule_checkpoint(lease, now_ns)
 
     def _queue(self, lease: Lease, at_ns: int) -> None:
-        """Look at this lease at `at_ns`; older entries of it no longer count."""
+        """Schedule an expiry check at `at_ns`, replacing any earlier schedule."""
         if lease.queued_ns == at_ns:
             return
         lease.queued_ns = at_ns
@@ -340,7 +341,7 @@ class Lessor:
             heapify(self._checkpoints)
 
     def _spread(self, now_ns: int, extend_ns: int) -> None:
-        """Delay those beyond 750 in a window of a second, ever further for ever more of them."""
+        """Delay deadlines so that about `EXPIRIES_PER_SECOND` leases expire per second at most."""
         base_ns = None
         next_ns = 0
         count = 0

@@ -22,11 +22,11 @@ MARK = "etcd"
 CLUSTER_MARK = "etcd_cluster"
 SIMULATED_MARK = "etcd_simulated"
 CLUSTER_MEMBERS = 3
-NO_V2_API = "HTTP 404"  # as the v2 client says it
+NO_V2_API = "HTTP 404"  # the text in the v2 client's error
 
 
 class Etcd:
-    """Where a test finds its etcd. `member` is None for one that runs elsewhere."""
+    """The address of a test's etcd. `member` is None for an external etcd."""
 
     def __init__(self, endpoint: str, member: Member | None = None) -> None:
         self.endpoint = endpoint
@@ -50,10 +50,10 @@ class Etcd:
         return f"http://{self.endpoint.rpartition('://')[2]}"
 
     def clean(self) -> None:
-        """Take away keys, leases, alarms, users and roles, and the keys of the v2 API.
+        """Delete all keys, leases, alarms, users, roles and v2 keys.
 
-        An own member that cannot be emptied, as authentication was left on, begins anew at its
-        address. Raises UsageError for an etcd that runs elsewhere.
+        If that fails, for example because authentication was left on, an embedded member is
+        replaced by a new one at the same address. For an external etcd, this raises UsageError.
         """
         from corum.client.errors import ClientError
         from corum.client.v2.errors import EtcdException
@@ -79,7 +79,7 @@ class Etcd:
         self._clean_v2()
 
     def _clean_v2(self) -> None:
-        """Hidden keys cannot be listed, so an own member that has got any v2 key begins anew."""
+        """Delete v2 keys. Hidden ones cannot be listed, so a used embedded member is replaced."""
         from corum import v2
 
         with v2.Client(self.host, self.port) as client:
@@ -153,7 +153,7 @@ def etcd_shared(request: pytest.FixtureRequest) -> Iterator[Etcd]:
     member = Member().start()
     shared = Etcd(member.endpoint, member)
     try:
-        shared.clean()  # and so know what an empty one looks like
+        shared.clean()  # records the v2 index of the empty store
         yield shared
     finally:
         assert shared.member is not None, "an own member stays one"
@@ -164,8 +164,8 @@ def etcd_shared(request: pytest.FixtureRequest) -> Iterator[Etcd]:
 def etcd(request: pytest.FixtureRequest) -> Iterator[Etcd]:
     """An etcd without keys, leases and users.
 
-    The shared one, emptied; or a new one for a test marked `etcd(...)` and with
-    --etcd-own-member.
+    This is the shared member, emptied. A test gets a new member if it is marked `etcd(...)` or
+    --etcd-own-member is given.
     """
     mark = request.node.get_closest_marker(MARK)
     if mark is None and not request.config.getoption("--etcd-own-member"):

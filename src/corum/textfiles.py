@@ -1,8 +1,8 @@
-"""Text as people save and paste it: in UTF-8 or UTF-16, with or without a byte-order mark.
+"""Decodes user-written text in UTF-8 or UTF-16, with or without a byte-order mark.
 
-Everything that people write for us is decoded here: configuration files, templates, input of
-commands, forms. A code page cannot be told from another one, so `decode` refuses it and says in
-which line. Imports are few: every `etcdctl` call pays for them.
+Used for configuration files, templates, command input and forms. Legacy code pages cannot be told
+apart, so `decode` rejects them and names the line. Keep imports few: every `etcdctl` call loads
+this module.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _MARKS: Final = (
     (b"\xfe\xff", "utf-16-be"),
 )
 ODD_BLANKS: Final = "\u00a0\u1680\u2000-\u200b\u202f\u205f\u2060\u3000\ufeff"
-"""Blanks of web pages and word processors, and those without a width: to stand in a `[...]`."""
+"""Unicode spaces and zero-width characters, as the contents of a regex character class."""
 ODD_BLANK: Final = re.compile(f"[{ODD_BLANKS}]")
 _LINE_END: Final = re.compile(rb"\r\n?|\n")
 _COMMENT: Final = re.compile(rb"(?:(?<=[\r\n])|\A)[ \t]*#[^\r\n]*")
@@ -33,7 +33,7 @@ _FENCED: Final = re.compile(r"\s*```[\w.-]*[ \t]*\r?\n(.*?)^```\s*\Z", re.DOTALL
 
 
 class TextError(ValueError):
-    """Bytes that are no text in a known encoding; `str()` names the line, the cause, the remedy."""
+    """The bytes are not in a supported encoding; `str()` gives the line, cause and remedy."""
 
 
 def decode(data: bytes) -> str:
@@ -71,7 +71,7 @@ def encoding_of(data: bytes) -> tuple[bytes, str]:
 
 
 def lines(stream: BinaryIO) -> Iterator[str]:
-    """The lines of a stream, each as soon as it is there, so that a terminal may be one.
+    """Yield each line as soon as it arrives, so that interactive input works.
 
     All end with "\\n", whatever their ends were, except a last one that was cut off. Bytes that
     are not UTF-8 stay as `surrogateescape` keeps them: keys and values may be any bytes.
@@ -92,7 +92,7 @@ def lines(stream: BinaryIO) -> Iterator[str]:
 
 
 def _whole_lines(text: str) -> Iterator[str]:
-    """The text with line ends of Unix, also behind the last line."""
+    """Yield lines with Unix line endings. An unterminated last line stays unterminated."""
     *whole, rest = text.replace("\r\n", "\n").replace("\r", "\n").split("\n")
     for line in whole:
         yield line + "\n"
@@ -104,7 +104,7 @@ def read_settings(data: bytes, parse: Callable[[str], T]) -> T:
     """Parse a file of settings. Raises TextError and the errors of `parse`.
 
     The fence of ``` around a file that was copied from a README or a chat is left out; lines keep
-    their numbers. So is what old editors write behind the text. Bytes that are not UTF-8 matter
+    their numbers. Trailing padding from old editors is dropped too. Bytes that are not UTF-8 matter
     only within a setting: comments are often written in a code page.
     """
     try:
@@ -115,7 +115,7 @@ def read_settings(data: bytes, parse: Callable[[str], T]) -> T:
         except ValueError:
             raise error from None
         if "\ufffd" in repr(found):
-            decode(_COMMENT.sub(b"", data))  # the complaint names the line of the setting
+            decode(_COMMENT.sub(b"", data))  # raises an error that names the setting's line
             raise
         return found
 

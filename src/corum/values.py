@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 @dataclass_transform(frozen_default=True)
 def value(cls: type[T]) -> type[T]:
-    """Immutable by contract: pyright rejects assignment, the interpreter does not pay for it."""
+    """Make a slotted dataclass that is frozen for the type checker only, at no run-time cost."""
     return dataclass(slots=True, unsafe_hash=True)(cls)
 
 

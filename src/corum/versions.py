@@ -43,7 +43,7 @@ EMULATED: Final[dict[str, Emulated]] = {
 }
 
 GIT_SHA: Final = f"corum-{CORUM_VERSION}"
-"""Stands where etcd prints its commit."""
+"""Printed in place of etcd's commit hash."""
 
 
 def go_version() -> str:

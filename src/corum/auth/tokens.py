@@ -120,7 +120,7 @@ class SimpleTokens:
         return Identity(user, revision)
 
     def expire(self, now_ns: int) -> int:
-        """Forget tokens that were not used for their TTL; how many."""
+        """Drop tokens that were unused for their TTL, and return their number."""
         count = 0
         heap = self._heap
         while heap and heap[0][0] <= now_ns:
@@ -156,12 +156,12 @@ def draw_prefix(rng: Random) -> str:
 
 
 def names_previous_index(go_version: str) -> bool:
-    """Whether this version of Go's etcd puts the index before a token's entry into the token."""
+    """Whether tokens of this Go etcd version carry their entry's index minus one."""
     return [int(number) for number in re.findall(r"[0-9]{1,9}", go_version)[:3]] >= [3, 5, 3]
 
 
 def index_of(token: str) -> int | None:
-    """The log index a simple token came from: wait until it is applied. None: no such token."""
+    """Return the log index that must be applied before a token is checked; None if malformed."""
     prefix, dot, index = token.partition(".")
     if not prefix or not dot or not index.isascii() or not index.isdigit() or len(index) > 20:
         return None

@@ -20,7 +20,7 @@ from corum.backend.layers import Data, Overlay, Row
 
 
 class BackendError(Exception):
-    """The disk or the file refused. Pending and sealed data stay readable; nothing is lost."""
+    """A storage operation failed. Pending and sealed data stay readable; nothing is lost."""
 
 
 class BackendFull(BackendError):
@@ -43,7 +43,7 @@ class Reader(Protocol):
         ...
 
     def get_some(self, keys: list[bytes], size_bytes: int, /) -> list[bytes]:
-        """The values of the first `keys`, until they have `size_bytes`. All keys must exist."""
+        """Return values in order until they total `size_bytes`. All keys must exist."""
         ...
 
     def range(self, start: bytes = b"", end: bytes | None = None, limit: int = 0) -> list[Row]:
@@ -140,7 +140,7 @@ class DefragmentJob(Protocol):
     def run(self) -> BackendError | None: ...
 
     def free(self) -> None:
-        """Give the old file's blocks back to the disk, which takes long when they are many."""
+        """Free the old file's disk blocks. This is slow for a large file."""
         ...
 
 
@@ -151,7 +151,9 @@ class Backend(Protocol):
     """How long the last successful `Batch.write` took."""
 
     copies_as: str
-    """The form of its copies (`copying`), for members that name the same one; "": it has none."""
+    """The format of this backend's copies (`copying`), or "" if it cannot be copied. Sender and
+    receiver must have the same format.
+    """
 
     defer_own: bool
     """Whether `seal` may leave our own buckets (`schema.OWN_BUCKETS`) pending until they hold
@@ -195,16 +197,16 @@ class Backend(Protocol):
         ...
 
     def seal(self, consistent_index: int, term: int) -> Batch | None:
-        """Everything pending, with this index and term, as a batch to write.
+        """Return all pending writes as a batch that records this index and term.
 
-        Call `flush_own` before the last one, and the next start has nothing to make up.
-        None when nothing is pending and the index is the committed one, while a batch is in
-        flight, and while the file is being rewritten: try again later.
+        Returns None if nothing has changed, a batch is in flight, or the file is being rewritten;
+        try again later. Call `flush_own` before the final batch, so that the next start has nothing
+        to reindex.
         """
         ...
 
     def flush_own(self) -> None:
-        """The next batch shall hold our own buckets too, whatever `defer_own` says."""
+        """Include corum's own buckets in the next batch, regardless of `defer_own`."""
         ...
 
     def committed(self, batch: Batch) -> None:
@@ -246,7 +248,7 @@ class Backend(Protocol):
     def defragmented(self, job: DefragmentJob) -> None:
         """Put the rewritten file in place of the old one, or give up if `run` failed.
 
-        Open views keep the old file, which goes with the last of them.
+        Open views keep the old file, which is freed when the last of them closes.
         """
         ...
 

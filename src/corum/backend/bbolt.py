@@ -1,7 +1,7 @@
-"""bbolt databases, in which state leaves and enters: read etcd's, write one as a stream.
+"""Reads and writes bbolt, the database format of Go etcd.
 
-Snapshots saved and restored, snapshots between members, and the backend of a Go etcd whose data
-directory is taken over. `bbolt_format` describes the file.
+Used for saving and restoring snapshots, sending them between members, and taking over a Go etcd's
+data directory. `bbolt_format` describes the file.
 """
 
 from corum.backend.bbolt_format import PAGE_BYTES, BboltError, Row

@@ -36,7 +36,7 @@ BUCKET: Final = Struct("<QQ")  # root page (0: inline, its page follows), sequen
 
 
 class BboltError(Exception):
-    """The file is no sound bbolt database; the text says where and why."""
+    """The file is not a valid bbolt database; the message says where and why."""
 
 
 class Meta(NamedTuple):

@@ -154,7 +154,7 @@ class Database:
         self._map.madvise(MADV_DONTNEED)
 
     def close(self) -> None:
-        """Buckets of it can be used no more. Idempotent."""
+        """Close the file, which invalidates its buckets. Idempotent."""
         self._map.close()
 
     def __enter__(self) -> Database:

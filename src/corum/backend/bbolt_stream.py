@@ -30,7 +30,7 @@ from corum.backend.bbolt_format import (
 from corum.backend.bbolt_read import Page, leaf_elements, leaf_rows
 
 MARK_AT: Final = 1_024
-"""Place in page 0."""
+"""Offset of the mark in page 0."""
 HEAD_BYTES: Final = PAGE_BYTES
 """The first bytes of a file, which show whether its pages are in order."""
 _MARK: Final = b"corum: buckets in order, 1\n"
@@ -76,7 +76,7 @@ def spans_of(head: bytes) -> list[Span] | None:
 
 
 class Arrival:
-    """Takes a file's bytes, from the first, and gives out its rows."""
+    """An incremental parser: takes a bbolt file's bytes in order and yields its rows."""
 
     def __init__(self, spans: Sequence[Span]) -> None:
         self._spans = list(spans)
@@ -144,7 +144,7 @@ class Arrival:
         self._whole = True
 
     def _end_of_span(self) -> bytes | None:
-        """The bucket whose last page that was."""
+        """If the current bucket is complete, return its name and move to the next."""
         if self._at == len(self._spans) or self._page != self._spans[self._at].end:
             return None
         self._roots.append(self._root)

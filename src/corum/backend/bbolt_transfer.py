@@ -19,7 +19,7 @@ from corum.values import MIB
 _BATCH_ROWS: Final = 50_000
 _BATCH_BYTES: Final = 8 * MIB
 _SCAN_ROWS: Final = 64
-"""Rows read at once: some are small, some have a megabyte and a half."""
+"""Rows read at a time; few, because one row can be 1.5 MB."""
 
 
 def image_of(view: View) -> Image:
@@ -28,7 +28,7 @@ def image_of(view: View) -> Image:
 
 
 def source_of(view: View, name: str) -> Source:
-    """One bucket of such a file."""
+    """Return one bucket of a view as a source for `Image`."""
     return Source(name.encode(), lambda: view.bucket(name).scan(rows=_SCAN_ROWS))
 
 
@@ -43,8 +43,8 @@ def load(
     """Copy the buckets of `database` into an empty backend and commit with this index and term.
 
     Buckets in `leave_out` stay empty. Returns the names of buckets that etcd does not have; they
-    are not copied. The index of keys is not made: `corum.mvcc.rebuild`. Commits on the way, so an
-    error leaves a part behind. Raises BboltError, BackendError.
+    are not copied. The key index is not built; see `corum.mvcc.rebuild`. Commits in batches, so an
+    error leaves a partial copy. Raises BboltError, BackendError.
     """
     unknown: list[str] = []
     filling = Filling(backend)
@@ -63,7 +63,7 @@ def load(
 
 
 class Filling:
-    """Rows on their way into an empty backend, from a source that yields them in order."""
+    """Loads sorted rows into an empty backend, in bounded batches."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend

@@ -48,7 +48,7 @@ from corum.backend.bbolt_stream import MARK_AT, Span, mark_of
 
 
 class Source(NamedTuple):
-    """One bucket to write: `scan()` yields its rows in ascending lists, and the same again.
+    """One bucket to write: `scan()` yields sorted batches, with the same rows on every call.
 
     `lambda: view.bucket(name).scan()` fits.
     """
@@ -63,7 +63,7 @@ Child = tuple[bytes, int]  # smallest key, page
 
 
 class Image:
-    """A bbolt file to be: the first pass over the sources has fixed its layout and size.
+    """A planned bbolt file: the first pass over the sources has fixed its layout and size.
 
     The buckets' names must differ. Either pass takes as long as reading all rows: worker thread.
     """
@@ -192,7 +192,7 @@ class _Level:
         self._used = HEADER_BYTES
 
     def add(self, child: Child) -> list[Child]:
-        """Children for a branch page, once it is full and two others are there; else []."""
+        """Add a child. Returns a full page's children once two more follow them, otherwise []."""
         self.children.append(child)
         need = ELEMENT_BYTES + len(child[0])
         all_fit = self._fit == len(self.children) - 1

@@ -1,10 +1,10 @@
-"""A backend on its way to another member of ours as it is: its file, and the rows above that.
+"""Sends a backend to another corum member as its LMDB file plus the uncommitted rows.
 
-Making bbolt pages of rows, rows of those pages and an index of the rows is most of what a new
-member costs; between two of ours none of it is needed (docs/decisions/0011-copies-between-ours.md).
+Converting to bbolt and back and rebuilding the index is most of the cost of adding a member. Two
+corum members can skip all of that (docs/decisions/0011-copies-between-ours.md).
 
-A copy is a mark and frames: the file in pieces, then rows by database, then the end. Each frame has
-a checksum, since LMDB believes what its file says.
+A copy is a marker followed by frames: pieces of the file, rows by database, and an end frame. Each
+frame has a checksum, because LMDB does not validate its file.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def copy_of(view: LmdbView, file: CommittedFile, meta: Mapping[bytes, bytes]) ->
 
 
 def _packed(name: str, rows: Iterable[tuple[bytes, bytes | None]]) -> Iterator[bytes]:
-    """Rows of one bucket, about a piece at a time."""
+    """Encode one bucket's rows in frame bodies of about `PIECE_BYTES`."""
     head = bytes((len(name),)) + name.encode()
     parts, size = [head], 0
     for key, value in rows:
@@ -74,7 +74,7 @@ def _unpacked(body: bytes) -> tuple[str, Data]:
 
 
 class Copy:
-    """A backend that arrives as a copy. It counts once it is finished."""
+    """Receives a copy of a backend. The file is valid only after `finish`."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -137,7 +137,7 @@ class Copy:
             self._rows = []
 
     def finish(self, index: int, term: int) -> None:
-        """All has come: on the disk, as of this entry. Raises BackendError, OSError."""
+        """Commit the complete copy with this index and term. Raises BackendError, OSError."""
         self.close()
         if self._kind != _END or self._head:
             raise BackendCorrupt("a copy of a backend does not end where it says")

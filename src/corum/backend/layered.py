@@ -20,7 +20,7 @@ OVERLAYS_MAX: Final = 4
 
 
 class LayeredBackend(ABC):
-    """`Backend` but for its committed layer. Owned by the loop."""
+    """A `Backend` whose committed layer is left to subclasses. Owned by the loop."""
 
     copies_as = ""
     buckets: dict[str, LayeredBucket]
@@ -64,12 +64,12 @@ class LayeredBackend(ABC):
 
     def overlay(self, overlay: Overlay) -> None:
         self._overlays.append(overlay)
-        self.flush_own()  # its rows are in all buckets, or in none
+        self.flush_own()  # commit the overlay to all its buckets atomically
         for name in overlay.buckets:
             self.buckets[name].lay(name, overlay)
 
     def _overlaid(self, name: str, base: Base) -> Base:
-        """Committed rows, with the overlays that are not among them."""
+        """Return `base` with the uncommitted overlays applied."""
         return overlaid([*self._sealed_overlays, *self._overlays], name, base)
 
     # ---- batches
@@ -131,7 +131,7 @@ class LayeredBackend(ABC):
         return self._in_flight is not None or self._defragmenting is not None
 
     def _read_index(self) -> None:
-        """The committed layer is another one."""
+        """Load the consistent index and term after the committed layer was replaced."""
         self._committed_index = (
             schema.from_u64(self.get(schema.META, schema.CONSISTENT_INDEX)),
             schema.from_u64(self.get(schema.META, schema.TERM)),

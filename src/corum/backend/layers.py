@@ -18,7 +18,7 @@ Row = tuple[bytes, bytes]
 Data = dict[bytes, bytes | None]
 
 _Slice = tuple[Data, list[bytes], int, int]
-"""A layer, its keys in order, and from where to where the range is in them."""
+"""A layer, its sorted keys, and the range's start and stop positions in them."""
 
 _MISSING: Final = b"\0missing"  # compared by identity; no value is this object
 _KEY_OF: Final = itemgetter(0)
@@ -58,10 +58,10 @@ class Base(Protocol):
 
 
 class Overlay(Protocol):
-    """Very many changed rows of a few buckets. Each is computed when it is read, until a batch has
-    written them all: so a change costs the loop next to nothing, however many rows it has.
+    """A bulk change whose rows are computed on demand until a batch writes them.
 
-    It lies above the committed rows and below those that were written one by one.
+    It costs the loop almost nothing, however many rows it changes. It lies above the committed rows
+    and below those that were written individually.
     """
 
     @property
@@ -79,7 +79,7 @@ class Overlay(Protocol):
 
 
 def rows_of(overlays: Sequence[Overlay], name: str, base: Base) -> Iterator[Data]:
-    """All rows of the bucket `name` that these change, the newest last."""
+    """Yield the rows that `overlays` change in the bucket `name`, oldest overlay first."""
     for overlay in overlays:
         if name in overlay.buckets:
             yield from overlay.rows(name, base)
@@ -87,7 +87,7 @@ def rows_of(overlays: Sequence[Overlay], name: str, base: Base) -> Iterator[Data
 
 
 def overlaid(overlays: Sequence[Overlay], name: str, base: Base) -> Base:
-    """The rows of the bucket `name` with the changes of all of these, the newest last."""
+    """Return the bucket `name` with `overlays` applied in order."""
     for overlay in overlays:
         if name in overlay.buckets:
             base = overlay.over(name, base)
@@ -296,7 +296,7 @@ class LayeredReader:
 def _cut(
     slices: list[_Slice], bound: bytes | None, rows: int
 ) -> tuple[list[tuple[Data, list[bytes]]], bytes | None]:
-    """The first `rows` keys of each layer, as far as the next ones of every layer are known.
+    """Return up to `rows` keys of each layer, cut off at a common bound.
 
     Rows beyond the last key taken from a layer are unknown, so all parts end at the smallest such
     key, `bound`. It is None when all layers are exhausted.

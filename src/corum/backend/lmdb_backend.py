@@ -100,7 +100,7 @@ class _DefragmentJob:
     def __init__(self, env: Environment, copy: Path) -> None:
         self._env = env
         self._old: int | None = None
-        """The old file, open: so it does not go with its name, on the loop, but with `free`."""
+        """Holds the old file open, so that `free` releases its blocks instead of the loop."""
         self.copy = copy
         self.copied = False
         self.is_old_unused = False
@@ -148,8 +148,7 @@ class LmdbBackend(LayeredBackend):
         thresholds: Thresholds = DEFAULT,
         durable: bool = True,
     ) -> None:
-        """`durable` False: commits are synced all together by `close`, for a file that counts
-        only when it is whole."""
+        """With `durable` False, only `close` syncs. Suits a file that is useless if partial."""
         super().__init__(thresholds)
         self.path: Final = Path(path)
         self.databases: dict[str, Any] = {}
@@ -248,8 +247,8 @@ class LmdbBackend(LayeredBackend):
     def adopt(self, path: Path) -> None:
         """Put another file, made by `LmdbBackend` and closed, in place of this one.
 
-        Pending writes are dropped. Only while no batch is in flight and nothing is rewritten.
-        Open views keep the old file, which goes with the last of them.
+        Pending writes are dropped. Only while no batch is in flight and nothing is rewritten. Open
+        views keep the old file, which is freed when the last of them closes.
         """
         assert self._in_flight is None, "a batch is being written"
         assert self._defragmenting is None, "the file is being rewritten"

@@ -20,7 +20,7 @@ _PROBE_BYTES: Final = MIB
 
 
 def as_error(error: lmdb.Error, path: Path, size: int = 0) -> BackendError:
-    """The backend's word for it. `size`: bytes that were to be written."""
+    """Convert an LMDB error. `size` is the number of bytes that the failed write needed."""
     words = str(error).removeprefix(f"{path}: ")
     no_space = any(os.strerror(reason) in words for reason in _NO_SPACE)
     if no_space or isinstance(error, lmdb.MapFullError | lmdb.DiskError):
@@ -33,8 +33,10 @@ def as_error(error: lmdb.Error, path: Path, size: int = 0) -> BackendError:
 
 
 def is_broken(env: Environment) -> bool:
-    """Did a commit fail in its last step? LMDB then refuses all others until the file is opened
-    again: the page that names the newest root may be on the disk or not."""
+    """Whether a commit failed while writing the meta page.
+
+    That page may or may not be on disk, so LMDB refuses further commits until the file is reopened.
+    """
     try:
         env.begin(write=True).abort()
     except lmdb.PanicError:
@@ -45,8 +47,10 @@ def is_broken(env: Environment) -> bool:
 
 
 def _can_grow(path: Path, size: int) -> bool:
-    """Whether the file can grow by `size` bytes. LMDB calls a write that ends early an I/O error.
-    Only writing shows the limits of quotas, and of file sizes."""
+    """Test whether the file can grow by `size` bytes.
+
+    LMDB reports a short write as an I/O error, and only writing reveals a quota or file size limit.
+    """
     try:
         with path.open("r+b", buffering=0) as file:
             end = file.seek(0, os.SEEK_END)

@@ -1,7 +1,7 @@
-"""Reading our own backend file from outside: for commands that look at it while a member may run.
+"""Read-only access to an LMDB backend for commands, even while its member is running.
 
-Nothing is written but the reader's place in the lock file, and not even that where the directory
-may not be written. Only etcd's buckets are shown: ours are derived from them.
+Only a reader slot in the lock file is written, and nothing in a read-only directory. Only etcd's
+buckets are shown; corum's are derived from them.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class LmdbFile:
         return CommittedRows(self._txn, database)
 
     def copy_to(self, path: Path) -> None:
-        """All of it, our buckets too, compacted and synced, mode 0600.
+        """Write a compacted, synced copy of all buckets, with mode 0600.
 
         A commit that came after this was opened may be in the copy. Raises BackendError, OSError.
         """
@@ -109,7 +109,7 @@ class LmdbFile:
             os.close(fd)
 
     def close(self) -> None:
-        """Buckets of it can be used no more."""
+        """Close the file, which invalidates its buckets."""
         self._txn.abort()
         self._env.close()
 

@@ -19,7 +19,7 @@ _STEP_MAX: Final = 1_024
 
 
 class _Cursor(Protocol):
-    """lmdb.Cursor where it gives bytes (`buffers=False`), which its own types leave open."""
+    """lmdb.Cursor with `buffers=False`, typed as returning bytes."""
 
     def get(self, key: bytes, /) -> bytes | None: ...
     def set_range(self, key: bytes, /) -> bool: ...
@@ -40,8 +40,9 @@ class CommittedRows:
     __slots__ = ("_cursor", "_db", "_txn", "get")
 
     get: Get
-    """The value of a key: the cursor's own method, a frame less than one of ours,
-    and a cursor that stays on its page spares half of the walk (0.31 to 0.40 us)."""
+    """The cursor's own `get`. That saves a Python frame, and a cursor that stays on its page skips
+    half of the tree walk (0.31 vs. 0.40 us).
+    """
 
     def __init__(self, txn: Transaction, db: Any) -> None:
         self._txn = txn
@@ -50,9 +51,11 @@ class CommittedRows:
         self._cursor: _Cursor | None = None
 
     def __getattr__(self, name: str) -> Any:
-        """`get` before there is a cursor. A method of our own in its place would make a cycle, and
-        a transaction gives its place in the table of readers (`READERS_MAX`) back when the last
-        reference to it goes, not when the collector passes by."""
+        """Create the cursor on the first access to `get`.
+
+        Storing a bound method as a placeholder would create a reference cycle. The transaction
+        would then hold its reader slot (`READERS_MAX`) until the garbage collector runs.
+        """
         if name != "get":
             raise AttributeError(name)
         self._open()
@@ -136,7 +139,7 @@ class CommittedRows:
 
 
 def write_rows(txn: Transaction, db: Any, data: Data) -> None:
-    """Sorted, so that neighbours meet the same pages; appended when all is beyond the last key."""
+    """Write rows in key order, for page locality. Appends if all come after the last key."""
     keys = sorted(data)  # takes a third of the time of sorting the items
     if None in data.values():
         for key in keys:

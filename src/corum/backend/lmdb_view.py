@@ -17,15 +17,15 @@ if TYPE_CHECKING:
     from lmdb import Environment, Transaction
 
 _META_BYTES: Final = 200
-"""Size of a page that names a root."""
+"""Bytes at the start of a meta page that are searched for the transaction id."""
 
 
 class CommittedFile:
     """An LMDB file as one read transaction sees it, and for as long as that is open.
 
-    Changed pages are written elsewhere, and a page that a reader may need is not used again. Only
-    the two first are written in place, by turns: each names the root of a commit. Ours is read at
-    once and stands for both.
+    LMDB copies pages on write and does not reuse those that a reader may need. Only the two meta
+    pages are overwritten in place, alternately. This transaction's meta page is therefore read
+    immediately and used for both.
     """
 
     def __init__(self, fd: int, first: bytes, size: int) -> None:
@@ -36,7 +36,7 @@ class CommittedFile:
 
     @classmethod
     def of(cls, env: Environment, txn: Transaction) -> CommittedFile | None:
-        """None if the file is not laid out as we know it, or no descriptor is left for it."""
+        """Open the file. Returns None if its layout is unexpected or it cannot be opened."""
         page_bytes, number = env.stat()["psize"], txn.id()
         try:
             fd = os.open(env.path(), os.O_RDONLY | os.O_CLOEXEC)

@@ -43,7 +43,7 @@ class Saved(Protocol):
 
 
 def open_saved(path: Path) -> Saved:
-    """The file at `path`, whichever it is. Raises OSError, BboltError, BackendError."""
+    """Open a bbolt or LMDB file. Raises OSError, BboltError, BackendError."""
     return LmdbFile(path) if is_lmdb(path) else Database(path)
 
 

@@ -26,7 +26,7 @@ class Thresholds:
     view_idle_ns: int = 600 * NS_PER_S
     """A view expires when its remote reader has taken nothing for this long."""
     view_idle_short_ns: int = 10 * NS_PER_S
-    """The same while views make a nearly full file grow."""
+    """Replaces `view_idle_ns` while open views make a nearly full file grow."""
 
     # ---- the store
     inline_keys_max: int = 1_000
@@ -58,7 +58,7 @@ class Thresholds:
 
     # ---- watch
     blocked_streams_max: int = 32
-    """Unread streams of one client at which its watchers that start in the past wait."""
+    """With this many unread streams, a client's watchers that start in the past are paused."""
     slice_watchers_max: int = 512
     """Watchers in one catch-up step (as in etcd)."""
     slice_changes: int = 1_000
@@ -105,4 +105,4 @@ SMALL: Final = Thresholds(
     log_bytes_max=5_000,
     catch_up_bytes_max=5_000,
 )
-"""Values that a dozen keys reach."""
+"""Thresholds that are small enough to be reached with a dozen keys."""

@@ -1,7 +1,7 @@
 """Flags, ETCD_* environment and YAML file -> one validated Config.
 
-`parse` is the daemon's way in, `of` a program's. Precedence: the command line wins over the
-environment (etcd since 3.4 refuses both; we warn and start), either over the defaults; a
+The daemon calls `parse`; programs that embed a member call `of`. Precedence: the command line wins
+over the environment (etcd since 3.4 refuses both; we warn and start), either over the defaults; a
 configuration file replaces both.
 
 Reading order: `model` (the table), `kinds`, `commandline`, `yamlfile`, `unknown_settings`, `rules`.
@@ -25,7 +25,7 @@ Note = tuple[str, str, Mapping[str, object]]
 
 _PREFIX: Final = "ETCD_"
 _FOREIGN: Final = frozenset(("ETCD_UNSUPPORTED_ARCH", "ETCD_VERSION"))
-"""Variables of that form that are not flags."""
+"""ETCD_* variables that are not flags."""
 _NEVER_EMPTY: Final = frozenset(
     (
         *("auto-compaction-mode", "auto-compaction-retention"),
@@ -74,7 +74,7 @@ def _from_file(
 
 
 def of(values: Mapping[str, Any], *, config_file: str = "", notes: Sequence[Note] = ()) -> Config:
-    """A Config of these flags ("listen-client-urls": ("http://127.0.0.1:0",)) and the defaults.
+    """Build a Config from `values`, keyed by flag name, and the defaults.
 
     Values have the fields' types. Raises ConfigError.
     """
@@ -184,4 +184,4 @@ def _complete(config: Config, notes: list[Note]) -> None:
     try:
         config.members = urls.parse_cluster(config.initial_cluster)
     except urls.BadUrl:
-        config.members = {}  # told when it is used: a member that restarts ignores the flag
+        config.members = {}  # reported on use, because a restarting member ignores the flag

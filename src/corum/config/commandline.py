@@ -69,7 +69,7 @@ def read(argv: Sequence[str]) -> Words:
 
 
 def _nearest(name: str) -> str:
-    """The end of a complaint about `name`: the flag that it may stand for, if there is one."""
+    """Return a "did you mean" hint for an unknown flag, or ""."""
     from difflib import get_close_matches
 
     near = get_close_matches(name, [*FLAGS, *_COMMANDS], 1)

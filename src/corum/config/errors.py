@@ -1,4 +1,4 @@
-"""How reading a configuration can end other than in a Config."""
+"""Exceptions raised while reading the configuration."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ class ConfigError(Exception):
 
 
 class HelpWanted(Exception):
-    """`-h` or `--help` stood on the command line."""
+    """`-h` or `--help` was given."""
 
 
 class VersionWanted(Exception):
-    """`--version` stood on the command line."""
+    """`--version` was given."""
 
     def __init__(self, emulate_version: str) -> None:
         super().__init__(emulate_version)

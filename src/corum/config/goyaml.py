@@ -1,7 +1,7 @@
-"""YAML for settings: every value as it is written, with the line that it stands in.
+"""Parses YAML settings, keeping each value's original text and line number.
 
-`12:30` and `007` stay texts, where PyYAML sees numbers. The flag's type decides whether a value is
-a number. Repeated keys are all returned, in their order.
+`12:30` and `007` stay strings, where PyYAML sees numbers. The flag's type decides whether a value
+is a number. Repeated keys are all returned, in their order.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Entry:
 
 
 class YamlError(ValueError):
-    """No YAML, or none that settings can be in; `str()` begins with the line."""
+    """The text is not valid YAML, or not a map of settings; `str()` begins with the line."""
 
 
 class _Loader(yaml.SafeLoader):
@@ -68,7 +68,7 @@ def load(text: str) -> list[Entry]:
 
 
 def _may_be_blank(text: str, mark: yaml.Mark, *, in_flow: bool) -> bool:
-    """Whether a tab is no indentation. PyYAML refuses all, etcd's library only those that are."""
+    """Whether this tab is not indentation. PyYAML rejects all tabs, etcd only indenting ones."""
     begin = mark.index - mark.column
     rest = text[mark.index :].partition("\n")[0].strip()
     return in_flow or bool(text[begin : mark.index].strip()) or rest[:1] in ("", "#")

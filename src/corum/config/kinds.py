@@ -1,4 +1,4 @@
-"""Kinds of flags: how a text becomes a value, with the words of Go's flag package when it does not.
+"""Flag types: parsers from text to value, with the error messages of Go's flag package.
 
 A kind never sees where the text came from (command line, environment, YAML).
 """
@@ -91,9 +91,9 @@ UINT32: Final = Kind("uint32", _number(gotext.parse_uint, 0xFFFFFFFF))
 DURATION: Final = Kind("duration", _parse_duration, gotext.format_duration)
 """Nanoseconds, written in Go's way ("1m30s")."""
 WORDS: Final = Kind("list", _parse_words, _joined)
-"""Comma separated, each once."""
+"""Comma-separated, without duplicates."""
 URLS: Final = Kind("URL list", _parse_urls, _joined)
-"""Comma separated, each once, sorted."""
+"""Comma-separated, without duplicates, sorted."""
 ORIGINS: Final = Kind("URL list or *", _parse_origins, _joined)
 
 
@@ -179,7 +179,7 @@ FEATURES: Final = Kind("list of Name=bool", _parse_gates, _show_gates)
 
 
 def resolve_gates(given: tuple[tuple[str, bool], ...]) -> dict[str, bool]:
-    """Every gate's state: AllAlpha / AllBeta set their stage, a gate's own word wins over them."""
+    """Return every gate's state. A gate that is set by name overrides AllAlpha and AllBeta."""
     features = {name: on for name, (on, _) in GATES.items()}
     words = dict(given)
     for group, stage in _GROUPS.items():

@@ -26,7 +26,7 @@ _SUITE_NAMES: Final = (
     "RSA_WITH_AES_256_GCM_SHA384 RSA_WITH_RC4_128_SHA"
 )
 _SUITES: Final = frozenset(f"TLS_{name}" for name in _SUITE_NAMES.split())
-"""Names that etcd knows. Which of them we have is asked only where there is TLS."""
+"""The cipher suites that etcd accepts. Support for them is checked only when TLS is used."""
 _SINGLE_OUTPUTS: Final = ("default", "stdout", "stderr", "systemd/journal")
 
 

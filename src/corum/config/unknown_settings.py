@@ -1,4 +1,4 @@
-"""Settings that would have no effect: named in a warning, or a reason not to start.
+"""Warns about settings that would have no effect, or refuses to start because of them.
 
 A misspelt key in the configuration file leaves a default in place. For a security setting, that
 would open the member to unauthenticated clients. The start then fails with an error that says where
@@ -25,17 +25,17 @@ ratio)."""
 SURE: Final = 0.8
 """How much an unknown key must resemble a security setting to stop the start."""
 SURE_MAP: Final = 0.9
-"""The same for maps, because client-transport-security and peer-transport-security resemble each
-other."""
+"""The threshold for maps. It is higher because the two transport-security maps have similar names.
+"""
 _HARMLESS: Final = ("peer-skip-client-san-verification", "self-signed-cert-validity")
 """Security settings that do not restrict access."""
 _OTHERS: Final = ("audit-log", "auth-token", "cors", "host-whitelist")
-"""Settings of other groups that do, or that record access."""
+"""Settings outside the Security group that restrict or record access."""
 _OFF: Final = ("", "false", "no", "off", "0", "*")
 
 
 def notes(path: str, found: FileSettings) -> list[Note]:
-    """A warning for each key that has no effect. Raises ConfigError for lost security."""
+    """Return a warning for each ineffective key. Raises ConfigError for a security setting."""
     noted = [_note(path, section, entry, found.values) for section, entry in found.unknown]
     for flag, earlier, *lines in found.repeated:
         if _protects(flag) and _is_lost(flag, earlier, found.values):
@@ -49,7 +49,7 @@ def notes(path: str, found: FileSettings) -> list[Note]:
 def refuse_lost_flags(
     path: str, given: Mapping[str, Any], environ: Mapping[str, str], values: Mapping[str, Any]
 ) -> None:
-    """Raise ConfigError for security that stands beside --config-file, which replaces it."""
+    """Raise ConfigError if --config-file would override a security flag or variable."""
     for flag in filter(_protects, FLAGS):
         variable = "ETCD_" + flag.upper().replace("-", "_")
         name = f"--{flag}" if flag in given else variable
@@ -63,7 +63,7 @@ def refuse_lost_flags(
 def _note(
     path: str, section: str, entry: Entry, values: Mapping[str, Any], within: str = ""
 ) -> Note:
-    """`within`: the map as the file calls it, if not `section`."""
+    """Return the warning for an unknown key. `within` is its map's name, if misspelt."""
     above = within or section
     shown = f"{above}: {entry.key}" if above else entry.key
     if isinstance(entry.given, list):
@@ -87,14 +87,14 @@ def _word(key: str) -> str:
 
 
 def _section(key: str) -> str:
-    """The map that the key of a map seems to mean, if any."""
+    """Return the known map whose name most resembles `key`, or ""."""
     from difflib import get_close_matches
 
     return next(iter(get_close_matches(_word(key), MAPS, 1, SURE_MAP)), "")
 
 
 def _meant(section: str, key: str) -> tuple[str, float]:
-    """The flag that a key seems to mean, if any, and how much alike they are."""
+    """Return the flag that most resembles `key`, if any, and their similarity."""
     from difflib import SequenceMatcher
 
     word = _word(key)
@@ -128,15 +128,15 @@ def _protects(flag: str) -> bool:
 
 
 def _is_lost(flag: str, wanted: object, values: Mapping[str, Any]) -> bool:
-    """Whether something other than the default was asked for, and the file sets nothing of it."""
+    """Whether a non-default value was requested but the file does not set the flag."""
     asked = _shown(wanted)
-    if flag in _OTHERS and asked == "*":  # anybody
+    if flag in _OTHERS and asked == "*":  # no restriction was requested
         return False
     return asked not in (_shown(FLAGS[flag].default), *_OFF) and not values.get(flag)
 
 
 def _shown(wanted: object) -> str:
-    """A value, typed or as a text, in the form of a flag's text."""
+    """Format a value as lower-case flag text."""
     if isinstance(wanted, tuple):
         return ",".join(map(_shown, cast("tuple[object, ...]", wanted)))
     return str(wanted or "").strip().lower()

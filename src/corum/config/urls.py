@@ -1,4 +1,4 @@
-"""URL lists of flags, checked with etcd's words. Pure; nothing here resolves a name."""
+"""Validates the URLs in flags, with etcd's error messages. Pure; no names are resolved."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def parse_list(text: str) -> tuple[str, ...]:
 
 
 def check(url: str) -> str:
-    """`url`, tidied, if etcd takes it as an address of a server; raises BadUrl."""
+    """Return the normalized URL. Raises BadUrl if etcd would reject it."""
     url = tidied(url)
     parts = _split(url)
     if parts.scheme not in _SCHEMES:
@@ -59,7 +59,7 @@ def _split(url: str) -> SplitResult:
 
 
 def host_port(netloc: str) -> tuple[str, str] | None:
-    """("::1", "2379") of "[::1]:2379"; None unless it is a host (maybe empty), a colon, a port."""
+    """Split "[::1]:2379" into ("::1", "2379"); None if malformed. The host may be empty."""
     host, colon, port = netloc.rpartition(":")
     if not colon or not port.isascii() or (port and not port.isdigit()):
         return None
@@ -76,8 +76,10 @@ def host_of(url: str) -> str:
 
 
 def refuse_unbindable(urls: tuple[str, ...]) -> None:
-    """A listener needs a host, by address or (other than etcd) by name; raises BadUrl for the first
-    that has none. Names are looked up when the listener is opened."""
+    """Raise BadUrl for the first listen URL without a host.
+
+    Unlike etcd, corum accepts host names. They are resolved when the listener opens.
+    """
     for url in urls:
         if not url.startswith("unix") and not host_of(url):
             raise BadUrl(f"expected IP in URL for binding ({url})")
@@ -100,7 +102,7 @@ def is_ip(host: str) -> bool:
 
 
 def parse_cluster(text: str) -> dict[str, tuple[str, ...]]:
-    """`--initial-cluster`: name -> sorted URLs; a name may stand there several times."""
+    """Parse `--initial-cluster` into sorted URLs by name. A name may be repeated."""
     found: dict[str, list[str]] = {}
     for item in filter(None, (part.strip() for part in text.split(","))):
         name, _, url = item.partition("=")

@@ -1,7 +1,7 @@
 """The YAML configuration file: flag names as keys, some of them grouped in maps.
 
-Reads what etcd reads, and besides what people mean: numbers and booleans in quotes, files of
-Windows' editors. `unknown_settings` handles the keys that have no effect.
+Accepts everything that etcd does, plus quoted numbers and booleans and files saved by Windows
+editors. `unknown_settings` handles the keys that have no effect.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ _BLANKS: Final = re.compile(
 _BLANKS_BEHIND: Final = re.compile(
     rf"[ {ODD_BLANKS}]+(?=[\r\n]|\Z)|^[^\"'#\r\n]*[{ODD_BLANKS}] *(?=#)", re.MULTILINE
 )
-"""Behind a value: at the end of the line, and before a comment."""
+"""Whitespace after a value: at the end of the line, or before a comment."""
 _CURLY: Final = re.compile("[“”„«»](.*)[“”«»]|[‘’‚](.*)[‘’]", re.DOTALL)
 """Quotes of word processors around a whole value."""
 _YES: Final = {"yes": True, "y": True, "on": True, "no": False, "n": False, "off": False}
@@ -100,7 +100,7 @@ class FileSettings:
         self.unknown: list[tuple[str, Entry]] = []
         """("client-transport-security" or "", a key in it that sets nothing)."""
         self.repeated: list[tuple[str, Any, int, int]] = []
-        """(flag, a value without effect, its line, the line that counts)."""
+        """(flag, overridden value, its line, the line that overrides it)."""
 
     def take(self, flags: Mapping[str, Any], line: int) -> None:
         for name, found in flags.items():
@@ -122,9 +122,10 @@ class FileSettings:
 
 
 def read(path: str) -> FileSettings:
-    """Raises ConfigError for a file that cannot be read, is no YAML or has a value of a wrong type.
+    """Read a configuration file.
 
-    Its text begins with the file and, where there is one, the line.
+    Raises ConfigError, with the file and line, if it is unreadable, is not YAML, or has a value of
+    the wrong type.
     """
     try:
         with open(path, "rb") as file:
@@ -132,7 +133,7 @@ def read(path: str) -> FileSettings:
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         raise ConfigError(f"open {path}: {reason}") from None
-    from corum.config.goyaml import YamlError, load  # 15 ms that only those pay who have a file
+    from corum.config.goyaml import YamlError, load  # lazy: the import takes 15 ms
 
     found = FileSettings()
     try:
@@ -153,7 +154,7 @@ def _plain(text: str) -> str:
 
 
 def _take(found: FileSettings, entry: Entry) -> None:
-    """Keys count in any case, as in etcd, and the last one of several."""
+    """Apply a top-level entry. Keys are case-insensitive, as in etcd; the last duplicate wins."""
     from corum.config.aliases import ALIASES
 
     name = entry.key.lower()
@@ -176,7 +177,7 @@ def _take(found: FileSettings, entry: Entry) -> None:
 def _take_map(
     found: FileSettings, section: str, keys: Mapping[str, str], entries: Sequence[Entry]
 ) -> None:
-    """A map's keys count by their own names and by those of the flags: peer-cert-file, too."""
+    """Apply a map's entries. Full flag names, such as peer-cert-file, also work as keys."""
     keys = {**{flag: flag for flag in keys.values()}, **keys}
     for entry in entries:
         name = entry.key.lower()
@@ -190,7 +191,7 @@ def _take_map(
 
 
 def _set(found: FileSettings, flag: str, entry: Entry) -> None:
-    """An empty value leaves the default, but for texts, which may be empty."""
+    """Set a flag. An empty value keeps the default, except for string flags."""
     kind = FLAGS[flag].kind
     if entry.given is not None and (entry.given or kind is TEXT):
         found.take({flag: _convert(entry, kind)}, entry.line)
@@ -235,7 +236,7 @@ def _boolean(text: str) -> bool:
 
 
 def _number(kind: Kind, text: str) -> int:
-    """`8e9` is a number, too. A duration that is one counts nanoseconds, as in etcd."""
+    """Parse a number (also `8e9`) or a duration. As in etcd, the default unit is nanoseconds."""
     if _FLOAT.fullmatch(text) and float(text).is_integer():
         text = str(int(float(text)))
     if kind is DURATION:

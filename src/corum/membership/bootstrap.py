@@ -108,7 +108,7 @@ def check_advertised(
 
 
 def difference(ours: Sequence[str], theirs: Sequence[str], resolve: Resolve) -> str | None:
-    """How two lists of URLs differ, in etcd's words; None when they lead to the same places."""
+    """Describe how two URL lists differ, as etcd does; None if they resolve alike."""
     if sorted(ours) == sorted(theirs):
         return None
     if len(ours) != len(theirs):

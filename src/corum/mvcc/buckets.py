@@ -1,7 +1,7 @@
 """The loop's buckets of one store, and the index rows that follow from a stored revision.
 
-`write` has the same steps spelled out for speed; here they are for whatever is indexed after the
-fact: a database of etcd's, or what a crash left without its index rows.
+`write` inlines the same steps for speed. These versions index revisions afterwards: those of an
+imported etcd database, or those whose index rows a crash lost.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Buckets:
         return birth[0], birth[1]
 
     def add_revision(self, stored: bytes, kv: bytes, compacted: int = -1) -> tuple[int, int]:
-        """Index `stored`, newer than all that is indexed; how many keys more live and are dead."""
+        """Index the next revision. Returns the change in the numbers of live and dead keys."""
         main, sub = from_stored_key(stored)
         dead = is_tombstone(stored)
         key, create, version, lease = facts_of(kv)

@@ -28,7 +28,7 @@ from corum.mvcc.revision import MAIN, key_of, stored_key
 
 
 class Compacted(Protocol):
-    """The store, as far as a compaction needs it."""
+    """The parts of the store that a compaction uses."""
 
     @property
     def backend(self) -> Backend: ...
@@ -73,8 +73,7 @@ class Compaction:
         return self.done
 
     def _dead(self, limit: int) -> bytes | None:
-        """Keys whose newest revision is a tombstone: their last put goes, and they leave the index
-        with the tombstone if that goes, too."""
+        """Remove the last put of deleted keys; if the tombstone is compacted, the key too."""
         reads, buckets = self._store.reads, self._store.buckets
         kept = stored_key(self.revision, 0)
         rows = buckets.dead.range(self._at, stored_key(self.revision + 1, 0), limit)
@@ -93,7 +92,7 @@ class Compaction:
         return rows[-1][0] if len(rows) == limit else None
 
     def _puts(self, limit: int) -> bytes | None:
-        """Puts that others, or tombstones, have followed; the rows of tombstones stay."""
+        """Remove superseded puts. History rows that name a tombstone stay for `_tombstones`."""
         buckets = self._store.buckets
         bound = MAIN.pack(self.revision)
         rows = buckets.history.range(self._at, None, limit)
@@ -105,7 +104,7 @@ class Compaction:
         return rows[-1][0] if len(rows) == limit else None
 
     def _tombstones(self, limit: int) -> bytes | None:
-        """Tombstones that puts have followed."""
+        """Remove the tombstones of keys that were put again."""
         buckets = self._store.buckets
         bound = MAIN.pack(self.revision)
         rows = buckets.history.range(self._at, None, limit)

@@ -1,4 +1,4 @@
-"""How many keys live in a range, without walking it.
+"""Counts the live keys in a range without walking it.
 
 An answer with a limit carries the number of all keys in its range, and clients that page through a
 prefix, or count it, ask again and again. So the key space is cut into segments of about 128 index
@@ -7,7 +7,7 @@ of the two at its ends. Counting is lazy: at first the whole key space is one se
 is cut when a count that ends in it would walk too far. Writes keep the numbers up to date. Memory
 is about 100 bytes a segment, and there are no more segments than rows would fill.
 
-Owned by the loop. A worker that counts is lent a copy, and what it has cut is kept (`take_back`).
+Owned by the loop. A worker that counts gets a copy, and its new segments are adopted (`take_back`).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class OverBudget(Exception):
 
 
 class KeyCounts:
-    """See the module's docstring."""
+    """The number of live keys in each segment of the key space."""
 
     __slots__ = ("_fences", "_has_cut", "_journal", "_journaled", "_lent", "_live", "_thresholds")
 
@@ -84,7 +84,7 @@ class KeyCounts:
     def _sum(
         self, start: bytes, end: bytes | None, walk: Walk, segments_max: int
     ) -> tuple[int, bytes | None]:
-        """The count; or where the segment begins that has to be cut before there can be one."""
+        """Return (count, None), or (0, the start of a segment that must be split first)."""
         fences, live = self._fences, self._live
         low = bisect_right(fences, start) - 1
         high = len(fences) if end is None else bisect_left(fences, end)
@@ -142,7 +142,7 @@ class KeyCounts:
     # ---- counting in a worker
 
     def lend(self) -> KeyCounts:
-        """A copy for a worker, on a view made now; to be brought to `take_back`."""
+        """Return a copy for a worker whose view was just made. Pass it to `take_back` later."""
         copy = KeyCounts(self._thresholds)
         copy._fences, copy._live = self._fences.copy(), self._live.copy()
         if self._lent is None:

@@ -1,10 +1,9 @@
-"""A put behind compares: the short way of the transaction that locks, counters and caches live on.
+"""A fast path for the conditional put that locks, counters and caches use.
 
-`If(version/create/mod/value/lease ...) Then(put) [Else(put)]`, puts without options: this takes two
-steps, where `txn` and `Write` take a dozen. `guarded_put` recognizes such a request on the member
-that got it and takes it apart; whatever it does not know goes the long way, and so does everything
-on other members, which decode the entry. Both ways must come to the same state and answer (held
-together by `tests/mvcc/test_guarded.py`).
+It handles `If(version/create/mod/value/lease ...) Then(put) [Else(put)]` with puts that have no
+options, in two steps where `txn` and `Write` take a dozen. `guarded_put` recognizes such a request
+on the member that received it. Other requests, and other members, use the general path.
+`tests/mvcc/test_guarded.py` checks that both paths give the same state and response.
 """
 
 from __future__ import annotations
@@ -63,7 +62,7 @@ class GuardedPut:
 
 
 def guarded_put(request: TxnLike) -> GuardedPut | None:
-    """The request taken apart; None when it is of another kind, or not sound."""
+    """Parse the request for the fast path; None if it has another shape or is invalid."""
     compares, then, otherwise = request.compare, request.success, request.failure
     if len(then) > 1 or len(otherwise) > 1 or len(compares) > COMPARES_MAX:
         return None
@@ -114,7 +113,7 @@ def _size(put: Put | None) -> int:
 
 
 def holds(reads: ReadView, checks: list[Check], seen: dict[bytes, bytes | None]) -> bool:
-    """Do all compares hold now? A key that is absent has zeros, and no value that equals any.
+    """Whether all compares hold. A missing key has zero fields and fails any value compare.
 
     The records that were looked up go into `seen`: the put is often of one of these keys.
     """

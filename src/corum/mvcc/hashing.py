@@ -37,7 +37,7 @@ def _crc32c_slow(data: bytes, crc: int = 0, table: Sequence[int] = tuple(_table(
 
 
 def _find_crc32c() -> Callable[[bytes, int], int]:
-    """The transport's, in machine code; where it is not built (simulator, tests) ours."""
+    """Return the Rust extension's CRC-32C, or the Python fallback if it is not built."""
     try:
         from corum._transport import crc32c
     except ImportError:
@@ -62,14 +62,13 @@ def _over(rows: Iterable[Row], crc: int) -> int:
 
 
 class HashKvJob:
-    """`run` in a worker; it closes the view.
+    """Computes HashKV. Call `run` in a worker; it closes the view.
 
     At revision R of a store compacted at C, the hash covers all revisions above C, and of those up
     to C the ones that are alive at R, be they deleted later or not; if no key at all is alive at R,
     the ones alive at C (an accident of etcd's that has become part of the format). A tombstone
-    exactly at C never counts: whether it is kept differs between etcd's versions. How far the
-    deletions of the compaction have got makes no difference.
-    Up to a revision before the first there is nothing to hash.
+    exactly at C never counts: whether it is kept differs between etcd's versions. The result does
+    not depend on the progress of a running compaction. A revision before the first hashes no rows.
     """
 
     __slots__ = ("_compacts", "_reads", "_revision", "_view")
@@ -112,7 +111,8 @@ class HashKvJob:
     def _keeps_any(self) -> bool:
         """Does etcd find anything that a compaction to the revision would keep?
 
-        It counts a key that is deleted exactly then only when it compacts, be it put again or not.
+        A key deleted at exactly that revision counts only in a compaction's hash, whether or not it
+        was put again.
         """
         at = self._revision
         written = self._view.bucket(schema.KEY).scan(stored_key(at, 0), stored_key(at + 1, 0))
@@ -124,7 +124,7 @@ class HashKvJob:
         return any(key_of(kv) not in deleted for kv in alive)
 
     def _superseded(self, compacted: int, revision: int) -> set[bytes]:
-        """Stored keys up to `compacted` that something up to `revision` took the place of."""
+        """Return the stored keys up to `compacted` that were superseded at or before `revision`."""
         old, new = MAIN.pack(compacted), MAIN.pack(revision)
         found: set[bytes] = set()
         for rows in self._view.bucket(schema.HISTORY).scan():
@@ -138,7 +138,7 @@ class HashKvJob:
 
 
 class HashJob:
-    """`run` in a worker; it closes the view."""
+    """Hashes the whole backend. Call `run` in a worker; it closes the view."""
 
     __slots__ = ("_view",)
 
@@ -146,7 +146,7 @@ class HashJob:
         self._view = view
 
     def run(self) -> int:
-        """Over the names, keys and values of etcd's buckets."""
+        """Return the CRC of the names, keys and values of etcd's buckets."""
         try:
             crc = 0
             for name in schema.ETCD_BUCKETS:

@@ -9,14 +9,14 @@ It lives in four buckets of our own, so that opening a store costs nothing per k
     _dead      stored key of a tombstone that is its key's newest -> its KeyValue, the user key
     _leased    stored revision of a put that is its key's newest -> lease, user key
 
-A key's *birth* is the first revision it had since it is in the index: its name, 16 bytes however
-long the key. In a key's history the newest revision comes first (inverted = all ones minus it), so
-"the newest up to R" is one seek. Each history row knows when it was superseded, so compaction can
-decide on rows one by one.
+A key's *birth* is its first revision in the index. It identifies a key of any length in 16 bytes.
+In a key's history the newest revision comes first (inverted = all ones minus it), so "the newest up
+to R" is one seek. Each history row knows when it was superseded, so compaction can decide on rows
+one by one.
 
 A dead key's record is its tombstone's stored key and, behind that, the record of the put that it
 ended. The two get their row in the history when the key is put again: so a deletion writes one row
-less, and that of the index is made of two pieces that are there already.
+less, and its index record just concatenates two existing values.
 
 This file knows the rows and reads them; `write` changes them, `compaction` removes them.
 """
@@ -68,7 +68,8 @@ LAYOUT: Final = b"2"
 LAYOUT_KEY: Final = b"layout"
 INDEXED_KEY: Final = b"indexed"
 """Key in `_meta` of the main revision up to which the index is complete. Index rows may be
-committed later than what they point to; opening a store makes up for it from here on."""
+committed later than what they point to; opening a store indexes the later revisions.
+"""
 
 
 class Index:
@@ -111,6 +112,6 @@ class Index:
 
 
 def history_row(birth: bytes, stored: bytes, superseded: int) -> Row:
-    """The row that keeps the put `stored` findable when one at `superseded` takes its place."""
+    """Return the history row for the put `stored`, which revision `superseded` replaces."""
     main, sub = from_stored_key(stored)
     return birth + _INVERTED.pack(INVERT - main, INVERT - sub), stored + MAIN.pack(superseded)

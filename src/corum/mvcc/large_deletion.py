@@ -109,7 +109,7 @@ class LargeDeletion:
 
 
 class _Records:
-    """`_current`: the same keys, some with other records."""
+    """The `_current` bucket with the deleted keys' records marked as dead."""
 
     __slots__ = ("_base", "_deletion")
 

@@ -1,8 +1,8 @@
-"""How many keys a range has at a past revision, remembered from page to page.
+"""Caches the number of keys in a range at a past revision, for paginated reads.
 
-A past revision never changes, so the keys from a page's end on are those from its start on, less
-the page. Clients page through a prefix at the revision of its first page: each page leaves the
-count for the next one here, and no page has to walk over all the keys behind it.
+A past revision never changes, so the next page's count is this page's count minus its length.
+Clients page through a prefix at the revision of its first page: each page leaves the count for the
+next one here, and no page has to walk over all the keys behind it.
 
 Owned by the loop; a worker gets a copy and only reads it.
 """
@@ -18,7 +18,7 @@ Mark = tuple[int, bytes, bytes, int]
 
 
 class PageCounts:
-    """See the module's docstring."""
+    """A bounded cache of key counts by revision and range."""
 
     __slots__ = ("_marks", "_marks_max", "_oldest")
 

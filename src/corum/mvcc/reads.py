@@ -121,7 +121,7 @@ def bounds(key: bytes, end: bytes) -> tuple[bytes, bytes | None]:
 
 
 class ReadView:
-    """Reads of one store at `revision`; the loop's own is moved on by every write."""
+    """Reads a store at `revision`. Each write advances the loop's instance."""
 
     __slots__ = (
         "compacted",
@@ -238,10 +238,11 @@ class ReadView:
     def chunks(
         self, key: bytes, end: bytes, options: RangeOptions
     ) -> Generator[list[bytes], None, tuple[int, bytes | None]]:
-        """A plain range, at most `PIECE_BYTES` of KeyValues and one more at a time; returns
-        `count`, and where the next page begins if there is more.
+        """Yield a plain range in lists of about `PIECE_BYTES`.
 
-        So a big answer is in memory once, as what is sent, and not also as what it is made of."""
+        Returns the count and the next page's first key, if any. Streaming keeps a large response in
+        memory only once, in its encoded form.
+        """
         assert options.plain, "sorted or filtered: needs all of it at once"
         start, stop = bounds(key, end)
         at, limit = self._checked(options.revision), options.limit
@@ -276,7 +277,7 @@ class ReadView:
     def _page(
         self, start: bytes, end: bytes | None, at: int, limit: int, budget: int
     ) -> RangeResult:
-        """The first `limit` KeyValues, as clients ask that page through a prefix."""
+        """Return one page: the first `limit` KeyValues."""
         found, count = self._first(start, end, at, limit, budget)
         kvs = self.fetch(found[:limit], budget)
         return RangeResult(kvs, count, len(found) > limit, self.revision)
@@ -284,7 +285,7 @@ class ReadView:
     def _first(
         self, start: bytes, end: bytes | None, at: int, limit: int, budget: int
     ) -> tuple[list[bytes], int]:
-        """The records of the first `limit` keys and some more; how many there are in the range."""
+        """Return the first records (more than `limit` if available) and the range's key count."""
         found, rest = self._select(self._records, start, end, at, limit + 1, budget)
         return found, self._total(start, end, at, len(found), rest, budget)
 
@@ -307,7 +308,7 @@ class ReadView:
         return found + self._count(rest, end, at, budget)
 
     def _known(self, start: bytes, end: bytes | None, at: int, budget: int) -> int | None:
-        """Keys in [start, end) at a past revision, if the pages before this one tell."""
+        """Return the count of [start, end) at a past revision, if earlier pages determine it."""
         return self.pages.count(at, start, end, lambda a, b: self._count_past(a, b, at, budget))
 
     def _checked(self, revision: int) -> int:
@@ -320,7 +321,7 @@ class ReadView:
     def _alive(
         self, start: bytes, end: bytes | None, at: int, step: int
     ) -> tuple[list[Row], bytes | None]:
-        """(key, record) of those of the next `step` keys that are alive at `at`; where to go on."""
+        """Scan `step` keys. Returns the rows alive at `at`, and the key to continue at."""
         rows = self.index.current.range(start, end, step)
         rest = rows[-1][0] + b"\0" if len(rows) == step else None
         if at:
@@ -344,10 +345,11 @@ class ReadView:
     def _chunks(
         self, start: bytes, end: bytes | None, options: RangeOptions, at: int, budget: int
     ) -> Iterator[list[bytes]]:
-        """KeyValues in key order. Lists of rows die young: a million tuples at once would keep
-        the garbage collector busy for 100 ms.
+        """Yield KeyValues in key order, in chunks.
 
-        With `budget` there is but one chunk, or OverBudget before anything was fetched."""
+        A million row tuples at once would keep the garbage collector busy for 100 ms. With
+        `budget`, yields a single chunk or raises OverBudget.
+        """
         rest: bytes | None = start
         step = budget + 1 if budget else self.thresholds.chunk_keys
         while rest is not None:

@@ -20,7 +20,7 @@ _SCAN_ROWS: Final = 64
 
 
 def needs_index(backend: Backend) -> bool:
-    """Keys without (all of) an index: `Store` would refuse to open."""
+    """Whether the index is missing or incomplete, so that `Store` would refuse to open."""
     return (
         backend.get(schema.INDEX_META, LAYOUT_KEY) != LAYOUT
         and backend.bucket(schema.KEY).last() is not None
@@ -36,7 +36,7 @@ class Indexing:
         self._buckets = Buckets(backend)
 
     def add(self, rows: Sequence[tuple[bytes, bytes]]) -> None:
-        """Rows of the `key` bucket; commit now and then, rows and index together."""
+        """Index rows of the `key` bucket. The caller commits rows and index together."""
         add = self._buckets.add_revision
         for stored, kv in rows:
             add(stored, kv)

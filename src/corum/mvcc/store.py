@@ -31,7 +31,7 @@ from corum.mvcc.revision import MAIN, Change, key_of, main_of, stored_key
 from corum.mvcc.write import Write
 
 VIEW_PENDING_MAX: Final = 20_000
-"""Index rows that views may copy again and again (0.4 ms) before they are committed."""
+"""Pending index rows above which a view requests a commit. Each view copies them (0.4 ms)."""
 
 
 def _nothing() -> None:
@@ -54,7 +54,7 @@ class RangeJob:
         self.counts: Final = reads.counts
         self.result: RangeResult | None = None
         self.next_key: bytes | None = None
-        """Where the next page begins, if this is one and there is more."""
+        """The start of the next page, if there is one."""
 
     def run(self) -> RangeResult:
         """Worker thread."""
@@ -66,8 +66,11 @@ class RangeJob:
         return self.result
 
     def stream(self) -> Generator[list[bytes], None, None]:
-        """Worker thread, instead of `run`: its KeyValues a few MiB at a time; then `result` is
-        there, without them if it is a plain range of whatever size."""
+        """Like `run`, but yields the KeyValues in pieces. Runs in a worker.
+
+        Sets `result` at the end. For a range that was streamed as it was read, `result.kvs` is
+        empty.
+        """
         options = self.options
         if not options.plain or options.count_only or (options.keys_only and options.limit > 0):
             kvs = self.run().kvs
@@ -82,7 +85,7 @@ class RangeJob:
 
 
 class Store:
-    """See the module's docstring.
+    """The multi-version key-value store of one member.
 
     `Store(backend)` opens what the backend holds, in time that does not depend on how much it is;
     a backend with keys but without our index (taken over from Go etcd) has to be indexed first:
@@ -204,8 +207,10 @@ class Store:
         return RangeJob(view, reads, key, end, options)
 
     def lend(self, *, counting: bool = True) -> tuple[View, ReadView]:
-        """The store as it is now, for a worker, which closes the view. Bring the reader's counts
-        back to `buckets.counts` if it was lent for `counting`."""
+        """Return a view and a reader for a worker, which must close the view.
+
+        With `counting`, pass the reader's counts to `buckets.counts.take_back` afterwards.
+        """
         if self.backend.own_pending > VIEW_PENDING_MAX:
             self.backend.flush_own()
         view = self.backend.view()

@@ -161,7 +161,7 @@ class TxnResult:
     responses: list[RangeResult | PutResult | DeleteResult | TxnResult | None]
 
 
-# ---- its form, looked at once
+# ---- parsing
 
 RANGE: Final = 0
 PUT: Final = 1
@@ -184,7 +184,7 @@ class Plan:
 
 
 def plan_of(request: TxnLike) -> Plan:
-    """`request` taken apart, whether it is sound or not."""
+    """Convert `request` to a Plan without validating it."""
     return Plan(request.compare, _steps(request.success), _steps(request.failure))
 
 
@@ -333,7 +333,7 @@ def _check_writes(steps: list[Step]) -> _Writes:
     return writes
 
 
-# ---- what a transaction is
+# ---- properties of a transaction
 
 
 def steps_of(plan: Plan) -> Iterator[Step]:

@@ -56,7 +56,7 @@ COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
 
 
 class History(Protocol):
-    """The store, as far as watching needs it."""
+    """The parts of the store that the watch hub uses."""
 
     @property
     def revision(self) -> int:
@@ -258,12 +258,11 @@ class WatchHub:
 
     @property
     def streams(self) -> list[int]:
-        """All that are open."""
+        """The ids of all open streams."""
         return list(self._streams)
 
     def cancel(self, stream: int, watch_id: int, reason: str = "") -> Output:
-        """A WatchCancelRequest, or with a reason the server's own will; an unknown id has no
-        answer."""
+        """Cancel a watcher; the server gives a `reason` if it cancels. Ignores an unknown id."""
         self._follow()
         owner = self._streams[stream]
         watcher = owner.watchers.pop(watch_id, None)
@@ -289,7 +288,7 @@ class WatchHub:
             self._answer_progress(owner, out)
         return out
 
-    # -- what drives it -----------------------------------------------------------------------
+    # -- store changes and timers ---------------------------------------------------------------
 
     def notify(self, revision: int, changes: Sequence[Change]) -> Output:
         """The store went forward to `revision` by `changes` (of one or of many revisions).
@@ -406,7 +405,7 @@ class WatchHub:
             self.revision = max(self.revision, self._store.revision)
 
     def _place(self, watcher: Watcher) -> None:
-        """Give a watcher that is in no structure the state that its next revision asks for."""
+        """Register a watcher as FUTURE, SYNCED or UNSYNCED, according to its next revision."""
         if watcher.next > self.revision + 1:
             self._future.push(watcher)
         elif watcher.next == self.revision + 1:
@@ -524,7 +523,7 @@ class WatchHub:
         return chosen
 
     def _next_unsynced(self, queue: RevisionQueue, out: Output) -> Watcher | None:
-        """The watcher furthest behind that may be sent to; settles those that may not or cannot."""
+        """Return the watcher furthest behind. Parks blocked ones and cancels compacted ones."""
         while (watcher := queue.first()) is not None:
             oldest = self._store.retained if watcher.was_synced else self._store.compacted
             if watcher.stream.blocked:
@@ -538,7 +537,7 @@ class WatchHub:
         return None
 
     def _cancel_compacted(self, watcher: Watcher, out: Output) -> None:
-        """The history it needs is gone. etcd leaves the revision out of this header, so do we."""
+        """Cancel a watcher whose history was compacted. As in etcd, the header has no revision."""
         stream = watcher.stream
         self._take_out(watcher)
         watcher.state = LOST
@@ -626,7 +625,7 @@ class WatchHub:
 def _deliver(
     watchers: Sequence[Watcher], head: bytes, bodies: Sequence[bytes], out: Output
 ) -> None:
-    """The same bodies to each of these; watchers with equal ids even share the whole response."""
+    """Add `bodies` to `out` for each watcher. Equal watch ids share a single-body response."""
     append = out.append
     if len(bodies) != 1:
         for watcher in watchers:

@@ -47,7 +47,7 @@ class RangeIndex:
         return len(self._exact) + len(self._prefix) + len(self._from) + len(self._spans)
 
     def group(self, key: bytes, end: bytes | None) -> Group:
-        """The group of [key, end), made when it is the first of its kind."""
+        """Return the group of [key, end), creating it if needed."""
         if end is None:
             found = self._exact.get(key)
             if found is None:

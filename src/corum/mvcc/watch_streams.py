@@ -21,7 +21,7 @@ GATHERING: Final = 6
 
 
 class Watcher:
-    """One watch of one range. Owned by its stream; `next` counts unless it is synced."""
+    """One watch of one range, owned by its stream. `next` is not updated while it is synced."""
 
     __slots__ = (
         "bits",
@@ -86,7 +86,7 @@ class Stream:
 
 
 class Group:
-    """The watchers of one range. `plain` ones want every event as it is, `special` ones do not."""
+    """The watchers of one range: `plain` ones have no options, `special` ones have some."""
 
     __slots__ = ("end", "key", "plain", "special")
 
@@ -121,7 +121,7 @@ class Group:
 
 
 class RevisionQueue:
-    """Watchers by the next revision they need. Those that left are skipped, and swept in time."""
+    """A heap of watchers, ordered by the next revision they need. Removal is lazy."""
 
     __slots__ = ("_count", "_gone", "_heap", "_state")
 
@@ -150,7 +150,7 @@ class RevisionQueue:
         return None
 
     def pop(self) -> Watcher:
-        """The one that `first` has just shown."""
+        """Remove and return the watcher that `first` has just returned."""
         return heappop(self._heap)[2]
 
     def forget(self) -> None:

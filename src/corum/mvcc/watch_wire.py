@@ -4,9 +4,9 @@
                     · cancel_reason (6) · fragment (7) · events (11)
     Event         = type (1) · kv (2) · prev_kv (3)
 
-A response is `head + id_field(watch_id) + body`: the head is the same for all responses of a
-moment, the body for all watchers that want the same of the same events. Only proto3 field numbers
-and kinds live here (rpc.md §2), no watching.
+A response is `head + id_field(watch_id) + body`: the head is the same for all responses in a batch,
+and the body for all watchers with the same events and options. Only proto3 field numbers and kinds
+live here (rpc.md §2), no watching.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def id_field(watch_id: int) -> bytes:
 
 
 def created_body(reason: str | None = None) -> bytes:
-    """Created, or with a reason: created and canceled at once."""
+    """Encode a `created` response; with a `reason`, it is also canceled."""
     if reason is None:
         return _CREATED
     text = reason.encode()

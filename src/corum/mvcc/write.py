@@ -44,7 +44,7 @@ LeaseChange = tuple[bytes, int, int]
 
 
 class Written(Protocol):
-    """The store, as far as a transaction writes to it."""
+    """The parts of the store that a write transaction uses."""
 
     @property
     def backend(self) -> Backend: ...
@@ -276,8 +276,7 @@ class Write:
             self._changes += zip(repeat(main), keys, repeat(None))
 
     def end(self) -> list[Change]:
-        """Make it the store's revision; the changes in order if they were to be listed, [] when
-        nothing was written."""
+        """Advance the store's revision if anything was written. Returns the changes if `listed`."""
         if self._sub:
             self._store.advance(self._main)
         return self._changes

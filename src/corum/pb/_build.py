@@ -62,9 +62,11 @@ def load(name: str) -> Any:
 
 @contextmanager
 def _own_descriptors_left_out() -> Generator[None]:
-    """Save 18 ms at the start: protobuf 7.37 imports its own descriptors with every file, though it
-    also loads them on demand. Only while no other thread could meet the empty module in their
-    place."""
+    """Temporarily stub out `descriptor_pb2`, which saves 18 ms at startup.
+
+    protobuf 7.37 imports it with every file, although it also loads it on demand. The stub is used
+    only while the process has one thread, so that no other code can see it.
+    """
     name = "google.protobuf.descriptor_pb2"
     if name in sys.modules or len(sys._current_frames()) > 1:
         yield
@@ -101,16 +103,16 @@ def _strings(message: bytes, field: int) -> list[str]:
 
 @cache
 def _runtime() -> tuple[Any, Callable[[Any], Any]]:
-    """The one that all modules of this package share."""
+    """Return the runtime that all modules of this package share."""
     return fresh_runtime()
 
 
 def fresh_runtime() -> tuple[Any, Callable[[Any], Any]]:
-    """(an empty pool, descriptor -> class).
+    """Return an empty descriptor pool and a function that builds a class from a descriptor.
 
-    The public way imports protobuf's pure-Python implementation, which is then not used: 40 ms
-    of a process's start against 20 ms by way of the extension's own module (protobuf 7.36, CPython
-    3.11). That module is not promised to stay, hence the second way.
+    The public API imports protobuf's unused pure-Python implementation: 40 ms, against 20 ms for
+    the extension's private module (protobuf 7.36, CPython 3.11). The public API is the fallback in
+    case that module changes.
     """
     try:
         from google.protobuf.message import Message

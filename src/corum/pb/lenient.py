@@ -1,10 +1,9 @@
-"""Messages that protobuf refuses, read by hand.
+"""Decodes messages that the protobuf library rejects.
 
 A Go etcd up to 3.6 writes texts into the log that are not UTF-8, and transactions nested deeper
 than protobuf's limit of 100 messages here (Go's is 10,000). Its cluster has applied them, so this
-member has to, and has to show what came of them.
-Raising protobuf's limit is no way out: its decoder recurses, and a long entry would overflow the
-C stack.
+member must apply them too and serve the results. Raising protobuf's limit is unsafe: its decoder
+recurses, and a long entry would overflow the C stack.
 """
 
 from __future__ import annotations
@@ -83,11 +82,10 @@ class _Lenient:
         return self._descriptor
 
     def HasField(self, name: str) -> bool:
-        """Is a message there?"""
         return name in self._found
 
     def WhichOneof(self, group: str) -> str | None:
-        """The field of `group` that is there."""
+        """Return the name of the field that is set in the oneof `group`."""
         members = self._descriptor.oneofs_by_name[group].fields
         return next((field.name for field in members if field.name in self._found), None)
 
@@ -135,7 +133,7 @@ class _Field:
     repeated: bool
     message: Any
     rivals: tuple[str, ...]
-    """The other members of its union."""
+    """The other fields of its oneof."""
 
 
 @cache

@@ -1,7 +1,7 @@
 """Protobuf's varint by tables, for the hot paths of log and store.
 
-Where `wire.varint` keeps 2,048 numbers and computes the others, which suits commands that start and
-end, a member can afford 1.5 MB: everything below 2**28 is one or two look-ups (0.1 us, not 0.3).
+`wire.varint` precomputes only 2,048 numbers, which suits short-lived commands. A member can afford
+1.5 MB of tables: everything below 2**28 is one or two look-ups (0.1 us, not 0.3).
 """
 
 from __future__ import annotations

@@ -89,9 +89,9 @@ def to_int64(number: int) -> int:
 def fields(data: bytes | memoryview) -> list[tuple[int, int, int, int]]:
     """The records of one message: (field, wire type, start, end) of each value within `data`.
 
-    For a varint, `start` is the offset of its bytes; for a length-delimited value the offset of
-    its content. Groups, which no message of etcd has, are left out with all that is in them.
-    Raises ValueError for what is no message.
+    For a varint, `start` is the offset of its bytes; for a length-delimited value the offset of its
+    content. Groups, which no message of etcd has, are left out with all that is in them. Raises
+    ValueError for malformed data.
     """
     found: list[tuple[int, int, int, int]] = []
     groups: list[int] = []
@@ -134,5 +134,5 @@ def bytes_of(text: str) -> bytes:
 
 
 def without_surrogates(text: str) -> str:
-    """A text of `text_of` that can be written as UTF-8, changed as Go's JSON changes it."""
+    """Replace surrogates with U+FFFD, as Go's JSON encoder does for invalid UTF-8."""
     return text if text.isascii() else _SURROGATES.sub("\ufffd", text)

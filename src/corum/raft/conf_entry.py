@@ -58,7 +58,7 @@ def decode(entry: Entry) -> ConfChange | ConfChangeV2:
 
 
 def as_v2(change: ConfChange | ConfChangeV2) -> ConfChangeV2:
-    """A change of one member in the general form: a simple change."""
+    """Convert a single-member change to the equivalent ConfChangeV2."""
     if isinstance(change, ConfChangeV2):
         return change
     return ConfChangeV2(

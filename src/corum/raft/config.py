@@ -38,8 +38,9 @@ class Config:
     heartbeat_ticks: int = 1
     applied: int = 0
     check_quorum: bool = True
-    # Check the quorum at every tick. etcd checks once per election timeout, so a leader that hears
-    # nobody goes on sending heartbeats, and preventing an election, for up to two.
+    # Check the quorum at every tick. etcd checks once per election timeout, so a leader that
+    # receives no responses goes on sending heartbeats, and preventing an election, for up to two
+    # timeouts.
     check_quorum_each_tick: bool = False
     pre_vote: bool = True
     # Repeat a pre-vote at the next tick if it failed because its term was outdated. etcd waits a

@@ -37,9 +37,9 @@ def _on_append(raft: Raft, msg: Message) -> None:
     committed = log.committed
     last = log.accept(msg.index, msg.log_term, msg.entries, msg.commit)
     if last is not None:
-        # No answer to a commit index that came alone: it would tell the leader nothing new. If the
-        # acknowledgement before was lost, the leader asks again after a heartbeat, with a commit
-        # index that is known here by then.
+        # Do not acknowledge a message that only advances the commit index. If the previous
+        # acknowledgement was lost, the leader asks again after a heartbeat. That message does not
+        # advance the commit index, so it is answered.
         if msg.entries or last > raft.acknowledged or log.committed == committed:
             raft.acknowledged = last
             raft.send(Message(MessageType.APP_RESP, to=msg.sender, index=last))
@@ -83,7 +83,7 @@ def _on_snapshot(raft: Raft, msg: Message) -> None:
 
 
 def _restore(raft: Raft, snapshot: Snapshot) -> bool:
-    """Replace the log and the configuration by the snapshot's. False: not needed.
+    """Replace the log and the configuration by the snapshot's. False if it is ignored.
 
     Never goes back before what is committed. A log that has the snapshot's last entry is kept,
     only the commit index moves (Raft §7).

@@ -249,10 +249,10 @@ def _follow_acknowledgement(raft: Raft, msg: Message, progress: Progress) -> Non
 
 
 def _on_rejection(raft: Raft, msg: Message, progress: Progress) -> None:
-    """Logs differ at `msg.index`: go back to where they may agree and probe there.
+    """Handle a log mismatch at `msg.index` by probing an earlier index.
 
-    The follower hints at the largest index whose term is not above that of our probe; we skip on
-    our side what has a higher term than its hint. So each round leaves a whole term behind.
+    The follower's hint is its last index whose term is at most the probe's. The leader then skips
+    its own entries with a higher term than the hint, so each round trip skips a whole term.
     """
     hint = msg.reject_hint
     if msg.log_term > 0:
@@ -382,7 +382,7 @@ def _on_transfer_leader(raft: Raft, msg: Message) -> None:
     raft.lead_transferee = NO_MEMBER
     if msg.sender == raft.id:
         return
-    raft.election_elapsed = 0  # it has one election timeout
+    raft.election_elapsed = 0  # the transfer gets one election timeout
     raft.lead_transferee = msg.sender
     if progress.match == raft.log.last_index:
         raft.send(Message(MessageType.TIMEOUT_NOW, to=msg.sender))

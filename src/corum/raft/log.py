@@ -149,8 +149,8 @@ class Log:
     ) -> int | None:
         """Take a leader's entries after `prev_term`/`prev_index` (Raft §5.3, AppendEntries).
 
-        Returns the last index that is now known to agree with the leader, or None if the entry
-        before is not ours. Entries that we have already are left alone, so that a late message
+        Returns the last index that is now known to agree with the leader, or None if the preceding
+        entry does not match. Entries that we have already are left alone, so that a late message
         does not shorten the log.
         """
         if not self.matches(prev_index, prev_term):

@@ -230,8 +230,8 @@ class RawNode:
     def read_index(self, context: bytes) -> bool:
         """Ask for a read index; the answer is a ReadState with `context` (unique, not empty).
 
-        False: nobody to ask, no answer will come. True: an answer may still be lost with the
-        leader or the network; ask again after a while.
+        Returns False if there is no leader. Even after True, a leader change or the network may
+        lose the answer, so retry after a timeout.
         """
         assert context, "a read without context"
         raft = self.raft
@@ -429,13 +429,12 @@ class RawNode:
             )
 
     def _append_answer(self, ready: Ready) -> Message:
-        """Tells which entries are durable once all work handed out so far is done.
+        """Build the response that marks entries as durable once all pending writes are done.
 
-        It names the last entry of the whole unstable tail, and the term in which it was made: in a
-        later term those entries may be on their way to being overwritten, although an append of
-        the same (index, term) reported success (the ABA problem), so the answer is then ignored.
-        With no entry to append now, it is sent nonetheless while older ones are in progress: an
-        ignored answer must be made up for by a later one.
+        It names the last unstable entry and the current term. Raft ignores it in a later term,
+        because a pending write may be overwriting those entries (the ABA problem). A later response
+        must then replace it, so one is built whenever unstable entries exist, even without new
+        ones.
         """
         raft = self.raft
         index = log_term = 0

@@ -185,5 +185,5 @@ class Progress:
         return True
 
     def can_bump_commit(self, index: int) -> bool:
-        """Would a message with commit `index`, and no entries, tell it anything new?"""
+        """Whether an empty append with commit `index` could advance the follower's commit index."""
         return index > self.sent_commit and self.sent_commit < self.next - 1

@@ -1,7 +1,7 @@
 """The file of the audit log: JSON lines, written by a thread of its own.
 
-A slow or full disk costs lines, never time of the member. When the file was renamed or deleted (as
-logrotate does), the next lines begin a new one. Bound: `QUEUE_MAX` lines.
+A slow or full disk loses lines but never blocks the member. When the file was renamed or deleted
+(as logrotate does), the next lines begin a new one. Bound: `QUEUE_MAX` lines.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class AuditFile:
 
     @property
     def lost(self) -> int:
-        """Records that are in no file."""
+        """The number of records dropped because the queue was full or a write failed."""
         return self._overflowed + self._failed
 
     def write(self, record: Record) -> None:
@@ -87,7 +87,7 @@ class AuditFile:
             self._is_torn = self._is_torn or (not there.endswith(b"\n") and written > 0)
 
     def _follow_path(self) -> None:
-        """Open the path anew if it names another file, or none."""
+        """Reopen the path if the file was renamed or deleted."""
         try:
             named, mine = os.stat(self._path), os.fstat(self._fd)
             if (named.st_dev, named.st_ino) == (mine.st_dev, mine.st_ino):

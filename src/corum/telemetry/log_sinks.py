@@ -29,7 +29,7 @@ _TIMESTAMP: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{3}"
 
 
 class RotationError(ValueError):
-    """The rotation settings are no JSON object of the right shape."""
+    """The rotation settings are not a JSON object of the expected shape."""
 
 
 @value
@@ -106,7 +106,7 @@ class RotatingFile(PlainFile):
             try:
                 self._rotate()
             except OSError:
-                pass  # go on with the file there is
+                pass  # keep writing to the current file
         super().write(line, level)
         self._size_bytes += len(line)
 

@@ -142,7 +142,7 @@ class Logger:
         return Logger(self.name, {**self._bound, **fields})
 
     def info(self, message: str, /, **fields: object) -> None:
-        """A transition that an operator may want to see."""
+        """Log a change of state that an operator may want to see."""
         if _log.level <= 0:
             self._write("info", message, fields)
 
@@ -157,17 +157,17 @@ class Logger:
             self._write("error", message, fields)
 
     def fatal(self, message: str, /, **fields: object) -> None:
-        """The last line before the process ends; ending it is the caller's."""
+        """Log a fatal error. The caller must then exit the process."""
         self._write("fatal", message, fields)
 
     def log(self, level: str, message: str, fields: Mapping[str, object]) -> None:
-        """A record whose level and fields are data."""
+        """Log a record whose level and fields are chosen at run time."""
         if LEVELS[level] >= _log.level:
             self._write(level, message, fields)
 
     def bug(self, message: str, error: BaseException, **fields: object) -> None:
-        """An exception that should not have happened, with its stack."""
-        import traceback  # 2 ms that only a bug pays
+        """Log an unexpected exception with its stack trace."""
+        import traceback  # lazy: the import takes 2 ms
 
         stack = "".join(traceback.format_exception(error)).rstrip()
         self._write("error", message, {"error": repr(error), **fields, "stacktrace": stack})

@@ -1,10 +1,10 @@
-"""Every metric of a member once, under etcd's name: `metrics.server.has_leader` is
+"""Declares a member's metrics under etcd's names: `metrics.server.has_leader` is
 `etcd_server_has_leader`.
 
 `Metrics()` belongs to one member, so that several can live in one process. Each part of a member
 gets the group that it feeds. Kinds, labels and buckets are etcd's (3.4 to 3.7), misleading ones
 included: some `_total` are gauges. Families with labels appear after their first use. Metrics that
-dashboards name and corum has no figure for are declared by `unmeasured`, and stay at 0.
+dashboards expect but corum does not measure are declared by `unmeasured`, and stay at 0.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _WATCH_SENDING: Final = (
     "progress_duration_seconds",
 )
 UNMEASURED: Final = "Always 0: "
-"""Begins the help of metrics that nothing feeds; the reason follows."""
+"""The prefix of an unmeasured metric's help text; the reason follows it."""
 
 
 def unmeasured(r: Registry, names: Iterable[str], why: str, bounds: Sequence[float] = ()) -> None:
@@ -387,7 +387,7 @@ class Grpc:
         self._labels = [_grpc_labels(path, kind) for path, kind in methods]
 
     def lines(self) -> Iterable[str]:
-        """The exposition of them all, for `Registry.collect`."""
+        """Yield these metrics in the text format, for `Registry.collect`."""
         for name, counts, meaning in (
             ("grpc_server_msg_received_total", self.received, "Messages received."),
             ("grpc_server_msg_sent_total", self.sent, "Messages sent."),

@@ -78,7 +78,7 @@ def _process() -> list[_Sample]:
 
 
 def fd_limit() -> int:
-    """Most file descriptors that this process may have now; -1: any number."""
+    """Return the soft limit on file descriptors; -1 means unlimited."""
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 

@@ -34,7 +34,7 @@ class Counter:
         self.value += amount
 
     def samples(self, name: str, labels: str) -> Iterable[str]:
-        """Its lines."""
+        """Yield the metric's lines in the text format."""
         found = self.source() if self.source else self.value
         yield f"{name}{_braced(labels)} {go_float(found)}"
 
@@ -46,7 +46,6 @@ class Gauge(Counter):
     TYPE: ClassVar[str] = "gauge"
 
     def set(self, amount: float) -> None:
-        """Be `amount`."""
         self.value = amount
 
 

@@ -6,7 +6,7 @@ import os
 
 
 class Sink:
-    """Where finished lines go."""
+    """An output for formatted log lines."""
 
     def write(self, line: bytes, level: str) -> None:
         """Take one line, newline included; must not raise OSError."""
@@ -32,4 +32,4 @@ def write_all(fd: int, line: bytes) -> None:
         try:
             line = line[os.write(fd, line) :]
         except OSError:
-            return  # nobody to tell, and a log must not stop the member
+            return  # there is nowhere to report this, and logging must not stop the member

@@ -260,7 +260,7 @@ class Tree:
 class ExpiryQueue:
     """Nodes with a TTL, the earliest first and equal ones by path: the same on every member.
 
-    Each node has at most one entry that counts; older ones are skipped and swept in time.
+    Each node has at most one valid heap entry; stale ones are removed lazily.
     """
 
     __slots__ = ("_count", "_heap", "_live")

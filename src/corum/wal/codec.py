@@ -95,7 +95,7 @@ def encode_entry(entry: Entry) -> bytes:
 
 
 def encode_entries(entries: Sequence[Entry]) -> list[bytes]:
-    """raftpb.Entry of each; 0.5 us per entry where `encode_entry` takes 0.7."""
+    """Encode each entry as raftpb.Entry: 0.5 us each, against 0.7 us with `encode_entry`."""
     out: list[bytes] = []
     term = kind = -1
     head = b""

@@ -34,8 +34,8 @@ class ZeroAhead:
     The log's owner calls `passed` before it hands out bytes to write; a worker calls `run`. The
     lock makes a write wait for the slice that is in its way; then the rest begins behind it.
 
-    The file is opened once more for it: the kernel reports a failed write-back once per opening,
-    and it is the log's own sync that must not miss it.
+    It opens the file separately, because the kernel reports a failed write-back only once per open
+    file, and the log's own sync must see that error.
     """
 
     def __init__(self, path: Path, start: int, end: int) -> None:

@@ -114,7 +114,7 @@ class Fault:
 class Segment:
     """The records of one segment, up to its end or its first fault.
 
-    Records are taken apart when they are asked for: of some 600,000 a restart needs few.
+    Records are parsed on demand: a restart needs few of the roughly 600,000 in a segment.
     """
 
     def __init__(self, image: bytes, crc: int) -> None:

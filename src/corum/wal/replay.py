@@ -208,7 +208,7 @@ def read_file(path: Path) -> bytes:
 
 
 def snapshots_in(segments: Iterable[records.Segment]) -> Iterator[list[WalSnapshot]]:
-    """Committed snapshots that the log knows, by segment; both are given newest first.
+    """Yield the committed snapshot records of each segment. Input and output are newest first.
 
     Unreadable data is skipped here; opening the log reports it if it matters.
     """

@@ -292,7 +292,7 @@ class Wal:
         return self._ahead.due
 
     def housekeep(self) -> bool:
-        """Worker thread: one slice (about a ms) of preparing disk space; False = enough for now.
+        """Zero one slice of disk space (about 1 ms), in a worker. Returns False when done for now.
 
         Zeros are kept a few MiB ahead of the log, so ask `housekeeping_due` again after each write.
         Safe beside everything else, but from one thread at a time. Raises OSError (no space: the
