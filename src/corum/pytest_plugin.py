@@ -67,9 +67,9 @@ class Etcd:
                     f"the etcd at {self.endpoint} cannot be emptied: {error}\n"
                     "A test that enables authentication there must disable it at its end."
                 ) from None
-            self._begin_anew()
+            self._replace_member()
 
-    def _begin_anew(self) -> None:
+    def _replace_member(self) -> None:
         from corum import Member
 
         assert self.member is not None, "only an own member can be replaced"
@@ -94,7 +94,7 @@ class Etcd:
                     if node.key != "/":
                         client.delete(str(node.key), recursive=True)
         if self.member is not None and self._v2_index not in (0, root.etcd_index):
-            self._begin_anew()
+            self._replace_member()
         else:
             self._v2_index = root.etcd_index
 

@@ -36,10 +36,10 @@ def test_a_waiter_gets_one_event_and_is_gone() -> None:
     store = Store()
     waiter = wait(store, "/1/a")
     put(store, "/1/b")
-    assert store.hub.take_told() == []
+    assert store.hub.take_notified() == []
     put(store, "/1/a")
     put(store, "/1/a")
-    assert store.hub.take_told() == [waiter]
+    assert store.hub.take_notified() == [waiter]
     assert waiter.removed
     assert told(waiter) == [("set", "/1/a")]
     assert store.hub.count == 0
@@ -108,7 +108,7 @@ def test_a_slow_stream_is_dropped_after_100_events(count: int, dropped: bool) ->
     assert stream.removed == dropped
     assert len(stream.take()) == 100
     assert store.hub.count == (0 if dropped else 1)
-    assert store.hub.take_told() == [stream]
+    assert store.hub.take_notified() == [stream]
 
 
 def test_the_history_keeps_1000_events_of_all_keys() -> None:
@@ -186,7 +186,7 @@ def test_recovery_drops_the_waiters() -> None:
     store = Store()
     waiters = [wait(store, "/1/a"), wait(store, "/1/b", stream=True)]
     recover(store, saved)
-    assert store.hub.take_told() == waiters
+    assert store.hub.take_notified() == waiters
     assert all(waiter.removed for waiter in waiters)
     put(store, "/1/a")
     assert waiters[0].take() == []

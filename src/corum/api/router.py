@@ -144,7 +144,7 @@ class Router:
 
     def _handshake_failed(self, event: TransportEvent) -> None:
         port = "peer" if event[1] in self._port.peer_listeners else "client"
-        handshakes.tell(self._services.logger, port, event)
+        handshakes.log_failure(self._services.logger, port, event)
 
     def _synced(self, event: TransportEvent) -> None:
         _, token, error, took_ns = event

@@ -114,7 +114,7 @@ class LayeredBackend(ABC):
     def flush_own(self) -> None:
         self._own_due = True
 
-    def _landed(self, batch: Batch) -> None:
+    def _finish_batch(self, batch: Batch) -> None:
         assert batch is self._in_flight, "not the batch in flight"
         self._in_flight = None
         self._sealed_overlays = []

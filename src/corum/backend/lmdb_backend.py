@@ -166,7 +166,7 @@ class LmdbBackend(LayeredBackend):
 
     def committed(self, batch: Batch) -> None:
         assert isinstance(batch, _Batch)
-        self._landed(batch)
+        self._finish_batch(batch)
         self.long_keys = batch.long_keys
         self._txn.abort()
         self._txn = self.env.begin()

@@ -98,7 +98,7 @@ class MemoryBackend(LayeredBackend):
         return self._overlaid(name, self.disk.bases[name])
 
     def committed(self, batch: Batch) -> None:
-        self._landed(batch)
+        self._finish_batch(batch)
         self.disk.merge(in_place=not self._views.open)
         for name, bucket in self.buckets.items():
             bucket.committed(self.base(name))

@@ -55,8 +55,8 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         return _from_file(file, values, environ, notes)
     values.update(_from_environment(environ, values, notes))
     values = _modern(values, notes)
-    unsaid = "listen-client-urls" in values and "advertise-client-urls" not in values
-    if unsaid and values.get("proxy", "off") == "off":
+    lacks_advertised = "listen-client-urls" in values and "advertise-client-urls" not in values
+    if lacks_advertised and values.get("proxy", "off") == "off":
         values["advertise-client-urls"] = ()
     return of(values, notes=notes)
 

@@ -26,8 +26,8 @@ from corum.mvcc.index import (
 )
 from corum.mvcc.revision import (
     MAIN,
-    facts_of,
     from_stored_key,
+    index_fields,
     is_tombstone,
     main_of,
 )
@@ -74,7 +74,7 @@ class Buckets:
         """Index the next revision. Returns the change in the numbers of live and dead keys."""
         main, sub = from_stored_key(stored)
         dead = is_tombstone(stored)
-        key, create, version, lease = facts_of(kv)
+        key, create, version, lease = index_fields(kv)
         old = self.current.get(key)
         birth = (main, sub)
         last = b""  # the superseded put; b"" if there is none or compaction has deleted it

@@ -131,7 +131,7 @@ def key_of(kv: bytes) -> bytes:
     return kv[at : at + size]
 
 
-def facts_of(kv: bytes) -> tuple[bytes, int, int, int]:
+def index_fields(kv: bytes) -> tuple[bytes, int, int, int]:
     """Return the fields that the index keeps: key, create revision, version and lease. The value,
     of which there may be a megabyte, is passed over; a tombstone has the key alone."""
     key = key_of(kv)

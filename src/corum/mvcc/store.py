@@ -154,12 +154,12 @@ class Store:
         newest = 0 if last is None else main_of(last[0])
         self.reads.revision = max(1, newest, finished, scheduled)
         self.reads.compacted = self.reads.retained = max(finished, scheduled)
-        self._make_up()
+        self._index_missing()
         if scheduled > finished:
             self.compaction = Compaction(self, scheduled)
-        self.backend.defer_own = True  # after a crash, `_make_up` adds the missing index rows
+        self.backend.defer_own = True  # after a crash, `_index_missing` rebuilds the lost rows
 
-    def _make_up(self) -> None:
+    def _index_missing(self) -> None:
         """Index the revisions that were committed before their index rows were."""
         buckets, reads = self.buckets, self.reads
         indexed = schema.from_u64(buckets.index_meta.get(INDEXED_KEY))

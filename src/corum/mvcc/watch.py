@@ -305,7 +305,7 @@ class WatchHub:
             )
             if matched:
                 self._bytes_left = self._thresholds.notify_bytes
-                self._tell(matched, self._batch(changes, revision), out)
+                self._notify_groups(matched, self._batch(changes, revision), out)
         self.revision = max(revision, self.revision)
         if len(self._future):
             self._wake_future()
@@ -459,7 +459,9 @@ class WatchHub:
 
     # -- notify -------------------------------------------------------------------------------
 
-    def _tell(self, matched: dict[Group, list[int]], batch: wire.EventBatch, out: Output) -> None:
+    def _notify_groups(
+        self, matched: dict[Group, list[int]], batch: wire.EventBatch, out: Output
+    ) -> None:
         for group, hits in matched.items():
             if self._blocked:
                 self._shed_blocked(group)
@@ -469,9 +471,9 @@ class WatchHub:
                 _deliver(group.plain, batch.head, bodies, out)
                 self.events_total += len(hits) * len(group.plain)
             if group.special:
-                self._tell_special(group.special, hits, batch, out)
+                self._notify_special(group.special, hits, batch, out)
 
-    def _tell_special(
+    def _notify_special(
         self, watchers: list[Watcher], hits: list[int], batch: wire.EventBatch, out: Output
     ) -> None:
         by_form: dict[int, list[Watcher]] = {}

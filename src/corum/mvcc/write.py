@@ -173,7 +173,7 @@ class Write:
             record = self.reads.index.get(key)
             if record is None or record[DEAD]:
                 return []
-            self._bury([key], [record])
+            self._write_tombstones([key], [record])
             return [record]
         start, stop = bounds(key, end)
         return self._delete_rows(self._live_rows(start, stop))
@@ -226,7 +226,7 @@ class Write:
         for keys, records in columns:
             if deleted:
                 self._store.between()
-            self._bury(keys, records)
+            self._write_tombstones(keys, records)
             deleted += records
         return deleted
 
@@ -258,7 +258,7 @@ class Write:
             self._buckets.leased.pending[record[STORED]] = None
             self.lease_changes.append((key, LEASE.unpack(record[LEASE_ID])[0], 0))
 
-    def _bury(self, keys: list[bytes], olds: list[bytes]) -> None:
+    def _write_tombstones(self, keys: list[bytes], olds: list[bytes]) -> None:
         """Put tombstones on keys that are alive in these records. It works column by column for
         speed: shared parts are made once, and each bucket is updated once."""
         main, buckets = self._main, self._buckets

@@ -107,7 +107,7 @@ class _Lenient:
             if field is None or wire_type != field.wire_type:
                 continue
             name, content = field.name, data[start:end]
-            for other in field.rivals:
+            for other in field.oneof_siblings:
                 found.pop(other, None)
             if field.message is None:
                 one: Any = _scalar(field.type, content)
@@ -132,7 +132,7 @@ class _Field:
     wire_type: int
     repeated: bool
     message: Any
-    rivals: tuple[str, ...]
+    oneof_siblings: tuple[str, ...]
     """The other fields of its oneof."""
 
 

@@ -6,13 +6,13 @@ from corum.telemetry.logger import Logger
 from corum.values import TransportEvent
 
 
-def tell(logger: Logger, port: str, event: TransportEvent) -> None:
+def log_failure(logger: Logger, port: str, event: TransportEvent) -> None:
     """Log a `HANDSHAKE_FAILED` event; `port` is "client" or "peer".
 
     The transport reports a limited burst of failures, and then a few each second.
     """
-    _, _, peer, reason, untold = event
+    _, _, peer, reason, suppressed = event
     fields = {"remote-addr": peer.address, "server-name": peer.server_name or "", "error": reason}
-    if untold:
-        fields["others-not-logged"] = untold
+    if suppressed:
+        fields["others-not-logged"] = suppressed
     logger("warn", f"rejected connection on {port} endpoint", **fields)

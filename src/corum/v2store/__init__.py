@@ -2,7 +2,7 @@
 
 In: committed requests (`apply`), local reads and waits (`Store.get`, `Store.watch`), times as
 arguments. Out: events with etcd's JSON, errors with etcd's codes, and waiters that have new events
-(`Store.hub.take_told()`, to be emptied after every applied entry).
+(`Store.hub.take_notified()`, to be emptied after every applied entry).
 
 Invariants: one index for all writes and expirations, the same on every member; a refused request
 changes nothing but the statistics; the last 1,000 events are kept; a snapshot is etcd's, byte for

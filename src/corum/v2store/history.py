@@ -117,18 +117,18 @@ class WaiterHub:
         self.count = 0
         self.requests_total = 0
         self._waiters: dict[str, dict[Waiter, None]] = {}
-        self._told: dict[Waiter, None] = {}
+        self._notified: dict[Waiter, None] = {}
 
     @property
     def paths(self) -> Collection[str]:
         """The paths that have waiters."""
         return self._waiters.keys()
 
-    def take_told(self) -> list[Waiter]:
+    def take_notified(self) -> list[Waiter]:
         """Waiters with new events, or that were removed, since the last call."""
-        told = list(self._told)
-        self._told.clear()
-        return told
+        notified = list(self._notified)
+        self._notified.clear()
+        return notified
 
     def wait(self, waiter: Waiter) -> None:
         """Give `waiter` a matching event from the history, or register it. Raises 401."""
@@ -138,7 +138,7 @@ class WaiterHub:
             waiter.events.append(event)
             # a stream stays open but gets no more events, as in etcd
             waiter.removed = not waiter.stream
-            self._told[waiter] = None
+            self._notified[waiter] = None
             return
         self._waiters.setdefault(waiter.key, {})[waiter] = None
         self.count += 1
@@ -158,7 +158,7 @@ class WaiterHub:
         """End all waiters, because the store was replaced. Their clients start over."""
         for waiter in [each for at_key in self._waiters.values() for each in at_key]:
             self.remove(waiter)
-            self._told[waiter] = None
+            self._notified[waiter] = None
 
     def notify(self, event: Event) -> None:
         """Store the event, and notify waiters at its path and recursive waiters above it."""
@@ -169,17 +169,17 @@ class WaiterHub:
         key = event.node.key
         if key.count("/") <= len(waited):
             for path in _prefixes(key):
-                self._tell(path, event, forced=False)
+                self._notify_path(path, event, forced=False)
         else:
             on_the_way = [path for path in waited if key == path or key.startswith(_below(path))]
             for path in sorted(on_the_way, key=len):
-                self._tell(path, event, forced=False)
+                self._notify_path(path, event, forced=False)
 
     def notify_removed(self, event: Event, path: str) -> None:
         """Notify all waiters at `path`, which was deleted with the event's node."""
-        self._tell(path, event, forced=True)
+        self._notify_path(path, event, forced=True)
 
-    def _tell(self, path: str, event: Event, *, forced: bool) -> None:
+    def _notify_path(self, path: str, event: Event, *, forced: bool) -> None:
         at_path = self._waiters.get(path)
         if at_path is None:
             return
@@ -189,7 +189,7 @@ class WaiterHub:
         for waiter in list(at_path):
             if event.index < waiter.since or not (waiter.recursive or exact or forced):
                 continue
-            self._told[waiter] = None
+            self._notified[waiter] = None
             if len(waiter.events) >= WAITER_EVENTS_MAX:
                 self.remove(waiter)
                 continue

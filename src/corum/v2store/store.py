@@ -85,7 +85,7 @@ class Store:
     def watch(self, path: str, *, recursive: bool, stream: bool, since: int) -> Waiter:
         """Wait for the first event from index `since` on (0: the next). Raises 401.
 
-        Its events come with `take_told`; one from the history is there at once.
+        Its events come with `take_notified`; one from the history is there at once.
         """
         waiter = Waiter(
             clean(path), since or self.index + 1, self.index, recursive=recursive, stream=stream
@@ -315,12 +315,12 @@ class Store:
         view.directory = node.children is not None
         event = Event(action, view, self.index, node.view(now_ns))
         if self.hub.count:
-            for path in self._waited_at(node, view.key):
+            for path in self._watched_paths(node, view.key):
                 self.hub.notify_removed(event, path)
         self.tree.remove(node)
         return self._publish(event)
 
-    def _waited_at(self, node: Node, key: str) -> Iterable[str]:
+    def _watched_paths(self, node: Node, key: str) -> Iterable[str]:
         """Return paths of a node's subtree, including all that have waiters.
 
         Iterates over the subtree or over the watched paths, whichever is smaller, because the paths

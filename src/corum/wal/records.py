@@ -156,7 +156,7 @@ def decode(image: bytes, crc: int, *, is_last: bool) -> Segment:
         entries, notes, found.end, found.crc = log_records(image, found.end, found.crc)
         found.entries.frombytes(entries)
         found.notes.frombytes(notes)
-        frame, end, fault = _look(image, found.end)
+        frame, end, fault = _read_frame(image, found.end)
         if frame is None:
             break
         offset, kind, claimed, data = frame
@@ -177,7 +177,7 @@ def decode(image: bytes, crc: int, *, is_last: bool) -> Segment:
     return found
 
 
-def _look(image: bytes, at: int) -> tuple[Frame | None, int, Fault | None]:
+def _read_frame(image: bytes, at: int) -> tuple[Frame | None, int, Fault | None]:
     """Return the record at `at`, its end offset, and any fault. No record or fault: end of log."""
     if at + FRAME_ALIGN > len(image):
         return None, at, None

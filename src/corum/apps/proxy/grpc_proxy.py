@@ -136,7 +136,7 @@ class GrpcProxy:
             _transport.WRITABLE: self._writable,
             _transport.HTTP: lambda event: pages.request(event[1], event[3], event[4]),
             _transport.RESPONSE_CHUNK: lambda event: pages.chunk(event[1], event[2]),
-            _transport.HANDSHAKE_FAILED: partial(handshakes.tell, parts.logger, "client"),
+            _transport.HANDSHAKE_FAILED: partial(handshakes.log_failure, parts.logger, "client"),
         }
         self._send_max = settings.send_max_bytes or sys.maxsize
         self._sync_ns = 0

@@ -290,7 +290,7 @@ class ProxyRuntime:
             _transport.RESPONSE_HEAD: self._head,
             _transport.RESPONSE_CHUNK: self._chunk,
             _transport.RESPONSE_END: self._end,
-            _transport.HANDSHAKE_FAILED: partial(handshakes.tell, self._logger, "client"),
+            _transport.HANDSHAKE_FAILED: partial(handshakes.log_failure, self._logger, "client"),
         }
         with self._transport:
             while not self._stop_wanted:

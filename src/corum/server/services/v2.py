@@ -56,7 +56,7 @@ class V2Service:
 
     def take_notified(self) -> list[Waiter]:
         """Return the waiters that have new events."""
-        return self._v2.store.hub.take_told()
+        return self._v2.store.hub.take_notified()
 
     def take_permissions_changed(self) -> bool:
         """Return whether v2 users or roles have changed since the last call."""
