@@ -1,13 +1,19 @@
 """Locks after a lost session, counters under contention, and recipes on the simulator."""
 
 import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 import corum
+from corum.client.errors import Unavailable
 from corum.recipes import (
     AsyncCounter,
+    AsyncElection,
+    AsyncMutex,
+    AsyncSession,
     Config,
     Counter,
     Election,
@@ -64,6 +70,71 @@ def test_reopening_a_session_does_not_revive_its_holders(client: corum.Client, n
             session.wait_lost(0)
         election.campaign("")
         assert election.is_leader
+
+
+def test_a_new_thread_is_not_taken_for_the_successor(client: corum.Client, name: str) -> None:
+    def in_thread(work: Callable[[], object]) -> object:
+        with ThreadPoolExecutor() as pool:  # the system reuses the ids of ended threads
+            return pool.submit(work).result(WAIT_S)
+
+    with Session(client) as session:
+        mutex = Mutex(session, name)
+        mutex.acquire()
+        expire(session)
+        in_thread(mutex.acquire)
+        assert not any(in_thread(lambda: mutex.held) for _ in range(20))
+
+
+def test_subtasks_use_the_hold_of_the_task_that_started_them(endpoint: str, name: str) -> None:
+    async def successor(mutex: AsyncMutex) -> None:
+        await mutex.acquire()
+        await asyncio.shield(mutex.release())
+
+    async def main() -> None:
+        async with corum.AsyncClient(endpoint) as client, AsyncSession(client) as session:
+            mutex = AsyncMutex(session, name)
+            await mutex.acquire()
+            await client.revoke(session.lease_id)
+            with pytest.raises(SessionExpired):
+                await AsyncElection(session, "expired").campaign("")
+            await asyncio.create_task(successor(mutex))
+            assert not await client.txn([mutex.condition()])
+            assert await mutex.try_acquire()
+
+    run(main())
+
+
+def test_a_former_leader_does_not_move_its_key_to_the_new_lease(
+    client: corum.Client, name: str
+) -> None:
+    with Session(client) as session:
+        election = Election(session, name)
+        election.campaign("")
+        old = session.lease_id
+        session.orphan()  # as after an outage: lost here, but not yet expired on the server
+        session.open()
+        election.proclaim("late")
+        client.revoke(old)
+        assert election.leader() is None
+
+
+def test_queued_additions_share_the_failure_of_an_outage() -> None:
+    class WithoutQuorum:
+        calls = 0
+
+        async def txn(self, *_: object) -> None:
+            self.calls += 1
+            await asyncio.sleep(0)
+            raise Unavailable("etcdserver: request timed out")
+
+    async def main() -> None:
+        client = WithoutQuorum()
+        counter = AsyncCounter(client, "n")
+        found = await asyncio.gather(*(counter.add() for _ in range(9)), return_exceptions=True)
+        assert all(isinstance(error, Unavailable) for error in found)
+        assert client.calls == 1
+
+    run(main())
 
 
 def test_concurrent_additions_cost_one_entry_each(endpoint: str, name: str) -> None:

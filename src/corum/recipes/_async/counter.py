@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 from corum.client._async.runtime import Lock, sleep
-from corum.client.errors import ClientError, DeadlineExceeded
+from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.client.requests import get, mod_revision, put, to_bytes
 from corum.client.results import RangeResult
 
@@ -26,7 +26,7 @@ class _Callers:
     def __init__(self, last_seen: tuple[int, int]) -> None:
         self.lock = Lock()
         self.last_seen = last_seen
-        self.timeout: ClientError | None = None
+        self.outage: ClientError | None = None
 
 
 _callers: WeakValueDictionary[tuple[int, bytes], _Callers] = WeakValueDictionary()
@@ -55,15 +55,15 @@ class AsyncCounter:
     async def add(self, amount: int = 1) -> int:
         """Add `amount`, which may be negative, and return the new value."""
         callers = _callers.setdefault((id(self.client), self._key), _Callers(self._guess))
-        earlier = callers.timeout
+        earlier = callers.outage
         async with callers.lock:
-            if callers.timeout is not None and callers.timeout is not earlier:
+            if (outage := callers.outage) is not None and outage is not earlier:
                 # Otherwise the n-th caller of an outage would wait for n timeouts.
-                raise DeadlineExceeded(callers.timeout.text, detail=callers.timeout.detail)
+                raise type(outage)(outage.text, outage.code, detail=outage.detail)
             try:
                 self._guess = callers.last_seen = await self._add(amount, *callers.last_seen)
-            except DeadlineExceeded as error:
-                callers.timeout = error
+            except (DeadlineExceeded, Unavailable) as error:
+                callers.outage = error
                 raise
             return callers.last_seen[0]
 

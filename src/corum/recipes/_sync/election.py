@@ -57,7 +57,7 @@ class Election:
     def proclaim(self, value: Bytes) -> None:
         """Show another value, without a new election. Raises NotHeld when not the leader."""
         place = self._elected()
-        change = put(place.key, value, lease=self.session.lease_id)
+        change = put(place.key, value, lease=place.lease_id)
         if not retrying(lambda: self.session.client.txn([place.condition()], [change])):
             raise NotHeld("not the leader any more")
 

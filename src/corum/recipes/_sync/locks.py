@@ -17,8 +17,10 @@ next one already holds. Therefore:
 
 from __future__ import annotations
 
+from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING
+from weakref import ref
 
 from corum.client.requests import to_bytes
 from corum.recipes._sync.runtime import Guard, caller_id
@@ -30,6 +32,15 @@ if TYPE_CHECKING:
     from corum.client.requests import Bytes, Condition
     from corum.recipes._sync.session import Session
     from corum.recipes._sync.wait_queue import Place
+
+
+class _Hold:
+    """The identity of one `acquire`, until its release."""
+
+
+# Subtasks inherit a context, and a context is never reused, unlike the id of a thread or task.
+_own_holds: ContextVar[tuple[ref[_Hold], ...]] = ContextVar("corum_lock_holds", default=())
+OWN_HOLDS_MAX = 256  # the newest ones; keeps `acquire` fast for a holder of many locks
 
 
 class Lock:
@@ -46,7 +57,7 @@ class Lock:
         self._queue = partial(WaitQueue, own=own, ahead=ahead, limit=limit)
         self._guard = Guard()
         self._places: dict[int, Place] = {}  # by token, the latest last
-        self._holders: dict[int, int] = {}  # the thread or task that acquired, by token
+        self._holds: dict[int, _Hold] = {}  # by token
         self._entered: dict[int, list[int]] = {}  # tokens of `with` blocks, by thread or task
 
     def acquire(self, timeout_s: float | None = None) -> int:
@@ -72,7 +83,7 @@ class Lock:
         with self._guard:
             token = self._default_token() if token is None else token
             place = self._places.pop(token, None)
-            self._holders.pop(token, None)
+            self._holds.pop(token, None)
         if place is None:
             raise NotHeld("released without being held")
         self._queue(place.session).leave(place)
@@ -117,9 +128,12 @@ class Lock:
         self.release(token)
 
     def _hold(self, place: Place) -> int:
+        hold = _Hold()
+        earlier = [one for one in _own_holds.get() if one()]
+        _own_holds.set((*earlier, ref(hold))[-OWN_HOLDS_MAX:])
         with self._guard:
             self._places[place.revision] = place
-            self._holders[place.revision] = caller_id()
+            self._holds[place.revision] = hold
         return place.revision
 
     def _default_token(self) -> int:
@@ -130,8 +144,8 @@ class Lock:
         """
         tokens = [token for token, place in self._places.items() if place.is_lost]
         if tokens:
-            caller = caller_id()
-            tokens += [token for token, holder in self._holders.items() if holder == caller]
+            own = {one() for one in _own_holds.get()}
+            tokens += [token for token, hold in self._holds.items() if hold in own]
         return next(reversed(tokens or self._places), 0)
 
 
