@@ -1,6 +1,7 @@
 """Cancelling, closing and dropping watches and clients."""
 
 import asyncio
+import ctypes
 import os
 import threading
 import weakref
@@ -136,7 +137,7 @@ def test_an_async_lease_can_be_entered_or_awaited(endpoint: str) -> None:
     run(main())
 
 
-@pytest.mark.parametrize("wrong", [5, 1.5, {"a": 1}, [1]])
+@pytest.mark.parametrize("wrong", [5, 1.5, {"a": 1}, [1], ctypes.c_int(5)])
 def test_a_wrong_type_names_the_accepted_ones(client: corum.Client, wrong: object) -> None:
     for call in (
         client.get,

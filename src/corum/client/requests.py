@@ -37,12 +37,15 @@ def _binary(data: Any) -> bytes:
     if type(data) is bytes:
         return data
     try:
-        return memoryview(data).tobytes()  # bytes(5) would be five zeros
+        view = memoryview(data)  # bytes(5) would be five zeros
+        if view.itemsize == 1 and view.ndim == 1:  # NumPy's numbers are buffers, too
+            return view.tobytes()
     except TypeError:
-        raise TypeError(
-            f"keys and values must be str or bytes, not {type(data).__name__}: "
-            "convert it first, with str() or json.dumps()"
-        ) from None
+        pass
+    raise TypeError(
+        f"keys and values must be str or bytes, not {type(data).__name__}: "
+        "convert it first, with str() or json.dumps()"
+    )
 
 
 def prefix_end(prefix: bytes) -> bytes:

@@ -31,6 +31,14 @@ def never_sent(code: int, text: str) -> bool:
     return code == UNAVAILABLE and text.startswith(_NEVER_SENT)
 
 
+def may_be_forwarded(code: int, text: str) -> bool:
+    """Whether a failure that arrived in trailers only looks like one that `never_sent` accepts.
+
+    A proxy's "connection error" may have struck after it forwarded the call, unless it was dialing.
+    """
+    return never_sent(code, text) and text.startswith("connection") and "while dialing" not in text
+
+
 def decide(code: int, text: str, *, repeatable: bool, renewable: bool) -> int:
     """FAIL, ELSEWHERE or NEW_TOKEN for a call that ended with `code` and `text`.
 

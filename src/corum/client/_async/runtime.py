@@ -10,7 +10,7 @@ import asyncio
 from asyncio import Lock, sleep
 from collections import deque
 from contextlib import nullcontext as Guard
-from typing import TYPE_CHECKING, Generic, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Generic, Protocol, TypeAlias, TypeVar, cast
 
 from corum._transport import (
     RESPONSE,
@@ -221,7 +221,8 @@ class Network:
     def _end(self, call: int, event: tuple[object, ...]) -> None:
         code, text = event[2], event[3]
         assert isinstance(code, int), f"no code in {event[:4]}"
-        error = RpcError(code, str(text)) if code else None
+        trailers = cast("list[tuple[str, str]]", event[4])
+        error = RpcError(code, str(text), trailers) if code else None
         future = self._calls.pop(call, None)
         if future is not None and not future.done():
             future.set_exception(error or RpcError(13, "the call ended without an answer"))

@@ -1,0 +1,58 @@
+"""A gRPC proxy passes on its own connection errors, also for writes that it has forwarded."""
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+import corum
+from corum.client.errors import Unavailable
+from support.servers import free_port
+from support.waiting import WAIT_S, run
+
+BROKEN = 'connection error: desc = "keepalive ping failed to receive ACK within timeout"'
+NOT_DIALED = 'connection error: desc = "transport: Error while dialing: connection refused"'
+
+
+@pytest.fixture
+def endpoint(failure: str) -> Iterator[str]:
+    """A proxy that answers its first put with `failure` and accepts later ones."""
+    failures = [failure]
+
+    def put(_: bytes, context: grpc.ServicerContext) -> bytes:
+        if failures:
+            context.abort(grpc.StatusCode.UNAVAILABLE, failures.pop())
+        return b""
+
+    methods = {"Put": grpc.unary_unary_rpc_method_handler(put)}
+    with ThreadPoolExecutor(1) as pool:
+        server = grpc.server(
+            pool, [grpc.method_handlers_generic_handler("etcdserverpb.KV", methods)]
+        )
+        port = server.add_insecure_port(f"127.0.0.1:{free_port()}")
+        server.start()
+        yield f"127.0.0.1:{port}"
+        server.stop(0).wait()
+
+
+@pytest.mark.parametrize("failure", [BROKEN])
+def test_a_write_that_the_proxy_may_have_forwarded_is_not_repeated(endpoint: str) -> None:
+    with corum.Client(endpoint, timeout_s=WAIT_S) as client, pytest.raises(Unavailable):
+        client.put("k")
+
+
+@pytest.mark.parametrize("failure", [BROKEN])
+def test_the_asyncio_client_does_not_repeat_it_either(endpoint: str) -> None:
+    async def main() -> None:
+        async with corum.AsyncClient(endpoint, timeout_s=WAIT_S) as client:
+            with pytest.raises(Unavailable):
+                await client.put("k")
+
+    run(main())
+
+
+@pytest.mark.parametrize("failure", [NOT_DIALED])
+def test_a_write_is_repeated_if_the_proxy_could_not_dial(endpoint: str) -> None:
+    with corum.Client(endpoint, timeout_s=WAIT_S) as client:
+        client.put("k")
