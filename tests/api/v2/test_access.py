@@ -6,6 +6,7 @@ import base64
 import http.client
 import json
 from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from typing import Any
 
 import pytest
@@ -177,3 +178,43 @@ def test_guests_may_use_keys_where_a_flag_lets_them() -> None:
         for verb, path, body in [*LOOKS, *USERS, *MEMBERS]:
             assert asked.ask(verb, path, body)[0] == 401, (verb, path)
         assert asked.ask("GET", "/v2/keys/pub/a", None, "Basic root:guess")[0] == 401
+
+
+@contextmanager
+def waiting(asked: Asked, login: bytes = b"") -> Iterator[http.client.HTTPResponse]:
+    headers = {"Authorization": "Basic " + base64.b64encode(login).decode()} if login else {}
+    with closing(http.client.HTTPConnection(asked.member.endpoint, timeout=20)) as connection:
+        connection.request("GET", "/v2/keys/pub/a?wait=true&stream=true", None, headers)
+        yield connection.getresponse()
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        ("DELETE", "/v2/auth/users/joe", None),
+        ("DELETE", "/v2/auth/roles/reader", None),
+        ("PUT", "/v2/auth/users/joe", json.dumps({"user": "joe", "revoke": ["reader"]})),
+        ("PUT", "/v2/auth/users/joe", json.dumps({"user": "joe", "password": "new"})),
+    ],
+)
+def test_a_wait_gets_no_value_after_its_permission_is_lost(change: tuple[str, str, Any]) -> None:
+    with corum.Member(bcrypt_cost=4) as member:
+        asked = Asked(member)
+        root = asked.callers["v3 root"]
+        with waiting(asked, b"joe:pw") as revoked, waiting(asked, b"root:secret-r") as kept:
+            asked.ask("PUT", "/v2/keys/pub/a", "value=before", root)
+            assert b"before" in revoked.readline()
+            assert asked.ask(*change, root)[0] == 200
+            asked.ask("PUT", "/v2/keys/pub/a", "value=after", root)
+            assert revoked.readline() == b""
+            assert b"after" in kept.readline() + kept.readline()
+
+
+def test_an_anonymous_wait_gets_no_value_after_authentication_is_enabled() -> None:
+    with corum.Member(bcrypt_cost=4) as member, Talk(member.endpoint) as talk:
+        asked = Asked.__new__(Asked)
+        asked.member = member
+        with waiting(asked) as anonymous:
+            root, _ = talk.with_users()
+            asked.ask("PUT", "/v2/keys/pub/a", "value=secret", root)
+            assert anonymous.readline() == b""

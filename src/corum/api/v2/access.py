@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from corum._transport import Peer
 
 BASIC: Final = "basic"
+ANONYMOUS: Final = Caller()
 
 Then: TypeAlias = Callable[[], None]
 
@@ -119,22 +120,34 @@ class Access:
         recursive: bool,
         headers: dict[str, str],
         peer: Peer | None,
-        then: Then,
+        then: Known,
     ) -> None:
-        """`then()` if the caller may read or write (by `verb`) the key, else 401 with code 110."""
-        key = unquote(path, errors="replace").removeprefix("/v2/keys")
+        """Call `then(caller)` if the caller may use the key with this verb; else answer 401."""
+        key = _key_of(path)
         write = verb not in ("GET", "HEAD")
 
         def known(caller: Caller) -> None:
             if self._may(caller, key, write, recursive):
-                then()
+                then(caller)
             else:
                 self._deny_key(call)
 
         if self.enabled:
             self._identify(call, headers, peer, known)
         else:
-            then()
+            then(ANONYMOUS)
+
+    def may_still_read(self, caller: Caller, path: str, recursive: bool) -> bool:
+        """Check a caller that was identified earlier against the current users and roles."""
+        if not self.enabled:
+            return True
+        v2_user = None
+        if caller.v2_user is not None:
+            stored = self.permissions.users.get(caller.v2_user.get("user", ""))
+            if stored is not None and hash_of(stored) == hash_of(caller.v2_user):
+                v2_user = permissions.with_root_role(stored)
+        is_root = self._auth.enabled and self._auth.is_root(caller.user)
+        return self._may(Caller(caller.user, is_root, v2_user), _key_of(path), False, recursive)
 
     def with_user(self, call: int, headers: dict[str, str], peer: Peer | None, then: Then) -> None:
         """`then()` for any user, else 401 with code 110; only while v3 authentication is on."""
@@ -167,7 +180,7 @@ class Access:
         return now.may(caller.v2_user, key, write=write, recursive=recursive)
 
     def _is_guest(self, caller: Caller) -> bool:
-        return self._guests and caller == Caller()
+        return self._guests and caller == ANONYMOUS
 
     def wait(
         self,
@@ -343,6 +356,10 @@ class Access:
         body = permissions.dumps({"message": text})
         headers = (JSON,) if status == 401 else (JSON, self._cluster)
         self._http.answer(call, Answer(status, headers, body.encode()))
+
+
+def _key_of(path: str) -> str:
+    return unquote(path, errors="replace").removeprefix("/v2/keys")
 
 
 class Waiting:

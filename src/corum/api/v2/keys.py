@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final, Protocol
 from corum import errors as grpc_errors
 from corum.api.http.rules import JSON, Answer, canonical, lines_of, wrong_verb
 from corum.api.v2 import forms
-from corum.api.v2.access import Access
+from corum.api.v2.access import ANONYMOUS, Access
+from corum.api.v2.callers import Caller
 from corum.server.admission import LIGHT_BYTES
 from corum.server.services.interface import Services
 from corum.v2store import KEYS_PREFIX, Event, V2Error, Waiter, errors
@@ -56,6 +57,8 @@ class Keys:
         self._streams = streams
         self._waiters: dict[Waiter, int] = {}
         self._calls: dict[int, Waiter] = {}
+        self._readers: dict[int, tuple[Caller, str, bool]] = {}
+        """(caller, path, recursive) of each wait, to check its permission again."""
         self._blocked: set[int] = set()
         self._last_line: tuple[Event | None, bytes] = (None, b"")
         self._cluster = ("x-etcd-cluster-id", f"{services.cluster.id:x}")
@@ -111,12 +114,14 @@ class Keys:
                 recursive,
                 dict(headers),
                 peer,
-                lambda: self._carry_out(call, verb, wanted),
+                lambda caller: self._carry_out(call, verb, path, wanted, caller),
             )
         else:
-            self._carry_out(call, verb, wanted)
+            self._carry_out(call, verb, path, wanted, ANONYMOUS)
 
-    def _carry_out(self, call: int, verb: str, wanted: forms.Wanted) -> None:
+    def _carry_out(
+        self, call: int, verb: str, path: str, wanted: forms.Wanted, caller: Caller
+    ) -> None:
         try:
             if verb not in READS:
                 if wanted.request.path.count("/") > COMPONENTS_MAX and verb != "DELETE":
@@ -125,7 +130,7 @@ class Keys:
                 pending = Pending(self, call, wanted.no_value)
                 self._v2.propose(wanted.request, pending, self._proposed)
             elif wanted.wait and not wanted.quorum:
-                self._wait(call, wanted)
+                self._wait(call, path, wanted, caller)
             elif wanted.quorum:
                 self._v2.linearize(self._read_latest, Pending(self, call), wanted)
             else:
@@ -181,7 +186,7 @@ class Keys:
 
     # ---- waiting
 
-    def _wait(self, call: int, wanted: forms.Wanted) -> None:
+    def _wait(self, call: int, path: str, wanted: forms.Wanted, caller: Caller) -> None:
         if len(self._waiters) >= WAITERS_MAX:
             raise V2Error(errors.RAFT_INTERNAL, "too many waiting requests")
         request = wanted.request
@@ -190,6 +195,7 @@ class Keys:
         )
         self._waiters[waiter] = call
         self._calls[call] = waiter
+        self._readers[call] = (caller, path, request.recursive)
         self._meter.v2_wait(call)
         headers = canonical(self._headers(waiter.start_index)) + self._http.cors(call)
         self._streams.http_start(call, 200, headers)
@@ -205,6 +211,11 @@ class Keys:
     def _drain(self, call: int, waiter: Waiter) -> None:
         """Send a waiter's events. If too many are unread, its answer ends, so that the client knows
         of the gap (etcd buffers 100)."""
+        caller, path, recursive = self._readers[call]
+        if not self._access.may_still_read(caller, path, recursive):
+            self.closed(call)
+            self._streams.http_finish(call)
+            return
         if call not in self._blocked:
             for event in waiter.take():
                 line = self._line(event)
@@ -242,6 +253,7 @@ class Keys:
 
     def _forget(self, call: int) -> None:
         del self._waiters[self._calls.pop(call)]
+        del self._readers[call]
         self._meter.close(call)
         self._blocked.discard(call)
 
