@@ -196,3 +196,24 @@ def test_a_member_warns_once_at_80_and_once_at_90_per_cent() -> None:
         member.turn(100)
     told = [line for line in member.lines if "of its quota" in line]
     assert [int(line.partition("uses ")[2].split()[0]) for line in told] == [80, 90, 80]
+
+
+def test_the_leader_ends_the_space_alarm_of_a_removed_member() -> None:
+    member = Lone(recovers_space=True)
+    for alarm in ("NOSPACE", "CORRUPT"):
+        member.propose(op.ALARM, rpc.AlarmRequest(action="ACTIVATE", memberID=7, alarm=alarm))
+    member.node.members.remove(7)
+    for _ in range(40):
+        member.turn(200)
+    assert member.node.alarms.get(0, 0) == [(7, CORRUPT)]
+
+
+@pytest.mark.parametrize("has_caught_up", [False, True])
+def test_entries_raise_the_alarm_only_after_the_member_has_caught_up(has_caught_up: bool) -> None:
+    member = Lone()
+    node = member.node
+    node.space.quota_bytes = node.backend.size
+    node.state.published = has_caught_up
+    member.propose(op.PUT, put(b"old", 100))
+    member.turn()
+    assert node.alarms.no_space == has_caught_up

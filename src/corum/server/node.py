@@ -330,7 +330,7 @@ class Node:
             self.commits,
             ports.logger,
             ports,
-            local=self.members.local,
+            members=self.members,
             enabled=config.recovers_space,
         )
         self.compactions = Compactions(

@@ -10,7 +10,7 @@ from corum.server.writes.proposals import Answer, Proposals
 
 
 class AlarmRequests:
-    """Proposes to activate alarms, and to end this member's own."""
+    """Proposes to raise and to end alarms."""
 
     def __init__(self, alarms: Alarms, proposals: Proposals, local: int) -> None:
         """`local`: this member's id."""
@@ -20,7 +20,7 @@ class AlarmRequests:
         self._no_space_proposed = False
         """A NOSPACE alarm is under way through the log."""
         self._end_proposed = False
-        """The end of this member's NOSPACE alarm is under way through the log."""
+        """The end of a NOSPACE alarm is under way through the log."""
 
     def raise_no_space(self) -> None:
         """This member's quota is used up, or its disk is full. Does nothing while the alarm is
@@ -33,12 +33,12 @@ class AlarmRequests:
         """Applied, or lost: it is proposed again when space is short the next time."""
         self._no_space_proposed = False
 
-    def end_no_space(self) -> None:
-        """This member has space again. Does nothing while the proposal is under way."""
+    def end_no_space(self, member: int) -> None:
+        """End a member's NOSPACE alarm. Does nothing while such a proposal is under way."""
         if self._end_proposed:
             return
         request = rpc.AlarmRequest(
-            action=rpc.AlarmRequest.DEACTIVATE, memberID=self._local, alarm=NOSPACE
+            action=rpc.AlarmRequest.DEACTIVATE, memberID=member, alarm=NOSPACE
         )
         self._proposals.add_own(op.ALARM, request.SerializeToString(), request, self._end_decided)
         self._end_proposed = True

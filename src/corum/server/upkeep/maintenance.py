@@ -89,8 +89,6 @@ DOWNLOADS_MAX: Final = 16
 """Snapshots being sent to clients at once; to plan one takes a worker a pass over the backend."""
 HASHES_MAX: Final = 32
 """Hashes that run or wait for a worker."""
-VIEWS_MAX: Final = 64
-"""Views that are open when clients' snapshots and hashes are refused."""
 
 
 class Hashing:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from corum.backend.backend import Backend
+from corum.membership.members import Members
 from corum.server.cluster.peering import Network
 from corum.server.state import NodeState
 from corum.server.upkeep.alarm_requests import AlarmRequests
@@ -42,10 +43,10 @@ class SpaceRecovery:
         logger: Logger,
         network: Network,
         *,
-        local: int,
+        members: Members,
         enabled: bool,
     ) -> None:
-        """`local`: this member's id. `enabled`: alarms end by themselves."""
+        """`enabled`: alarms end by themselves."""
         self._state = state
         self._backend = backend
         self._space = space
@@ -54,7 +55,7 @@ class SpaceRecovery:
         self._commits = commits
         self._logger = logger
         self._network = network
-        self._local = local
+        self._members = members
         self._enabled = enabled
         self._warned = 0
         self._next_ns = 0
@@ -70,9 +71,17 @@ class SpaceRecovery:
         if percent >= RECOVERED or not self._alarms.no_space:
             self._next_ns = now_ns + PAUSE_NS
         elif self._enabled and now_ns >= self._next_ns and self._may_end():
-            self._next_ns = now_ns + PAUSE_NS
-            self._logger("info", "there is space again: ending the alarm NOSPACE")
-            self._requests.end_no_space()
+            self._end_alarm(now_ns)
+
+    def _end_alarm(self, now_ns: int) -> None:
+        """End this member's alarm. The leader also ends those of removed members."""
+        members = self._members
+        for member, _ in self._alarms.get(0, NOSPACE):
+            if member == members.local or (self._state.is_leader and member in members.removed):
+                self._next_ns = now_ns + PAUSE_NS
+                self._logger("info", "there is space again: ending the alarm NOSPACE")
+                self._requests.end_no_space(member)
+                return
 
     def _warn(self, percent: int) -> None:
         level = next((level for level in WARNINGS if percent >= level), 0)
@@ -87,14 +96,13 @@ class SpaceRecovery:
             self._warned = level
 
     def _may_end(self) -> bool:
-        """Is this member's alarm on, its disk writable, and every other member one of corum?
+        """Whether this member can write, and all other members run corum.
 
         An etcd member counts the free pages of its file as used, and would raise the alarm again.
         """
         state = self._state
         return (
-            bool(self._alarms.get(self._local, NOSPACE))
-            and state.leader != 0
+            state.leader != 0
             and not (state.log_full or state.backend_full or state.stopping)
             and self._commits.resting
             and self._network.peers.runs_corum_only()

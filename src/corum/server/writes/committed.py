@@ -50,7 +50,10 @@ class CommittedEntries:
         """
         entries = self.skipped.emptied(entries)
         operations = self.operations
-        if self.space.free_bytes() < self.proposals.request_bytes_max + PUT_COST:
+        # A member that catches up applies old entries faster than it compacts them. Its alarm
+        # would stop the writes of a cluster that has enough space.
+        is_near_quota = self.space.free_bytes() < self.proposals.request_bytes_max + PUT_COST
+        if is_near_quota and self.state.published:
             operations = self.space.guarded(operations)
         waiting, replies = self.proposals.waiting, self.out.replies
         consistent, counts = self.state.consistent_index, self.durations.counts
