@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+import corum
 from support import servers
 
 HERE = Path(__file__).parent
@@ -87,15 +88,20 @@ def lasting(found: Any) -> Any:
     return found
 
 
+def unpacked(sample: str, program: servers.Program, folder: Path) -> servers.Server:
+    server = servers.Server(program, folder, name="m")
+    with tarfile.open(HERE / f"{sample}.tar.gz") as archive:
+        archive.extractall(folder, filter="data")
+    (folder / "m.etcd").rename(server.data_dir)
+    return server
+
+
 @pytest.mark.parametrize("release", ["f8ca777", "758bc3a"])
 @pytest.mark.parametrize("end", ["killed", "stopped"])
 def test_clients_see_what_was_stored(
     our_program: servers.Program, tmp_path: Path, end: str, release: str
 ) -> None:
-    server = servers.Server(our_program, tmp_path, name="m")
-    with tarfile.open(HERE / f"{release}-{end}.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
-    (tmp_path / "m.etcd").rename(server.data_dir)
+    server = unpacked(f"{release}-{end}", our_program, tmp_path)
     try:
         server.start()
         found = seen(Caller(server))
@@ -104,3 +110,19 @@ def test_clients_see_what_was_stored(
     wanted = json.loads((HERE / "seen.json").read_text())
     for name in wanted:
         assert found[name] == wanted[name], name
+
+
+def test_long_names_and_keys_are_read_from_the_side_databases(
+    our_program: servers.Program, tmp_path: Path
+) -> None:
+    """The sample has a user and two roles in `_long_keys`, and two keys in `_long`."""
+    server = unpacked("long-names", our_program, tmp_path)
+    try:
+        server.start()
+        roles = Caller(server).v3("auth/role/list")["roles"]
+        assert roles == ["r" * length for length in (511, 512, 32_768)]
+        with corum.Client(server.endpoint, user="u" * 1_000, password="secret") as user:
+            found = [user.get("k" * 512), user.get("k" * 600), user.get("k" * 600, revision=3)]
+        assert [one and one.value for one in found] == [b"live", None, b"deleted"]
+    finally:
+        server.kill()
