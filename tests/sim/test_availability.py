@@ -123,6 +123,35 @@ def test_a_linearizable_read_times_out_at_a_member_whose_log_hangs(hits_leader: 
     assert scene.get(b"k", at=sick) == b"2"
 
 
+def test_a_lease_does_not_expire_while_its_renewal_waits_for_the_leaders_disk() -> None:
+    scene = healthy()
+    leader, follower = scene.leader, scene.followers[0]
+    scene.grant(7, 2)
+    scene.wait(1.4)
+    leader.log_hangs_until_ns = scene.world.now_ns + 850 * NS_PER_MS  # too short for a handover
+    scene.put(b"k", b"v", at=follower)
+    renewal = rpc.LeaseKeepAliveRequest(ID=7)
+    assert scene.ask(follower, "Lease/LeaseKeepAlive", renewal).response.TTL == 2
+    assert scene.leader is leader
+
+
+@pytest.mark.parametrize("ahead_s", [0.3, 1.2])
+def test_writes_that_the_leader_never_stored_survive_a_power_failure(ahead_s: float) -> None:
+    scene = healthy()
+    old, (gone, survivor) = scene.leader, scene.followers
+    log_hangs(scene, old)
+    keys = [b"k%d" % number for number in range(3)]
+    for key in keys:
+        scene.put(key, b"v", at=gone)
+        scene.wait(ahead_s / len(keys))
+    scene.cut_off(gone)
+    for machine in (old, survivor):
+        machine.crash(power=True)
+    old.log_hangs_until_ns = 0
+    scene.until(lambda: old.is_up and old.node.state.published, "the old leader does not return")
+    assert [scene.get(key, at=old) for key in keys] == [b"v"] * len(keys)
+
+
 def test_a_renewal_does_not_wait_for_a_silent_former_leader() -> None:
     scene = healthy()
     follower = scene.followers[0]

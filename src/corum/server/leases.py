@@ -129,6 +129,14 @@ class Leases:
                 self.renewed_total += 1
                 asker.renewed(call, lease, ttl_s)
 
+    def _extend_unconfirmed(self, now_ns: int) -> None:
+        """Keep leases alive whose renewals wait for this member's disk. No client learns of it."""
+        lessor = self.lessor
+        for renewals in self._unconfirmed.values():
+            for lease, _, _ in renewals:
+                if lease in lessor and not lessor.is_due(lease, now_ns):
+                    lessor.renew(lease, now_ns)
+
     def _renew_anew(self, renewal: Renewal) -> None:
         lease, asker, call = renewal
         try:
@@ -186,6 +194,7 @@ class Leases:
         if not self.primary or now_ns < self._next_check_ns:
             return
         self._next_check_ns = now_ns + CHECK_NS
+        self._extend_unconfirmed(now_ns)
         for lease in self.lessor.expired(now_ns, REVOKES_PER_CHECK):
             self.expired_total += 1
             revoke = rpc.LeaseRevokeRequest(ID=lease)
