@@ -65,6 +65,11 @@ def test_the_state_is_recognized(data: DataDir, case: str) -> None:
     assert examine(data).state == state
 
 
+def test_a_lone_member_with_a_shortened_log_is_recognized(data: DataDir) -> None:
+    os.truncate(segment(data), 5_000)
+    assert examine(data).is_alone
+
+
 def test_an_unreadable_directory_is_an_error_and_not_damage(data: DataDir) -> None:
     shutil.rmtree(data.wal)
     data.wal.touch()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import signal
 from collections.abc import Iterator
@@ -100,6 +101,26 @@ def test_no_second_cluster_starts_beside_a_survivor(three: Production) -> None:
         member.spawn()
     for member in three.members.values():
         wait_until_voting(member)
+
+
+def test_a_member_whose_log_lost_entries_does_not_vote_when_the_quorum_is_gone(
+    tmp_path: Path,
+) -> None:
+    with running(tmp_path) as cluster:
+        member, *others = cluster.members.values()
+        segment = min(member.data_dir.glob("member/wal/*.wal"))
+        with segment.open("rb") as file:
+            size = len(file.read(1 << 20).rstrip(b"\0"))
+        with cluster.client(member) as root:
+            root.put("acknowledged", "yes")
+        member.stop()
+        for other in others:
+            other.kill()
+        os.truncate(segment, size)
+        use_member_run(cluster, member)
+        spawn_until(member, "member-run")
+        assert "starting with the existing data" not in member.log()
+        until(lambda: "no other member runs" in member.log(), complaint=member.tail)
 
 
 @pytest.mark.long

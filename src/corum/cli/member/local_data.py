@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, Literal
 
-from corum.backend import BackendCorrupt
+from corum.backend import BackendCorrupt, schema
 from corum.backend.bbolt_format import BboltError
 from corum.backend.lmdb_read import check_rows
 from corum.cli.etcdutl.stopped import consistent_index, open_backend, read_log
@@ -31,9 +31,11 @@ CRASHES: Final = (signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT, signal.SIGFPE)
 @value
 class Examined:
     state: Literal["empty", "good", "doubtful", "damaged"]
-    """Doubtful data is replaced if the others have a quorum, and used otherwise."""
+    """Doubtful data is readable, but its log has lost entries that the member has acknowledged."""
     reason: str = ""
     member_id: int = 0
+    is_alone: bool = False
+    """Whether doubtful data names no other member."""
 
 
 def examine(data: DataDir) -> Examined:
@@ -89,7 +91,7 @@ def _read(data: DataDir) -> Examined:
     last = log.replay.entries[-1].index if log.replay.entries else first
     if applied > last and not data.bbolt.exists():
         reason = f"the log ends at entry {last}, but the database holds entry {applied}"
-        return Examined("doubtful", reason, member_id)
+        return Examined("doubtful", reason, member_id, _count_members(data) == 1)
     return Examined("good", "", member_id)
 
 
@@ -102,6 +104,12 @@ def _read_backend(data: DataDir) -> int:
         check_rows(path, ROWS_CHECKED)
     with open_backend(data) as saved:
         return consistent_index(saved)
+
+
+def _count_members(data: DataDir) -> int:
+    with open_backend(data) as saved:
+        found = (bucket for bucket in saved.buckets() if bucket.name == schema.MEMBERS.encode())
+        return sum(len(rows) for bucket in found for rows in bucket.scan())
 
 
 def set_aside(data: DataDir) -> Path:

@@ -104,7 +104,9 @@ class Start:
         self._data.create()
         self._data.lock()
         found = local_data.examine(self._data)
-        if found.state == "good" or (found.state == "doubtful" and not self._has_quorum()):
+        # With a shortened log, this member could elect another that lacks acknowledged writes.
+        votes_alone = found.is_alone or self._config.force_new_cluster
+        if found.state == "good" or (found.state == "doubtful" and votes_alone):
             _log.info("starting with the existing data", member_id=f"{found.member_id:x}")
         else:
             self._damage = found.reason
@@ -118,13 +120,6 @@ class Start:
 
     def _ask(self, urls: Sequence[str]) -> Answers:
         return ask_peers(urls, self._dial_tls, self._settings.local_address)
-
-    def _has_quorum(self) -> bool:
-        try:
-            self._view(self._ask(self._other_urls))
-        except (Blocked, ClientError):
-            return False
-        return True
 
     def _wait_for_identity(self) -> None:
         """Create the log as soon as that is safe."""
