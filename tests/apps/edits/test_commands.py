@@ -11,7 +11,9 @@ from corum.apps.backup.stores import Directory
 from corum.apps.edits.apply import apply
 from corum.apps.edits.history import ClusterHistory
 from corum.apps.edits.plans import CHANGED, LEASE_ENDED, plan_undo
+from corum.client._sync.runtime import PENDING_BYTES_MAX
 from corum.client.requests import delete, put
+from corum.values import MIB
 from support import servers
 from support.backups import agent_thread, cluster_keys, command, wait_saved
 from support.waiting import WAIT_S
@@ -137,3 +139,16 @@ def test_import_writes_nothing_if_the_last_line_is_bad(value: str, client: Clien
     text = f'{{"key": "a", "value": ""}}\n{{"key": "b", "value": {value}}}'
     assert "Nothing was written" in command("import", stdin=text, status=1).output
     assert not values(client)
+
+
+@pytest.mark.parametrize("endpoint", ["go_program"], indirect=True)
+def test_a_history_larger_than_the_clients_buffer_is_read(client: Client) -> None:
+    """Go's etcd sends up to 1,000 revisions in one message, whatever their size."""
+    client.put("a/lost", "old")
+    mistake = client.delete("a/lost").header.revision
+    for _ in range(PENDING_BYTES_MAX // MIB + 1):
+        client.put("a/large", bytes(MIB))
+    client.put("other", "")
+    command("undo", mistake, "--prefix=a/", "--yes")
+    assert values(client)["a/lost"] == "old"
+    client.compact(client.delete("a/large").header.revision)

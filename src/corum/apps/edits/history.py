@@ -10,7 +10,14 @@ from typing import Final, Protocol
 from corum._transport import RpcError
 from corum.client import methods
 from corum.client._sync.client import Client
-from corum.client.errors import Compacted, Unavailable, WatchCanceled, compacted, from_status
+from corum.client.errors import (
+    ClientError,
+    Compacted,
+    Unavailable,
+    WatchCanceled,
+    compacted,
+    from_status,
+)
 from corum.client.requests import key_range
 from corum.client.results import KeyValue, key_value
 from corum.pb import kv, rpc
@@ -90,17 +97,22 @@ class ClusterHistory:
         return self._client.range(key, revision=revision, count_only=True).header.revision
 
     def _events(self, first: int, last: int, *, prev_kv: bool = False) -> Iterator[kv.Event]:
-        if max(first, 2) > last:
-            return
+        """Resume a broken stream that made progress: the client ends one that fills its buffer."""
         key, end = key_range(self._prefix, None, prefix=True)
-        create = rpc.WatchCreateRequest(
-            key=key, range_end=end, start_revision=first, prev_kv=prev_kv
-        )
-        for response in self._responses(create):
-            events = response.events
-            yield from (event for event in events if event.kv.mod_revision <= last)
-            if (events[-1].kv.mod_revision if events else response.header.revision) >= last:
-                return
+        while max(first, 2) <= last:
+            create = rpc.WatchCreateRequest(
+                key=key, range_end=end, start_revision=first, prev_kv=prev_kv
+            )
+            try:
+                for response in self._responses(create):
+                    if events := response.events:
+                        yield from (event for event in events if event.kv.mod_revision <= last)
+                        first = events[-1].kv.mod_revision + 1
+                    if first > last or (not events and response.header.revision >= last):
+                        return
+            except ClientError:
+                if first == create.start_revision:
+                    raise
 
     def _responses(self, create: rpc.WatchCreateRequest) -> Iterator[rpc.WatchResponse]:
         """Yield responses with events, and ask for a progress notice whenever there are none.
@@ -108,6 +120,7 @@ class ClusterHistory:
         The pause before asking matters: old releases of etcd answer before a watch has caught up.
         """
         progress = rpc.WatchRequest(progress_request=rpc.WatchProgressRequest())
+        self._read_at(0)  # renews an expired token, which a stream does not
         stream, quiet_rounds = self._client.session.stream(methods.WATCH), 0
         try:
             stream.send(rpc.WatchRequest(create_request=create).SerializeToString())
