@@ -202,9 +202,9 @@ def verify_store(store: str, key_file: Path | None) -> None:
     with opened_log(store, key_file) as log, progress_bar() as progress:
         spans = points.spans(log)
         _fail_if_damaged(log, verify(log, spans, progress))
-        for span in spans:
-            revisions = f"revisions {span.first.revision} to {span.last.revision}"
-            click.echo(f"timeline {span.last.timeline.number}: {revisions} can be restored")
+    for span in spans:
+        revisions = f"revisions {span.first.revision} to {span.last.revision}"
+        click.echo(f"timeline {span.last.timeline.number}: {revisions} can be restored")
 
 
 @backup.command()

@@ -273,17 +273,21 @@ def _write(client: Client, edits: list[Edit]) -> int:
         rehearse(client, largest)
     except ClientError as error:
         raise click.ClickException(f"{_key(largest.key)}: {error}. Nothing was written.") from None
+    skipped: list[str] = []
     try:
         with progress_bar() as progress:
             for done, (edit, obstacle) in enumerate(apply(client, edits)):
                 progress("Writing", done, len(edits))
                 if obstacle:
-                    click.echo(f"skip   {_key(edit.key)}: {obstacle}")
+                    skipped.append(f"skip   {_key(edit.key)}: {obstacle}")
                 else:
                     written += 1
     except ClientError as error:
         text = f"{error}. {written} of {len(edits)} keys are done; run the command again to finish"
         raise click.ClickException(text) from None
+    finally:
+        for line in skipped:  # after the progress bar is gone
+            click.echo(line)
     return written
 
 

@@ -1,8 +1,13 @@
 """List, verify and restore on a store with missing or damaged files, and with bad arguments."""
 
 import json
+import os
+import pty
 import re
 import shutil
+import subprocess
+import sys
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,7 +17,7 @@ from corum import Client
 from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.stores import Directory
 from support.backups import agent_thread, command, restore, wait_saved
-from support.servers import Server
+from support.servers import Server, plain_environment
 from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
@@ -110,3 +115,16 @@ def test_bad_places_are_explained(original: Path, tmp_path: Path) -> None:
     assert "not a directory" in command("backup", "list", tmp_path / "typo", status=1).output
     (output := tmp_path / "db").touch()
     assert "--force" in command("backup", "restore", original, "-o", output, status=1).output
+
+
+def test_verify_removes_its_progress_bar_before_the_result(original: Path) -> None:
+    reader, terminal = pty.openpty()
+    words = [Path(sys.executable).with_name("corum"), "backup", "verify", original]
+    environment, shown = plain_environment({"TERM": "xterm"}), b""
+    with subprocess.Popen(words, stdout=terminal, stderr=terminal, env=environment):
+        os.close(terminal)
+        with open(reader, "rb", buffering=0) as screen, suppress(OSError):  # EIO at the end
+            while data := screen.read(4096):
+                shown += data
+    assert b"100%" in shown
+    assert shown.endswith(b"can be restored\r\n")
