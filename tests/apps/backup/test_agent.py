@@ -151,6 +151,30 @@ def test_a_restored_cluster_that_has_passed_the_saved_revision_gets_a_new_timeli
     assert restore(log, revision=revision)[0][-1].key == b"only-old"
 
 
+@pytest.mark.parametrize("kind", ["our_program", pytest.param("newest", marks=pytest.mark.long)])
+def test_a_bumped_revision_is_neither_a_gap_nor_a_key(
+    kind: str, request: pytest.FixtureRequest, client: Client, store: Path, log: Log, tmp_path: Path
+) -> None:
+    catch_up(log, client)
+    command("backup", "restore", store, "-o", tmp_path / "db")
+    program = request.getfixturevalue(kind)
+    words = [Path(program.argv[0]).with_name("etcdutl"), "snapshot", "restore", tmp_path / "db"]
+    flags = ["--bump-revision=1000", "--mark-compacted", "--data-dir", tmp_path / "new/data"]
+    subprocess.run([*words, *flags], check=True)
+    with (
+        servers.running(program, tmp_path / "new") as member,
+        Client(member.endpoint, timeout_s=WAIT_S) as new,
+    ):
+        catch_up(log, new, accepts_new_cluster=True)
+        bumped = log.head().revision
+        new.put("later", "")
+        catch_up(log, new)
+        flags = ["--revision", bumped, "--store", store, "--endpoints", member.endpoint]
+        assert "1 changed" in command("rollback", "", "--yes", *flags).output
+    assert reasons(log) == ["another cluster"]
+    assert "2 keys" in command("backup", "restore", store, "-o", tmp_path / "again").output
+
+
 def test_another_cluster_needs_consent(client: Client, our_server: Server, log: Log) -> None:
     catch_up(log, client)
     revision = log.head().revision

@@ -27,7 +27,8 @@ class Recorder:
     """Continues the log after `saved` for as long as the stream lasts.
 
     Unless `saved` was just taken from this member (`is_proven`), the watch begins one revision
-    early, and that revision must be the saved one.
+    early, and that revision must be the saved one. A revision without a change, as a restore with
+    --bump-revision leaves it, must still be the one at which the cluster's history begins.
     """
 
     def __init__(
@@ -49,6 +50,8 @@ class Recorder:
         self._position = member.position()
         self._position.check_continues(saved)
         self._is_proven = is_proven or saved.revision == 1  # revision 1 is the empty store
+        if not self._is_proven and not saved.fingerprint:
+            self._is_proven = self._is_oldest(saved.revision)
         if not self._is_proven and (not saved.fingerprint or self._may_lack(saved.revision)):
             raise HistoryBroken(COMPACTED)
         first = saved.revision + 1 if self._is_proven else saved.revision
@@ -140,6 +143,9 @@ class Recorder:
             is_compacted = self._member.is_compacted(self._saved.revision - 1)
             raise HistoryBroken(COMPACTED if is_compacted else RESTORED)
         self._is_proven = True
+
+    def _is_oldest(self, revision: int) -> bool:
+        return self._member.is_compacted(revision - 1) and not self._member.is_compacted(revision)
 
     def _may_lack(self, revision: int) -> bool:
         """Whether the watch may have left out deletions of this revision or a later one."""

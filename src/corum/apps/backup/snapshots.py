@@ -78,7 +78,7 @@ def _newest(database: Database) -> tuple[int, str]:
     last = keys.last()
     marks = [meta.get(schema.SCHEDULED_COMPACT), meta.get(schema.FINISHED_COMPACT)]
     compacted = max([1, *(main_of(mark) for mark in marks if mark)])
-    if last and main_of(last[0]) >= compacted:
+    if last and last[1] and main_of(last[0]) >= compacted:  # Go's --bump-revision: an empty row
         return main_of(last[0]), fingerprint(*last)
     return compacted, ""
 
