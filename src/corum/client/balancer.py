@@ -1,15 +1,15 @@
-"""Which endpoint the next call goes to. Pure: the caller passes in the time and the results.
+"""Chooses the endpoint for each call. Pure: the caller passes in the time and the results.
 
-A client stays with one endpoint as long as it answers, in the order the caller gave; an endpoint
-that failed rests for a growing while and is then tried again. When all rest, it returns the one
-whose rest ends first, and the time to wait. One that is retired rests for ever.
+Endpoints are tried in the given order, and a client stays with one as long as it answers. A failed
+endpoint is retried with exponential backoff. If all are backing off, the one that is due first is
+chosen. A retired endpoint is never retried.
 """
 
 from __future__ import annotations
 
 REST_MIN_NS = 100_000_000
 REST_MAX_NS = 1_000_000_000
-RETIRED = 1 << 62  # as the end of a rest
+RETIRED = 1 << 62  # a backoff deadline that is never reached
 
 
 class Balancer:
@@ -43,7 +43,7 @@ class Balancer:
         self._leave(index)
 
     def prefer(self, index: int) -> None:
-        """Go there first from now on."""
+        """Try this endpoint first."""
         self._current = index
 
     def grow(self) -> int:

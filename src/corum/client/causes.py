@@ -21,7 +21,7 @@ _DIALING: Final = re.compile(
 )
 _HANDSHAKE: Final = "authentication handshake failed: "
 _LASTING: Final = (
-    # what the transport says, in words, what to do
+    # (transport's error text, explanation, advice)
     ("Name or service not known", "no such host", ""),
     ("No address associated with hostname", "no such host", ""),
     ("no such host", "no such host", ""),
@@ -33,11 +33,11 @@ _LASTING: Final = (
     ("frame too large", "the server speaks no gRPC", "name a member's client port"),
     (_HANDSHAKE, "", ""),
 )
-"""Failures that last: waiting does not mend them."""
+"""Permanent failures, which retrying does not fix."""
 
 
 def explained(text: str) -> tuple[str, bool]:
-    """The cause in words, and whether it lasts."""
+    """Return a readable cause, and whether the failure is permanent."""
     wrapped = _WRAPPED.fullmatch(text)
     if wrapped is None:
         return text, False

@@ -179,7 +179,7 @@ _E = TypeVar("_E", bound=ClientError)
 
 @cache
 def _named(category: type[_E], kind: type[EtcdError] | None) -> type[_E]:
-    """`category`, and also etcd's own kind if there is one."""
+    """Return a class that derives from `category` and, if given, from `kind`."""
     if kind is None:
         return category
     return cast("type[_E]", type(kind.__name__, (category, kind), {"__module__": __name__}))

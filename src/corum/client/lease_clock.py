@@ -10,7 +10,7 @@ from heapq import heappop, heappush
 
 NS_PER_S = 1_000_000_000
 RENEW_MIN_NS = NS_PER_S // 2
-ANSWER_NS = 2 * NS_PER_S  # for a renewal; who takes longer is not asked again
+ANSWER_NS = 2 * NS_PER_S  # renewal timeout, after which another endpoint is tried
 
 
 class LeaseClock:
@@ -48,7 +48,7 @@ class LeaseClock:
 
 
 class RenewalPlan:
-    """Which leases of many need something now; each is looked at when its time has come."""
+    """Schedules the renewals and expiry checks of many leases."""
 
     __slots__ = ("_asked_ns", "_clocks", "_heap")
 
@@ -66,7 +66,7 @@ class RenewalPlan:
         self._clocks[lease_id] = clock
 
     def remove(self, lease_id: int) -> None:
-        """Its entry goes when its time comes."""
+        """Forget a lease. Its heap entry is dropped lazily."""
         self._clocks.pop(lease_id, None)
         self._asked_ns.pop(lease_id, None)
 
@@ -77,7 +77,10 @@ class RenewalPlan:
         self._heap.sort()
 
     def due(self, now_ns: int) -> tuple[list[int], list[int], bool]:
-        """(to be renewed now, lost, whether an answer is overdue); lost ones are forgotten."""
+        """Return (leases to renew, lost leases, whether a response is overdue).
+
+        Lost leases are removed from the plan.
+        """
         renew: list[int] = []
         lost: list[int] = []
         overdue = False
@@ -97,13 +100,13 @@ class RenewalPlan:
                 asked_ns = self._asked_ns[lease_id] = now_ns
             elif asked_ns is not None and now_ns - asked_ns >= ANSWER_NS:
                 overdue = True
-                asked_ns = now_ns  # looked at again after as long
+                asked_ns = now_ns  # check again after another ANSWER_NS
             look_ns = clock.renew_ns if asked_ns is None else asked_ns + ANSWER_NS
             heappush(heap, (min(look_ns, clock.lost_ns), lease_id))
         return renew, lost, overdue
 
     def renewed(self, lease_id: int, ttl_s: int) -> bool:
-        """Take an answer in; False: the lease is gone, and forgotten here."""
+        """Record a renewal response. If the lease is gone, remove it and return False."""
         clock = self._clocks.get(lease_id)
         sent_ns = self._asked_ns.pop(lease_id, None)
         if clock is None or sent_ns is None:
@@ -114,5 +117,5 @@ class RenewalPlan:
         return ttl_s > 0
 
     def wait_ns(self, now_ns: int) -> int | None:
-        """Until `due` has something to say; None: never."""
+        """Return the time until `due` must be called, or None if nothing is scheduled."""
         return max(self._heap[0][0] - now_ns, 0) if self._heap else None

@@ -13,12 +13,12 @@ TIMEOUT_S = 5.0
 DIAL_TIMEOUT_S = 2.0
 DEFAULT = -1.0  # as a timeout: the session's own; None means for ever
 KEEPALIVE_MIN_S = 10
-"""Between two pings at least, as with grpc-go: etcd ends connections that are pinged more often."""
+"""Minimum ping interval, as in grpc-go: etcd closes connections that ping more often."""
 RECV_MAX_BYTES = 2**31 - 1
 
 
 class Tls:
-    """How to check the server's certificate and prove oneself; all files are PEM.
+    """TLS settings: server verification and the client certificate. All files are PEM.
 
     Raises ValueError for a certificate without key, or the other way round.
     """

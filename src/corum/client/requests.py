@@ -263,7 +263,7 @@ def is_read_only(request: rpc.TxnRequest) -> bool:
 
 
 class Condition:
-    """One comparison of a transaction. It has no truth of its own; the server decides."""
+    """One comparison of a transaction. Only the server evaluates it; `bool()` raises TypeError."""
 
     __slots__ = ("message",)
 

@@ -79,7 +79,7 @@ class RangeResult:
 
 
 class PutResult:
-    """`previous` only if asked for, and if there was one. Decoded when it is looked at."""
+    """The result of a put, decoded lazily. `previous` needs `prev_kv` and an existing key."""
 
     __slots__ = ("_answer",)
 
@@ -109,7 +109,7 @@ class PutResult:
 
 @value
 class DeleteResult:
-    """How many keys are gone; `previous` only if asked for."""
+    """The number of deleted keys. `previous` is filled only with `prev_kv`."""
 
     header: Header
     deleted: int
@@ -146,7 +146,7 @@ class Event(NamedTuple):
 
 @value
 class TimeToLive:
-    """A lease's seconds: `left` is -1 when it is gone. `keys` only if asked for."""
+    """A lease's TTL. `left_s` is -1 if it is gone; `keys` is filled only on request."""
 
     lease: int
     left_s: int
@@ -189,7 +189,7 @@ _EVENTS = Records(11, [(1, "int"), (2, "bytes"), (3, "bytes")])  # of a WatchRes
 _DELETE = 1
 _header_fields = attrgetter("cluster_id", "member_id", "revision", "raft_term")
 _pair_fields = attrgetter("key", "value", "create_revision", "mod_revision", "version", "lease")
-# A named tuple's own constructor is Python; this one is not.
+# Bypasses the named tuple's slower Python constructor.
 _new = cast("Callable[..., Any]", tuple.__new__)  # pyright: ignore[reportUnknownMemberType]
 
 
@@ -274,7 +274,7 @@ class Events:
 
     def __init__(self, raw: Sequence[RawEvent]) -> None:
         """Raises ValueError for an invalid Event."""
-        # The decoder takes apart what repeats, so the keys are put down as in a RangeResponse.
+        # The decoder handles repeated fields, so the keys are framed as in a RangeResponse.
         kvs = [kv for _, kv, _ in raw]
         pairs = chain.from_iterable(zip(map(_tag, map(len, kvs)), kvs, strict=True))
         self._found, _ = _PAIRS.decode(b"".join(pairs))

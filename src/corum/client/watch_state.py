@@ -72,10 +72,10 @@ class WatchState:
         return again
 
     def received(self, head: rpc.WatchResponse, raw: Sequence[RawEvent]) -> Response | None:
-        """The events to hand out for a response; None for nothing (yet).
+        """Process a response. Returns None if there is nothing to deliver yet.
 
-        A response without events tells only how far the watch is. Raises Compacted or
-        WatchCanceled when the server has ended the watch, ValueError when it talks nonsense.
+        A response without events is a progress notification. Raises Compacted or WatchCanceled if
+        the server has ended the watch, and ValueError for a malformed response.
         """
         if head.canceled:
             raise _ended(head)
@@ -93,7 +93,7 @@ class WatchState:
         events = Events(raw)
         if raw:
             self._next = max(self._next, events.revision + 1)
-        elif head.watch_id >= 0:  # an answer for all of a stream may overtake events of one
+        elif head.watch_id >= 0:  # stream-wide progress may overtake this watch's events
             self._next = max(self._next, head.header.revision + 1)
         return Response(head, events)
 

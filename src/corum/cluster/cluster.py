@@ -54,7 +54,7 @@ class LocalCluster:
         relayed: bool = True,
         log: Callable[[str, str], None] | None = None,
     ) -> None:
-        """Prepare, start nothing yet. Raises ClusterError for what cannot be.
+        """Prepare the cluster without starting it. Raises ClusterError for invalid arguments.
 
         directory: where data and logs are kept; the cluster of an earlier time goes on there.
             None: a temporary one, gone with the cluster.
@@ -72,7 +72,7 @@ class LocalCluster:
         self.members: dict[str, LocalMember] = {}
         self._binary, self._log = binary, log
         self._flags, self._member_flags = list(flags), dict(member_flags or {})
-        members_now = self.members  # not `self`: a cluster that nobody holds any more shall go
+        members_now = self.members  # capturing `self` would prevent garbage collection
         self._network = Network(lambda: _processes(members_now)) if relayed else None
         self._reaper = Reaper(self.directory if self._is_temporary else None)
         self._finalizer = weakref.finalize(
@@ -106,7 +106,7 @@ class LocalCluster:
         return known
 
     def _remember(self) -> None:
-        """The ports: data on disk are of use only where the others expect them."""
+        """Save the ports: a member must restart at the address that its peers have stored."""
         self.directory.mkdir(parents=True, exist_ok=True)
         ports = {m.name: [m.client_port, m.peer_port] for m in self.members.values()}
         (self.directory / STATE_FILE).write_text(json.dumps({"members": ports}) + "\n")
@@ -159,10 +159,10 @@ class LocalCluster:
         self.close()
 
     def close(self) -> None:
-        """End every process (at once: data that matter were in `directory` all the time).
+        """Kill all members. Committed data stays in `directory`, if one was given.
 
-        `stop` before it if they are to end in good order. Idempotent. Nothing happens in a process
-        that was forked meanwhile, as the members are its parent's.
+        Call `stop` first for a graceful shutdown. Idempotent. Does nothing in a forked child,
+        because the members belong to the parent.
         """
         self._finalizer()
 
@@ -176,7 +176,7 @@ class LocalCluster:
             self.wait_ready(*[member.name for member in chosen])
 
     def stop(self, *names: str) -> None:
-        """SIGTERM to all of them, then wait: in good order, a leader hands over."""
+        """Stop members gracefully with SIGTERM, and wait. A leader transfers leadership first."""
         chosen = [member for member in self._named(names) if member.is_running]
         for member in chosen:
             member.terminate()
@@ -205,7 +205,7 @@ class LocalCluster:
             member.resume()
 
     def wait_ready(self, *names: str, timeout_s: float = READY_TIMEOUT_S) -> None:
-        """Until each of them serves linearizable reads (none named: each that runs)."""
+        """Wait until the members (default: all running ones) serve linearizable reads."""
         end = time.monotonic() + timeout_s
         for member in self._named(names):
             while not member.is_healthy():
@@ -362,7 +362,7 @@ class LocalCluster:
             self._network.forget(name)
 
     def _ask(self, path: str, request: Json) -> Json:
-        """A change of the cluster, through whichever member takes it."""
+        """Send a membership request, trying each running member until one accepts it."""
         end = time.monotonic() + LEADER_TIMEOUT_S
         failed: ClusterError | None = None
         while time.monotonic() < end:

@@ -59,7 +59,7 @@ class Control:
                 try:
                     self._answer(connection)
                 except OSError:
-                    continue  # who asked has gone
+                    continue  # the client has disconnected
 
     def _answer(self, connection: socket.socket) -> None:
         with connection.makefile("rw", encoding="utf-8") as stream:
@@ -88,7 +88,7 @@ class Control:
 
 
 def ask(directory: Path, words: Sequence[str]) -> str:
-    """Have the cluster of that directory do it; its answer. Raises ClusterError."""
+    """Run a command on the cluster in `directory` and return its output. Raises ClusterError."""
     path = os.path.realpath(directory / SOCKET)
     if len(os.fsencode(path)) > PATH_BYTES_MAX:
         path = os.path.relpath(path)

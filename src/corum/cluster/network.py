@@ -1,13 +1,12 @@
-"""The wires between the members of a local cluster, and scissors for them.
+"""TCP relays between the members of a local cluster, for simulating partitions.
 
 Every member advertises the address of a *relay* of this process, which passes TCP on to where the
 member really listens. All members use the same address for a peer, so a relay's port does not
 identify the caller; it asks the kernel for the owner of the other socket (`owners`). This works for
 any etcd, with TLS too, and without root.
 
-A direction that is cut loses nothing and delivers nothing, as TCP over a dead wire: bytes and
-hang-ups wait in the sender's buffers, dials stay unanswered, and after healing all goes on unless
-the two gave up meanwhile.
+A cut direction stalls without losing data: bytes and closes wait in buffers, and connection
+attempts get no answer. After healing, traffic continues unless either side has timed out.
 """
 
 from __future__ import annotations
@@ -73,7 +72,7 @@ class Network:
             for half in list(self._halves):
                 half.settle()
                 if half.other is not None:
-                    half.other.settle()  # may be lost already, which can be told from now on
+                    half.other.settle()  # pass on a close that the cut has delayed
 
         self._do(act)
 
@@ -84,7 +83,7 @@ class Network:
 
     @property
     def ends(self) -> int:
-        """Ends of connections at our relays, now: two for each that was let through."""
+        """The number of open relay sockets: two per established connection."""
         return len(self._halves)
 
     def forget(self, name: str) -> None:
@@ -102,14 +101,14 @@ class Network:
             self._is_closing = True
             for server in self._servers.values():
                 server.close()
-            await asyncio.sleep(0)  # what was just accepted gets its half
+            await asyncio.sleep(0)  # let newly accepted connections get their `_Half`
             others = asyncio.all_tasks() - {asyncio.current_task()}
             for task in others:
                 task.cancel()
             await asyncio.gather(*others, return_exceptions=True)
             for half in list(self._halves):
                 half.abort()
-            await asyncio.sleep(0)  # they hear that they are lost
+            await asyncio.sleep(0)  # let `connection_lost` run
 
         asyncio.run_coroutine_threadsafe(act(), self._loop).result(CALL_TIMEOUT_S)
         self._loop.call_soon_threadsafe(self._loop.stop)
@@ -123,7 +122,7 @@ class Network:
         return (source, target) in self._cut
 
     def joined(self, half: _Half) -> bool:
-        """A half lives; False when there are too many."""
+        """Register a connection half. Returns False if the limit is reached."""
         if len(self._halves) >= 2 * CONNECTIONS_MAX * max(len(self._servers), 1):
             return False
         self._halves.add(half)
@@ -143,7 +142,7 @@ class Network:
 
     def dial(self, half: _Half, port: int) -> None:
         """Connect to the member itself."""
-        if self._is_closing:  # accepted a moment ago: nobody would end the dial
+        if self._is_closing:  # a dial started now would never be cancelled
             half.abort()
             return
 
@@ -151,7 +150,7 @@ class Network:
             try:
                 await self._loop.create_connection(lambda: _Half.answering(half), LOOPBACK, port)
             except OSError:
-                half.abort()  # the caller is told as by a port where nobody listens, a bit later
+                half.abort()  # the caller sees this like a delayed connection refusal
 
         task = self._loop.create_task(dialled())
         self._dials.add(task)
@@ -178,7 +177,7 @@ class _Half(asyncio.Protocol):
 
     @classmethod
     def answering(cls, caller: _Half) -> _Half:
-        """The half at the member that `caller` called."""
+        """Create the half that connects to the target of `caller`."""
         half = cls(caller._network, caller._source)
         half._source = caller._target
         half.other, caller.other = caller, half
@@ -195,7 +194,7 @@ class _Half(asyncio.Protocol):
             info: Callable[[str], Any] = transport.get_extra_info
             source = self._network.caller(info("sockname")[:2], info("peername")[:2])
             if source is None:
-                self.abort()  # it may be one that nobody is to hear
+                self.abort()  # the unknown sender may be a member that is cut off
                 return
             self._source = source
             self.settle()
@@ -226,10 +225,10 @@ class _Half(asyncio.Protocol):
             self.other._is_other_full = False
             self.other._flow()
 
-    # ---- ours
+    # ---- relaying
 
     def write(self, data: bytes) -> None:
-        """Towards the process at this end; lost when it has hung up."""
+        """Write to the process at this end. Drops the data if it has disconnected."""
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(data)
 

@@ -33,7 +33,7 @@ def owner(near: Address, far: Address, pids: Iterable[int]) -> int | None:
 
 
 def _inode(near: Address, far: Address) -> int | None:
-    """0 for a closed one, None without a table."""
+    """Return the socket's inode: 0 if it is closed, None if the TCP table is unavailable."""
     ends = [_as_the_kernel_writes(near), _as_the_kernel_writes(far)]
     table = system.read_proc(TABLE)
     rows = (line.split() for line in table.splitlines() if ends[0] in line)

@@ -26,7 +26,7 @@ LOG_TAIL_BYTES: Final = 4_000
 _IN_GOOD_ORDER: Final = (None, 0, -signal.SIGTERM, -signal.SIGINT)
 
 Json = dict[str, Any]
-_given: set[int] = set()  # no port twice, however short the time between the two
+_given: set[int] = set()  # ports already handed out, which are never picked again
 
 
 class ClusterError(OSError):
@@ -59,7 +59,7 @@ def port_of(listener: socket.socket) -> int:
 
 
 class LocalMember:
-    """See the module's docstring. `binary` and `flags` may be changed between stop and start."""
+    """One member's process. `binary` and `flags` may be changed between stop and start."""
 
     def __init__(
         self,
@@ -147,7 +147,7 @@ class LocalMember:
     # ---- its process
 
     def argv(self) -> list[str]:
-        """The words it is started with."""
+        """Return the member's command line."""
         listen = f"http://{LOOPBACK}:{self.listen_port}"
         return [
             *self.binary,
@@ -254,7 +254,7 @@ class LocalMember:
         return json.loads(body)
 
     def is_healthy(self) -> bool:
-        """Does `/health` say so? It takes a leader and a linearizable read."""
+        """Whether `/health` succeeds, which requires a leader and a linearizable read."""
         try:
             status, body = self._http("GET", "/health", None, ANSWER_TIMEOUT_S)
         except ClusterError:
@@ -275,10 +275,10 @@ class LocalMember:
 
 
 def _environment() -> dict[str, str]:
-    """This process's, without settings of etcd: the flags say everything."""
+    """Return the environment without ETCD_* variables, so that only flags configure a member."""
     return {name: found for name, found in os.environ.items() if not name.startswith("ETCD_")}
 
 
 def own_etcd() -> list[str]:
-    """The words that start the `etcd` of this Python."""
+    """Return the command that runs corum's `etcd` with this interpreter."""
     return [sys.executable, "-m", "corum.cli.etcd"]

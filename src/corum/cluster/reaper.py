@@ -63,7 +63,7 @@ class Reaper:
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
-            start_new_session=True,  # what ends a terminal's processes must not end this one first
+            start_new_session=True,  # terminal signals must not kill the reaper
         )
         forks.register(self)
 

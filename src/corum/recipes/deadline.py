@@ -10,7 +10,7 @@ NS_PER_S = 1_000_000_000
 class Deadline:
     """A moment `timeout_s` seconds after it was made; None: never.
 
-    As a context manager it says in a TimeoutError raised inside `what` was waited for.
+    As a context manager, it adds `what` to the message of a TimeoutError raised inside.
     """
 
     __slots__ = ("_end_ns", "_timeout_s", "_what")

@@ -43,7 +43,7 @@ class RangeState:
         return changes
 
     def apply(self, events: Iterable[Event]) -> list[Change]:
-        """The events that follow `revision`."""
+        """Apply the events that follow `revision`, and return the changes."""
         changes: list[Change] = []
         for event in events:
             old = self.kvs.get(event.key)

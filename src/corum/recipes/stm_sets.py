@@ -19,16 +19,18 @@ if TYPE_CHECKING:
 
 
 class Isolation(Enum):
-    """The changes by other transactions that do not make this one start again.
+    """The isolation level, which decides which concurrent changes restart a transaction.
 
-    SERIALIZABLE_SNAPSHOT: neither change what it read nor what it writes. All reads are of one
-      revision; the outcome is as if it had run alone.
-    SERIALIZABLE: not change what it read; keys that it only writes may change. All reads are of
-      one revision.
-    REPEATABLE_READ: not change what it read; a key read twice gives the same, but two keys may be
-      read at different revisions, which an attempt that will not be committed can notice.
-    READ_COMMITTED: change anything. Every read gives something that was committed, the writes
-      happen together; updates of others can be overwritten.
+    SERIALIZABLE_SNAPSHOT: changes to keys that it reads or writes. All reads see one revision; the
+    outcome is as if it had run alone.
+
+    SERIALIZABLE: changes to keys that it reads. All reads see one revision.
+
+    REPEATABLE_READ: changes to keys that it reads. A key read twice has the same value, but an
+    attempt that later fails to commit may see two keys at different revisions.
+
+    READ_COMMITTED: none. Reads see committed data and writes are atomic, but concurrent updates can
+    be overwritten.
     """
 
     SERIALIZABLE_SNAPSHOT = "serializable snapshot"
@@ -43,7 +45,7 @@ SNAPSHOTS = (Isolation.SERIALIZABLE_SNAPSHOT, Isolation.SERIALIZABLE)
 class Sets:
     """One attempt: keys read (None: not there), keys written (None: deleted).
 
-    `fetched` are keys that came unasked, with an earlier answer; nothing depends on them yet.
+    `fetched` holds prefetched keys, which the commit does not depend on until they are read.
     """
 
     __slots__ = ("fetched", "isolation", "reads", "revision", "writes")

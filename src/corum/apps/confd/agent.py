@@ -17,10 +17,10 @@ Ending = Literal["end", "reload"]
 
 
 class Agent:
-    """Keeps the files of some resources as their keys say.
+    """Keeps the resources' files up to date with their keys.
 
-    `ask` may be called from signal handlers and other threads: it ends `poll` and `watch` after
-    what is under way, and is what they return.
+    `ask` may be called from signal handlers and other threads. It makes `poll` or `watch` finish
+    the current work and return the given ending.
     """
 
     def __init__(
@@ -37,14 +37,14 @@ class Agent:
         self._breaks = 0
 
     def adopt(self, resources: Sequence[Resource]) -> None:
-        """These instead, from the next `once`, `poll` or `watch` on."""
+        """Replace the resources, starting with the next `once`, `poll` or `watch`."""
         self._resources = {resource.name: resource for resource in resources}
 
     def ask(self, ending: Ending) -> None:
         self._inbox.put(ending)
 
     def once(self) -> tuple[int, int]:
-        """Everything once; how many resources changed something, and how many failed.
+        """Reconcile all resources once. Returns how many changed and how many failed.
 
         Raises SourceError.
         """
@@ -54,7 +54,7 @@ class Agent:
         return results.count(True), results.count(None) + len(refused)
 
     def poll(self, interval_s: float) -> Ending:
-        """Everything once, and a pause, after which it is time to look at conf.d again."""
+        """Reconcile all resources once, then wait until conf.d is due to be reloaded."""
         try:
             self.once()
         except SourceError as error:
@@ -135,7 +135,7 @@ class Agent:
             schedule.changed(change.keys, change.revision, _now())
 
     def _begin_anew(self, schedule: Schedule, why: str) -> None:
-        """Read and watch everything again, later each time that this is needed in a row."""
+        """Schedule a full read and a new watch, backing off after consecutive failures."""
         self._stop()
         self._breaks += 1
         pause = retry_ns(self._breaks, self._rng)
@@ -151,7 +151,7 @@ class Agent:
         return roots({key for name in names for key in self._resources[name].keys})
 
     def _read(self, names: Iterable[str]) -> tuple[Snapshot, Mapping[str, str]]:
-        """The keys of all these, and whose etcd refuses to give, with the reason."""
+        """Read the resources' keys. Also returns the reason for each resource that etcd refused."""
         refused: dict[str, str] = {}
         asked = self._roots(names)
         try:

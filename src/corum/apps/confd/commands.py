@@ -33,7 +33,7 @@ def reload_text(command: str, src: Path, dest: Path) -> str:
 
 
 def run(command: str, timeout_ns: int) -> None:
-    """Raises CommandError unless it ends with 0 in time.
+    """Run a command. Raises CommandError unless it exits with 0 in time.
 
     Its output goes into a file: a daemon that it starts may go on holding a pipe for ever.
     """

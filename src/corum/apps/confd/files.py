@@ -1,4 +1,4 @@
-"""Target files: compared, staged beside their place, put there whole."""
+"""Compares, stages and atomically replaces target files."""
 
 from __future__ import annotations
 
@@ -21,8 +21,9 @@ from corum.apps.confd.resources import Resource
 
 NEW_MODE: Final = 0o644
 _IN_PLACE: Final = (errno.EBUSY, errno.EXDEV, errno.EACCES)
-"""Why a file can only be written where it is: as a mount of its own, which containers make, or in a
-directory that we may not write."""
+"""Errors that force an in-place write: the file is a mount point, as is common in containers, or
+its directory is not writable.
+"""
 
 
 class FileError(Exception):
@@ -96,7 +97,7 @@ def diff(dest: Path, data: bytes) -> str:
 
 
 def stage(dest: Path, data: bytes, wanted: Attributes) -> Path:
-    """A hidden file beside `dest`, whole and on the disk, with its attributes."""
+    """Write and sync a hidden file next to `dest`, with the wanted mode and owner."""
     if not dest.parent.is_dir():
         raise FileError(f"{dest.parent}: there is no such directory")
     try:
@@ -133,7 +134,7 @@ def _give(handle: int, dest: Path, wanted: Attributes) -> None:
 
 
 def install(staged: Path, dest: Path, *, keep: bool) -> None:
-    """Put the staged file into its place at once; with `keep` it stays beside it, too."""
+    """Replace `dest` with the staged file. With `keep`, the staged file remains too."""
     copy = stage(dest, staged.read_bytes(), _attributes_of(staged)) if keep else staged
     try:
         copy.replace(dest)

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     )
 
 SCAN_KEYS = 1_000  # in one page
-KEEPALIVE_S = 10.0  # a silent connection is found dead within it and six seconds more
+KEEPALIVE_S = 10.0  # a dead connection is detected within this plus six seconds
 
 
 DowngradeAction = Literal["validate", "enable", "cancel"]
@@ -52,16 +52,16 @@ DOWNGRADE_ACTIONS = {"validate": 0, "enable": 1, "cancel": 2}
 
 
 class AsyncClient:
-    """A cluster to call. Close it, or use it as a context manager.
+    """A client of an etcd cluster. Close it, or use it as a context manager.
 
     endpoints: "host:port" or URLs, as a list or separated by commas; when one fails, the next
     one is used. user and password: fetch a token, and a new one when it is refused; or a `token`
     that was issued elsewhere (a JWT). tls: for endpoints that say "https://" or nothing.
     keepalive_s, prefer_leader: see `Options`.
 
-    A call that failed is repeated by itself only where that cannot do anything twice: reads, and
-    writes that certainly were not sent. Any other write is reported as `Unavailable` or
-    `DeadlineExceeded`; it may or may not have taken place.
+    A failed call is retried only if it cannot take effect twice: reads, and writes that were
+    certainly not sent. Any other write raises `Unavailable` or `DeadlineExceeded`; it may or may
+    not have been applied.
     """
 
     def __init__(
@@ -92,7 +92,7 @@ class AsyncClient:
         self.auth = AsyncUsers(self.session)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Another process gets a client of its own: `multiprocessing` with spawn or forkserver."""
+        """Pickle the options only, so that a `multiprocessing` child gets its own client."""
         given = self._options
         again = partial(
             type(self),
@@ -273,7 +273,7 @@ class AsyncClient:
             prev_kv=prev_kv,
             filters=filters,
             progress_notify=progress,
-        )  # without `fragment`: Go's servers take quadratic time over large answers then
+        )  # no `fragment`: Go etcd takes quadratic time to fragment large responses
         return AsyncWatch(self.session, WatchState(request))
 
     # Leases ----------------------------------------------------------------------------------

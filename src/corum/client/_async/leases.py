@@ -1,7 +1,7 @@
 """Leases that are kept alive in the background as long as they are held.
 
-All leases of a session are renewed over one stream by one background, which runs while there are
-any; `lease_clock.RenewalPlan` decides when which.
+One background job renews all leases of a session over one stream, and runs only while there are
+leases. `lease_clock.RenewalPlan` schedules the renewals.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from corum.client._async.runtime import Stream, Work
     from corum.client._async.session import Session
 
-RETRY_S = 0.25  # after a stream could not even be begun
+RETRY_S = 0.25  # delay after a stream fails to open
 OVERDUE = "no answer to a lease's renewal"
 
 
@@ -119,15 +119,15 @@ class AsyncLease:
 
 
 class LeaseRenewer:
-    """The leases of one session that are to be kept, and the background that does it."""
+    """Renews the leases of one session in the background."""
 
     def __init__(self, session: Session) -> None:
-        self._guard = Guard()  # around the next four
+        self._guard = Guard()  # protects the next four fields
         self._plan = RenewalPlan()
         self._leases: dict[int, AsyncLease] = {}
         self._background: Background | None = None
         self._closed = False
-        # A message of a stream with the stream it came from, its end, or None to look around.
+        # Items are a stream with its message or error, or None to wake the renewal loop.
         self._mailbox: Mailbox[tuple[Stream, bytes | RpcError] | None] = Mailbox()
         session.before_closing(self.aclose)
 
@@ -172,7 +172,7 @@ class LeaseRenewer:
                 self._plan.new_stream()
             try:
                 stream = await session.stream(methods.LEASE_KEEP_ALIVE, self)
-            except ClientError:  # no token to be had now
+            except ClientError:  # login failed
                 self._due()
                 await sleep(RETRY_S)
                 continue

@@ -44,15 +44,15 @@ __all__ = [
     "Work",
     "enterable",
     "sleep",
-]  # Guard: what few steps without an await need in the other colour, nothing here
+]  # Guard is a lock in the synchronous client and a no-op here
 
 T = TypeVar("T")
-Work: TypeAlias = "Callable[[], Awaitable[None]]"  # what a background can be given to run
+Work: TypeAlias = "Callable[[], Awaitable[None]]"  # a job for `Background`
 
-PENDING_BYTES_MAX = 64 * 1024 * 1024  # of one stream that is not read; then it is broken off
-PATIENT_BYTES_MAX = 4 * 1024 * 1024  # of a download; then the inbox is left alone
+PENDING_BYTES_MAX = 64 * 1024 * 1024  # a stream with more unread data is cancelled
+PATIENT_BYTES_MAX = 4 * 1024 * 1024  # polling pauses when a download has more unread data
 POLL_EVENTS_MAX = 1024
-BACKOFF_MAX_MS = 1_000  # a member that comes back is found within it
+BACKOFF_MAX_MS = 1_000  # longest delay between reconnection attempts
 CLOSED_TEXT = "the client is closed"
 TOO_SLOW_TEXT = "connection error: the stream was not read and has been broken off"
 
@@ -144,7 +144,7 @@ class Network:
         return stream
 
     async def aclose(self) -> None:
-        """Break everything off. Idempotent."""
+        """Cancel all calls and close the connections. Idempotent."""
         self._close()
 
     def abandon(self) -> None:
@@ -173,7 +173,7 @@ class Network:
         self._streams.pop(call, None)
 
     def drained(self, stream: Stream) -> None:
-        """A patient stream has been read: go on, if it was the reason to pause."""
+        """Resume polling if the stream's unread data is within the limit again."""
         if self._paused and stream.pending_bytes <= PATIENT_BYTES_MAX and self._loop is not None:
             self._loop.add_reader(self._opened().fileno(), self._readable)
             self._paused = False
@@ -324,7 +324,7 @@ class Stream:
     ) -> None:
         self._network = network
         self._transport = transport
-        self._channel = channel  # held while the stream is
+        self._channel = channel  # keeps the channel open
         self._call = call
         self._sink = sink
         self._mailbox: Mailbox[bytes | None] = Mailbox()
@@ -346,10 +346,10 @@ class Stream:
         self._transport.half_close(self._call)
 
     async def receive(self, timeout_s: float | None = None) -> bytes | None:
-        """The next message; None at a good end. Raises RpcError, TimeoutError."""
+        """Return the next message, or None at a clean end. Raises RpcError, TimeoutError."""
         message = await self._mailbox.get(timeout_s)
         if message is None:
-            self._mailbox.put(None)  # the end stays the end
+            self._mailbox.put(None)  # later reads must see the end too
             if self._end is not None:
                 raise self._end
             return None
@@ -366,7 +366,7 @@ class Stream:
     # The network's side ----------------------------------------------------------------------
 
     def received(self, message: bytes) -> int:
-        """Queue a message; bytes that now wait to be read."""
+        """Queue a message and return the number of unread bytes."""
         self.was_answered = True
         if self._sink is not None:
             self._sink.received(self, message)
@@ -386,12 +386,12 @@ class Stream:
 
 
 class Background:
-    """A function that runs beside its caller until it returns."""
+    """Runs a function in a background task."""
 
     def __init__(self, run: Callable[[], Awaitable[None]]) -> None:
         self._task = asyncio.ensure_future(run())
 
     async def aclose(self) -> None:
-        """Wait for its end, which the caller has made it come to."""
+        """Wait for the task to finish. The caller must have told it to stop."""
         if not self._task.done():
             await asyncio.gather(self._task, return_exceptions=True)

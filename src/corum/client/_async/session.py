@@ -40,23 +40,24 @@ if TYPE_CHECKING:
     Metadata = tuple[tuple[str, str], ...]
 
 NS_PER_S = 1_000_000_000
-ASK_LEADER_S = 1.0  # each endpoint
-LOOK_AGAIN_NS = 10 * NS_PER_S  # whether the leader is still where it was
+ASK_LEADER_S = 1.0  # timeout per endpoint
+LOOK_AGAIN_NS = 10 * NS_PER_S  # interval between leader lookups
 NEVER_NS = 1 << 62
 HAS_LEADER = ("hasleader", "true")
 AUTH_DISABLED_TEXT = "etcdserver: authentication is not enabled"
 
 
 class Session:
-    """A cluster as one thing to call. Close it, or use it as a context manager.
+    """Sends calls to a cluster. Close it, or use it as a context manager.
 
-    In a forked child it begins anew, with connections of its own; `life` tells what was begun here.
+    In a forked child it resets itself and opens new connections. Objects compare `life` to detect
+    that they were created before the fork.
     """
 
     def __init__(self, options: Options) -> None:
         self.options = options
         self._endpoints: list[str | None] = list(options.endpoints)  # None: forgotten
-        self.life = 0  # how often this process has come out of a fork since
+        self.life = 0  # incremented in the child after each fork
         self._begin()
         forks.register(self)
 
@@ -83,12 +84,12 @@ class Session:
         being promoted, or is one of several members behind a load balancer."""
         self._needs_token = options.user is not None and options.token is None
         self._token_lock = Lock()
-        self._look_ns = 0 if options.prefer_leader else NEVER_NS  # for the leader, next
+        self._look_ns = 0 if options.prefer_leader else NEVER_NS  # next leader lookup
         self._downloads: dict[Stream, Network] = {}
         self._parts: dict[object, object] = {}
         self._closers: list[Work] = []
-        self._making = Guard()  # around changes of the parts and of the endpoints
-        self.trouble = Causes()  # what streams ran into since one has worked
+        self._making = Guard()  # protects the parts and the endpoints
+        self.trouble = Causes()  # stream failures since the last success
         self.was_reached = False
 
     async def __aenter__(self) -> Session:
@@ -139,7 +140,7 @@ class Session:
         end_ns: int,
         failed: tuple[int, Metadata, RpcError] | None = None,
     ) -> bytes:
-        """Try until there is an answer or none can be had; `failed` is a first try's failure."""
+        """Retry until success or a final error. `failed` describes a failed first attempt."""
         await self._login(end_ns)
         renewable = self.options.user is not None
         causes = Causes()
@@ -172,7 +173,7 @@ class Session:
     async def call_stream(
         self, method: Method[T], request: Message, timeout_s: float | None = DEFAULT
     ) -> T:
-        """The first answer of a stream to one request; it ends then. Raises ClientError."""
+        """Send one request on a new stream and return the first response. Raises ClientError."""
         end_ns = _end_ns(self._or_default(timeout_s))
         renewable = self.options.user is not None
         causes = Causes()
@@ -264,9 +265,9 @@ class Session:
         return tuple(endpoint for endpoint in self._endpoints if endpoint)
 
     async def find_leader(self) -> bool:
-        """Go to the leader's endpoint first from now on; False when none says that it leads.
+        """Find the leader's endpoint and prefer it. Returns False if none is the leader.
 
-        The one in use is asked first, so mostly no other.
+        The current endpoint is checked first, so one request usually suffices.
         """
         from corum.pb import rpc
 
@@ -294,7 +295,7 @@ class Session:
         return False
 
     async def download(self, method: Method[T], request: Message) -> Stream:
-        """A stream of its own network, for answers that are large and read slowly.
+        """Open a stream on a separate transport, for large responses that are read slowly.
 
         The sender waits for the reader. `end_download` or `aclose` of the session ends it.
         """
@@ -310,7 +311,7 @@ class Session:
         return stream
 
     def download_failure(self, stream: Stream, error: RpcError) -> ClientError:
-        """The error for the user of a `download`, which is not started again."""
+        """Return the exception for a failed `download`. Downloads are not retried."""
         if not retry.never_sent(error.code, error.text):
             return from_status(error.code, error.text)
         causes = Causes()
@@ -377,7 +378,7 @@ class Session:
         return retry.decide(error.code, error.text, repeatable=repeatable, renewable=renewable)
 
     def _failed(self, index: int, error: RpcError, causes: Causes) -> None:
-        """Leave an endpoint for a while. Raises Unreachable when all of them are hopeless.
+        """Back off from an endpoint. Raises Unreachable if all have failed permanently.
 
         A cluster that was reached before is waited for in any case: names and certificates may be
         gone while its members are replaced.
@@ -398,7 +399,7 @@ class Session:
         return from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=str(causes))
 
     def _name(self, index: int) -> str:
-        return self._endpoints[index] or self.options.endpoints[0]  # forgotten just now
+        return self._endpoints[index] or self.options.endpoints[0]  # may just have been removed
 
     def _add(self, endpoint: str) -> None:
         index = self._balancer.grow()
@@ -425,7 +426,7 @@ class Session:
         return channel
 
     async def _endpoint(self, end_ns: int, causes: Causes) -> int:
-        """The endpoint for the next try, after the wait it asks for."""
+        """Pick the endpoint for the next attempt and wait for its backoff to end."""
         if monotonic_ns() > self._look_ns:
             await self.find_leader()
         now_ns = monotonic_ns()

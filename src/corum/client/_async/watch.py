@@ -1,4 +1,4 @@
-"""A watch as its user has it: an iterator of events."""
+"""The public watch API: an iterator of events."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ class AsyncWatch:
         return events
 
     async def _open(self, timeout_s: float | None) -> None:
-        """Return when the server watches, or refuses to. Raises DeadlineExceeded."""
+        """Wait until the server creates or rejects the watch. Raises DeadlineExceeded."""
         try:
             await self._watching.open(timeout_s)
         except TimeoutError:

@@ -49,7 +49,7 @@ class Watches:
     def __init__(self, session: Session) -> None:
         self._session = ref(session)
         self._opening = Lock()
-        self._guard = Guard()  # around what follows
+        self._guard = Guard()  # protects the fields below
         self._stream: Stream | None = None
         self._asked: deque[Watching] = deque()  # not created yet, in the order of the requests
         self._members: dict[int, Watching] = {}  # by the server's number
@@ -87,7 +87,7 @@ class Watches:
             stream.post(_cancel_request(number))
 
     def leave(self, watching: Watching) -> None:
-        """End a watch on the server; one that is not created yet ends when it is."""
+        """Cancel a watch on the server. A pending watch is cancelled once it is created."""
         with self._guard:
             number = self._numbers.get(watching)
             if number is not None and self._stream is not None:
@@ -134,12 +134,12 @@ class Watches:
                 watching = self._members[response.watch_id]
                 if response.canceled:
                     del self._members[response.watch_id], self._numbers[watching]
-                    if response.compact_revision:  # or the server keeps it, and tells no progress
+                    if response.compact_revision:  # or it stays and blocks progress reports
                         self._cancel(stream, watching, response.watch_id)
                     watching.arrived(response, events, size)
                 elif not watching.arrived(response, events, size):
                     self._cancel(stream, watching, response.watch_id)
-                    watching.parted(None)  # to come back when it has read what is there
+                    watching.parted(None)  # it rejoins once its buffer is drained
 
     def ended(self, stream: Stream, error: RpcError | None) -> None:
         error = error or RpcError(14, GOING_AWAY)
@@ -156,7 +156,7 @@ class Watches:
 
     def _created(self, stream: Stream, response: rpc.WatchResponse, size: int) -> None:
         if not self._asked:
-            return  # not ours: the server has invented it
+            return  # unsolicited response
         watching = self._asked.popleft()
         if session := self._session():
             session.works(stream.index)
@@ -175,7 +175,7 @@ class Watches:
         stream.post(_cancel_request(number))
 
     def _taken(self) -> tuple[Stream | None, list[Watching]]:
-        """The stream and its watches, which are removed from it."""
+        """Detach and return the stream and its watches."""
         everybody = [*self._members.values(), *self._asked]
         stream, self._stream = self._stream, None
         self._members.clear()

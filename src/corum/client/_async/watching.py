@@ -1,8 +1,7 @@
-"""One watch: an iterator of responses that goes on over broken streams.
+"""One watch: an iterator of responses that resumes after broken streams.
 
-It is one of many on the stream of its session (`watches`), whose events it keeps until they are
-read. The buffer is bounded: a watch that is not read leaves the stream, and comes back, from the
-revision it has come to, when all that it kept has been read.
+It shares its session's stream (`watches`) and buffers events until they are read. If the buffer
+fills, the watch leaves the stream. It rejoins at its next revision once the buffer is drained.
 """
 
 from __future__ import annotations
@@ -35,9 +34,9 @@ if TYPE_CHECKING:
     from corum.client.results import RawEvent
     from corum.client.watch_state import Response, WatchState
 
-    Arrival = tuple[rpc.WatchResponse, Sequence[RawEvent], int]  # events apart, and bytes
+    Arrival = tuple[rpc.WatchResponse, Sequence[RawEvent], int]  # response, events, size in bytes
 
-KEPT_BYTES_MAX = 64 * 1024 * 1024  # not read yet, of one watch
+KEPT_BYTES_MAX = 64 * 1024 * 1024  # unread data per watch
 LOGINS_MAX = 5  # in a row, while the server refuses each new token
 RETRY_S = 0.1
 RESTORED = "the cluster was restored to an earlier revision: read the keys again"
@@ -65,7 +64,7 @@ class Watching:
         self._begin()
 
     def _begin(self) -> None:
-        """On no stream yet; in a forked child again, which has a session of its own."""
+        """Initialize the stream state. Runs again in a forked child."""
         self._life = self._session.life
         self._watches = self._session.part(Watches)
         self._mailbox: Mailbox[Arrival | ClientError | None] = Mailbox()
@@ -83,7 +82,7 @@ class Watching:
     async def aclose(self) -> None:
         self.closed = True
         if self._life != self._session.life:
-            return  # the parent's
+            return  # the watch belongs to the parent process
         self._watches.leave(self)
         self._mailbox.put(None)
 
@@ -116,7 +115,7 @@ class Watching:
         return None
 
     async def open(self, timeout_s: float | None = None) -> None:
-        """Return when the server watches. Its refusal is raised by `receive`, not here.
+        """Wait until the server creates the watch. A rejection is raised by `receive`.
 
         Raises TimeoutError when that takes more than `timeout_s`.
         """
@@ -144,7 +143,7 @@ class Watching:
         return True
 
     def parted(self, failure: ClientError | None) -> None:
-        """The watch is not on the stream any more, and with a `failure` will not be again."""
+        """Note that the watch has left the stream; permanently if `failure` is set."""
         self._mailbox.put(failure)
 
     # Inside ----------------------------------------------------------------------------------

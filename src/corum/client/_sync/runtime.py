@@ -51,23 +51,23 @@ __all__ = [
 ]
 
 T = TypeVar("T")
-Guard = Lock  # around few steps that wait for nothing
+Guard = Lock  # for short critical sections that never block
 
-Work: TypeAlias = "Callable[[], None]"  # what a background can be given to run
+Work: TypeAlias = "Callable[[], None]"  # a job for `Background`
 
-PENDING_BYTES_MAX = 64 * 1024 * 1024  # of one stream that is not read; then it is broken off
+PENDING_BYTES_MAX = 64 * 1024 * 1024  # a stream with more unread data is cancelled
 LOOK_UP_S = 1.0
 """Waiting threads wake up at this interval. A Ctrl-C between Python's last look at signals and the
 wait itself does not end the wait."""
-PATIENT_BYTES_MAX = 4 * 1024 * 1024  # of a download; then the pump waits
+PATIENT_BYTES_MAX = 4 * 1024 * 1024  # the pump waits when a download has more unread data
 POLL_EVENTS_MAX = 1024
-BACKOFF_MAX_MS = 1_000  # a member that comes back is found within it
+BACKOFF_MAX_MS = 1_000  # longest delay between reconnection attempts
 CLOSED_TEXT = "the client is closed"
 TOO_SLOW_TEXT = "connection error: the stream was not read and has been broken off"
 
 
 def sleep(seconds: float) -> None:
-    time.sleep(seconds)  # gevent's, where that has replaced it
+    time.sleep(seconds)  # looked up on each call, because gevent may patch it
 
 
 def enterable(method: T) -> T:
@@ -292,7 +292,7 @@ class Stream:
     ) -> None:
         self._network = network
         self._transport = transport
-        self._channel = channel  # held while the stream is
+        self._channel = channel  # keeps the channel open
         self._call = call
         self._sink = sink
         self._mailbox: Mailbox[bytes | None] = Mailbox()
@@ -314,10 +314,10 @@ class Stream:
         self._transport.half_close(self._call)
 
     def receive(self, timeout_s: float | None = None) -> bytes | None:
-        """The next message; None at a good end. Raises RpcError, TimeoutError."""
+        """Return the next message, or None at a clean end. Raises RpcError, TimeoutError."""
         message = self._mailbox.get(timeout_s)
         if message is None:
-            self._mailbox.put(None)  # the end stays the end
+            self._mailbox.put(None)  # later reads must see the end too
             if self._end is not None:
                 raise self._end
             return None
@@ -333,7 +333,7 @@ class Stream:
     # The pump's side -------------------------------------------------------------------------
 
     def received(self, message: bytes) -> int:
-        """Queue a message; bytes that now wait to be read."""
+        """Queue a message and return the number of unread bytes."""
         self.was_answered = True
         if self._sink is not None:
             self._sink.received(self, message)
@@ -362,5 +362,5 @@ class Background:
         self._thread.start()
 
     def close(self) -> None:
-        """Wait for its end, which the caller has made it come to."""
+        """Wait for the thread to finish. The caller must have told it to stop."""
         self._thread.join()

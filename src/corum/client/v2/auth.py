@@ -1,7 +1,7 @@
-"""Users, roles and the switch of the v2 API's access control.
+"""Users, roles and authentication of the v2 API.
 
-A user or role is an object of this program until `write` brings the server to what it says; `read`
-goes the other way. These are the v2 API's own users: the v3 API's are another set.
+Changes to a user or role are local until `write` sends them; `read` loads the server's state. The
+v2 and v3 APIs have separate users.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Auth:
 
     @property
     def active(self) -> bool:
-        """Set it to switch access control on, for which a user "root" must exist, or off."""
+        """Whether authentication is enabled. Setting it to True requires a user "root"."""
         return bool(_ask(self.client, "GET", "enable")["enabled"])
 
     @active.setter
@@ -90,7 +90,7 @@ class EtcdUser:
 
 
 class EtcdRole:
-    """The role `name`. `acls` says by path ("/a" or, for all below, "/a/*") "R", "W" or "RW"."""
+    """The role `name`. `acls` maps paths ("/a", or "/a/*" for a subtree) to "R", "W" or "RW"."""
 
     def __init__(self, client: Client, name: str) -> None:
         self.client = client
@@ -103,11 +103,11 @@ class EtcdRole:
         return _names(_ask(self.client, "GET", "roles")["roles"], "role")
 
     def grant(self, path: str, permission: str) -> None:
-        """Permit it, once the role is written."""
+        """Grant a permission. Takes effect on `write`."""
         self._set(path, set(self.acls.get(path, "")) | _permission(permission))
 
     def revoke(self, path: str, permission: str) -> None:
-        """Forbid it, once the role is written."""
+        """Revoke a permission. Takes effect on `write`."""
         self._set(path, set(self.acls.get(path, "")) - _permission(permission))
 
     def read(self) -> None:

@@ -88,7 +88,7 @@ class Client:
         self.lock_prefix = lock_prefix
         self._addresses: list[Address] = given
         self._current = given[0]
-        self._lock = forks.Lock()  # around the two above
+        self._lock = forks.Lock()  # protects the two fields above
         files = (cert, None) if cert is None or isinstance(cert, str) else cert
         tls = tls_context(ca_cert, *files) if protocol == "https" else None
         self._connections = Connections(
@@ -286,17 +286,17 @@ class Client:
         return {member["id"]: member for member in found.get("members") or ()}
 
     def add_member(self, *peer_urls: str) -> JsonObject:
-        """Announce a member that will be found at these URLs; as in `members`, without a name."""
+        """Add a member with these peer URLs. Returns it as in `members`, without a name."""
         path = f"{self.version_prefix}/members"
         return _decoded(self.api_execute_json(path, "POST", {"peerURLs": peer_urls}))
 
     def update_member(self, member_id: str, *peer_urls: str) -> None:
-        """Tell where a member is to be found from now on. EtcdKeyNotFound: it is none."""
+        """Change a member's peer URLs. Raises EtcdKeyNotFound for an unknown member."""
         path = f"{self.version_prefix}/members/{quote(member_id, safe='')}"
         self.api_execute_json(path, "PUT", {"peerURLs": peer_urls})
 
     def remove_member(self, member_id: str) -> None:
-        """Take a member out of the cluster, for ever. EtcdKeyNotFound: it is none."""
+        """Remove a member permanently. Raises EtcdKeyNotFound for an unknown member."""
         self.api_execute_json(
             f"{self.version_prefix}/members/{quote(member_id, safe='')}", "DELETE"
         )

@@ -102,7 +102,7 @@ class Connections:
         forks.register(self)
 
     def forked(self) -> None:
-        """The idle connections are the parent's: let go of them, which it does not notice."""
+        """Close the inherited idle connections. This does not affect the parent."""
         idle, self._idle = self._idle, {}
         for connection in [one for several in idle.values() for one in several]:
             connection.close()

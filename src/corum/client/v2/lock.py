@@ -21,7 +21,7 @@ from corum.client.v2.errors import (
 if TYPE_CHECKING:
     from corum.client.v2.client import Client
 
-STAYS = 3  # times that a waiter counts its TTL anew before it would be over
+STAYS = 3  # a waiter refreshes its key this many times per TTL
 
 
 class Lock:
@@ -41,7 +41,7 @@ class Lock:
 
     @property
     def is_acquired(self) -> bool:
-        """Whether the lock is ours now, asked of the cluster. EtcdLockExpired: it was, once."""
+        """Ask the cluster whether this object holds the lock. Raises EtcdLockExpired."""
         if self._key is None:
             return False
         queue = self._queue()
@@ -53,10 +53,10 @@ class Lock:
     def acquire(
         self, blocking: bool = True, lock_ttl: int | None = 3600, timeout: float = 0
     ) -> bool:
-        """Wait for the lock; False when it is not to be had, at once or within `timeout` seconds.
+        """Acquire the lock. Returns False after `timeout` seconds, or at once if not `blocking`.
 
-        lock_ttl: seconds it is ours, from the moment we have it, without being acquired again;
-        None: until released.
+        lock_ttl: seconds from acquisition until the lock expires, unless it is acquired again;
+        None: held until released.
         """
         end = monotonic() + timeout if timeout else None
         self._enter(lock_ttl)
@@ -73,7 +73,7 @@ class Lock:
         return True
 
     def release(self) -> None:
-        """Give it up; one that has run out is no error."""
+        """Release the lock. Releasing an expired lock is not an error."""
         key, self._key = self._key, None
         if key is not None:
             try:
@@ -89,7 +89,7 @@ class Lock:
         self.release()
 
     def _enter(self, ttl: int | None) -> None:
-        """Have a key in the queue: the one that is there already lives on for `ttl` more."""
+        """Add a key to the queue, or reset the TTL of the existing one."""
         if self._key is not None:
             try:
                 self.client.write(self._key, self.uuid, ttl=ttl, prevExist=True)
@@ -100,7 +100,7 @@ class Lock:
         self._key = self.client.write(self.path, self.uuid, ttl=ttl, append=True).key
 
     def _before(self) -> tuple[str, int] | None:
-        """The key in front of ours and from when on to watch it; None: the lock is ours."""
+        """Return the preceding key and the index to watch from, or None if the lock is held."""
         found = self.client.read(self.path, recursive=True, quorum=True)
         queue = sorted(leaf.key or "" for leaf in found.leaves)
         if self._key not in queue:
@@ -113,15 +113,15 @@ class Lock:
         return sorted(leaf.key or "" for leaf in found.leaves)
 
     def _stay(self, ttl: int | None) -> None:
-        """Count the TTL anew: a place in the queue must not run out while it is waited at."""
+        """Refresh the TTL, so that the key does not expire while it is queued."""
         if ttl is not None and self._key is not None:
             try:
                 self.client.refresh(self._key, ttl)
             except EtcdKeyNotFound:
-                pass  # `_before` tells
+                pass  # `_before` reports the expiry
 
     def _wait_for(self, before: tuple[str, int], end: float | None, ttl: int | None) -> None:
-        """Until something happened to the key in front, or `end`, or our own key needs care."""
+        """Wait until the preceding key changes, `end` passes, or a TTL refresh is due."""
         limits = [end - monotonic()] if end is not None else []
         limits += [ttl / STAYS] if ttl is not None else []
         try:

@@ -71,7 +71,7 @@ class EtcdResult:
             yield from EtcdResult(None, node).get_subtree(leaves_only=leaves_only)
 
     def __len__(self) -> int:
-        """Direct children; 1 for a key. So a found node is true unless it is an empty directory."""
+        """Return the number of direct children, or 1 for a key."""
         return len(self._nodes) if self.dir else 1
 
     def __bool__(self) -> bool:

@@ -1,4 +1,4 @@
 """The recipes for asyncio, and the source of the synchronous ones (see `tools/unasync.py`).
 
-`runtime` holds what the two colours do not share. Change this package, never the copy.
+`runtime` holds the parts that differ between the two. Edit this package, never the copy.
 """

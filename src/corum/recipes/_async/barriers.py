@@ -129,7 +129,7 @@ class AsyncDoubleBarrier:
         self._key = None
 
     async def _arrive(self) -> int:
-        """Make the key; its revision."""
+        """Create this participant's key and return its revision."""
         session = self.session
         while True:
             key = self._key = b"%b/%d" % (self._waiters, time_ns())
@@ -159,7 +159,7 @@ class AsyncDoubleBarrier:
         return found.kvs
 
     async def _wait(self, key: bytes, after: int, deadline: Deadline, *, puts: bool) -> int:
-        """Until `key` is put (or deleted) after a revision; when."""
+        """Wait until `key` is put (or deleted) after a revision. Returns the change's revision."""
         since = after
         while True:
             watch = await self.session.watch(key, revision=since + 1, puts=puts, deletes=not puts)

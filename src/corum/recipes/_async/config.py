@@ -1,4 +1,4 @@
-"""Configuration that follows changes: one publishes, all others have it at once."""
+"""Shared configuration that is updated live."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class AsyncConfig:
 
     async def open(self) -> AsyncConfig:
         await self._mirror.open()
-        self._changes.unseen.take()  # what is there at first is no change
+        self._changes.unseen.take()  # the initial state does not count as a change
         return self
 
     async def __aenter__(self) -> AsyncConfig:
@@ -76,7 +76,7 @@ class AsyncConfig:
         return default if text is None else text
 
     def settings(self) -> dict[str, str]:
-        """All of them, as of one revision."""
+        """Return all settings at one revision."""
         return self._readable(self._mirror.snapshot())
 
     async def publish(self, settings: Mapping[str, Bytes | None]) -> int:
@@ -88,13 +88,13 @@ class AsyncConfig:
     async def wait_for(
         self, look: Callable[[dict[str, str]], T | None], timeout_s: float | None = None
     ) -> T:
-        """The first true thing `look` finds in the settings, now or later. Raises TimeoutError."""
+        """Wait until `look(settings)` is truthy and return its result. Raises TimeoutError."""
         return await self._mirror.wait_for(lambda kvs: look(self._readable(kvs)), timeout_s)
 
     async def changed(self, timeout_s: float | None = None) -> dict[str, str | None]:
-        """Wait for changes since the last call (the first: since it was opened): new values.
+        """Wait for changes since the last call, or since `open`, and return the new values.
 
-        None for what was deleted or is no text. To be called by one task. Raises TimeoutError;
+        A deleted or non-UTF-8 value is None. Allows only one reader. Raises TimeoutError, or
         RecipeError when closed.
         """
         changes = await self._changes.receive(timeout_s)

@@ -1,4 +1,4 @@
-"""A number that many add to."""
+"""A distributed counter."""
 
 from __future__ import annotations
 
@@ -90,5 +90,5 @@ class AsyncCounter:
             value, revision = (int(kv.value), kv.mod_revision) if kv else (0, 0)
 
     async def set(self, value: int) -> None:
-        """Make it `value`, whatever it was."""
+        """Set the counter unconditionally."""
         await self.client.put(self._key, str(value))

@@ -42,7 +42,7 @@ class AsyncElection:
         self._place: Place | None = None
 
     async def campaign(self, value: Bytes, timeout_s: float | None = None) -> int:
-        """Wait to be elected, with `value` for all to see; the fencing token.
+        """Wait to be elected, publishing `value`. Returns the fencing token.
 
         Raises TimeoutError, SessionExpired, ClientError; then the candidacy is withdrawn.
         A second campaign on an object that already leads waits behind the first.
@@ -149,7 +149,7 @@ class AsyncLeaders:
         return found
 
     async def receive(self, timeout_s: float | None = None) -> KeyValue | None:
-        """The next one; None when closed. Raises TimeoutError, and can then be called again."""
+        """Return the next leader, or None when closed. May be called again after TimeoutError."""
         deadline = Deadline(timeout_s, f"news of the leader of {shown(self._prefix)}")
         while not self._pending and not self._closed:
             if self._watch is None:
@@ -163,7 +163,7 @@ class AsyncLeaders:
                 continue
             for event in events:
                 if not self._of_leader or event.deleted:
-                    await self._leave()  # somebody came, or the leader went: look who leads
+                    await self._leave()  # a candidate arrived or the leader left: read again
                     break
                 self._pending.insert(0, event.kv)
         if not self._pending:

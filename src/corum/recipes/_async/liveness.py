@@ -28,12 +28,11 @@ class Sighting:
 
 
 class AsyncHeartbeat(AsyncPresence):
-    """Being alive in `group` under `name`, for as long as the session lives.
+    """Lists this process in `group` under `name` for as long as the session lives.
 
     Guarantees: a process that renews its session stays listed. One that dies, hangs or is cut off
-    disappears after the session's TTL, or later if the cluster's leader changes meanwhile. The
-    heart beats with the renewals of the session's lease: for a machine to be missed within n
-    seconds its session needs a TTL of n.
+    disappears after the session's TTL, or later if the cluster's leader changes meanwhile. Lease
+    renewals are the heartbeats: to detect a failure within n seconds, use a TTL of n.
     """
 
     def __init__(self, session: AsyncSession, group: Bytes, name: str, info: Bytes = b"") -> None:
@@ -77,13 +76,13 @@ class AsyncMonitor:
         return set(expected) - self.alive().keys()
 
     async def wait_alive(self, expected: Collection[str], timeout_s: float | None = None) -> None:
-        """Until all of those are alive at the same time. Raises TimeoutError."""
+        """Wait until all `expected` members are alive at the same time. Raises TimeoutError."""
         await self._mirror.wait_for(
             lambda kvs: all(self._prefix + name.encode() in kvs for name in expected), timeout_s
         )
 
     async def wait_gone(self, names: Collection[str], timeout_s: float | None = None) -> None:
-        """Until none of those is alive. Raises TimeoutError."""
+        """Wait until none of the named members is alive. Raises TimeoutError."""
         await self._mirror.wait_for(
             lambda kvs: not any(self._prefix + name.encode() in kvs for name in names), timeout_s
         )

@@ -60,7 +60,7 @@ class AsyncLock:
         self._entered: dict[int, list[int]] = {}  # tokens of `with` blocks, by thread or task
 
     async def acquire(self, timeout_s: float | None = None) -> int:
-        """Wait until it is held; the fencing token, larger than that of every holder before.
+        """Acquire the lock. Returns a fencing token larger than that of any earlier holder.
 
         Raises TimeoutError after `timeout_s` seconds of waiting, SessionExpired, ClientError.
         """
@@ -74,7 +74,7 @@ class AsyncLock:
         return None if place is None else self._hold(place)
 
     async def release(self, token: int | None = None) -> None:
-        """Let the next one in. Raises NotHeld.
+        """Release the lock. Raises NotHeld.
 
         token: which of several holds of this object; None: the latest.
         When the cluster does not answer, the session goes on trying in the background.

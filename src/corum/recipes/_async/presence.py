@@ -1,4 +1,4 @@
-"""A key that says "I am here": it lives as long as its owner's session."""
+"""An ephemeral key, which lives as long as its owner's session."""
 
 from __future__ import annotations
 

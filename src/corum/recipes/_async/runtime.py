@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 __all__ = ["Background", "Guard", "Notifier", "caller_id", "shielded", "sleep"]
 
-Guard = nullcontext  # what a lock is for threads: between two awaits one task is alone
+Guard = nullcontext  # no lock is needed: tasks switch only at an await
 
 
 def caller_id() -> int:

@@ -1,7 +1,7 @@
-"""A session: a lease that is kept alive, and the keys that live no longer than it.
+"""A session: a lease that is kept alive, and the keys attached to it.
 
-Every recipe whose holder may die stands on one: when the process ends, hangs for longer than the
-TTL or is cut off from the cluster, the server deletes the session's keys and others go on.
+Recipes use a session to survive a holder's failure. If the process exits, or hangs or is cut off
+for longer than the TTL, the server deletes the session's keys and other clients continue.
 """
 
 from __future__ import annotations
@@ -217,7 +217,7 @@ class AsyncSession:
         return watch
 
     async def events_of(self, watch: AsyncWatch, deadline: Deadline) -> tuple[Event, ...]:
-        """The next ones. Raises TimeoutError, SessionExpired, Compacted."""
+        """Return the watch's next events. Raises TimeoutError, SessionExpired, Compacted."""
         with deadline:
             events = await watch.receive(deadline.left_s())
         if not events:
@@ -227,8 +227,8 @@ class AsyncSession:
     def reserve(self, prefix: bytes) -> bytes:
         """A key `<prefix><lease id in hex>` that no other thread of this session uses.
 
-        The first one is what Go's recipes call it, so that both agree; while that is in use, the
-        next ones have a number behind it. Give it back with `withdraw`.
+        The first key has the same name as in Go's recipes, for compatibility. While it is in use,
+        further keys get a numeric suffix. Release a key with `withdraw`.
         """
         with self._guard:
             taken = self._numbers.setdefault(prefix, set())

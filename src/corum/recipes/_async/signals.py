@@ -38,7 +38,7 @@ class AsyncSignal:
         self._key = to_bytes(name)
 
     async def notify(self, content: Bytes = b"") -> int:
-        """Tell all; the revision of the notice."""
+        """Notify all waiters and return the notice's revision."""
         return (await self.client.put(self._key, content)).header.revision
 
     async def last(self) -> Notice:
@@ -67,7 +67,7 @@ class AsyncSignal:
                     continue
                 if kv.version > 1:
                     raise
-                return Notice(kv.value, kv.mod_revision)  # the only one there ever was
+                return Notice(kv.value, kv.mod_revision)  # version 1, so none was missed
             if not events:
                 raise Canceled("the client was closed")
             return Notice(events[0].value, events[0].kv.mod_revision)

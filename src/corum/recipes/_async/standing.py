@@ -48,7 +48,7 @@ class AsyncStanding(Generic[T]):
         self._ttl_s = ttl_s
         self._what = what
         self._take = take
-        self._guard = Guard()  # around the next three
+        self._guard = Guard()  # protects the next three fields
         self._session: AsyncSession | None = None
         self._held: T | None = None
         self._closed = False
@@ -56,7 +56,7 @@ class AsyncStanding(Generic[T]):
         self._background: Background | None = None
 
     async def open(self) -> AsyncStanding[T]:
-        """Begin. Raises ClientError when the cluster does not let us."""
+        """Open a session and start acquiring in the background. Raises ClientError."""
         if self._background is not None and not self._closed:
             return self
         self._session = await AsyncSession(self.client, self._ttl_s).open()
@@ -146,7 +146,7 @@ class AsyncStanding(Generic[T]):
 def registered(
     client: AsyncClient, service: Bytes, address: str, metadata: Any = None, *, ttl_s: int = TTL_S
 ) -> AsyncStanding[AsyncRegistration]:
-    """Be found as an instance of a service, also after a lost session; see `AsyncStanding`."""
+    """Register a service instance, again after every lost session; see `AsyncStanding`."""
 
     async def take(session: AsyncSession) -> AsyncRegistration:
         registration = AsyncRegistration(session, service, address, metadata)

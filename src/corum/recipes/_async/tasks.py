@@ -51,9 +51,9 @@ class AsyncTasks:
         self._all = to_bytes(name) + b"/"
 
     async def submit(self, content: Bytes, task_id: str) -> bool:
-        """Ask for it to be done; False when a task of this id was submitted before.
+        """Submit a task. Returns False if a task with this id exists.
 
-        The id is the caller's, so that after a lost answer it can be submitted again.
+        The caller chooses the id, so it is safe to submit again after a lost response.
         """
         ident = task_id.encode()
         absent = [version(self._todo + ident) == 0, version(self._done + ident) == 0]
@@ -102,7 +102,7 @@ class AsyncTasks:
         return event.key.startswith(self._claims if event.deleted else self._todo)
 
     async def size(self) -> tuple[int, int]:
-        """How many tasks wait or are worked at, and how many of these are worked at."""
+        """Return the number of unfinished tasks, and how many of them are claimed."""
         todo = await self.client.range(self._todo, prefix=True, count_only=True)
         claimed = await self.client.range(self._claims, prefix=True, count_only=True)
         return todo.count, claimed.count
@@ -171,12 +171,12 @@ class AsyncTask:
         self._claimed = 0
 
     async def give_back(self) -> None:
-        """Leave it to others. Nothing happens if it is finished or not ours any more."""
+        """Release the claim. Does nothing if the task is finished or the claim is lost."""
         if self._claimed and not self.session.lost:
             await shielded(self._release)
 
     async def claim(self) -> bool:
-        """Make it ours; False when another one was faster, or it is done already."""
+        """Claim the task. Returns False if another worker has claimed or finished it."""
         try:
             return await shielded(self._put_claim)
         except BaseException:
@@ -188,7 +188,7 @@ class AsyncTask:
         client, lease = self.session.client, self.session.lease_id
         free = [version(self._claim) == 0, create_revision(self._todo) == self._created]
         make = put(self._claim, self._mark, lease=lease)
-        try:  # may be repeated: our mark is there then
+        try:  # safe to retry: a repeat finds this worker's mark
             done = await retrying(lambda: client.txn(free, [make], [get(self._claim)]))
         except LEASE_NOT_FOUND:
             raise SessionExpired("the session has ended") from None

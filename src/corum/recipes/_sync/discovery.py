@@ -55,20 +55,20 @@ class Registration:
         self.withdraw()
 
     def register(self) -> None:
-        """Be found from now on. Raises SessionExpired."""
+        """Register the instance. Raises SessionExpired."""
         self._presence.announce()
 
     def update(self, metadata: Any) -> None:
-        """Tell something else about oneself: the load, or a version."""
+        """Replace the instance's metadata, such as its load or version."""
         self._presence.announce(_encoded(self.address, metadata))
 
     def withdraw(self) -> None:
-        """Be found no longer."""
+        """Deregister the instance."""
         self._presence.withdraw()
 
 
 class Services:
-    """The instances of a service, current without asking. Use it as a context manager.
+    """A live local view of a service's instances. Use it as a context manager.
 
     Guarantees: the result of `pick` was registered in the newest state that this process knows; it
     is behind the cluster by a message, and a dead instance stays for up to its session's TTL. So a
@@ -102,7 +102,7 @@ class Services:
         return self._mirror.look(self._instances)
 
     def changes(self) -> Changes:
-        """When instances come, go or tell something else; `instance_of` reads a key."""
+        """Iterate over added, removed and updated instances. Decode them with `instance_of`."""
         return self._mirror.changes()
 
     def pick(self, timeout_s: float | None = None) -> Instance:
@@ -112,7 +112,7 @@ class Services:
     def wait_for(
         self, look: Callable[[list[Instance]], T | None], timeout_s: float | None = None
     ) -> T:
-        """The first true thing that `look` finds in the instances, now or later.
+        """Wait until `look(instances)` is truthy and return its result.
 
         Raises TimeoutError.
         """

@@ -44,7 +44,7 @@ class Mirror:
         self.client = client
         self.prefix = to_bytes(prefix)
         self._ranges = RangeState()
-        self._life: int | None = None  # of the client's session, when the range was read
+        self._life: int | None = None  # the session's fork count at the last load
         self._guard = Guard()
         self._changed = Notifier()
         self._readers: WeakSet[Changes] = WeakSet()
@@ -128,7 +128,7 @@ class Mirror:
         timeout_s: float | None = None,
         what: str = "a certain state",
     ) -> T:
-        """The first true thing that `look` finds in a state. Raises TimeoutError.
+        """Wait until `look(state)` is truthy and return its result. Raises TimeoutError.
 
         `look` is called for the present state and after changes; it must be quick and not wait.
         The error names `what`.
@@ -144,7 +144,7 @@ class Mirror:
                 self._changed.wait(version, deadline.left_s())
 
     def wait_revision(self, revision: int, timeout_s: float | None = None) -> None:
-        """Until a write that gave `revision` and touched the range is in the state."""
+        """Wait until the copy includes `revision`, which must have changed the range."""
         self.wait_for(lambda _: self._state.revision >= revision, timeout_s)
 
     def changes(self) -> Changes:
@@ -169,7 +169,7 @@ class Mirror:
                     self._follow_on()
                 except OutOfRange:  # compacted, or restored to an earlier revision
                     self._reload()
-        except Exception as error:  # whatever it is, it is for those who wait
+        except Exception as error:  # raised again in the waiters
             self._failure = error
             self._changed.notify()
 
@@ -203,7 +203,7 @@ class Mirror:
             raise compacted()
 
     def _reload(self) -> None:
-        """Until the cluster answers."""
+        """Load the range again, retrying until the cluster answers."""
         while not self._closed:
             try:
                 self._load()
@@ -224,7 +224,7 @@ class Mirror:
                     page = self.client.range(after, end, limit=PAGE_KEYS, revision=revision)
                     kvs += page.kvs
             except OutOfRange:
-                continue  # between two pages
+                continue  # the revision became unavailable between two pages
             break
         with self._guard:
             self._notify_readers(self._ranges.load(kvs, revision))
@@ -237,9 +237,9 @@ class Mirror:
 
 
 class Changes:
-    """An iterator of a mirror's changes, for ever; ends when the mirror is closed.
+    """An iterator of a mirror's changes. It ends when the mirror is closed.
 
-    A reader that is slow sees per key only what it was and what it is; so nothing piles up.
+    Unread changes of the same key are merged, so a slow reader builds up no backlog.
     """
 
     def __init__(self, mirror: Mirror) -> None:

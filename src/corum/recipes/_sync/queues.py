@@ -57,7 +57,7 @@ class _Takable:
         return (_count(self.client, self._prefix))[0]
 
     def wait_size(self, fits: Callable[[int], bool], timeout_s: float | None = None) -> int:
-        """The first size from now on that `fits`; see `wait_size` of this module."""
+        """Wait until `fits(size)` is true and return the size; see the function `wait_size`."""
         return wait_size(self.client, self._prefix, fits, timeout_s)
 
     def _take(self) -> tuple[bytes | None, int]:
@@ -81,7 +81,7 @@ class Queue(_Takable):
         self._ahead: deque[KeyValue] = deque()
 
     def put(self, item: Bytes) -> int:
-        """Append; the revision of the item."""
+        """Append an item and return its revision."""
         while True:
             key = self._prefix + str(time_ns()).encode()
             done = self.client.txn([version(key) == 0], [put(key, item)])
@@ -121,7 +121,7 @@ class Queue(_Takable):
 
 
 class PriorityQueue(_Takable):
-    """The smallest priority first, of equals the oldest.
+    """A queue that returns the lowest priority number first, and the oldest item among equals.
 
     Guarantees: an item is given to one consumer, at most once, and outlives its producer. An item
     is lost if its consumer dies after taking it.
@@ -130,7 +130,7 @@ class PriorityQueue(_Takable):
     """
 
     def put(self, item: Bytes, priority: int = 0) -> int:
-        """Add, behind those of the same priority (0 to 65,535); the revision of the item."""
+        """Add an item after those of the same priority (0 to 65,535). Returns its revision."""
         if not 0 <= priority <= PRIORITY_MAX:
             raise ValueError(f"priority {priority} is not in 0..{PRIORITY_MAX}")
         rank = self._prefix + b"%05d" % priority
@@ -179,7 +179,7 @@ def claim(client: Client, found: KeyValue) -> bool:
 def wait_size(
     client: Client, prefix: bytes, fits: Callable[[int], bool], timeout_s: float | None = None
 ) -> int:
-    """The first number of keys below `prefix`, from now on, that `fits`. Raises TimeoutError.
+    """Wait until the number of keys below `prefix` `fits`, and return it. Raises TimeoutError.
 
     Sizes are seen as of whole revisions, one after another; by the time this returns the size may
     be another one.

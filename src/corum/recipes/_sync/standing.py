@@ -49,7 +49,7 @@ class Standing(Generic[T]):
         self._ttl_s = ttl_s
         self._what = what
         self._take = take
-        self._guard = Guard()  # around the next three
+        self._guard = Guard()  # protects the next three fields
         self._session: Session | None = None
         self._held: T | None = None
         self._closed = False
@@ -57,7 +57,7 @@ class Standing(Generic[T]):
         self._background: Background | None = None
 
     def open(self) -> Standing[T]:
-        """Begin. Raises ClientError when the cluster does not let us."""
+        """Open a session and start acquiring in the background. Raises ClientError."""
         if self._background is not None and not self._closed:
             return self
         self._session = Session(self.client, self._ttl_s).open()
@@ -147,7 +147,7 @@ class Standing(Generic[T]):
 def registered(
     client: Client, service: Bytes, address: str, metadata: Any = None, *, ttl_s: int = TTL_S
 ) -> Standing[Registration]:
-    """Be found as an instance of a service, also after a lost session; see `Standing`."""
+    """Register a service instance, again after every lost session; see `Standing`."""
 
     def take(session: Session) -> Registration:
         registration = Registration(session, service, address, metadata)

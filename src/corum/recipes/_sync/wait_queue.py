@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 @value
 class Place:
-    """One's own key, and its revision, which is larger than those of all before it in the line."""
+    """A waiter's key, and its create revision, which determines its position in the queue."""
 
     key: bytes
     revision: int
@@ -47,9 +47,9 @@ class Place:
 
 
 class WaitQueue:
-    """Places below the prefix `own`; one's turn is when fewer than `limit` of `ahead` are older.
+    """Queues keys below `own`. A key is admitted when fewer than `limit` below `ahead` are older.
 
-    Invariant: `enter` either gives a place or leaves no key behind, whatever ends it.
+    Invariant: `enter` either returns a place or leaves no key behind, however it ends.
     """
 
     def __init__(self, session: Session, own: bytes, ahead: bytes, limit: int = 1) -> None:
@@ -73,7 +73,7 @@ class WaitQueue:
         return place
 
     def try_enter(self, content: bytes) -> Place | None:
-        """A place if it is one's turn at once."""
+        """Return a place if it is admitted without waiting, otherwise None."""
         self._session.check()
         key = self._session.reserve(self._own)
         try:
@@ -94,7 +94,7 @@ class WaitQueue:
         shielded(place.session.withdraw, self._own, place.key)
 
     def _put(self, key: bytes, content: bytes) -> tuple[Place, bool]:
-        """Make the key; whether it is one's turn already.
+        """Create the key. Returns its place, and whether it is admitted already.
 
         Repeating it is safe: the second time the key is there, with its first revision.
         """

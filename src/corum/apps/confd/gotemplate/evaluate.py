@@ -75,7 +75,7 @@ class _Jump(Exception):
 
 
 class _Missing:
-    """The place of a pipeline's previous result where there is none."""
+    """Marks that a pipeline has no previous result."""
 
 
 _MISSING: Final = _Missing()
@@ -289,7 +289,7 @@ class _Run:
     def _decide(
         self, named: Identifier, args: Sequence[Expression], dot: Value, final: Value | _Missing
     ) -> Value:
-        """`and` and `or`: the first operand that decides; those behind it are not looked at."""
+        """Evaluate `and` or `or` with short-circuiting."""
         if not args and final is _MISSING:
             raise self._fail(named, f"wrong number of args for {named}: want at least 1 got 0")
         value: Value = None

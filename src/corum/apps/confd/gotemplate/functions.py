@@ -39,7 +39,7 @@ class Function:
         self._fixed = kinds
 
     def wrong_count(self, name: str, given: int, written: int) -> str:
-        """Go's complaint when `given` arguments do not fit; `written` stand in the call itself."""
+        """Return Go's error for a wrong argument count, or "". `written` excludes a piped value."""
         if self._rest:
             if given < len(self._fixed):
                 wanted = f"want at least {len(self._fixed)} got {written}"
@@ -66,7 +66,7 @@ def nil(kind: str) -> Value:
 
 
 def constant(value: str | int | float | bool, kind: str) -> Value:
-    """A value as written in the template, as `kind`; None if it cannot be. 3 is a float, too."""
+    """Convert a literal to `kind`, or return None. An integer literal is also a valid float."""
     if kind == "float64" and type(value) is int:
         return float(value)
     if kind == "int" and isinstance(value, float) and value.is_integer():

@@ -114,7 +114,7 @@ def _behind_comment(name: str, text: str, at: int) -> int:
 
 
 def _action(name: str, text: str, start: int, at: int) -> Generator[Token, None, int]:
-    """The words of one action; the result is the place behind it."""
+    """Yield the tokens of one action, and return the position after it."""
     depth, spaced = 0, False
     while True:
         closing = _RIGHT.match(text, at)
