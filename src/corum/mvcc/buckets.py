@@ -72,6 +72,8 @@ class Buckets:
 
     def add_revision(self, stored: bytes, kv: bytes, compacted: int = -1) -> tuple[int, int]:
         """Index the next revision. Returns the change in the numbers of live and dead keys."""
+        if not kv:  # Go's --bump-revision row is no key, but stays because HashKV covers it
+            return 0, 0
         main, sub = from_stored_key(stored)
         dead = is_tombstone(stored)
         key, create, version, lease = index_fields(kv)

@@ -72,7 +72,7 @@ def _changes(rows: Iterable[tuple[bytes, bytes]]) -> list[Change]:
     return [  # `main_of` and `key_of` are written out, which halves the time
         (
             MAIN.unpack_from(stored)[0],
-            kv[2 : 2 + kv[1]] if kv[1] < 0x80 else key_of(kv),
+            kv[2 : 2 + kv[1]] if kv and kv[1] < 0x80 else key_of(kv),
             None if len(stored) > 17 else kv,
         )
         for stored, kv in rows

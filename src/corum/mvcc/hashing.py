@@ -121,7 +121,11 @@ class HashKvJob:
             return True
         options = RangeOptions(revision=at, limit=len(deleted) + 1)
         alive = self._reads.range(b"\0", b"\0", options).kvs
-        return any(key_of(kv) not in deleted for kv in alive)
+        if any(key_of(kv) not in deleted for kv in alive):
+            return True
+        # Go's etcd counts the empty row of --bump-revision as a live key.
+        old = self._view.bucket(schema.KEY).scan(end=stored_key(self._reads.compacted + 1, 0))
+        return any(not kv for rows in old for _, kv in rows)
 
     def _superseded(self, compacted: int, revision: int) -> set[bytes]:
         """Return the stored keys up to `compacted` that were superseded at or before `revision`."""

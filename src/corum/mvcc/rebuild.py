@@ -59,12 +59,16 @@ def rebuild_index(backend: Backend) -> None:
             _commit(backend)
     indexing = Indexing(backend)
     waiting = 0
+    bumps: list[bytes] = []
     for rows in backend.bucket(schema.KEY).scan(rows=_SCAN_ROWS):
         indexing.add(rows)
+        bumps += [stored for stored, kv in rows if not kv]
         waiting += len(rows)
         if waiting >= _BATCH_ROWS:
             waiting = 0
             _commit(backend)
+    for stored in bumps[:-1]:  # Go's etcd keeps only the empty row of the last --bump-revision
+        backend.bucket(schema.KEY).delete(stored)
     indexing.finish()
     _commit(backend)
 

@@ -123,6 +123,8 @@ def encode_tombstones(keys: Sequence[bytes]) -> list[bytes]:
 
 def key_of(kv: bytes) -> bytes:
     """The key of an encoded KeyValue, which is its first field."""
+    if not kv:  # the row that Go's `etcdutl snapshot restore --bump-revision` writes
+        return b""
     assert kv[0] == 0x0A, f"KeyValue begins with {kv[0]:#x}, not with its key"
     size = kv[1]
     if size < 0x80:

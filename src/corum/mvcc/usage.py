@@ -153,7 +153,7 @@ def measure(scan: Scan, query: Query) -> JsonObject:
     for rows in scan():
         for revision, row in rows:
             key = key_of(row)
-            if key.startswith(prefix):
+            if key and key.startswith(prefix):
                 versions = next(counts)
                 is_live = versions > 0 and len(revision) == REVISION_BYTES
                 tally.add(key, len(revision) + len(row), is_live, versions)
@@ -167,7 +167,7 @@ def _version_counts(scan: Scan, prefix: bytes) -> array[int]:
     for rows in scan():
         for _, row in rows:
             key = key_of(row)
-            if key.startswith(prefix):
+            if key and key.startswith(prefix):
                 hashed = hash(key)
                 hashes, positions = partitions[hashed % _PARTITIONS]
                 hashes.append(hashed)

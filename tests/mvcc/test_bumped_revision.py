@@ -1,0 +1,34 @@
+"""Go's `etcdutl snapshot restore --bump-revision` leaves an empty row that no compaction removes.
+
+Go's etcd treats it as the empty key: no request sees it, but the hash covers it.
+"""
+
+import pytest
+
+from corum.backend import schema
+from corum.backend.memory_backend import MemoryBackend
+from corum.mvcc.hashing import crc32c
+from corum.mvcc.rebuild import rebuild_index
+from corum.mvcc.revision import encode_kv, stored_key
+from corum.mvcc.store import Store
+
+PUT = encode_kv(b"a", 2, 2, 1, b"v", 0)
+
+
+@pytest.mark.parametrize("bumps", [[100], [50, 100]])
+def test_the_empty_row_is_hashed_but_is_no_key(bumps: list[int]) -> None:
+    backend = MemoryBackend()
+    backend.put(schema.KEY, stored_key(2, 0), PUT)
+    for revision in bumps:
+        backend.put(schema.KEY, stored_key(revision, 0), b"")
+    backend.put(schema.META, schema.SCHEDULED_COMPACT, stored_key(100, 0))
+    rebuild_index(backend)
+    store = Store(backend)
+    assert (store.revision, store.keys_total) == (100, 1)
+    assert store.range(b"\0", b"\0").kvs == [PUT]
+    write = store.begin()
+    write.delete_range(b"a")
+    write.end()
+    assert store.changes_since(100, 10)[-1] == (101, b"a", None)
+    hashed = b"key" + stored_key(100, 0) + b"".join(backend.range(schema.KEY)[-1])
+    assert store.hash_kv().run().hash == crc32c(hashed, 0)
