@@ -144,3 +144,16 @@ def test_clusters_with_the_same_id_are_told_apart() -> None:
     assert only(forced, rest).topic == "split"
     assert only(answer(1), answer(1, "process_start_time_seconds 1")).topic == "split"
     assert findings(answer(1), answer(1), answer(2), answer(3, leader=2)) == []
+
+
+def test_the_steps_for_a_full_database_do_not_end_the_alarm_corrupt() -> None:
+    alarms = ("memberID:3 alarm:NOSPACE ", "memberID:3 alarm:CORRUPT ")
+    found = findings(*(answer(number, errors=alarms, size=GIB) for number in (1, 2, 3)))
+    commands = [step for one in found for step in one.next_steps if not step.startswith("#")]
+    assert not any("disarm" in command for command in commands)
+
+
+def test_a_wrong_password_and_one_isolated_member_are_no_lost_quorum() -> None:
+    page = Page(Samples("etcd_server_has_leader 1\n"))
+    refused = [Answer(f"m{n}:2379", None, (), page, "wrong", is_refused=True) for n in (1, 2)]
+    assert {one.topic for one in findings(*refused, answer(3, leader=0))} == {"login"}

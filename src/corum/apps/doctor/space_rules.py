@@ -46,6 +46,8 @@ def _make_space(cluster: Cluster, shell: Shell, status: Status, limit: int) -> t
     members, live = cluster.serving, cluster.live
     if not members:
         return ("# Restore the quorum first.",)
+    if cluster.alarms("CORRUPT"):  # `alarm disarm` would end that alarm, too
+        return ("# Follow the steps for the alarm CORRUPT first, then run this command again.",)
     disarm = [shell.etcdctl(members, "alarm disarm")] if cluster.alarms("NOSPACE") else []
     defragment = shell.etcdctl(members[::-1], "defrag", is_slow=True)
     if status.db_size < QUOTA_WARNING * limit:
