@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from support.clusters import Cluster
 from support.moving import Load, same_hash
 from support.production import Login, running
 from support.servers import Program, Server
+from support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -102,6 +104,25 @@ def test_the_old_member_stays_when_the_quorum_needs_it(
     )
     cluster.start(["a"], "existing")
     run(second, "b", new.peer_url)
+
+
+def test_a_finished_replacement_is_not_reported_for_a_later_member_of_that_name(
+    cluster: Cluster, our_program: Program
+) -> None:
+    first = cluster.add(our_program, "a")
+    cluster.start(["a"])
+    new = cluster.add(our_program, "b")
+    run(first, "a", new.peer_url, "--timeout=0", status=1)
+    cluster.start(["b"], "existing")
+    run(first, "a", new.peer_url)
+    cluster.members.pop("a").kill()
+    shutil.rmtree(first.folder)
+    namesake = cluster.add(our_program, "a")
+    with Client(new.endpoint) as client:
+        client.add_member([namesake.peer_url])
+    cluster.start(["a"], "existing")
+    until(lambda: "a" in names(new))
+    assert "belongs to the voting member b" in run(new, "a", new.peer_url, status=1)
 
 
 def test_mistakes_are_refused_before_the_first_step(cluster: Cluster, our_program: Program) -> None:

@@ -59,7 +59,9 @@ class Replacement:
         recorded_id, recorded_name = _read_record(self._record)
         new = view.at(urls)
         named = [m for m in view.members if old in (m.name, f"{m.member_id:x}")]
-        is_resumed = recorded_id != 0 and (new is not None or not named)
+        old_ids = {member.member_id for member in named if member != new}
+        # The record outlives the replacement, and a later member may have the old name.
+        is_resumed = (recorded_id in old_ids and new is not None) if old_ids else recorded_id != 0
         self._old_id = recorded_id if is_resumed else self._identify(named, new, name)
         self._name = name or (new and new.name) or recorded_name or f"{old}-new"
         self._check_new(view, new)
