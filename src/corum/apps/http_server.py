@@ -1,8 +1,7 @@
-"""HTTP for services on an event loop: the transport's requests, each answered by a task.
+"""An asyncio HTTP server on the transport, with one task per request.
 
-A request may wait as long as it likes; when its client leaves, the task is cancelled.
-Browsers are refused when they ask for a page of another origin, or by a name that an outsider may
-have pointed here (docs/operating/security.md).
+Requests have no timeout; a task is cancelled when its client disconnects. Cross-origin browser
+requests and host names that allow DNS rebinding are refused (docs/operating/security.md).
 """
 
 from __future__ import annotations
@@ -69,10 +68,10 @@ class HttpPort:
         asyncio.get_running_loop().add_reader(self._transport.fileno(), self._readable)
 
     def listen(self, address: str, handler: Handler, *, private: bool = False) -> str:
-        """Answer at "host:port" with `handler`; gives the address as bound.
+        """Serve "host:port" with `handler`, and return the bound address.
 
-        `private`: the port accepts changes, so programs of this very machine must not use public
-        names for it either. Raises OSError, ValueError.
+        `private`: the port accepts writes, so public host names are refused for all loopback
+        clients, not only for browsers. Raises OSError, ValueError.
         """
         listener = self._transport.listen(f"http://{address}", grpc=False)
         self._handlers[listener.id] = handler
@@ -81,7 +80,7 @@ class HttpPort:
         return listener.address
 
     def close(self) -> None:
-        """Break everything off."""
+        """Cancel all requests and close the listeners."""
         asyncio.get_running_loop().remove_reader(self._transport.fileno())
         for task in self._tasks.values():
             task.cancel()
@@ -106,7 +105,7 @@ class HttpPort:
     async def _answer(self, call: int, handler: Handler, request: Request) -> None:
         try:
             reply = await handler(request)
-        except Exception as error:  # the outermost loop of a request: the others go on
+        except Exception as error:  # one failed request must not affect the others
             logs.get().bug("a request failed", error, path=request.path)
             reply = Reply(b"internal error\n", status=500)
         self._reply(call, reply)
@@ -118,7 +117,7 @@ class HttpPort:
 
 
 def refusal(request: Request, *, private: bool) -> Reply | None:
-    """Why a request is not served, whatever it asks; None if it is."""
+    """Return an error reply if the request's Host or Origin is not allowed, otherwise None."""
     place = browsers.place_of(f"http://{request.headers.get('host', '')}")
     host = place[1] if place else ""
     suspicious = browsers.is_browser(request.headers) or (
@@ -138,5 +137,5 @@ def _request(
 ) -> Request:
     path, _, query = target.partition("?")
     parameters = dict(reversed(parse_qsl(query, keep_blank_values=True)))
-    host = peer.address.rpartition(":")[0].strip("[]").removeprefix("::ffff:")  # IPv4 as such
+    host = peer.address.rpartition(":")[0].strip("[]").removeprefix("::ffff:")  # unmap IPv4
     return Request(verb, unquote(path), parameters, dict(headers), body, host)

@@ -1,7 +1,7 @@
-"""A range of keys that is kept current for as long as the program runs, whatever becomes of etcd.
+"""Keeps a range of keys up to date across etcd outages.
 
-While no member answers, what was known last stays. The mirror reads it again after a compaction
-or a restore.
+The last known state is kept while no member answers. The mirror reloads the range after a
+compaction or a restore.
 """
 
 from __future__ import annotations

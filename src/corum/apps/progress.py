@@ -1,4 +1,4 @@
-"""How long work reports its progress to a command."""
+"""The progress callback of long-running operations."""
 
 from collections.abc import Callable
 from typing import TypeAlias

@@ -117,7 +117,7 @@ class Invocation:
 
 HELP = flagging.boolean("help", "show this help", short="h")
 VERSION = flagging.boolean("version", "show the version")
-"""A flag of programs that have a command `version`, which it stands for."""
+"""The `--version` flag, an alias for the `version` command."""
 
 
 def run(program: Command, words: Sequence[str]) -> int:
@@ -177,7 +177,7 @@ def resolve(program: Command, words: Sequence[str]) -> tuple[list[Command], list
 
 
 def _first_word(flags: Sequence[Flag], words: Sequence[str]) -> int | None:
-    """Where the first word stands that is neither a flag nor a flag's value."""
+    """Return the index of the first word that is neither a flag nor a flag's value."""
     switches = {f"--{f.name}" for f in flags if f.kind == "bool"}
     switches |= {f"-{f.short}" for f in flags if f.kind == "bool" and f.short}
     at = 0
@@ -251,7 +251,7 @@ def _edits(a: str, b: str) -> int:
 
 
 def usage_text(path: Sequence[Command]) -> str:
-    """The usage line and the command's own flags, for the end of a complaint."""
+    """Return the usage line and the command's own flags, to print after an error."""
     lines = ["Usage:", f"  {usage_line(path)}"]
     own = flagging.help_lines([*path[-1].flags, HELP])
     return "\n".join([*lines, "", "Flags:", *own, ""])

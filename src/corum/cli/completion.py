@@ -46,7 +46,7 @@ def _all_flags(command: Command) -> Iterator[Flag]:
 
 
 def _values(program: Command) -> dict[str, str]:
-    """The values to choose from behind a flag, by the pattern of the flag's names."""
+    """Return each flag's choices, keyed by a shell pattern of the flag's names."""
     found: dict[str, str] = {}
     for flag in _all_flags(program):
         if flag.choices:

@@ -184,7 +184,7 @@ def _run(settings: Settings, onetime: bool, detailed_exitcode: bool, diff: bool)
 
 
 def _obey_signals(agent: Agent) -> None:
-    """Ctrl-C and SIGTERM end it in good order, SIGHUP has it read conf.d again."""
+    """Stop gracefully on SIGINT and SIGTERM, and reload conf.d on SIGHUP."""
 
     def asked(number: int, frame: FrameType | None) -> None:
         agent.ask("reload" if number == signal.SIGHUP else "end")

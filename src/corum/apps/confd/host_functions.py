@@ -44,7 +44,7 @@ def _datetime() -> Time:
 
 
 def _lookup_ip(name: str) -> Strings:
-    """Sorted, so that an answer in another order changes no file; none if the name is unknown."""
+    """Resolve a name; empty if unknown. Sorted, so that DNS order never changes a file."""
     try:
         found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except (OSError, ValueError):  # unknown, or no name at all

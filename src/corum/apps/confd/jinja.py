@@ -1,5 +1,4 @@
-"""Settings of Jinja2 for templates that come out byte for byte. This module imports Jinja2, so
-import it late."""
+"""A Jinja2 extension that preserves line endings. Imports Jinja2, so import it lazily."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 _MARK: Final = "\x1d"
-"""Stands for a carriage return while Jinja2 reads a template; it is a blank, too."""
+"""Replaces carriage returns while Jinja2 parses a template. It also counts as whitespace."""
 
 
 class LineEnds(Extension):

@@ -30,7 +30,7 @@ class Keys:
     def __init__(
         self, found: Mapping[str, str], prefix: str = "/", asked: Sequence[str] = ("/",)
     ) -> None:
-        """`asked` are the keys, with prefix, at and below which `found` was looked for."""
+        """`asked` lists the roots, including the prefix, from which `found` was read."""
         self._asked = [join("/", key.removeprefix(prefix)) for key in asked]
         self._values = {join("/", key.removeprefix(prefix)): found[key] for key in sorted(found)}
         self._order = sorted(self._values, key=raw)
@@ -92,5 +92,5 @@ class Keys:
 
 
 def _terms(path: str) -> list[str]:
-    """The names on the way to a path; "/" is the beginning of every way."""
+    """Split a path into its components. The root is the empty first component."""
     return clean(path).rstrip("/").split("/")

@@ -45,7 +45,7 @@ class Reconciler:
     def reconcile_all(
         self, resources: Iterable[Resource], snapshot: Snapshot
     ) -> dict[str, bool | None]:
-        """Bring the files of resources up to date; whether any of each changed, None if it failed.
+        """Update the files. Returns for each resource whether any changed, or None on failure.
 
         All files are in their places before the first reload, and each command runs once.
         """
@@ -85,7 +85,7 @@ class Reconciler:
         return bool(found)
 
     def _replace(self, resource: Resource, changed: Sequence[Output]) -> None:
-        """All files or, if one does not pass its check, none."""
+        """Install all changed files, or none if one fails its check."""
         staged: list[Path] = []
         keep = self._behaviour.keep_stage_file
         try:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     import jinja2
 
 INCLUDES_MAX: Final = 10
-"""Templates that include each other."""
+"""Maximum depth of nested includes."""
 log: Final = logging.getLogger("corum.confd")
 JINJA: Final = (".j2", ".jinja", ".jinja2")
 _Functions = Mapping[str, Callable[..., Value]]
@@ -94,7 +94,7 @@ class Renderer:
             raise TemplateError(f"{path}: {error.strerror}") from None
         try:
             return textfiles.decode(data)
-        except textfiles.TextError as error:  # its reader may want it so, as Java's properties
+        except textfiles.TextError as error:  # may be intended, as in Java properties files
             if path not in self._complained:
                 self._complained.add(path)
                 log.warning("%s: %s. Until then its bytes go out as they are", path, error)
@@ -176,5 +176,5 @@ def _read_yaml(data: bytes) -> None:
 
 
 def path_of(text: str) -> Path:
-    """A path is bytes to the system: those of UTF-8, whatever the locale."""
+    """Return the path whose bytes are the UTF-8 of `text`, regardless of the locale."""
     return Path(os.fsdecode(raw(text)))

@@ -78,7 +78,7 @@ class _Table:
         return cast(_T, value)
 
     def number(self, key: str) -> int | None:
-        """A uid or gid; -1 is not given, too."""
+        """Return a uid or gid, or None if it is missing or negative."""
         value = self.take(key, int, -1)
         return value if value >= 0 else None
 
@@ -114,7 +114,7 @@ _WORDS: Final = {str: "string", int: "number", bool: "boolean (true or false)"}
 
 
 def parse_resource(name: str, text: str | bytes, prefix: str = "") -> tuple[Resource, list[str]]:
-    """The resource in a text or in a file's bytes, and the names in it that mean nothing here.
+    """Parse a resource. Also returns the names of unknown settings.
 
     Raises ResourceError.
 

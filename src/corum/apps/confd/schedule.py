@@ -1,7 +1,7 @@
-"""When which resource is rendered: after changes, gathered, and after failures, later and later.
+"""Schedules renders: batches changes and backs off after failures.
 
-Pure: times are arguments. A resource remembers the revision it was rendered at, so a change that
-the rendering has seen already asks for nothing.
+Pure: times are arguments. Each resource remembers the revision of its last render, and ignores
+changes up to that revision.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from corum.apps.confd.resources import Resource
 GATHER_NS: Final = 10_000_000
 """Changes this close together are rendered at once."""
 SPACING_NS: Final = 250_000_000
-"""Between two renderings of a resource: keys that change all the time cost four reads a second."""
+"""Minimum time between renders of a resource, which limits it to four reads a second."""
 RETRY_MIN_NS: Final = 1_000_000_000
 RETRY_MAX_NS: Final = 300_000_000_000
 
 
 def retry_ns(failures: int, rng: Random) -> int:
-    """How long to wait after that many failures in a row: twice as long each time, up to 5 min.
+    """Return the delay after consecutive failures. It doubles each time, up to 5 minutes.
 
-    With up to half of it more by chance, so that many machines do not come back at once.
+    Up to 50% of jitter is added, so that many machines do not retry at once.
     """
     assert failures > 0, "nothing failed"
     pause = min(RETRY_MIN_NS << min(failures - 1, 16), RETRY_MAX_NS)
@@ -32,12 +32,12 @@ def retry_ns(failures: int, rng: Random) -> int:
 
 
 def shared_reload(resource: Resource) -> str:
-    """The command that other resources may have, too; empty if it names the resource's own file."""
+    """Return the reload command if resources can share it, or "" if it names a file."""
     return "" if "{{" in resource.reload_cmd else resource.reload_cmd
 
 
 class _Turn:
-    """Where one resource stands."""
+    """The scheduling state of one resource."""
 
     __slots__ = ("due_ns", "failures", "last_ns", "resource", "revision", "spacing_ns")
 
@@ -51,7 +51,7 @@ class _Turn:
 
     @property
     def may_be_early(self) -> bool:
-        """Whether nothing speaks against a rendering before its time, as pauses of its own do."""
+        """Whether it may render early: it has no backoff, minimum interval or debounce."""
         resource = self.resource
         return not (self.failures or resource.spacing_ns or resource.debounce_ns)
 
@@ -74,7 +74,7 @@ class Schedule:
 
     def all_due(self, now_ns: int) -> None:
         for turn in self._turns.values():
-            turn.due_ns, turn.revision = now_ns, 0  # a restored cluster counts lower
+            turn.due_ns, turn.revision = now_ns, 0  # a restore may have lowered the revision
 
     def changed(self, keys: Iterable[str], revision: int, now_ns: int) -> None:
         """These keys changed, the last of them at `revision`."""
@@ -90,10 +90,10 @@ class Schedule:
                 turn.wake(now_ns)
 
     def due(self, now_ns: int) -> list[str]:
-        """The names whose time has come; they are not due any more.
+        """Return the names of the due resources, and clear their due times.
 
-        With a resource come all others that share its reload command: a transaction may have
-        changed their keys, too, and one reload is to be enough for it.
+        Resources that share a reload command with one of them are included: one transaction may
+        have changed their keys too, and should cause only one reload.
         """
         ready = {
             name

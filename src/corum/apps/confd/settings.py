@@ -115,7 +115,7 @@ def _reach_as_etcdctl(settings: Settings, environment: Mapping[str, str]) -> Non
 
 
 def _warn_of(file: object, key: str, known: Iterable[str]) -> None:
-    """A name without effect, with the one that it may stand for."""
+    """Warn about an unknown setting and suggest the closest known name."""
     nearest = get_close_matches(key.lower().replace("-", "_"), list(known), 1)
     hint = f"; did you mean {nearest[0]}?" if nearest else ""
     log.warning("%s: %s means nothing here%s", file, key, hint)
@@ -160,7 +160,7 @@ def load_resources(settings: Settings) -> tuple[list[Resource], int]:
 
 
 def open_source(settings: Settings) -> Source:
-    """A connection to the etcd that is meant. Raises SettingsError."""
+    """Connect to the configured cluster and backend. Raises SettingsError."""
     nodes = nodes_of(settings)
     log.info("Backend set to %s, nodes to %s", settings.backend, ", ".join(nodes))
     for file in (settings.client_cakeys, settings.client_cert, settings.client_key):

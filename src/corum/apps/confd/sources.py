@@ -44,7 +44,7 @@ class SourceError(Exception):
 
 
 class Refused(SourceError):
-    """The user may not read these keys; others perhaps."""
+    """etcd refuses to serve these keys. Other keys may still be readable."""
 
 
 class Snapshot(NamedTuple):
@@ -189,7 +189,7 @@ class V2Source:
             _in_thread(self._follow, self._watching, root, revision + 1, notify)
 
     def _follow(self, watching: threading.Event, root: str, index: int, notify: Notify) -> None:
-        """A wait cannot be broken off: one that was stopped ends with a change, or by itself."""
+        """Long-poll a root. A poll cannot be cancelled, so `stop` takes effect when it returns."""
         while watching.is_set():
             try:
                 found = self._client.watch(root, index=index, recursive=True, timeout=WAIT_S)
@@ -198,7 +198,7 @@ class V2Source:
                 continue
             except (
                 EtcdEventIndexCleared
-            ) as error:  # a thousand changes elsewhere: perhaps here, too
+            ) as error:  # events were dropped, so assume that this root changed
                 change = Change([root], int(error.payload.get("index", index)))
             except EtcdException as error:
                 notify(Change((), 0, _v2_advice(error)))

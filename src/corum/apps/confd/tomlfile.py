@@ -1,4 +1,4 @@
-"""TOML as people save and paste it. Pure."""
+"""Reads TOML, tolerating artifacts of editors and copy-and-paste. Pure."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def read_toml(data: bytes) -> dict[str, object]:
 
 
 def parse_toml(text: str) -> dict[str, object]:
-    """`read_toml`, of a text. Blanks of a web page count as blanks, but not within quotes."""
+    """Parse TOML text. Unusual Unicode spaces outside quotes count as plain spaces."""
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     plain = _TOKEN.sub(lambda found: " " if found["blank"] else found[0], text)
     try:
@@ -33,7 +33,7 @@ def parse_toml(text: str) -> dict[str, object]:
 
 
 def as_kind(value: object, kind: type) -> object:
-    """A number or boolean that stands in quotes, where one is wanted; else `value` as it is."""
+    """Convert a quoted number or boolean to `kind`. Other values are returned unchanged."""
     word = value.strip().lower() if isinstance(value, str) else ""
     if kind is bool and word in ("true", "false"):
         return word == "true"

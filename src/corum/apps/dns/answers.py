@@ -1,12 +1,11 @@
 """Answers a DNS question the way CoreDNS's etcd plugin does. Pure.
 
-A name has all services below its key, however deep. Data from outside the zones is not fetched
-here: `Answer.wanted` names it, and the same question with that in `elsewhere` gives the whole
-answer.
+A name resolves to all services below its key, at any depth. This module fetches no external data:
+`Answer.wanted` lists what is needed, and the caller asks again with the results in `elsewhere`.
 
-Other than there, a name that exists is never denied: it has no record of that type. A text does
-not hide the host beside it, and additional addresses are of both kinds. A key `*` is a wildcard, as
-in a zone file (RFC 4592): it has the names at its level that do not exist, and all below them.
+Differences from CoreDNS: an existing name never gets NXDOMAIN, only an empty answer. A service's
+text does not hide its host, and additional records include both A and AAAA. A key `*` is a wildcard
+(RFC 4592): it matches nonexistent names at its level and all names below them.
 """
 
 from __future__ import annotations
@@ -89,7 +88,8 @@ def answer(
 ) -> Answer:
     """The reply to a question whose name is in one of the zones.
 
-    elsewhere: None where nobody could tell. An answer that lacks just that is a failure.
+    elsewhere: results of upstream lookups, None for failed ones. If the answer depends on a failed
+    lookup, its code is SERVFAIL.
     """
     zone = zone_of(question.name, zones)
     assert zone is not None, f"{question.name} is in none of our zones"
@@ -173,7 +173,7 @@ class _Look:
         )
 
     def _covered(self, name: dns.name.Name) -> list[Service]:
-        """The services of a wildcard, under the name that was asked for in its place."""
+        """Return the matching wildcard's services, renamed to the queried name."""
         above = self._above_wildcard(name)
         if above is None:
             return []
@@ -224,7 +224,7 @@ class _Look:
         self, name: dns.name.Name, ttl_s: int, target: Question, chain: tuple[Question, ...]
     ) -> list[Record]:
         if target.name.is_subdomain(name) or target in chain or len(chain) > CHAIN_MAX:
-            return []  # a loop: what is below a name belongs to it
+            return []  # a loop; a name includes its subdomains' services
         self._aliases_left -= 1
         if self._aliases_left < 0:
             return []
@@ -243,7 +243,7 @@ class _Look:
         return content or ()
 
     def pointers(self, name: dns.name.Name, rdtype: RdataType) -> list[Record]:
-        """CNAME (only one there can be) or PTR: a name in the service of just this key."""
+        """Return the single CNAME or PTR record of the service at exactly this key."""
         path = path_of(name, self._record_set.root)
         service = self._record_set.at(path)
         if service is None and not self._record_set.has(path):
@@ -301,7 +301,7 @@ class _Look:
 
 
 def _moved(service: Service, labels: int, to: dns.name.Name) -> Service:
-    """A service whose name has another one in the place of its last labels."""
+    """Return the service with the last `labels` labels of its name replaced by `to`."""
     try:
         name = dns.name.Name((*service.name.labels[:-labels], *to.labels))
     except dns.name.NameTooLong:
@@ -323,7 +323,7 @@ def _before_wildcard(path: str) -> str:
 
 
 def _matches(wanted: Sequence[str], parts: Sequence[str]) -> bool:
-    """Does a key begin with these parts, wildcards being any?"""
+    """Whether a key starts with the `wanted` parts. A wildcard matches any part."""
     if len(parts) < len(wanted):
         return False
     pairs = zip(wanted, parts, strict=False)
@@ -331,9 +331,9 @@ def _matches(wanted: Sequence[str], parts: Sequence[str]) -> bool:
 
 
 def grouped(services: list[Service]) -> list[Service]:
-    """Only those of the group that the shortest key is in, and of none.
+    """Keep the services in the shallowest key's group, and those without a group.
 
-    All of them when keys of that length are in different groups. `services` are sorted by key.
+    Keeps all if keys at that depth are in different groups. `services` must be sorted by key.
     """
     if not services:
         return services

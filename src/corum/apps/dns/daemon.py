@@ -1,4 +1,4 @@
-"""The name server as a whole: keys followed, leases asked for their TTLs, sockets, health."""
+"""Assembles the name server: key watches, lease TTL lookups, sockets and health checks."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class DnsSettings:
 
 
 class DnsDaemon:
-    """Made, opened, run and closed on one event loop."""
+    """The name server. Create, open, run and close it on the same event loop."""
 
     def __init__(self, client: AsyncClient, settings: DnsSettings) -> None:
         self.http_address = ""
@@ -76,7 +76,7 @@ class DnsDaemon:
             _log.info("serving health and metrics", address=self.http_address)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Follow the keys until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             for follower in self._followers:
                 tasks.create_task(follower.run())
@@ -86,7 +86,7 @@ class DnsDaemon:
             _log.info("ready", services=len(self._record_set))
 
     def close(self) -> None:
-        """Listen no more."""
+        """Stop listening."""
         self._server.close()
         if self._http is not None:
             self._http.close()
@@ -111,7 +111,7 @@ class DnsDaemon:
         self._replies.changed(max(follower.revision for follower in self._followers))
 
     async def _ask_leases(self) -> None:
-        """Learn for how long leases were granted: answers last no longer than these."""
+        """Fetch the granted TTLs of new leases, which cap the TTLs of answers."""
         while True:
             await self._lease_came.wait()
             self._lease_came.clear()
@@ -123,7 +123,7 @@ class DnsDaemon:
                 except (Unavailable, DeadlineExceeded):
                     await asyncio.sleep(RETRY_S)
                     continue
-                except ClientError:  # not for us to know: the shortest TTL will do
+                except ClientError:  # refused: fall back to the minimum TTL
                     known[lease] = 0
                 del self._new_leases[lease]
             for lease in known.keys() - self._record_set.leases():
@@ -148,7 +148,7 @@ class DnsDaemon:
         self._metrics.collect(process_metrics.lines)
 
     async def _serve_http(self, request: Request) -> Reply:
-        """/health is 200 as long as there are answers, even if they are old; it says which."""
+        """Serve /metrics and /health. Stale records count as healthy; the body shows their age."""
         if request.path == "/metrics":
             return Reply(self._metrics.text().encode(), CONTENT_TYPE)
         if request.path != "/health":

@@ -46,7 +46,7 @@ class Holder:
     def hold(self, pause: Callable[[float], bool], held: Callable[[], None]) -> None:
         """Runs until `pause(seconds)` returns True. `held` is called after the first registration.
 
-        Raises ClientError for what no waiting heals, as long as the key was never written.
+        Raises ClientError for a permanent error before the first registration.
         """
         is_new = True
         try:
@@ -78,7 +78,7 @@ class Holder:
                 if self._client.txn([version(self._key) == 0], [write], timeout_s=CALL_S):
                     _log.warn("another client deleted the key: wrote it again", key=self._key)
                 return
-            except PermissionDenied:  # who may only write cannot look; the lease tells enough
+            except PermissionDenied:  # write-only user: rely on the lease alone
                 return
             except NotFound:  # etcd has lost the lease, with its data
                 lease.release()

@@ -39,7 +39,7 @@ _ONE_AND_EDNS: Final = bytes((0, 1, 0, 0, 0, 0, 0, 1))
 
 
 class NotAnswered(Exception):
-    """A message that gets `reply` (empty: nothing) without a look at any zone."""
+    """A query rejected before any zone lookup. `reply` is sent unless it is empty."""
 
     def __init__(self, reply: bytes = b"") -> None:
         super().__init__()
@@ -49,7 +49,7 @@ class NotAnswered(Exception):
 def read_query(data: bytes) -> Message:
     """A query with one question of class IN. Raises NotAnswered."""
     if len(data) < HEADER_BYTES or data[2] & 0x80:
-        raise NotAnswered  # noise, or an answer: to answer that would never end
+        raise NotAnswered  # garbage or a response; replying could start a loop
     try:
         query = dns.message.from_wire(data)
     except (dns.exception.DNSException, ValueError):
@@ -66,10 +66,9 @@ def read_query(data: bytes) -> Message:
 
 
 def gist_of(data: bytes) -> tuple[bytes, int] | None:
-    """The part of a UDP query that decides its answer, and where its question ends; None if the
-    query must be parsed.
+    """Return a UDP query's cache key and the end of its question; None if it must be parsed.
 
-    The case of letters and EDNS options (cookies) decide nothing, though they may always differ.
+    The key ignores letter case and EDNS options (cookies), which vary but do not affect the answer.
     """
     end = _question_end(data)
     if len(data) <= end:
@@ -83,7 +82,7 @@ def gist_of(data: bytes) -> tuple[bytes, int] | None:
 
 
 def question_of(query: Message) -> Question:
-    """The only one there is."""
+    """Return the query's single question."""
     asked = query.question[0]
     return Question(asked.name, asked.rdtype)
 
@@ -114,7 +113,7 @@ def reply(query: Message, answer: Answer, *, recursive: bool, tcp: bool, rng: Ra
 
 
 def _rrsets(records: Iterable[Record]) -> list[RRset]:
-    """One for each record, so that an answer that is too long is cut between any two."""
+    """Make one RRset per record, so that an answer can be truncated at any record."""
     found: list[RRset] = []
     for record in records:
         rrset = RRset(record.name, IN, record.data.rdtype)
@@ -124,7 +123,7 @@ def _rrsets(records: Iterable[Record]) -> list[RRset]:
 
 
 def _mixed(records: Iterable[Record], rng: Random) -> list[Record]:
-    """Neighbours of one name and type change places, so that clients spread; CNAMEs lead on."""
+    """Shuffle adjacent records of one name and type to spread load. Keeps CNAME chain order."""
     mixed: list[Record] = []
     run: list[Record] = []
     for record in records:
@@ -147,7 +146,7 @@ def records_in(message: Message) -> list[Record]:
 
 
 def is_answer_to(data: bytes, query: bytes) -> bool:
-    """Has a datagram the id and the question of our query?"""
+    """Whether a datagram is a response with the query's id and question."""
     asked = query[HEADER_BYTES : _question_end(query)]
     return (
         len(data) >= HEADER_BYTES
@@ -163,12 +162,12 @@ def rcode_of(data: bytes) -> int:
 
 
 def is_truncated(data: bytes) -> bool:
-    """Is there more to be had by TCP?"""
+    """Whether the TC bit is set, so that the full answer needs TCP."""
     return bool(data[2] & (TC >> 8))
 
 
 def _question_end(query: bytes) -> int:
-    """Behind the first question; somewhere behind the end of a query that is cut off."""
+    """Return the offset after the first question. It exceeds the length of a truncated query."""
     at = HEADER_BYTES
     while at < len(query) and query[at]:
         at += query[at] + 1

@@ -30,11 +30,11 @@ LEASE_TTL_MIN_S: Final = 30
 LEASE_TTL_MAX_S: Final = 86_400
 """Defaults for values that leave fields out, and the bounds of a lease's TTL, as in CoreDNS."""
 SORT_AT_ONCE: Final = 100
-"""New keys from which on sorting all is cheaper than putting each into its place."""
+"""With at least this many new keys, a full sort is cheaper than inserting each."""
 
 
 class BadService(ValueError):
-    """A key or value that says nothing; its text says why."""
+    """A key or value that does not describe a valid service."""
 
 
 @value
@@ -161,7 +161,7 @@ class RecordSet:
         return len(self._services)
 
     def apply(self, changes: Iterable[Change]) -> list[tuple[str, str]]:
-        """Take changed keys over, each once; those that could not be read, with the reason."""
+        """Apply changes, at most one per key. Returns (key, reason) for each invalid service."""
         bad: list[tuple[str, str]] = []
         new: list[str] = []
         for change in changes:

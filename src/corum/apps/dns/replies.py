@@ -33,11 +33,11 @@ if TYPE_CHECKING:
     from corum.apps.dns.upstream import Upstream
 
 KEPT_MAX: Final = 4_096
-"""Questions by UDP whose answers are kept; beyond it all are forgotten."""
+"""Maximum number of cached UDP questions. The cache is cleared when it is full."""
 ORDERS: Final = 8
-"""Kept for one question: its answer in several orders, given in turn."""
+"""Number of shuffled variants cached per answer and served in rotation."""
 ROUNDS_MAX: Final = 3
-"""How often an answer may turn out to need more from outside."""
+"""Maximum rounds of upstream lookups for one answer."""
 
 
 class Replies:
@@ -56,12 +56,12 @@ class Replies:
         self._kept: dict[bytes, list[tuple[bytes, bytes]]] = {}
 
     def changed(self, serial: int) -> None:
-        """The record set is another one, and this the new serial number of its zones."""
+        """Clear the cache and set the zones' serial number after the records have changed."""
         self._serial = serial
         self._kept.clear()
 
     def at_once(self, data: bytes, *, tcp: bool) -> bytes | None:
-        """The answer, empty if there shall be none; None: ask `later`."""
+        """Return the reply, b"" to send none, or None if the caller must use `later`."""
         gist = None if tcp else gist_of(data)
         if gist is not None:
             orders = self._kept.get(gist[0])

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 DATAGRAM_BYTES: Final = 4_096
 DATAGRAMS_AT_ONCE: Final = 64
-"""Read from one socket before everything else has its turn."""
+"""Datagrams read from one socket before yielding to the event loop."""
 RECEIVE_BYTES: Final = 1 << 20
 """Size of the socket's queue for queries that arrive while the loop is busy."""
 WAITING_MAX: Final = 1_000
@@ -67,7 +67,7 @@ class DnsServer:
         asyncio.get_running_loop().add_reader(link, self._readable, link)
 
     def close(self) -> None:
-        """Answer nothing more."""
+        """Close the listeners and cancel pending UDP queries."""
         for server in self._servers:
             server.close()
         for link in self._datagrams:
@@ -80,7 +80,7 @@ class DnsServer:
         for _ in range(DATAGRAMS_AT_ONCE):
             try:
                 data, client = link.recvfrom(DATAGRAM_BYTES)
-            except OSError:  # nothing more there, or what became of an earlier answer
+            except OSError:  # drained, or an ICMP error for an earlier reply
                 return
             begin_ns = perf_counter_ns()
             response = self._replies.at_once(data, tcp=False)
@@ -102,7 +102,7 @@ class DnsServer:
     def _send(self, link: socket.socket, response: bytes, client: tuple[str, int]) -> None:
         if response:
             self._count("udp", response)
-            with contextlib.suppress(OSError):  # as lost as any datagram: the client asks again
+            with contextlib.suppress(OSError):  # equivalent to packet loss: the client retries
                 link.sendto(response, client)
 
     def _count(self, proto: str, response: bytes) -> None:

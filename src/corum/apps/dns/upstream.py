@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 TIMEOUT_S: Final = 2.0
 """Timeout of one server; then the next is asked."""
 NO_HELP: Final = (SERVFAIL, NOTIMP, REFUSED)
-"""Answers that another server may have a better one for."""
+"""Response codes after which the next server is tried."""
 Address = tuple[str, int]
 
 

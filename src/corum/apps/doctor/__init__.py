@@ -1,5 +1,5 @@
 """`corum doctor`: finds what is wrong with a cluster, or soon will be.
 
-`facts` asks the members, with `pages`, `samples`, `certificates`, `live_data` and `tokens`.
-`rules` turns the facts into `findings`, with `member_rules`, `space_rules` and `machine_rules`.
+`facts` queries the members, using `pages`, `samples`, `certificates` and `live_data`. `rules` turns
+the facts into `findings`, using `member_rules`, `space_rules` and `machine_rules`.
 """

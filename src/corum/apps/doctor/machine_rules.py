@@ -18,7 +18,7 @@ COMMIT_S: Final = 0.025
 ROUND_TRIP_S: Final = 0.050
 """Half a heartbeat interval with the default settings."""
 OBSERVATIONS_MIN: Final = 100
-"""A 99 % quantile of fewer says little. A tenth is enough if the median is ten times too slow."""
+"""Samples needed for a 99th percentile. A tenth suffices if the median is ten times too slow."""
 LEADER_CHANGES_MIN: Final = 4
 LEADER_CHANGES_PER_HOUR: Final = 1
 CERTIFICATE_WARNING_DAYS: Final = 30

@@ -17,7 +17,7 @@ FOR_ONE_CLUSTER: Final = (
     *(machines.clocks, space.history, space.free_pages, members.versions, machines.descriptors),
     *(machines.idle_flags, machines.blind),
 )
-"""After a split brain, their advice could be applied to the wrong cluster."""
+"""Rules skipped after a split brain, when their advice could be applied to the wrong cluster."""
 
 
 def examine(cluster: Cluster, shell: Shell) -> list[Finding]:

@@ -1,1 +1,1 @@
-"""Metadata of machines over HTTP, as Metad has it; `views` decides, `daemon` is the whole."""
+"""A Metad-compatible metadata service. `views` has the logic, `daemon` assembles the server."""

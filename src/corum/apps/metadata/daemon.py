@@ -37,7 +37,7 @@ class MetadataSettings:
 
 
 class MetadataDaemon:
-    """Made, opened, run and closed on one event loop."""
+    """The metadata server. Create, open, run and close it on the same event loop."""
 
     def __init__(self, client: AsyncClient, settings: MetadataSettings) -> None:
         self.address = self.manage_address = ""
@@ -67,13 +67,13 @@ class MetadataDaemon:
         _log.info("serving metadata", address=self.address, manage_address=self.manage_address)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Follow the keys until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             for follower in self._state.followers.values():
                 tasks.create_task(follower.run())
 
     def close(self) -> None:
-        """Listen no more."""
+        """Stop listening."""
         self._http.close()
 
     @property
@@ -104,8 +104,7 @@ class MetadataDaemon:
         return self._counted("data", reply)
 
     def _host(self, request: Request) -> str:
-        """The address of the host. Proxies append the address that they see to those that they
-        received."""
+        """Return the client's IP address; with `xff`, the one that the nearest proxy appended."""
         forwarded = request.headers.get("x-forwarded-for", "") if self._settings.xff else ""
         return forwarded.rpartition(",")[2].strip() or request.host
 
@@ -114,7 +113,7 @@ class MetadataDaemon:
         return trees.own(host, parts[1:]) if parts[:1] == [SELF] else trees.root(host, parts)
 
     async def _change(self, request: Request, host: str, parts: list[str]) -> None:
-        """Return when the client has not seen the newest version, or there is a newer one."""
+        """Wait for a change at the path. Returns at once if `prev_version` is outdated."""
         seen = request.parameters.get("prev_version", "")
         if seen.isdecimal() and int(seen[:99]) not in (0, self._state.version):
             return

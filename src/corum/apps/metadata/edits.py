@@ -12,7 +12,7 @@ from corum.apps.metadata.tree import DEPTH_MAX, FORBIDDEN, READ
 from corum.values import JsonObject
 
 UNSAID: Final = -1
-"""The third mode of a rule, which Metad takes, too: it says nothing."""
+"""A rule mode that neither allows nor forbids. Metad accepts it too."""
 
 
 class BadRequest(ValueError):
@@ -27,7 +27,7 @@ class PathRule(NamedTuple):
 
 
 def read_json(body: bytes | str) -> Any:
-    """JSON of a request or a key, which may have been saved as a file before. Raises BadRequest."""
+    """Parse the JSON of a request or value, decoding bytes like a text file. Raises BadRequest."""
     try:
         return json.loads(textfiles.decode(body) if isinstance(body, bytes) else body)
     except (ValueError, RecursionError) as error:
@@ -49,7 +49,7 @@ def keys_of(document: Any, path: str = "") -> dict[str, str]:
         return {path: _text(document)}
     found: dict[str, str] = {}
     for name, inside in items:
-        if name.strip("/"):  # what has no name has no key
+        if name.strip("/"):  # an empty name cannot be a key
             found |= keys_of(inside, f"{path}/{name.strip('/')}")
     return found
 
@@ -67,7 +67,7 @@ def _text(scalar: Any) -> str:
 
 
 def check_mapping(document: Any, parts: list[str]) -> None:
-    """Is this a mapping to be written at a path: hosts, then names, then paths of the data?
+    """Validate a mapping to be written at a path. Its levels are host, name and data path.
 
     Raises BadRequest.
     """

@@ -77,7 +77,7 @@ def done(request: Request, content_type: str) -> Reply:
 
 
 def failed(request: Request, content_type: str, status: int, text: str) -> Reply:
-    """Why there is no other answer."""
+    """Return an error reply."""
     found = f"{text}\n" if content_type == TEXT else _error(status, text)
     return written(found, request, content_type, status)
 

@@ -87,8 +87,11 @@ class Management:
 
 
 def _is_json(request: Request) -> bool:
-    """Whether the body counts as JSON. Programs may leave the type out, as Metad's do. A browser
-    that declares JSON has asked first whether the page may send it."""
+    """Whether the body counts as JSON.
+
+    Programs may omit the content type, as Metad's clients do. Browsers must declare JSON, which
+    forces a CORS preflight.
+    """
     kind = request.headers.get("content-type", "").partition(";")[0].strip().lower()
     if browsers.is_browser(request.headers):
         return kind == "application/json"

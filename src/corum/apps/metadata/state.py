@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from corum.recipes import Change
 
 OWN: Final = "/_metad/"
-"""Below it are Metad's own keys; they are no data, whatever the prefix is."""
+"""Prefix of Metad's internal keys, which are never served as data."""
 WAKE_ALL: Final = 1_000
 """With more changes than this at once, all waiters are woken."""
 _log = logs.get()
@@ -55,7 +55,7 @@ class State:
         return len(self._waiting)
 
     async def change(self, places: Iterable[str]) -> None:
-        """Until something at, below or above one of the places is different."""
+        """Wait for a change at, below or above one of the paths."""
         waiter = asyncio.get_running_loop().create_future()
         self._waiting[waiter] = tuple(places)
         try:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 Found = str | dict[str, "Found"]
 """A value, or a directory by names."""
 DEPTH_MAX: Final = 100
-"""Parts of a key that is shown; deeper ones are left out."""
+"""Keys with more path components are ignored."""
 FORBIDDEN: Final = 0
 READ: Final = 1
 """Modes of a rule, as in Metad."""
@@ -83,7 +83,7 @@ class View(NamedTuple):
     mode: int
 
     def enter(self, parts: Iterable[str]) -> View | None:
-        """The rules below a path; None if there is nothing that may be seen."""
+        """Return the view at a subpath, or None if nothing there is visible."""
         view = self
         for part in parts:
             node = view.node.children.get(part)
@@ -97,7 +97,7 @@ class View(NamedTuple):
         return view
 
     def read(self) -> Found | None:
-        """All that may be seen; directories in which there is nothing of it are left out."""
+        """Return all visible data, omitting subdirectories with no visible content."""
         if self.node.text is not None and not self.node.children:
             return self.node.text if self.mode == READ else None
         found: dict[str, Found] = {}
@@ -110,7 +110,7 @@ class View(NamedTuple):
 
 
 def view_of(node: Node, rule: Rule = EVERYTHING) -> View:
-    """The whole tree as a rule has it."""
+    """Return a view of the tree, filtered by `rule`."""
     return View(node, rule, FORBIDDEN if rule.mode is None else rule.mode)
 
 

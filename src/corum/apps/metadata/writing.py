@@ -47,7 +47,7 @@ class Writer:
         await self._write(what, [*map(delete, gone), *puts])
 
     async def delete(self, what: str, parts: Sequence[str]) -> None:
-        """Everything at a path and below it."""
+        """Delete a path and everything below it."""
         path = "/".join([self._state.roots[what], *parts])
         if path:
             await self._write(what, [delete(path), delete(f"{path}/", prefix=True)])
@@ -55,7 +55,7 @@ class Writer:
             await self._write(what, [delete("/", OWN), delete(f"{OWN[:-1]}0", "0")])
 
     async def put_rules(self, rules: Mapping[str, Sequence[PathRule]]) -> None:
-        """All rules of each host."""
+        """Replace the rules of each given host."""
         root = self._state.roots["rule"]
         document = {host: json.dumps([rule._asdict() for rule in rules[host]]) for host in rules}
         await self._write("rule", [put(f"{root}/{host}", text) for host, text in document.items()])

@@ -1,1 +1,1 @@
-"""Proxies in front of a cluster, which are no members of it."""
+"""Proxies that run in front of a cluster without joining it."""

@@ -23,10 +23,10 @@ _RANGE: Final = "/etcdserverpb.KV/Range"
 
 
 class Neighbours:
-    """This proxy's entry, and the list of all."""
+    """Registers this proxy and lists all registered proxies."""
 
     def __init__(self, parts: Parts, address: str, prefix: str, ttl_s: int) -> None:
-        """`address` "": MemberList is the cluster's own. `prefix` "": there are no others."""
+        """Without `address`, MemberList is forwarded. Without `prefix`, it lists this proxy."""
         self._parts = parts
         self._address = address
         self._prefix = prefix
@@ -48,7 +48,7 @@ class Neighbours:
             self._own(_RANGE, question, partial(self._found, call, method))
 
     def _found(self, call: int, method: int, code: int, text: str, answer: bytes) -> None:
-        """The entries below the prefix; without any, or any word of them, there is this one."""
+        """Reply with the registered proxies; with this one if there are none or the read failed."""
         found: dict[str, str] = {}
         if code == 0:
             for kv in rpc.RangeResponse.FromString(self._translated(answer)).kvs:

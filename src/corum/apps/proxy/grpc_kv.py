@@ -1,4 +1,4 @@
-"""The KV service of the gRPC proxy: answers to serializable ranges are kept, all else passes.
+"""The KV service of the gRPC proxy: caches serializable ranges and forwards everything else.
 
 Nothing is cached or decoded until the first serializable range.
 """
@@ -19,7 +19,7 @@ from corum.server.callers import Meta
 from corum.values import NS_PER_S
 
 SERIALIZABLE: Final = b"\x38\x01"
-"""The field as it is encoded; its bytes may also stand in a key."""
+"""The encoded `serializable` field. Only a hint, since a key may contain the same bytes."""
 PLAIN: Final = ("/etcdserverpb.KV/Compact",)
 """Calls that concern no key."""
 GIVE_UP_NS: Final = 30 * NS_PER_S
@@ -36,9 +36,9 @@ class KeyValues:
     """Handlers `(call, method, message, meta)` by path."""
 
     def __init__(self, parts: Parts, *, ordered: bool, leasing: LeasingKV | None) -> None:
-        """`ordered`: no answer is older than one that was given before, so none is kept.
+        """`ordered`: response revisions never decrease, which disables the cache.
 
-        `leasing`: knows what some linearizable ranges are answered with, and guards writes.
+        `leasing`: answers some linearizable ranges locally, and guards writes.
         """
         self.leasing = leasing
         self.cache = RangeCache()
@@ -52,9 +52,9 @@ class KeyValues:
         }
         self.parts = parts
         self._ordered = ordered
-        self.newest = 0  # revision of any answer that was decoded
+        self.newest = 0  # highest revision of any decoded response
         self._is_used = False
-        self._unnoticed: list[UnaryCall] = []  # of before it was used: writes may be among them
+        self._unnoticed: list[UnaryCall] = []  # untracked calls, which may include writes
         gauges = parts.metrics.grpc_proxy
         self._hits, self._misses = gauges.cache_hits_total, gauges.cache_misses_total
         gauges.cache_keys_total.source = lambda: len(self.cache)
@@ -103,7 +103,7 @@ class KeyValues:
             parts.forward(call, method, message, meta, None)
 
     def answered(self, passing: _Passing, revision: int, answer: bytes) -> None:
-        """A member has answered; it may have to be asked again."""
+        """Cache and deliver a response. With `ordered`, a stale one is retried instead."""
         parts = self.parts
         if revision < min(passing.newest, self.newest):
             if passing.is_linearizable():  # only a restore from a backup explains that
@@ -120,7 +120,7 @@ class KeyValues:
         parts.answer(passing.call, passing.method, answer)
 
     def _notices_all(self) -> bool:
-        """Have the calls ended that were under way when the cache was first used?"""
+        """Whether all calls that were in flight at the cache's first use have ended."""
         if self._unnoticed:
             is_over = self.parts.upstream.is_over
             self._unnoticed = [ask for ask in self._unnoticed if not is_over(ask)]
@@ -144,7 +144,7 @@ class KeyValues:
             cache.compact(rpc.CompactionRequest.FromString(message).revision)
 
     def _notice_txn(self, request: Any) -> None:
-        for compare in request.compare:  # it may tell that what we know is old
+        for compare in request.compare:  # a comparison may reveal that the cache is stale
             self.cache.invalidate(compare.key, end_of(compare.key, compare.range_end))
         for operation in (*request.success, *request.failure):
             kind = operation.WhichOneof("request")
@@ -158,7 +158,7 @@ class KeyValues:
 
 
 class _Passing:
-    """A call whose answer is looked at."""
+    """A forwarded call whose response the proxy inspects."""
 
     __slots__ = (
         "_is_plain",
@@ -193,12 +193,12 @@ class _Passing:
         self.newest = kv.newest
         self._stale = 0
         self.began_ns = kv.parts.upstream.now_ns
-        self._path = METHODS[method][0]  # of what is sent, which `_plan` may have changed
+        self._path = METHODS[method][0]  # the method actually sent; `_plan` may change it
         self._plan: Plan | None = None
-        self._is_plain = False  # nothing is to be owned by it
+        self._is_plain = False  # set to bypass leasing
 
     def send(self) -> None:
-        """To the next member."""
+        """Send the request to the next member."""
         parts, leasing, message = self._kv.parts, self._kv.leasing, self.message
         self._path = METHODS[self.method][0]
         if leasing is not None and not (self._is_plain or self._path in PLAIN):
@@ -283,4 +283,5 @@ def revision_of(answer: bytes) -> int:
     """The revision in the header of an answer; 0 when there is none."""
     if answer[:1] != b"\x0a":
         return 0
-    return rpc.ResponseHeader.FromString(answer[2 : 2 + answer[1]]).revision  # of < 128 bytes
+    # A header is shorter than 128 bytes, so its length takes one byte.
+    return rpc.ResponseHeader.FromString(answer[2 : 2 + answer[1]]).revision

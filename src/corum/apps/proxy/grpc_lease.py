@@ -1,8 +1,8 @@
 """Renewals of leases through the gRPC proxy: many clients' streams on one stream to a member.
 
-A member answers renewals in their order, so an answer belongs to the oldest request. When the
-stream ends, what was not answered is sent again on the next one, at another member: to renew twice
-does no harm. An error that is not the connection's belongs to the first in line.
+A member answers renewals in order, so a response belongs to the oldest request. When the stream
+ends, unanswered requests are resent to another member, which is safe because renewals are
+idempotent. A request-specific error is attributed to the oldest request.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Renewals:
         """`method`: LeaseKeepAlive's index, for the metrics."""
         self._parts = parts
         self._method = method
-        self._keys: dict[int, StreamKey] = {}  # which stream a client's renewals go
+        self._keys: dict[int, StreamKey] = {}  # each client's upstream stream
         self._users: Counter[StreamKey] = Counter()
         self._unanswered: dict[int, int] = {}  # by client; those that send no more are in `_ending`
         self._ending: set[int] = set()
@@ -54,7 +54,7 @@ class Renewals:
     def message(self, call: int, message: bytes) -> None:
         """A LeaseKeepAliveRequest."""
         key = self._keys.get(call)
-        if key is not None:  # else it was ended by us a moment ago
+        if key is not None:  # otherwise the proxy has just ended the call
             self._unanswered[call] += 1
             self._streams[key].send(call, message)
 
@@ -93,7 +93,7 @@ class Renewals:
             self.half_closed(call)
 
     def refused(self, call: int, code: int, text: str) -> None:
-        """A member does not renew for this client."""
+        """End a client's stream with the member's error."""
         if self._forget(call):
             self._parts.refuse(call, self._method, code, text)
 
@@ -125,13 +125,13 @@ class RenewalStream:
         self._parts = parts
         self._metadata = metadata
         self._index = 0
-        self._silent_ns = 0  # since when no member answers; 0: one does
+        self._silent_ns = 0  # start of the outage; 0 if there is none
         self.call = 0
         self.reopen_ns = 0
         self.waiting: deque[tuple[int, bytes]] = deque()
 
     def send(self, client: int, message: bytes) -> None:
-        """A renewal to the member."""
+        """Forward a renewal to the member."""
         if len(self.waiting) >= WAITING_MAX:
             raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, "too many renewals at once")
         self.waiting.append((client, message))

@@ -29,7 +29,7 @@ class LeasingKV:
         self._leasing = Leasing(prefix)
         self._session = Session(parts, TTL_S, self._begun, self._lost)
         self._lease = 0
-        self._watch = 0  # the call that tells of entries
+        self._watch = 0  # the Watch call on the ownership entries
         self._again: list[Callable[[], None]] = []
         self._again_ns = 0
 
@@ -97,7 +97,7 @@ class LeasingKV:
         self._parts.transport.stream_send(self._watch, message)
 
     def received(self, message: bytes) -> None:
-        """News of entries."""
+        """Handle a watch response about the ownership entries."""
         response: Any = rpc.WatchResponse.FromString(message)
         if response.canceled:
             self._parts.transport.cancel(self._watch)
@@ -110,7 +110,7 @@ class LeasingKV:
             self._send(self._leasing.received(response.events, self._parts.upstream.now_ns))
 
     def ended(self, code: int, text: str) -> None:
-        """We may have missed something: give all back."""
+        """Release all keys, because a revocation may have been missed when the watch ended."""
         self._parts.streams.pop(self._watch, None)
         self._watch = 0
         self._own(_REVOKE, rpc.LeaseRevokeRequest(ID=self._lease).SerializeToString())

@@ -36,14 +36,15 @@ Done = Callable[[str], None]
 
 
 class Pages:
-    """HTTP requests of clients, and ours to members for them."""
+    """Serves the proxy's HTTP endpoints, querying members where needed."""
 
     def __init__(self, parts: Parts, itself: _transport.Channel | None, *, profile: bool) -> None:
         """`itself`: a channel to the proxy's own advertised address."""
         self._parts = parts
         self._itself = itself
         self._profile = profile
-        self._fetched: dict[int, tuple[int, list[bytes]]] = {}  # by our call: the client's, body
+        # Upstream call -> (client call, body chunks).
+        self._fetched: dict[int, tuple[int, list[bytes]]] = {}
 
     def request(self, call: int, verb: str, target: str) -> None:
         """Answer now or later."""
@@ -102,7 +103,7 @@ class Pages:
         self._parts.transport.consume(call, len(data))
 
     def ended(self, call: int, code: int) -> bool:
-        """The end of a member's answer; False: it is none of ours."""
+        """Finish a metrics request. Returns False if `call` is not one."""
         fetched = self._fetched.pop(call, None)
         if fetched is None:
             return False
@@ -113,7 +114,7 @@ class Pages:
 
 
 class SelfCheck:
-    """A read and a watch through our own front door."""
+    """Runs a read and a watch through the proxy's own advertised address."""
 
     def __init__(self, parts: Parts, itself: _transport.Channel | None, done: Done) -> None:
         self._parts = parts
@@ -133,14 +134,14 @@ class SelfCheck:
             self._parts.transport.half_close(self._call)
 
     def received(self, message: bytes) -> None:
-        """An answer; of a watch, that it was created."""
+        """Report success once the watch is created."""
         if self._is_watching:
             self._parts.streams.pop(self._call, None)
             self._parts.transport.cancel(self._call)
             self._done("")
 
     def ended(self, code: int, text: str) -> None:
-        """The read is over, or no watch came."""
+        """Start the watch after a successful read, or report the failure."""
         reason = failure(code, text)
         if self._is_watching:
             self._done("WATCH TIMEOUT")

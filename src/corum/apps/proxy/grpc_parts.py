@@ -31,7 +31,7 @@ def token_of(meta: Meta) -> str | None:
 
 
 def needs_leader(meta: Meta) -> bool:
-    """Is the call to end when its member has no leader?"""
+    """Whether the call must end when its member has no leader."""
     return meta[_HAS_LEADER] == "true"
 
 
@@ -43,7 +43,7 @@ class Stream(Protocol):
 
 
 class Parts:
-    """One proxy's."""
+    """State and helpers shared by the services of one proxy."""
 
     def __init__(
         self,
@@ -92,9 +92,9 @@ class Parts:
         ended: Ended | None,
         path: str = "",
     ) -> None:
-        """A client's unary call to a member; the answer goes back as it is without an `ended`.
+        """Forward a unary call. Without an `ended` callback, the response is relayed unchanged.
 
-        `path`: another method than the client's.
+        `path` overrides the client's method.
         """
         ask = UnaryCall(
             path or METHODS[method][0],
@@ -123,14 +123,14 @@ class Parts:
         )
 
     def answer(self, call: int, method: int, message: bytes) -> None:
-        """To a client, whose call is over."""
+        """Complete a client's call with a response."""
         self.grpc.handled[method][0] += 1
         if self._logs_answers:
             self.log_message(method, message, is_answer=True)
         self.out.replies.append((call, message))
 
     def refuse(self, call: int, method: int, code: int, text: str) -> None:
-        """An error to a client, whose call is over; or the end of its stream (code 0)."""
+        """End a client's call with a status. Code 0 ends a stream normally."""
         self.open.pop(call, None)
         self.grpc.handled[method][code] += 1
         self.out.failures.append((call, code, text))
@@ -151,7 +151,7 @@ class Parts:
 
 
 def decoded(kind: Any, message: bytes) -> Any:
-    """`message` as a `kind`; raises Internal with grpc-go's words when it is none."""
+    """Decode `message` as `kind`. Raises Internal with grpc-go's text if it is malformed."""
     try:
         return kind.FromString(message)
     except DecodeError as error:

@@ -78,7 +78,7 @@ class ServerStream:
         self._namespaced = namespace and namespace.answers.get(METHODS[method][0])
 
     def received(self, message: bytes) -> None:
-        """A message of the member. A slower client makes it wait."""
+        """Relay a message, and pause the upstream stream if the client falls behind."""
         if self._namespaced is not None:
             message = self._namespaced(message)
         self._parts.grpc.sent[self.method] += 1
@@ -92,7 +92,7 @@ class ServerStream:
         self._parts.transport.hold(self.call, False)
 
     def ended(self, code: int, text: str) -> None:
-        """The member has said all, or something went wrong."""
+        """Relay the stream's final status."""
         if never_sent(code, text):
             self._parts.upstream.failed(self.index)
         self._parts.refuse(self.client, self.method, code, text)
@@ -165,7 +165,7 @@ class GrpcProxy:
         self._pass(call, method, message, meta)
 
     def _pass_stripped(self, call: int, method: int, message: bytes, meta: Meta) -> None:
-        """Only the answer names keys."""
+        """Forward a call unchanged, and strip the namespace from the keys in its response."""
         parts = self._parts
         assert parts.namespace is not None, "nothing to strip"
         strip = parts.namespace.answers[METHODS[method][0]]
@@ -205,7 +205,7 @@ class GrpcProxy:
         else:
             try:
                 ask.ended(0, "", message)
-            except Exception as error:  # told by the loop; whoever waits is told here
+            except Exception as error:  # the loop logs it; fail the client's call here
                 if ask.client:
                     text = f"{type(error).__name__}: {error}"
                     self._parts.refuse(ask.client, ask.method, errors.INTERNAL, text)
@@ -294,7 +294,7 @@ class GrpcProxy:
         ask = self._parts.clients.pop(call, None)
         relayed = self._server_streams.pop(call, None)
         if ask is not None:
-            if ask.ended is None:  # else it goes on: a write would be noticed too late
+            if ask.ended is None:  # otherwise it must finish, so that the cache sees a write
                 self._parts.upstream.give_up(ask)
         elif relayed is not None:
             self._parts.streams.pop(relayed.call, None)
@@ -345,7 +345,7 @@ class GrpcProxy:
         self._parts.logger("error", "a message could not be handled", error=text, stacktrace=stack)
 
     def _wait_ms(self) -> int:
-        """Until something is due."""
+        """Return the time until the next timer is due."""
         now_ns = self._parts.upstream.now_ns
         due = (part.due_ns for part in self._timed)
         waits = [max(0, each - now_ns) for each in due if each is not None]
@@ -394,8 +394,10 @@ def make(
     itself: _transport.Channel | None,
     logger: Logger,
 ) -> GrpcProxy:
-    """A proxy on a transport that listens. `up`: for channels to members; `itself`: the way to our
-    own address, if there is one. Raises ValueError for endpoints that are no addresses."""
+    """Create a proxy on a listening transport. Raises ValueError for invalid endpoints.
+
+    `up` configures the channels to members. `itself` is a channel to the proxy's own address.
+    """
     upstream = Upstream(transport, settings.endpoints, up, secure=settings.secure)
     namespace = Namespace(settings.namespace) if settings.namespace else None
     parts = Parts(transport, upstream, namespace, logger, logs_answers=settings.logs_calls)

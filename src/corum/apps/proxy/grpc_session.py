@@ -1,4 +1,4 @@
-"""A lease of the proxy's own, renewed until no member has answered for its whole time."""
+"""The proxy's own lease. It counts as lost if no renewal is confirmed within its TTL."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Session:
             self.give_up("no member has answered in time")
         elif self._lease:
             self.due_ns = now_ns + self._ttl_s * NS_PER_S // 3
-            if not self._is_asked:  # else its answer would be taken for this one's
+            if not self._is_asked:  # one at a time, so that a response matches `_sent_ns`
                 self._renew()
         else:
             self.due_ns = None

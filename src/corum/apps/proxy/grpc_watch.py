@@ -1,4 +1,4 @@
-"""The Watch service of the gRPC proxy: `watch_sharing` decides, this module speaks.
+"""The Watch service of the gRPC proxy: the I/O around `watch_sharing`.
 
     clients' streams ─▶ Sharing ─▶ broadcasts ─▶ feeds ─▶ etcd's Watch
 
@@ -62,7 +62,7 @@ class Feed:
 
 
 class Progress:
-    """A client's question how far all its watchers are, put to each feed they are on."""
+    """A client's progress request, sent to every feed that carries one of its watchers."""
 
     __slots__ = ("client", "head", "revision", "waits")
 
@@ -74,7 +74,7 @@ class Progress:
 
 
 class Watches:
-    """All watch calls, up and down."""
+    """Manages clients' Watch calls and the upstream feeds."""
 
     def __init__(self, parts: Parts, method: int) -> None:
         """`method`: Watch's index, for the metrics."""
@@ -82,7 +82,7 @@ class Watches:
         self._method = method
         self._sharing = Sharing()
         self._feeds: dict[FeedKey, Feed] = {}
-        self._reopen: dict[Feed, int] = {}  # when
+        self._reopen: dict[Feed, int] = {}  # time of each feed's next attempt
         self._meta: dict[int, Meta] = {}  # of clients' calls
         self._restores = 0
         gauges = parts.metrics.grpc_proxy
@@ -100,8 +100,7 @@ class Watches:
         self._sharing.open(call, token_of(meta), needs_leader=needs_leader(meta))
 
     def message(self, call: int, message: bytes) -> None:
-        """A client's WatchRequest. etcd is asked whether its user may read that, and where it
-        is."""
+        """Handle a WatchRequest. A creation first checks permission and revision with a read."""
         sharing = self._sharing
         stream = sharing.streams.get(call)
         if stream is None:
@@ -150,7 +149,7 @@ class Watches:
             self._sharing.checked(request, head, revision)
 
     def _end(self, call: int, code: int, text: str) -> None:
-        """A client's stream cannot go on here."""
+        """End a client's stream with an error."""
         if call in self._sharing.streams:
             self.close(call)
             self._parts.refuse(call, self._method, code, text)
@@ -161,7 +160,7 @@ class Watches:
         self._sharing.close(call)
 
     def writable(self, call: int) -> None:
-        """A client that did not keep up does."""
+        """Resume a client that has caught up."""
         self._sharing.unblocked(call)
 
     def blocked(self, call: int) -> None:
@@ -189,7 +188,7 @@ class Watches:
             message = response.SerializeToString()
         if response.canceled:
             feed.broadcasts.pop(broadcast.id, None)
-            if response.compact_revision:  # or the member keeps it, and tells the feed no progress
+            if response.compact_revision:  # or it stays and blocks the feed's progress reports
                 self._cancel(feed, broadcast)
             if response.created and may_need_token(response.cancel_reason):
                 self._disconnect(broadcast, errors.UNAVAILABLE, response.cancel_reason)
@@ -208,7 +207,7 @@ class Watches:
                 self._end(watcher.stream.call, errors.UNAVAILABLE, text)
 
     def lost(self, feed: Feed, code: int, text: str) -> None:
-        """A feed has ended: open it anew, unless its clients want to know that."""
+        """Schedule a lost feed to reopen. "No leader" is passed on to clients that require one."""
         upstream = self._parts.upstream
         upstream.failed(feed.index)
         feed.call = 0
@@ -271,9 +270,9 @@ class Watches:
         return found
 
     def _ask(self, feed: Feed, broadcast: Broadcast) -> None:
-        """Have a broadcast created, from where it is."""
+        """Create the upstream watch at the broadcast's next revision."""
         if feed in self._reopen:
-            return  # with all the others
+            return  # it is created when the feed reopens
         upstream = self._parts.upstream
         if not feed.call:
             feed.call, feed.index = upstream.open(PATH, feed.metadata)
@@ -288,8 +287,7 @@ class Watches:
         self._send(feed, rpc.WatchRequest(create_request=wanted))
 
     def _leave(self, broadcast: Broadcast) -> None:
-        """Have a broadcast cancelled, unless it was etcd that did it; the last one ends its
-        feed."""
+        """Cancel the upstream watch unless etcd already has. Closes the feed if it is empty."""
         feed = self._feed_of(broadcast)
         is_there = feed.broadcasts.pop(broadcast.id, None) is not None
         if not feed.broadcasts:
@@ -313,7 +311,7 @@ class Watches:
         return (key, end) if namespace is None else namespace.interval(key, end)
 
     def _ask_progress(self, client: Client) -> None:
-        """How far are all watchers of a client? Those that are parked do not know."""
+        """Request progress for a client, unless a watcher is parked or a feed is down."""
         broadcasts = [watcher.broadcast for watcher in client.watchers.values()]
         feeds = dict.fromkeys(
             self._feed_of(broadcast) for broadcast in broadcasts if broadcast is not None

@@ -24,9 +24,9 @@ from corum.values import NS_PER_S
 KEYS_MAX: Final = 2_048
 LATER: Final = 1 << 63
 """A revision that is not known yet."""
-ANSWERS_MAX: Final = 8  # of one key: whole, without value, only counted, ...
+ANSWERS_MAX: Final = 8  # cached responses per key: full, keys only, count only, ...
 ANSWER_BYTES_MAX: Final = 128 << 10
-AFTER_REVOKE_NS: Final = 2 * NS_PER_S  # as etcd: the other one may have more to write
+AFTER_REVOKE_NS: Final = 2 * NS_PER_S  # as in etcd: the other proxy may write again
 AFTER_FAILURE_NS: Final = 10 * NS_PER_S
 """A write with an unknown outcome may still be applied this much later."""
 REVOKE: Final = b"REVOKE"
@@ -62,7 +62,7 @@ class Leasing:
         self.entries = Namespace(prefix)
         self._owned: dict[bytes, dict[Question, bytes]] = {}
         """The keys that this proxy owns, with their cached state."""
-        self._shunned: dict[bytes, int] = {}  # not to be owned before
+        self._shunned: dict[bytes, int] = {}  # earliest time to acquire each key again
         self._all_shunned_ns = 0
         self._writing: Counter[bytes] = Counter()  # keys of writes under way
         self._writing_ranges = 0
@@ -86,7 +86,7 @@ class Leasing:
         return None if owned is None else owned.get(question)
 
     def plan_read(self, message: bytes, question: Question, now_ns: int) -> Plan:
-        """A linearizable range, maybe with the wish to own its key."""
+        """Plan a linearizable range, which also tries to acquire its key if that is allowed."""
         key = question.key
         plan = Plan(RANGE, message, "", question)
         if not self.lease or not key or question.end is not None or question.revision:
@@ -113,7 +113,7 @@ class Leasing:
         return len(self._owned) < KEYS_MAX and due_ns <= now_ns
 
     def _keep(self, question: Question, answer: bytes, revision: int) -> None:
-        """Know an answer, unless a write of ours may have made it old."""
+        """Cache a response, unless a write through this proxy may have made it stale."""
         key = question.key
         owned = self._owned.get(key)
         if (
@@ -177,7 +177,7 @@ class Leasing:
     def answered(
         self, plan: Plan, answer: bytes, revision: int
     ) -> tuple[bytes | None, list[bytes]]:
-        """The client's answer, or None: try again, after sending these transactions."""
+        """Return the client's response, or None and the revocations to send before a retry."""
         if not plan.kind:
             if plan.question is not None:
                 self._keep(plan.question, answer, revision)
@@ -227,7 +227,7 @@ class Leasing:
         return answer
 
     def _own(self, key: bytes, revision: int) -> None:
-        """The key was ours at `revision`, and still is unless we have given it back since."""
+        """Record ownership at `revision`, unless the key has been released since."""
         if key not in self._owned and revision > self._released.get(key, self._all_released):
             self._owned[key] = {}
             self._outdate((key,), revision)
@@ -255,7 +255,7 @@ class Leasing:
                     orders.append(order.SerializeToString())
         return orders
 
-    # ---- news of the entries
+    # ---- watch events
 
     def received(self, events: Iterable[Any], now_ns: int) -> list[bytes]:
         """Handle watch events, and return transactions that release keys wanted by others."""
@@ -289,7 +289,7 @@ class Leasing:
 
 
 def _lasts(answer: bytes) -> bool:
-    """Does the key only change by writes? With a lease it may vanish."""
+    """Whether the key is known to have no lease, so that only writes can change it."""
     found = rpc.RangeResponse.FromString(answer)
     return found.count == len(found.kvs) and not any(kv.lease for kv in found.kvs)
 

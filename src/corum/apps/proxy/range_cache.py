@@ -1,11 +1,9 @@
-"""Answers to serializable ranges, kept by the gRPC proxy until a write passes that concerns them.
+"""The gRPC proxy's cache of serializable ranges, invalidated by the writes that it forwards.
 
-A range of the newest state may be answered from here as long as nobody changed it *through this
-proxy*. The cache does not see other writes. A range of a named revision stays true until that is
-compacted. Answers are kept for the caller's token, since another one may not see them.
+The cache sees only writes *through this proxy*. A range at an explicit revision stays valid until
+that revision is compacted. Entries are keyed by the caller's token, because permissions differ.
 
-An answer that is older than a write which has passed meanwhile is not kept: the two overtook each
-other on their way.
+A response older than the newest forwarded write is not cached, since it may already be stale.
 """
 
 from __future__ import annotations
@@ -70,7 +68,7 @@ class RangeCache:
 
     def __init__(self) -> None:
         self.compacted = -1
-        self._answers: dict[Question, bytes] = {}  # the one asked for last stands last
+        self._answers: dict[Question, bytes] = {}  # most recently used last
         self._size = 0
         self._points: dict[bytes, set[Question]] = {}
         self._ranges: dict[Group, set[Question]] = {}
@@ -81,7 +79,7 @@ class RangeCache:
         return len(self._answers)
 
     def is_compacted(self, question: Question) -> bool:
-        """Must it be refused, as etcd would?"""
+        """Whether the requested revision is known to be compacted."""
         return 0 < question.revision < self.compacted
 
     def get(self, question: Question) -> bytes | None:
@@ -129,7 +127,7 @@ class RangeCache:
             self._forget(question)
 
     def compact(self, revision: int) -> None:
-        """Ranges of revisions before it are refused from now on."""
+        """Stop serving earlier revisions from the cache."""
         self.compacted = max(revision, self.compacted)
 
     def clear(self) -> None:
@@ -143,7 +141,7 @@ class RangeCache:
         return self._ranges[group]
 
     def _tie(self, question: Question) -> None:
-        """Let writes find it."""
+        """Index an entry by its keys, for invalidation."""
         if question.end is None:
             self._points.setdefault(question.key, set()).add(question)
         else:

@@ -25,9 +25,9 @@ from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 PIECE_BYTES: Final = 1 << 17
-"""Read at once, and held at most, of one direction of one connection."""
+"""Maximum bytes read at once, and buffered, per direction of a connection."""
 DIAL_NS: Final = 5 * NS_PER_S
-"""Then a member counts as unreachable."""
+"""Connect timeout, after which a member counts as unreachable."""
 LOOK_UP_NS: Final = 10 * NS_PER_S
 """Shortest interval between two look-ups of a member's name."""
 TICK_NS: Final = NS_PER_S // 10
@@ -42,7 +42,7 @@ Addresses = Sequence[tuple[socket.AddressFamily, tuple[str, int]]]
 
 
 def look_up(host: str, port: int) -> Addresses:
-    """Where a name leads, in the system's order; raises OSError."""
+    """Resolve a host name, keeping the system's address order. Raises OSError."""
     found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     return [(family, (str(where[0]), port)) for family, _, _, _, where in found]
 
@@ -56,9 +56,9 @@ class End:
         self._gateway = gateway
         self._sock = sock
         self._interest = 0
-        self._backlog = b""  # for this end, which does not take it yet
+        self._backlog = b""  # data waiting to be written to this socket
         self._is_finished = False  # it sends no more
-        self.other: End | None = None  # until it is closed
+        self.other: End | None = None  # None once closed
 
     def ready(self, events: int) -> None:
         """Handle a selector event, which may arrive after this end was closed."""
@@ -106,7 +106,7 @@ class End:
         other.settle()
 
     def settle(self) -> None:
-        """Tell the selector what this end waits for; pass on that the other sends no more."""
+        """Update the selector registration, and forward the other end's half-close."""
         other = self.other
         assert other is not None, "a closed end waits for nothing"
         if other._is_finished and not self._backlog:
@@ -121,7 +121,7 @@ class End:
             self._interest = wanted
 
     def close(self) -> None:
-        """Both ends, at once."""
+        """Close both ends of the connection."""
         assert self.other is not None, "closed twice"
         for end in (self, self.other):
             self._gateway.watch(end._sock, end._interest, 0, end.ready)
@@ -185,7 +185,7 @@ class Dial:
         self.gateway.reached(self, sock)
 
     def late(self, code: int = errno.ETIMEDOUT) -> None:
-        """This address does not answer."""
+        """Give up on the current address and try the next."""
         self._failed(code)
         if not self.go_on():
             self.gateway.missed(self)
@@ -222,7 +222,7 @@ class TcpGateway:
     def watch(
         self, sock: socket.socket, before: int, wanted: int, ready: Callable[[int], None]
     ) -> None:
-        """Tell `ready` of `wanted` events from now on, instead of those `before`."""
+        """Change a socket's selector events from `before` to `wanted`, with callback `ready`."""
         if before == wanted:
             return
         if not before:
@@ -233,7 +233,7 @@ class TcpGateway:
             self._selector.modify(sock, wanted, ready)
 
     def addresses(self, target: Target) -> Addresses:
-        """Where a member is, as far as we know; a look-up may begin for the next time."""
+        """Return a member's cached addresses, and refresh old ones in the background."""
         now_ns = time.monotonic_ns()
         if now_ns - self._asked_ns.get(target, 0) >= LOOK_UP_NS and not _is_address(target.host):
             self._asked_ns[target] = now_ns
@@ -244,7 +244,7 @@ class TcpGateway:
         try:
             self._known[target] = look_up(target.host, target.port)
         except OSError:
-            return  # what we knew is the best we have
+            return  # keep the previous addresses
 
     def reached(self, dial: Dial, sock: socket.socket) -> None:
         """A member answers."""

@@ -30,7 +30,7 @@ Ended = Callable[[int, str, bytes], None]
 
 
 class UnaryCall:
-    """One unary call. `client`: whom the answer is for, as it is, unless there is an `ended`."""
+    """One unary call. Its response goes to the `ended` callback, or else unchanged to `client`."""
 
     __slots__ = (
         "call", "client", "deadline_ns", "ended", "give_up_ns", "index", "message", "metadata",
@@ -88,7 +88,7 @@ class Upstream:
     def use(self, endpoints: Sequence[str]) -> None:
         """Switch to these members; raises ValueError for an invalid address.
 
-        Calls at the ones before go on until the members change again.
+        Channels to the previous members stay open for running calls until the next switch.
         """
         channels = {one: self._channels[one] for one in self.endpoints}
         for endpoint in endpoints:
@@ -115,7 +115,7 @@ class Upstream:
     # ---- whose turn it is
 
     def _pick(self) -> tuple[int, int]:
-        """A member, and how long it must rest yet."""
+        """Return the next member's index and its remaining backoff."""
         self._turn = (self._turn + 1) % len(self.endpoints)
         if not self._failing:
             return self._turn, 0
@@ -142,7 +142,7 @@ class Upstream:
     # ---- unary calls
 
     def ask(self, ask: UnaryCall) -> None:
-        """Send a call on its way, with all others of this turn."""
+        """Queue a call for this turn's batch, or until a member's backoff ends."""
         index, wait_ns = self._pick()
         if wait_ns:
             self._waiting.append(ask)
@@ -166,7 +166,7 @@ class Upstream:
                 self.asks[call] = ask
 
     def under_way(self) -> list[UnaryCall]:
-        """All that is not answered yet."""
+        """Return all unanswered calls."""
         return [*self.asks.values(), *self._gathered, *self._waiting]
 
     def is_over(self, ask: UnaryCall) -> bool:
@@ -189,7 +189,7 @@ class Upstream:
                 asks.remove(ask)
 
     def refused(self, ask: UnaryCall, code: int, text: str) -> bool:
-        """A call has failed; False: it is asked again elsewhere."""
+        """Handle a failed call. Returns True if the failure is final, False if it is retried."""
         choice = retry.decide(code, text, repeatable=ask.path in _REPEATABLE, renewable=False)
         if choice != retry.ELSEWHERE:
             return True
@@ -208,7 +208,7 @@ class Upstream:
         return max(0, self._wait_until_ns - self.now_ns) if self._waiting else None
 
     def tick(self) -> None:
-        """Members have rested: try again."""
+        """Retry the waiting calls once the backoff has ended."""
         if self._waiting and self.now_ns >= self._wait_until_ns:
             waiting, self._waiting = self._waiting, []
             for ask in waiting:

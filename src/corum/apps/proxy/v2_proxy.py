@@ -28,7 +28,7 @@ from corum.values import NS_PER_MS, TransportEvent
 EVENTS_MAX: Final = 1_024
 ASK_MS: Final = 2_000
 UNKNOWN_NS: Final = 1_000 * NS_PER_MS
-"""Between two looks for endpoints while none is known."""
+"""Refresh interval while no endpoint is known."""
 HOP_BY_HOP: Final = frozenset(
     ("connection", "keep-alive", "proxy-authenticate", "proxy-authorization", "te", "trailers")
 ) | {"transfer-encoding", "upgrade", "host", "content-length"}
@@ -37,7 +37,7 @@ METRICS: Final = ("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 TEXT: Final = ("Content-Type", "text/plain; charset=utf-8")
 Headers = list[tuple[str, str]]
 Listen = Callable[[_transport.Transport], object]
-"""Opens the client URLs; a proxy knows no member, which has its own."""
+"""Opens the client URLs. Passed in, because the proxy does not import the member's code."""
 
 
 class Forwarded:
@@ -57,7 +57,7 @@ class Forwarded:
         self.tried = 0
         self.started = False
         self.blocked = False  # the client does not keep up
-        self.owed = 0  # bytes that the member will have room for once it does
+        self.owed = 0  # flow-control credit withheld from the member while blocked
 
 
 class ProxyRuntime:
@@ -119,7 +119,7 @@ class ProxyRuntime:
         return found
 
     def _usable(self, url: str) -> bool:
-        """Is it an address? Members may name anything, such as port 99999."""
+        """Whether the URL is valid. Members may advertise anything, such as port 99999."""
         try:
             self._channel(url)
         except ValueError:
@@ -127,7 +127,7 @@ class ProxyRuntime:
         return True
 
     def _refresh(self, now_ns: int) -> None:
-        """Ask every peer URL; each answer counts, also for the order of the endpoints."""
+        """Request the member list from every peer URL. Each response reshuffles the endpoints."""
         known = self._config.proxy_refresh_interval * NS_PER_MS
         self._refresh_ns = now_ns + (known if self._endpoints else UNKNOWN_NS)
         for url in self._peer_urls:
@@ -171,7 +171,7 @@ class ProxyRuntime:
             if not browsers.foreign_origin(dict(headers), ()):
                 left_out |= {
                     "origin"
-                }  # a member would take a page that came through us for another's
+                }  # a member would mistake the proxy's origin for a foreign one
             passed = [(name, text) for name, text in headers if name not in left_out]
             address = peer.address.rpartition(":")[0]
             before = dict(headers).get("x-forwarded-for")
@@ -182,7 +182,7 @@ class ProxyRuntime:
             self._forward(request)
 
     def _own(self, call: int, verb: str) -> None:
-        """Which members it could ask now."""
+        """Reply with the available endpoints."""
         if verb == "GET":
             text = json.dumps({"endpoints": self._available()}, separators=(",", ":"))
             self._transport.http_reply(call, 200, [TEXT], f"{text}\n".encode())
@@ -195,7 +195,7 @@ class ProxyRuntime:
         return [url for url in self._endpoints if self._failed_until.get(url, 0) <= now_ns]
 
     def _forward(self, request: Forwarded) -> None:
-        """To the next endpoint; an error when there is none left."""
+        """Send the request to the next endpoint, or fail it if none is left."""
         if not request.left:
             text = "httpproxy: zero endpoints currently available"
             status = 503
@@ -221,7 +221,7 @@ class ProxyRuntime:
         request = self._requests.get(event[1])
         if request is not None:
             request.started = True
-            headers = [  # spelled as Go does it: there are clients that compare the letters
+            headers = [  # capitalized as in Go, because some clients are case-sensitive
                 (name.title(), text)
                 for name, text in event[3]
                 if name not in HOP_BY_HOP or name == "content-length"
@@ -242,7 +242,7 @@ class ProxyRuntime:
         self._transport.consume(call, len(data))
 
     def _writable(self, event: TransportEvent) -> None:
-        """The client reads again: so may the member write."""
+        """Resume the member's response now that the client has caught up."""
         call = self._by_client.get(event[1])
         request = self._requests.get(call) if call is not None else None
         if call is not None and request is not None:

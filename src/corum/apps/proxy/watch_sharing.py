@@ -37,7 +37,7 @@ from corum.values import value
 
 RESPONSE_BYTES: Final = DEFAULT.response_bytes
 QUEUE_MAX: Final = 10_000
-"""Requests of one stream that wait for etcd's word on an earlier one."""
+"""Maximum requests per stream queued behind a pending permission check."""
 
 
 @value
@@ -69,8 +69,8 @@ class Broadcast:
         self.target = (
             target  # etcd's revision when the broadcast began: beyond it, it is up to date
         )
-        self.level: dict[Watcher, None] = {}  # want all that comes
-        self.ahead: dict[Watcher, None] = {}  # know some of what comes
+        self.level: dict[Watcher, None] = {}  # watchers that need every event
+        self.ahead: dict[Watcher, None] = {}  # watchers that start at a later revision
 
     @property
     def watchers(self) -> list[Watcher]:
@@ -182,7 +182,7 @@ class Sharing:
         return None
 
     def checked(self, request: Request, head: bytes, revision: int, error: str = "") -> None:
-        """etcd's word on a creation: `revision` is its newest, `error` says why not."""
+        """Record the check of a creation: the member's `revision`, or the `error` refusing it."""
         if revision >= self.revision:
             self.revision, self._head = revision, head
         request.error = error
@@ -291,7 +291,7 @@ class Sharing:
     # ---- broadcasts
 
     def _place(self, watcher: Watcher) -> None:
-        """Onto a broadcast that misses nothing the watcher needs; a new one if there is none."""
+        """Attach a watcher to a broadcast that has not passed its revision, or to a new one."""
         group = self._groups.setdefault(watcher.spec, Group())
         broadcast = group.main
         if broadcast is None or broadcast.next > watcher.next:
@@ -317,7 +317,7 @@ class Sharing:
         (broadcast.level if broadcast.next == watcher.next else broadcast.ahead)[watcher] = None
 
     def _leave(self, watcher: Watcher) -> None:
-        """Off its broadcast, which ends when it was the last."""
+        """Detach a watcher, and end its broadcast if it was the last."""
         broadcast = watcher.broadcast
         if broadcast is None:
             return
@@ -390,7 +390,7 @@ class Sharing:
     def _ended(self, broadcast: Broadcast, head: bytes, body: bytes, compacted: int) -> None:
         """Handle a watch that etcd ended: end the clients that cannot move to another broadcast."""
         if not broadcast.level and not broadcast.ahead:
-            return  # nobody needs it any more, which etcd has just heard
+            return  # etcd is confirming the proxy's own cancellation
         for watcher in broadcast.watchers:
             self._leave(watcher)
             if compacted and watcher.next >= compacted:
@@ -401,9 +401,9 @@ class Sharing:
 
 
 def _cut(events: Iterable[Any]) -> list[bytes]:
-    """Encoded events in pieces that clients take, never cut within a revision.
+    """Encode events in pieces that fit a client's message limit, never splitting a revision.
 
-    A member that has much to tell a late watcher does it in one message of up to 1,000 revisions.
+    A member sends a lagging watcher up to 1,000 revisions in one message.
     """
     pieces: list[bytes] = []
     piece: list[bytes] = []

@@ -28,7 +28,7 @@ from corum.apps.confd.gotemplate.values import text_of
 from corum.gotext import GoSyntaxError, quote, unquote
 
 NESTING_MAX: Final = 50
-"""Parentheses and blocks within each other: both the parser and the evaluation recurse."""
+"""Nesting limit for parentheses and blocks, because parsing and evaluation recurse."""
 Trees = dict[str, list[Node]]
 _INT_MIN: Final = -(1 << 63)
 _INT_MAX: Final = (1 << 63) - 1

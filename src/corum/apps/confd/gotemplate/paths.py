@@ -8,12 +8,12 @@ import re
 
 
 def clean(path: str) -> str:
-    """The shortest name of the same place; "" is "."."""
+    """Normalize a path like `path.Clean`; "" becomes "."."""
     return re.sub(r"^/+", "/", posixpath.normpath(path))
 
 
 def join(*parts: str) -> str:
-    """Cleaned; empty parts do not count."""
+    """Join the non-empty parts and normalize the result."""
     given = [part for part in parts if part]
     return clean("/".join(given)) if given else ""
 
@@ -30,7 +30,7 @@ def folder(path: str) -> str:
 
 @functools.lru_cache(maxsize=256)
 def pattern(text: str) -> re.Pattern[str]:
-    """`path.Match`: `*` and `?` stop at slashes, `[a-z]`, `[^a]`. ValueError if it is none."""
+    """Compile a `path.Match` pattern, where `*` and `?` stop at slashes. Raises ValueError."""
     expression, at = "", 0
     while at < len(text):
         char = text[at]

@@ -55,7 +55,7 @@ class _Spec:
             self.field_names, self.plus = self.plus, False
 
     def pad(self, text: str, *, zero: bool = True) -> str:
-        """To the width; the flag's zeros go before everything, where there may be any."""
+        """Pad to the width, with leading zeros if the 0 flag is set and `zero` allows it."""
         missing = self.width - len(text)
         if missing <= 0:
             return text
@@ -305,7 +305,7 @@ def _digits(spec: _Spec, verb: str, value: float) -> str:
 
 
 def _shortest(value: float) -> str:
-    """The fewest digits that are this float again; from a million and below 0.0001 as 1e+06."""
+    """Return the shortest round-trip form, with an exponent from 1e6 up and below 1e-4."""
     _, decimals, shift = Decimal(repr(value)).normalize().as_tuple()
     assert isinstance(shift, int), f"{value} is not finite"
     digits = "".join(map(str, decimals))

@@ -31,7 +31,7 @@ class Time(Struct):
     )  # fmt: skip
 
     def __init__(self, moment: datetime) -> None:
-        """`moment` knows its zone."""
+        """`moment` must be timezone-aware."""
         self.moment = moment
 
     def Format(self, layout: str) -> str:
@@ -55,7 +55,7 @@ class Time(Struct):
         return self._offset(name)
 
     def _offset(self, name: str) -> str:
-        """`-07:00` and its kin; those with Z say so in UTC."""
+        """Format a zone offset such as `-07:00`. Layouts that start with Z print "Z" for UTC."""
         offset = self.moment.utcoffset() or timedelta()
         if name[0] == "Z" and not offset:
             return "Z"

@@ -81,7 +81,7 @@ class Struct:
     METHODS: ClassVar[tuple[str, ...]] = ()
 
     def String(self) -> str:
-        """How it prints, if METHODS has it."""
+        """Return the printed form. Used only if METHODS lists "String"."""
         raise NotImplementedError
 
     def values(self) -> list[Value]:
