@@ -157,7 +157,7 @@ def _signals() -> Generator[Callable[[float], bool]]:
     writer.setblocking(False)
     ends = (signal.SIGINT, signal.SIGTERM)
     wakeup_fd = signal.set_wakeup_fd(writer.fileno())
-    handlers = {number: signal.signal(number, lambda *_: None) for number in ends}
+    handlers = {number: signal.signal(number, lambda _number, _frame: None) for number in ends}
     with reader, writer:
         try:
             yield lambda pause_s: bool(select.select([reader], [], [], pause_s)[0])
