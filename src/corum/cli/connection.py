@@ -1,4 +1,4 @@
-"""Connection options, address parsing and a run until a signal, for corum's own commands."""
+"""Shared parts of corum's own commands: connection options, addresses and running a daemon."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ _log = logs.get()
 def main(
     argv: Sequence[str] | None = None, *, ready: Callable[[Config], None] | None = None
 ) -> int:
-    """The whole command with the words after its name (default: the process's); the exit code.
+    """Run `etcd` with `argv` (default: the process's arguments) and return the exit code.
 
     `ready(settings)` is called once the member serves clients.
     """
@@ -51,7 +51,7 @@ def main(
 
 
 def refuse(error: ConfigError, words: Sequence[str]) -> int:
-    """Tell why the settings cannot be used, as etcd does; the exit code."""
+    """Report invalid settings as etcd does, and return the exit code."""
     if error.usage:
         from corum.config.help import USAGE
 

@@ -202,7 +202,7 @@ def _parse_long(values: Values, word: str, waiting: list[str]) -> None:
 
 
 def _nearest(values: Values, name: str) -> str:
-    """The end of a complaint about `name`: the flag that it may stand for, if there is one."""
+    """Return a "did you mean" hint for an unknown flag, or ""."""
     from difflib import get_close_matches
 
     near = get_close_matches(name, values.names(), 1)

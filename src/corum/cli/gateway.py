@@ -24,11 +24,11 @@ _log = logs.get()
 
 
 class Unusable(Exception):
-    """The flags cannot be followed; the text is etcd's."""
+    """The flags are invalid. The message is etcd's."""
 
 
 def start(values: Values) -> int:
-    """Serve until a signal ends the process; the exit status when it cannot."""
+    """Serve until a signal ends the process. Returns the exit status if startup fails."""
     _log.info("Running: ", args=sys.argv)
     try:
         targets = _targets(values)
@@ -41,7 +41,7 @@ def start(values: Values) -> int:
     picker = Picker(targets, random.Random())
     gateway = TcpGateway(listener, picker, delay_ns, format_duration(delay_ns), _logger)
     notify("READY=1")
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # as SIGTERM: there is nothing to put in order
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # like SIGTERM: no cleanup is needed
     gc.enable()
     gateway.run()
     return 0
@@ -80,7 +80,7 @@ def _host_and_port(endpoint: str) -> tuple[str, int]:
 
 
 def _listen(address: str, targets: Sequence[Target]) -> socket.socket:
-    """The gateway's own port, which must not be one of those that it passes on to."""
+    """Open the listener, refusing an address that is also one of the targets."""
     host, colon, port = address.rpartition(":")
     if not colon or not port.isdecimal():
         raise Unusable(f"failed to validate listen address: {address}")

@@ -32,11 +32,11 @@ VERSIONS: Final = {"TLS1.2": "1.2", "TLS1.3": "1.3"}
 
 
 class Unusable(Exception):
-    """The flags cannot be followed; the text says which and why."""
+    """The flags are invalid. The message says which and why."""
 
 
 def start(values: Values) -> int:
-    """Serve until a signal ends the process; the exit status when it cannot."""
+    """Serve until a signal ends the process. Returns the exit status if startup fails."""
     try:
         _check(values)
         logs.configure(level="debug" if values.boolean("debug") else "info")
@@ -48,7 +48,7 @@ def start(values: Values) -> int:
         return 1
     _log.info("started gRPC proxy", address=values.string("listen-addr"))
     notify("READY=1")
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # as SIGTERM: there is nothing to put in order
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # like SIGTERM: no cleanup is needed
     gc.enable()
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
@@ -94,7 +94,7 @@ def _rules(values: Values) -> _transport.Settings:
 
 
 def _proxy(transport: _transport.Transport, values: Values) -> GrpcProxy:
-    """Listening, and knowing its members."""
+    """Open the listeners, resolve the endpoints and create the proxy."""
     address = values.string("listen-addr")
     port = _own_tls(values)
     if port is not None:
@@ -140,7 +140,7 @@ def _proxy(transport: _transport.Transport, values: Values) -> GrpcProxy:
 def _way_home(
     transport: _transport.Transport, advertised: str, port: tls.PortTls | None
 ) -> _transport.Channel | None:
-    """To the proxy's own address, for its health; whose certificate that is need not be asked."""
+    """Connect to the proxy's own address for health checks, without verifying its certificate."""
     if not advertised:
         return None
     if "://" not in advertised:
@@ -176,7 +176,7 @@ def _endpoints(values: Values) -> tuple[str, ...]:
 
 
 def _own_tls(values: Values) -> tls.PortTls | None:
-    """How the proxy proves itself to clients; None: it does not."""
+    """Return the TLS settings of the client port, or None for plain text."""
     cert, key = values.string("cert-file"), values.string("key-file")
     ca_file = values.string("trusted-ca-file")
     is_made = values.boolean("auto-tls") and not (cert or key or ca_file)

@@ -23,7 +23,7 @@ HELP: Final = Flag("help", "bool", False, "help for start", short="h")
 
 
 def main(words: Sequence[str]) -> int:
-    """`etcd <words>`, the first of which is one of `COMMANDS`; the exit status."""
+    """Run `etcd <words>` and return the exit status. The first word is one of `COMMANDS`."""
     name = words[0]
     what, flags, module = COMMANDS[name]
     flags = (*flags, HELP)

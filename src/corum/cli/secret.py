@@ -27,7 +27,7 @@ def secret(prompt: str) -> str:
 
 
 def piped_secret() -> str:
-    """The next line of standard input; the last one needs no end, as in a file with a password."""
+    """Read a password line from standard input. The final newline is optional."""
     line = next(_lines_of(sys.stdin), "").removesuffix("\n")
     if any("\ud800" <= letter < "\ue000" for letter in line):
         raise SystemExit("Error: the password is not UTF-8: save its file as UTF-8")

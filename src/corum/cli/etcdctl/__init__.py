@@ -18,26 +18,26 @@ GARBAGE_MAX = 50_000  # objects between two collections; most commands never mak
 
 
 def main() -> NoReturn:
-    """Run the command line of this process, and end it.
+    """Run the command line and exit the process.
 
-    A command lives for some 50 ms, a fifth of which would be spent on looking for garbage while it
-    loads and on taking its modules apart afterwards.
+    A command takes about 50 ms. Garbage collection during imports and module teardown would take a
+    fifth of that, so both are avoided.
     """
     gc.set_threshold(GARBAGE_MAX)
     try:
         status = command_line()
     except BaseException as error:
-        # Not Python's own way out: it would stop the client's threads inside the transport.
+        # Avoid interpreter shutdown, which would stop the client's threads inside the transport.
         sys.excepthook(type(error), error, error.__traceback__)
         status = 1
-    with contextlib.suppress(OSError):  # what an interrupted command has printed
+    with contextlib.suppress(OSError):  # flush the output of an interrupted command
         sys.stdout.flush()
     sys.stderr.flush()
     os._exit(status)
 
 
 def command_line() -> int:
-    """Run the command line of this process; the exit status."""
+    """Run the process's command line and return the exit status."""
     if os.environ.get("ETCDCTL_API") == "2":
         from corum.cli.etcdctl_v2 import main as main_v2
 
@@ -50,7 +50,7 @@ def command_line() -> int:
         sys.stdout.flush()
     except KeyboardInterrupt:
         status = 130
-    except BrokenPipeError:  # the reader of our output has gone: not our mistake
+    except BrokenPipeError:  # stdout's reader has exited; end quietly
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         status = 141
     return status

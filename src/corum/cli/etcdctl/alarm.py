@@ -22,7 +22,7 @@ def list_alarms(invocation: Invocation) -> None:
 
 
 def disarm(invocation: Invocation) -> None:
-    """End every alarm that is on, one by one; prints those that were."""
+    """Deactivate each active alarm, and print them."""
     with Context(invocation) as context:
         if context.arguments:
             raise bad_arguments("alarm disarm command accepts no arguments")

@@ -34,11 +34,11 @@ if TYPE_CHECKING:
 PERF_S = 60
 KEY_BYTES = 256
 VALUE = b"\0" * 1024
-ERRORS_MAX = 1  # of a hundred requests
+ERRORS_MAX = 1  # percent of requests
 BAR_CELLS = 60
 DELETE_TIMEOUT_S = 60.0
-PACE_S = 0.001  # between looks at how many puts are due
-SHOW_S = 0.25  # between two states of the progress bar
+PACE_S = 0.001  # interval between checks for due puts
+SHOW_S = 0.25  # refresh interval of the progress bar
 
 
 class Load(NamedTuple):
@@ -85,7 +85,7 @@ class Writers:
         self.errors: Counter[str] = Counter()
 
     def run(self, allowed: Callable[[float], int], end_s: float, total: int) -> float:
-        """Put until `end_s` seconds or `total` puts; seconds it took.
+        """Write for `end_s` seconds or `total` puts, and return the elapsed seconds.
 
         allowed: gives the number of puts that may have begun after a time in seconds.
         """

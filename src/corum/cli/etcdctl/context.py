@@ -1,7 +1,7 @@
-"""One run of a command: its flags with the environment behind them, the cluster, the output.
+"""The context of one command: flags, environment, connection and output.
 
-Environment variables `ETCDCTL_<FLAG>` stand behind flags that were not given; a flag given both
-ways ends the program, as etcd's does. Calls raise `ExitError`, so commands only tell what differs.
+`ETCDCTL_<FLAG>` variables supply flags that were not given. As in etcd, setting both is an error.
+Failed calls raise `ExitError`, so commands need to handle only special cases.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class Context:
         )
 
     def connect(self, endpoints: Sequence[str], *, timeout_s: float | None = None) -> Session:
-        """A session with these endpoints and the global flags; ExitError 2 without login."""
+        """Open a session with the global flags. A failed login exits with status 2."""
         from corum.client._sync.session import Session
 
         values = self.values
@@ -119,7 +119,7 @@ class Context:
         return session
 
     def call(self, method: Method[T], request: Message, *, timeout_s: float | None = DEFAULT) -> T:
-        """The answer; a failure ends the program with status 1 and the error's text."""
+        """Return the response. On failure, exit with status 1 and the error's text."""
         try:
             return self.session.call(method, request, timeout_s=timeout_s)
         except ClientError as error:
@@ -209,7 +209,7 @@ def member_id(text: str) -> int:
 
 
 def to_bytes(text: str) -> bytes:
-    """A word of the command line as the bytes it was."""
+    """Recover the original bytes of a command-line argument."""
     return text.encode("utf-8", "surrogateescape")
 
 

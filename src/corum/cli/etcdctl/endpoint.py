@@ -80,7 +80,7 @@ class Health(NamedTuple):
 
 
 def health(invocation: Invocation) -> int:
-    """A read through consensus on every endpoint, all at the same time."""
+    """Run a linearizable read on all endpoints in parallel."""
     with Context(invocation) as context:
         found = _each(context, endpoints(context), _health)
         _show_health(context.out, found)
@@ -116,7 +116,7 @@ def _health(context: Context, name: str) -> Health:
             session.call(methods.RANGE, rpc.RangeRequest(key=b"health"))
             error = _alarms(session)
     except ClientError as failure:
-        if failure.text != "etcdserver: permission denied":  # refused by consensus, so it works
+        if failure.text != "etcdserver: permission denied":  # a denial still proves a quorum
             log_failure(failure, [name])
             error = failure.go_text()
     except ExitError as failure:

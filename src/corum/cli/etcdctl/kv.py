@@ -1,7 +1,6 @@
 """put, get, del, compaction: single keys and ranges.
 
-The requests of these commands are also what a transaction is made of (`txn`), so making them is
-apart from sending them.
+Building a request is separate from sending it, because `txn` builds the same requests.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ def put(invocation: Invocation) -> None:
 def put_request(
     values: Values, arguments: Sequence[str], *, from_stdin: bool = False
 ) -> rpc.PutRequest:
-    """from_stdin: a missing value is read there."""
+    """Build a put. With `from_stdin`, a missing value is read from standard input."""
     if not arguments:
         raise bad_arguments(PUT_USAGE)
     ignore_value = values.boolean("ignore-value")
@@ -177,7 +176,7 @@ def _sorting(values: Values) -> tuple[int, int]:
 
 
 def _streamed(context: Context, request: rpc.RangeRequest) -> rpc.RangeResponse:
-    """The same answer through RangeStream (3.7): pieces whose pairs follow each other."""
+    """Read a range through RangeStream (3.7) and merge the pieces into one response."""
     whole = rpc.RangeResponse()
     from corum.cli.etcdctl.streams import messages
 
@@ -222,7 +221,7 @@ def delete_request(values: Values, arguments: Sequence[str]) -> rpc.DeleteRangeR
 
 
 def _warn_of_range(arguments: Sequence[str]) -> None:
-    """A second key deletes a range, which some do not expect: time to think again."""
+    """Warn that two keys delete a whole range, and pause so that the user can interrupt."""
     from time import sleep
 
     first, last = arguments
@@ -264,6 +263,6 @@ def compaction(invocation: Invocation) -> None:
         request = rpc.CompactionRequest(
             revision=revision, physical=context.values.boolean("physical")
         )
-        timeout_s = None if request.physical else DEFAULT  # rewriting the store takes what it takes
+        timeout_s = None if request.physical else DEFAULT  # physical compaction can be slow
         context.call(methods.COMPACT, request, timeout_s=timeout_s)
         context.out.line(f"compacted revision {revision}")

@@ -163,9 +163,9 @@ def _renew_once(context: Context, identity: int) -> rpc.LeaseKeepAliveResponse:
 
 
 def renewals(context: Context, identity: int) -> Iterator[rpc.LeaseKeepAliveResponse]:
-    """Renew a lease every third of its TTL; every answer, until it is gone.
+    """Renew a lease every third of its TTL, and yield each response until the lease is gone.
 
-    Connections that break are made again.
+    Reconnects after a broken connection.
     """
     from time import sleep
 

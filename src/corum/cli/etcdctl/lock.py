@@ -1,7 +1,7 @@
-"""lock and elect: a key of one's own under a name; the oldest one holds.
+"""lock and elect: each contender creates a key below the name, and the oldest key wins.
 
-The key lives as long as the command: it hangs on a lease that is renewed meanwhile. Each waiter
-watches the key created before its own, so that the end of a holder wakes one waiter only.
+The key's lease is renewed while the command runs. Each waiter watches the key created just before
+its own, so a release wakes only one waiter.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class _Interrupted(KeyboardInterrupt):
 
 
 class Ownership:
-    """One key `<name>/<lease>` and the lease below it; leaving the block gives both up."""
+    """A key `<name>/<lease>` and its lease. Leaving the block revokes the lease."""
 
     def __init__(self, context: Context, name: bytes, value: bytes, ttl_s: int) -> None:
         self._context = context
@@ -66,7 +66,7 @@ class Ownership:
         try:
             self._context.session.call(methods.LEASE_REVOKE, rpc.LeaseRevokeRequest(ID=self.lease))
         except ClientError:
-            pass  # it runs out by itself
+            pass  # the lease expires anyway
 
     def wait(self) -> None:
         """Return when every key created before ours is gone."""
@@ -91,7 +91,7 @@ class Ownership:
         return self._context.call(methods.RANGE, rpc.RangeRequest(key=self.key))
 
     def _put(self, value: bytes) -> tuple[int, int]:
-        """Create the key; its create revision and the store's."""
+        """Create the key. Returns its create revision and the store's revision."""
         absent = rpc.Compare(
             target=rpc.Compare.CREATE, result=rpc.Compare.EQUAL, key=self.key, create_revision=0
         )
@@ -227,7 +227,7 @@ def _observe(context: Context, prefix: bytes) -> None:
 
 
 def _hold(own: Ownership) -> None:
-    """Until a signal comes; the loss of the lease ends the program."""
+    """Wait for a signal. Exits with an error if the lease is lost."""
     try:
         own.lost.wait()
     except _Interrupted:

@@ -68,7 +68,7 @@ def _destination(context: Context, endpoint: str) -> Session:
 
 
 class Mirror:
-    """The copying; `count` operations have been done at the destination."""
+    """Copies keys to the destination. `count` is the number of operations done there."""
 
     def __init__(self, context: Context, destination: Session) -> None:
         values = context.values
@@ -85,13 +85,13 @@ class Mirror:
         self.count = 0
 
     def report(self) -> None:
-        """The number of operations, every 30 seconds."""
+        """Print the number of operations every 30 seconds."""
         while True:
             print(self.count, flush=True)
             sleep(REPORT_S)
 
     def run(self) -> None:
-        """Everything there is, then every change. Without an end."""
+        """Copy the existing keys, unless --rev is given, then follow changes forever."""
         start = self._revision or self._copy() + 1
         request = rpc.WatchCreateRequest(start_revision=start, fragment=True)
         request.key, request.range_end = self._range()
@@ -105,7 +105,7 @@ class Mirror:
         return b"\0", b"\0"
 
     def _copy(self) -> int:
-        """Copy all keys as of one revision; that revision."""
+        """Copy all keys at one revision, and return that revision."""
         begin, end = self._range()
         revision = 0
         while True:

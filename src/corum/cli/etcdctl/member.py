@@ -121,9 +121,9 @@ def _peer_urls(context: Context) -> list[str]:
 def _url_problem(url: str) -> str:
     try:
         parts = urlsplit(url)
-    except ValueError:  # a bracket, as far as Python is concerned
+    except ValueError:  # urlsplit rejects the brackets
         if url.count("[") == url.count("]"):
-            return ""  # the server knows what it thinks of such an address
+            return ""  # leave validation to the server
         return f"parse \"{url}\": missing ']' in host"
     if parts.scheme not in SCHEMES:
         return f"URL scheme must be http, https, unix, or unixs: {url}"

@@ -62,7 +62,7 @@ class Printer:
         sys.stdout.flush()
 
     def done(self, response: Message, text: str) -> None:
-        """One line for people, the header for programs."""
+        """Print `text` in the simple format, or the response header in the others."""
         self.show(response, lambda: self.line(text), fields=lambda: self.header(response))
 
     # Pieces ----------------------------------------------------------------------------------
@@ -136,7 +136,7 @@ def table_lines(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[st
 
 
 def _centred(text: str, width: int) -> str:
-    """Centred; of an odd rest the larger half goes to the right."""
+    """Center text. An odd space goes to the right."""
     left = (width - len(text)) // 2
     return " " * left + text + " " * (width - len(text) - left)
 

@@ -88,7 +88,7 @@ def revoke(invocation: Invocation) -> None:
         key, end = _range(context, words[1:])
         request = rpc.AuthRoleRevokePermissionRequest(role=words[0], key=key, range_end=end)
         response = context.call(methods.ROLE_REVOKE_PERMISSION, request)
-        shown = _text(to_bytes(words[1]))  # as it was typed, for all keys: nothing
+        shown = _text(to_bytes(words[1]))  # as typed, so empty for all keys
         if not end:
             text = f"Permission of key {shown} is revoked from role {words[0]}"
         elif end == OPEN:

@@ -39,7 +39,7 @@ def save(invocation: Invocation) -> None:
 
 
 def _download(context: Context, path: str, endpoint: str) -> str:
-    """Save the snapshot; the server's version if it tells."""
+    """Save the snapshot. Returns the server's version, or "" if it sends none."""
     part, begin, version = path + ".part", monotonic(), ""
     try:
         file = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -72,7 +72,7 @@ def _download(context: Context, path: str, endpoint: str) -> str:
 
 
 def _check(size: int) -> None:
-    """Database pages and the SHA-256 behind them: a stream that broke off has another length."""
+    """Detect a truncated download: a snapshot is whole pages followed by a SHA-256."""
     if size % 512 != 32:
         text = f"sha256 checksum not found [bytes: {size}]"
         raise ExitError(EXIT_INTERRUPTED, text)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     T = TypeVar("T", bound=Message)
 
-LOOK_UP_S = 1.0  # a watch that has heard nothing for so long asks whether it can
+LOOK_UP_S = 1.0  # a watch that is silent this long checks for connection errors
 
 
 def responses(context: Context, watching: Watching) -> Iterator[Response]:

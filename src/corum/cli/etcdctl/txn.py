@@ -1,9 +1,8 @@
 """txn: conditions and requests, one per line, each list ended by an empty line.
 
-Input that ends before its lists do was cut off, perhaps within a value, and half a transaction is
-worse than none; so nothing is sent. Two forms are taken for whole: a file that lacks only the very
-last empty line, as editors save it, and input without conditions that ends with its success
-requests, as the others would never be used.
+Input that ends early may be truncated, even within a value, so nothing is sent. There are two
+exceptions: a file that lacks only the final empty line, which editors strip; and input without
+conditions that ends after its success requests, since failure requests could never run.
 """
 
 from __future__ import annotations
@@ -86,10 +85,10 @@ def _is_file() -> bool:
 def _list(
     lines: Iterator[tuple[int, str]], name: str, *, may_end: bool = False, may_miss: bool = False
 ) -> Iterator[str]:
-    """The lines up to an empty one. Raises ExitError if the input ends before it.
+    """Yield lines up to an empty one. Raises ExitError if the input ends first.
 
-    may_end: the end of the input is as good as an empty line, but not within a line. may_miss: it
-    is if the list has no line at all.
+    With `may_end`, EOF after a complete line also ends the list. With `may_miss`, EOF is accepted
+    if the list has no lines.
     """
     for number, line in lines:
         text = line.strip()
@@ -191,7 +190,7 @@ def request_op(line: str) -> rpc.RequestOp:
 
 
 def split_words(line: str) -> list[str]:
-    """The words of a line; quotes, single or double, keep blanks, and double ones Go's escapes."""
+    """Split a line into words. Quotes preserve spaces, and double quotes allow Go's escapes."""
     words: list[str] = []
     rest = line.strip()
     while rest:

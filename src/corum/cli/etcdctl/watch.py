@@ -155,9 +155,9 @@ def _execute(command: Sequence[str], event: kvpb.Event, revision: int) -> None:
 
 
 def _interactive(context: Context) -> None:
-    """Read commands until the input ends, which is an error, as nothing else ends it.
+    """Run commands from standard input. Reaching EOF is an error.
 
-    A last line without an end was cut off, and is not obeyed.
+    A last line without a newline may be truncated, and is ignored.
     """
     session = context.session
     running: list[Watching] = []

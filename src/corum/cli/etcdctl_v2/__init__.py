@@ -10,7 +10,7 @@ import sys
 
 
 def main() -> int:
-    """Run the command line of this process; the exit status."""
+    """Run the process's command line and return the exit status."""
     from corum.cli.etcdctl_v2.commands import run
 
     try:

@@ -128,7 +128,7 @@ class Api:
             self._sync()
 
     def begin_again(self) -> None:
-        """Another round of a command without end: it has the whole --total-timeout."""
+        """Restart --total-timeout for the next round of a repeating command."""
         self._end = monotonic() + self._total_s
 
     def get(self, path: str, query: Mapping[str, str] | None = None, **options: Any) -> Answer:
@@ -170,7 +170,7 @@ class Api:
                 sent = not isinstance(raised, NeverSent)
                 failed = raised if sent else raised.__cause__
                 problem = _dial_text(endpoint, failed)
-                if isinstance(failed, TimeoutError) and not wait:  # else it is the kernel's
+                if isinstance(failed, TimeoutError) and not wait:  # otherwise it is a TCP timeout
                     if monotonic() >= self._end:
                         raise Expired from None
                     problem = f"client: endpoint {endpoint} exceeded header timeout"

@@ -60,7 +60,7 @@ GLOBAL_FLAGS = (
 TTL = integer("ttl", 0, "key time-to-live in seconds")
 SORT = boolean("sort", "returns result in sorted order")
 QUORUM = boolean("quorum", "require quorum for get request", short="q", default=True)
-"""Go's default is off: a get of ours fails when no majority stands behind it."""
+"""On by default, unlike in Go's etcdctl, so `get` fails without a quorum."""
 RECURSIVE = boolean("recursive", "watch all keys below it too", short="r")
 AFTER = integer("after-index", 0, "watch after the given index")
 PATH_FLAGS = (
@@ -280,7 +280,7 @@ def _show_help(parent: Command, name: str, topics: list[str]) -> int:
 
 
 def _double(flags: Sequence[Flag], words: list[str]) -> list[str]:
-    """Go's flag package knows one dash and two as the same."""
+    """Rewrite `-name` as `--name`, since Go's flag package accepts both."""
     names = {flag.name for flag in flags}
     doubled: list[str] = []
     for at, word in enumerate(words):
@@ -293,7 +293,7 @@ def _double(flags: Sequence[Flag], words: list[str]) -> list[str]:
 
 
 def _misused(problem: str, page: str, mark: str) -> int:
-    """pflag's words for it turned into those of Go's flag package."""
+    """Report a usage error, translated from pflag's wording to that of Go's flag package."""
     if problem.startswith(("unknown flag: --", "unknown shorthand flag: ")):
         problem, hint, meant = problem.partition("; did you mean ")
         name = problem.rpartition("--")[2] if "--" in problem else problem.rpartition("-")[2]

@@ -40,7 +40,7 @@ def keys_path(key: str) -> str:
 
 
 def asked(call: Callable[[], Answer]) -> Answer:
-    """The answer; a refusal ends the program with status 4 and etcd's words."""
+    """Run a request. If the server refuses it, exit with status 4 and its message."""
     try:
         return call()
     except ApiError as refusal:
@@ -198,7 +198,7 @@ def show_event(output: str, body: JsonObject, index: int) -> None:
             print(f"\n{node.get('value', '')}")
         return
     if body["action"] in GONE:
-        if body["action"] != "compareAndDelete":  # who gave the value knows it
+        if body["action"] != "compareAndDelete":  # the caller already knows what it deleted
             print(f"PrevNode.Value: {(previous or {}).get('value', '')}")
     else:
         print(node.get("value", ""))

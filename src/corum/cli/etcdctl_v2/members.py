@@ -36,7 +36,7 @@ def _members(run: Run, *, about: str = "") -> list[JsonObject]:
 
 
 def _asked(run: Run, verb: str, path: str, document: object = None, *, about: str = "") -> Answer:
-    """The answer; whatever it is instead ends the program in words after `about`."""
+    """Send a request. On failure, exit with the error prefixed by `about`."""
     try:
         return run.api.request(verb, path, document=document)
     except ApiError as refusal:

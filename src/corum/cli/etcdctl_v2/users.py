@@ -19,7 +19,7 @@ def _complain(text: str) -> Failure:
 
 
 def _ask(run: Run, verb: str, path: str, document: object = None) -> Answer:
-    """The answer; a refusal ends the program with the server's words."""
+    """Send an auth request. On failure, exit with the error's message."""
     try:
         return run.api.request(verb, f"/v2/auth/{path}", document=document)
     except ApiError as refusal:

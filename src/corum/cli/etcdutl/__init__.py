@@ -12,7 +12,7 @@ import sys
 
 
 def main() -> int:
-    """Run the command line of this process; the exit status."""
+    """Run the process's command line and return the exit status."""
     from corum.cli import command
     from corum.cli.etcdutl.commands import PROGRAM
 

@@ -1,8 +1,8 @@
 """`etcdutl backup`: a data directory from which one member can go on with `--force-new-cluster`.
 
-The copy has an identity of its own: new ids of member and cluster, no members but a placeholder,
-and no configuration change in its log, so that it can never join the cluster it was taken from.
-Our directory gives a directory of ours, Go's gives one of Go's. (etcdctl-v3.md §11)
+The copy gets new member and cluster ids, a placeholder as its only member, and none of the old
+configuration changes, so it can never join the original cluster. It keeps the source's backend
+format: LMDB for corum, bbolt for Go etcd. (etcdctl-v3.md §11)
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Identity:
     """Ids of the copy's member and cluster."""
 
     cluster: int
-    member: int  # of the one that will start from it
+    member: int  # the member that will start from the copy
     placeholder: int
 
     @property
@@ -85,8 +85,10 @@ def _check_empty(target: DataDir) -> None:
 
 
 def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float) -> None:
-    """Make it; after an error nothing is left. A member of ours may run meanwhile, Go's not: then
-    DataDirLocked. Raises OSError, WalError, BboltError, BackendError, ValueError (damaged).
+    """Write the backup, removing partial output on error.
+
+    A corum member may keep running; a running Go member causes DataDirLocked. Raises OSError,
+    WalError, BboltError, BackendError, ValueError (damaged).
     """
     who = Identity(_chance(), _chance(), _chance())
     with ExitStack() as undo:
@@ -94,7 +96,7 @@ def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float)
         undo.callback(shutil.rmtree, target.wal, ignore_errors=True)
         target.create()
         if target.wal.exists():
-            target.wal.rmdir()  # `Wal.create` makes it, at once whole
+            target.wal.rmdir()  # `Wal.create` creates it atomically
         log = read_log(source)  # first: the backend must not be older than the snapshot
         if source.backend.exists() or not source.bbolt.exists():
             index = _copy_lmdb(source, target, who, with_v3=with_v3)
@@ -105,7 +107,7 @@ def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float)
 
 
 def _grew(log: Log, index: int) -> bool:
-    """The member runs, and its backend has seen entries that we have not."""
+    """Whether a running member has applied entries beyond the log that was read."""
     return index > log.replay.last_index
 
 
@@ -125,7 +127,7 @@ def _edit(who: Identity) -> Edit:
 
 
 def _copy_lmdb(source: DataDir, target: DataDir, who: Identity, *, with_v3: bool) -> int:
-    """Our backend; the consistent index of the copy."""
+    """Copy a corum backend and return the copy's consistent index."""
     with LmdbFile(source.backend) as saved:
         index, term = consistent_index(saved), _term(saved)
         if with_v3:
@@ -145,7 +147,7 @@ def _copy_lmdb(source: DataDir, target: DataDir, who: Identity, *, with_v3: bool
 def _copy_bbolt(
     source: DataDir, target: DataDir, who: Identity, *, with_v3: bool, timeout_s: float
 ) -> int:
-    """Go's backend; the consistent index of the copy."""
+    """Copy a Go backend and return the copy's consistent index."""
     with bbolt_locked(source.bbolt, timeout_s), Database(source.bbolt) as saved:
         index, term = consistent_index(saved), _term(saved)
         if with_v3:
@@ -162,7 +164,7 @@ def _copy_bbolt(
 
 
 def _write_log(target: DataDir, log: Log, who: Identity, index: int, with_v3: bool) -> None:
-    """The snapshot under the new identity, then the log behind it; the log comes last."""
+    """Write the snapshot and then the log, both with the new identity."""
     committed = log.committed(index)
     state = log.replay.hard_state
     entries = [_disarmed(entry, with_v3) for entry in committed]
@@ -186,7 +188,7 @@ def _write_log(target: DataDir, log: Log, who: Identity, index: int, with_v3: bo
 
 
 def _add_placeholder(entries: list[Entry], originals: list[Entry], who: Identity) -> None:
-    """A log from its beginning on has made the members: now its first change makes this one."""
+    """Make the log's first configuration change add the placeholder member."""
     for place, entry in enumerate(originals):
         if entry.type != EntryType.NORMAL:
             context = Member(MemberId(who.placeholder), [PLACEHOLDER_URL]).to_json()
@@ -212,7 +214,7 @@ def _v2_without_members(snapshot: Snapshot, who: Identity) -> bytes:
 
 
 def _disarmed(entry: Entry, with_v3: bool) -> Entry:
-    """The entry, or an empty one in its place if it speaks of the old cluster's members."""
+    """Blank an entry that concerns the old members, or is a v3 request without `with_v3`."""
     request = request_of(entry)
     if isinstance(request, Request):
         keep = not request.path.startswith((f"{MEMBERS_PREFIX}/", f"{REMOVED_PREFIX}/"))

@@ -1,6 +1,6 @@
-"""`etcdutl check v2store`: does a data directory hold v2 keys, which etcd 3.6 refuses to take over?
+"""`etcdutl check v2store`: looks for v2 keys in a data directory, which etcd 3.6 refuses.
 
-Looked at are the newest `.snap` file and the log behind it. (etcd: etcdutl at v3.5.32)
+Checks the newest `.snap` file and the log after it. (etcd: etcdutl at v3.5.32)
 """
 
 from __future__ import annotations

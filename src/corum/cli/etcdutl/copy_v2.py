@@ -36,10 +36,10 @@ _BATCH_KEYS: Final = 10_000
 
 @value
 class Copy:
-    """How it is wanted."""
+    """Options of the copy."""
 
     prefix: str  # before every key
-    overwrite: bool  # of v3 keys that are there
+    overwrite: bool  # replace existing v3 keys
 
 
 @value
@@ -52,7 +52,7 @@ class Done:
 
 
 class Refused(Exception):
-    """The member's backend is not where its log is."""
+    """The backend has not applied all committed log entries."""
 
 
 def run(invocation: Invocation) -> int:
@@ -162,6 +162,6 @@ def _v3(key: Copied, copy: Copy) -> bytes:
 
 
 def _lease(end: int) -> LeaseId:
-    """An id of its own for every second, the same on every member."""
+    """Derive a lease id from the expiry second, so that it is the same on every member."""
     digest = hashlib.sha256(b"v2 keys that end at %d" % end).digest()
     return LeaseId(int.from_bytes(digest[:8]) >> 1 | 1)

@@ -1,9 +1,9 @@
-"""`etcdutl export`: a member of ours handed back to Go etcd, as a data directory that it starts on.
+"""`etcdutl export`: converts a corum member's data directory into one for Go etcd.
 
-The copy is the same member: its ids, its vote, its place in the cluster. Keys go into a bbolt file.
-The backend's content counts as a snapshot of the v2 keys and members then; only entries behind it
-are kept in the log, as they are, for a member may have promised them to its leader. So a Go etcd
-reads nothing that only we, or only etcd up to 3.5, would understand.
+The copy is the same member, with the same ids, vote and membership. Keys go into a bbolt file, and
+v2 keys and members into a snapshot at the backend's index. Only later entries stay in the log,
+unchanged, because the member may have acknowledged them to its leader. This spares Go etcd from
+replaying entries that only corum or etcd up to 3.5 understands.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
         log = read_log(source)
         target.create()
         if target.wal.exists():
-            target.wal.rmdir()  # `Wal.create` makes it, at once whole
+            target.wal.rmdir()  # `Wal.create` creates it atomically
         with LmdbFile(source.backend) as saved:
             index = consistent_index(saved)
             rows = {
@@ -78,7 +78,7 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
 
 
 def _few(bucket: Any) -> bool:
-    """Buckets about the member and its cluster, not about keys."""
+    """Whether a bucket holds member or cluster metadata."""
     return bucket.name.decode() in (
         schema.META,
         schema.MEMBERS,
@@ -118,7 +118,7 @@ class Told:
         self.store = store
 
     def follow(self, entry: Entry) -> None:
-        """A committed entry. Raises ValueError for a damaged one."""
+        """Apply a committed entry. Raises ValueError if it is damaged."""
         if entry.type == EntryType.CONF_CHANGE:
             change = raftpb.ConfChange.FromString(entry.data)
             if change.type == raftpb.ConfChangeRemoveNode:
@@ -187,7 +187,7 @@ def _attributes(member: int, name: str, client_urls: Iterable[str]) -> tuple[str
 
 
 def _write_log(target: DataDir, log: Log, snapshot: Snapshot) -> None:
-    """The snapshot, then the log behind it under the old identity; the log comes last."""
+    """Write the snapshot and then the log after it, keeping the member's identity."""
     SnapshotFiles(target.snap).save(snapshot)
     state = log.replay.hard_state
     state = type(state)(state.term, state.vote, max(state.commit, snapshot.index))

@@ -36,7 +36,7 @@ Version = tuple[int, int]
 OLDEST: Final = (3, 5)
 NEWEST: Final = (3, 7)
 WITH_FIELD: Final = (3, 6)
-"""The first version that names itself in the storage."""
+"""The first version that records a storage version."""
 
 
 class Refused(Exception):
@@ -125,7 +125,7 @@ def storage_version(saved: Saved) -> Version:
 
 
 def plan(current: Version, target: Version) -> Iterator[Version]:
-    """The versions on the way, the target last. Raises Refused where the way ends."""
+    """Yield each version step up to the target. Raises Refused at an unsupported one."""
     if current[0] != target[0]:
         raise Refused(
             "cannot create migration plan: changing major storage version is not supported"

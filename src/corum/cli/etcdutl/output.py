@@ -47,7 +47,7 @@ def render(form: str, items: Sequence[Shown]) -> str:
     cells = [item.cell for item in items]
     if form == "simple":
         return ", ".join(cells) + "\n"
-    from corum.cli.etcdctl.printers import table_lines  # protobuf, which the others do without
+    from corum.cli.etcdctl.printers import table_lines  # imported late: it loads protobuf
 
     return "\n".join(table_lines([item.heading for item in items], [cells])) + "\n"
 
@@ -66,7 +66,7 @@ def require(invocation: Invocation, *flags: str) -> None:
 
 
 def data_dir(invocation: Invocation, data: str = "data-dir", wal: str = "wal-dir") -> DataDir:
-    """The directory that two flags name, the second only for a log that lies elsewhere."""
+    """Return the data directory named by a data flag and an optional WAL flag."""
     wal_dir = invocation.values.string(wal)
     return DataDir(Path(invocation.values.string(data)), Path(wal_dir) if wal_dir else None)
 

@@ -1,9 +1,9 @@
-"""A new member's data directory from a saved snapshot.
+"""Creates a new member's data directory from a saved snapshot.
 
-The store comes from the snapshot; whom it belongs to is new: members, ids, a log that begins with
-one configuration change per member, and a `.snap` file behind them. Every member of the new cluster
-restores the same file with the same `--initial-cluster` and gets the same state.
-(etcd: etcdutl/snapshot/v3_snapshot.go at v3.5.1)
+The keys come from the snapshot, but the cluster is new: members, ids, a log with one configuration
+change per member, and a `.snap` file that covers them. Every member of the new cluster restores the
+same file with the same `--initial-cluster` and gets the same state. (etcd:
+etcdutl/snapshot/v3_snapshot.go at v3.5.1)
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class Restore:
     bump_revision: int = 0  # then all older revisions count as compacted
 
     def run(self) -> None:
-        """Do it. After an error what was written is removed again.
+        """Restore the snapshot, removing partial output on error.
 
         Raises Refused, BootstrapError, BboltError, BackendError, WalError, OSError.
         """
@@ -126,7 +126,7 @@ class Restore:
             raise Refused(f"expected sha256 {_go(expected)}, got {_go(digest.digest())}")
 
     def _write(self, data: DataDir, first: FirstList) -> None:
-        """The log comes last: a directory without one is not a member's."""
+        """Write the directory. The log comes last, because it marks the member as initialized."""
         data.create()
         data.lock()
         try:
@@ -177,9 +177,9 @@ class Restore:
             backend.close()
 
     def _bump(self, backend: Backend) -> None:
-        """Clients that remember a revision of the lost cluster must not meet it again.
+        """Raise the revision, so that revisions that clients saw in the old cluster are not reused.
 
-        The new revision is that of a scheduled compaction, so all before it is compacted at start.
+        It is stored as a scheduled compaction, so all earlier revisions are compacted at start.
         """
         last = backend.bucket(schema.KEY).last()
         revision = (main_of(last[0]) if last else 0) + self.bump_revision

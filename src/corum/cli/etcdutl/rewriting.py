@@ -1,4 +1,4 @@
-"""A few rows of a member's backend changed while it does not run, in either kind of file.
+"""Edits a few rows in a stopped member's backend, either bbolt or LMDB.
 
 bbolt is written as a whole and put in place of the old file; LMDB is changed in one transaction.
 """
@@ -25,7 +25,7 @@ from corum.wal.snapshot_files import sync_directory
 _POLL_S: Final = 0.1
 
 Rows = Mapping[bytes, bytes | None]
-"""New values by key; None: the row goes."""
+"""New values by key; None deletes the row."""
 
 
 @value
@@ -33,7 +33,7 @@ class Edit:
     """Changes to a data directory."""
 
     rows: Mapping[str, Rows]  # by bucket
-    emptied: frozenset[str] = frozenset()  # buckets whose other rows all go
+    emptied: frozenset[str] = frozenset()  # buckets that are cleared first
 
 
 NOTHING: Final = Edit({})
@@ -73,7 +73,7 @@ def _edited(lists: Iterator[list[Row]], changed: Rows) -> Iterator[list[Row]]:
 
 
 def edit_backend(backend: Backend, edit: Edit, consistent_index: int, term: int) -> None:
-    """The same in an open backend, committed with this index and term. Raises BackendError."""
+    """Apply an edit and commit it with this index and term. Raises BackendError."""
     for name in edit.emptied:
         for key, _ in backend.range(name):
             backend.delete(name, key)
@@ -88,7 +88,7 @@ def edit_backend(backend: Backend, edit: Edit, consistent_index: int, term: int)
 
 
 def edit_lmdb(path: Path, edit: Edit) -> None:
-    """Change our file at `path`, which no member uses. Raises BackendError."""
+    """Edit an LMDB file that no member is using. Raises BackendError."""
     backend = LmdbBackend(path)
     try:
         index = schema.from_u64(backend.get(schema.META, schema.CONSISTENT_INDEX))
@@ -99,8 +99,9 @@ def edit_lmdb(path: Path, edit: Edit) -> None:
 
 
 def rewrite_bbolt(path: Path, saved: Saved, edit: Edit) -> None:
-    """Put a new file without holes, with the edit, in place of the one at `path`, which is locked
-    and open as `saved`. Raises OSError, BboltError.
+    """Replace the file at `path` with an edited, defragmented copy.
+
+    The file must be locked, and open as `saved`. Raises OSError, BboltError.
     """
     copy = path.with_name("db.tmp.etcdutl")
     try:
@@ -117,7 +118,7 @@ def rewrite_bbolt(path: Path, saved: Saved, edit: Edit) -> None:
 
 @contextmanager
 def bbolt_locked(path: Path, timeout_s: float) -> Generator[None]:
-    """Locked as bbolt does it, so that a Go etcd is noticed. Raises OSError, DataDirLocked."""
+    """Take bbolt's file lock, which excludes Go etcd. Raises OSError, DataDirLocked."""
     fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:
         until(timeout_s, lambda: _lock(fd, path))
@@ -128,7 +129,7 @@ def bbolt_locked(path: Path, timeout_s: float) -> Generator[None]:
 
 @contextmanager
 def member_locked(data: DataDir, timeout_s: float) -> Generator[None]:
-    """No member of ours runs on the directory meanwhile. Raises OSError, DataDirLocked."""
+    """Lock the directory against corum members. Raises OSError, DataDirLocked."""
     until(timeout_s, data.lock)
     try:
         yield

@@ -1,7 +1,6 @@
-"""The data directory of a member that does not run, as its log and snapshots tell of it.
+"""Reads the log and snapshots of a stopped corum or Go member.
 
-Ours and Go's: only the backend differs. Everything here reads; a torn last write, which a crash or
-a member that still runs may leave, is passed over.
+Nothing here writes. A torn last write, left by a crash or a running member, is ignored.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ class Log:
     replay: Replay
 
     def committed(self, consistent_index: int) -> list[Entry]:
-        """The entries that count. A lone member's are all committed: it will commit them itself."""
+        """Return the committed entries; all entries for a single member, which will commit them."""
         entries = self.replay.entries
         if len(members_after(self.snapshot, entries)) <= 1:
             return entries
@@ -50,7 +49,7 @@ def read_log(data: DataDir) -> Log:
 
 
 def open_backend(data: DataDir) -> Saved:
-    """The member's keys; ours if both kinds are there. Raises OSError, BboltError, BackendError."""
+    """Open the backend, preferring LMDB to bbolt. Raises OSError, BboltError, BackendError."""
     return open_saved(data.backend if data.backend.exists() else data.bbolt)
 
 
