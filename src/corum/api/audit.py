@@ -67,7 +67,7 @@ REFUSALS: Final = frozenset(
     )
 )
 UNSURE: Final = (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED)
-"""Codes of changes that may have been made all the same."""
+"""Error codes after which a change may still have been applied."""
 DONE, REFUSED, UNKNOWN = "done", "refused", "unknown"
 V2_READS: Final = ("GET", "HEAD", "OPTIONS")
 
@@ -87,7 +87,7 @@ class OpenCall:
 
 
 class Audit:
-    """See the module's docstring. Owned by the loop."""
+    """Matches answers to requests and writes audit records. Used by the loop thread only."""
 
     def __init__(self, services: Services, file: AuditFile) -> None:
         self._admission = services.admission
@@ -100,7 +100,7 @@ class Audit:
         self._next_warning_ns = 0
         services.out.subscribe(self._answered)
 
-    # ---- questions
+    # ---- requests
 
     def note(self, call: int, path: str, message: bytes, meta: Meta) -> None:
         """A gRPC request, or a message of a stream, has arrived."""
@@ -124,13 +124,13 @@ class Audit:
             self.gone(next(iter(self._open)))
 
     def gone(self, call: int) -> None:
-        """Its client waits no longer: a change may be made or not."""
+        """Record a cancelled write as having an unknown result."""
         pending = self._open.pop(call, None)
         if pending is not None and pending.changes:
             self._write(pending, UNKNOWN)
 
     def refused(self, path: str, meta: Meta, error: errors.EtcdError) -> None:
-        """A call that no handler got."""
+        """Record a call that was refused before it reached a handler."""
         if error.text in REFUSALS:
             self._write(OpenCall(path, b"", meta, "", changes=False), REFUSED)
 
@@ -173,7 +173,7 @@ class Audit:
             self._write(pending, UNKNOWN)
 
     def _look_at_watch(self, call: int, message: bytes) -> None:
-        """A watch is refused by a message of its stream, which goes on."""
+        """Record a refused watch, which appears as a message on a stream that stays open."""
         if b"rpc error: code = " not in message or call not in self._open:
             return
         pending = self._open[call]
@@ -226,7 +226,7 @@ class Audit:
         self._file.write(record)
 
     def _decoded(self, pending: OpenCall) -> Any:
-        """The request; None if it is invalid, as one that was refused unread may be."""
+        """Decode the request; None if it is invalid. A refused request may be unvalidated."""
         with suppress(DecodeError):
             return methods()[pending.method].request_class().FromString(pending.message)
         if pending.method == TXN:

@@ -1,5 +1,4 @@
-"""Gives each event of the transport to the part that it is for: clients' calls and HTTP requests,
-other members, workers, the log."""
+"""Routes transport events: gRPC calls, HTTP requests, peer traffic, job results and log syncs."""
 
 from __future__ import annotations
 
@@ -19,7 +18,7 @@ PEER_KINDS: Final = (
     *(_transport.HTTP_OPEN, _transport.HTTP_CHUNK, _transport.HTTP_END),
     *(_transport.RESPONSE_HEAD, _transport.RESPONSE_CHUNK, _transport.RESPONSE_END),
 )
-"""Bodies that are streamed to us, and answers to our own requests: only members send such."""
+"""Events for streamed request bodies and for responses to outgoing peer requests."""
 
 
 class PeerEvents(Protocol):
@@ -31,7 +30,7 @@ class PeerEvents(Protocol):
 
 
 class PeerPort(Protocol):
-    """Where members connect."""
+    """The peer port as the router sees it."""
 
     @property
     def peer_listeners(self) -> frozenset[int]:
@@ -40,11 +39,11 @@ class PeerPort(Protocol):
 
     @property
     def peer_events(self) -> PeerEvents | None:
-        """None while no other member has been met."""
+        """None until `meet_peers` is called."""
         ...
 
     def meet_peers(self) -> PeerEvents:
-        """Make `peer_events`, at the first event that is theirs."""
+        """Create `peer_events` on first use."""
         ...
 
 
@@ -152,4 +151,4 @@ class Router:
 
 
 def _ignored(event: TransportEvent) -> None:
-    """The daemon looks at the number of open calls itself while it drains the transport."""
+    """Ignore DRAINED: the daemon polls the number of open calls instead."""

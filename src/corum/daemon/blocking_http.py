@@ -1,4 +1,4 @@
-"""HTTP requests that are waited for: bootstrap asks others before there is a loop."""
+"""Blocking HTTP requests, for use during bootstrap before the loop runs."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ def metadata(member: int, cluster: int) -> bytes:
 
 
 def create(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGMENT_BYTES) -> Booted:
-    """A new member's log, written and synced: whole, first members included, or not at all."""
+    """Create and sync a new member's log atomically, including the initial members."""
     state, entries = first_entries(first)
     wal = Wal.create(
         data.wal,
@@ -102,11 +102,10 @@ def restart(
     *,
     force_new_cluster: bool = False,
 ) -> Booted:
-    """A member that has run before: newest snapshot, then the log behind it.
+    """Load an existing member from its newest snapshot and the log after it.
 
-    `force_new_cluster`: it goes on alone, all others are removed from its cluster.
-
-    Raises WalError (damaged, missing or locked files), BackendError.
+    `force_new_cluster` removes all other members. Raises WalError (damaged, missing or locked
+    files), BackendError.
     """
     files = SnapshotFiles(data.snap)
     try:
@@ -141,7 +140,7 @@ def _open_newest(
 
 
 def resumed(wal: Wal, snapshot: Snapshot | None, backend: Backend) -> Booted:
-    """The state to continue from: a log opened at `snapshot`, whose `replay` is used up here."""
+    """Build the boot state from a log opened at `snapshot`. Consumes `wal.replay`."""
     replay = wal.replay
     assert replay is not None
     wal.replay = None
@@ -157,9 +156,9 @@ def resumed(wal: Wal, snapshot: Snapshot | None, backend: Backend) -> Booted:
     last = replay.entries[-1].index if replay.entries else state.commit
     done = min(received_databases.consistent_index(backend), last)
     if state.commit < done:
-        # Entries in the backend were committed even if the log does not say so, because the commit
-        # index is written late (decision 0003). Were it applied only when a leader says so again,
-        # the backend would be ahead of this member for a while, and what it sends to others, too.
+        # Entries in the backend are committed even if the log does not say so, because the commit
+        # index is written late (decision 0003). Waiting for a leader to confirm them would leave
+        # the backend, and snapshots sent from it, ahead of the applied index.
         state = HardState(state.term, state.vote, done)
     storage.set_hard_state(state)
     storage.append(replay.entries)

@@ -1,8 +1,7 @@
-"""File descriptors: how many a member may have, how many of them its clients, and a warning.
+"""Raises the file descriptor limit, caps client connections, and warns about shortages.
 
-Every connection takes one, and so do log segments, snapshots and connections to other members:
-without any left, a member could not write its log on. So clients get all but `RESERVED`, as in
-etcd, and a further client waits until another one leaves.
+The log, snapshots and peer connections need descriptors too. So, as in etcd, clients get all but
+`RESERVED`, and further clients wait until a connection closes.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from corum.telemetry.process_metrics import fd_limit
 from corum.values import NS_PER_S
 
 RESERVED: Final = 150
-"""Descriptors that clients do not get (etcd: as many)."""
+"""Descriptors reserved for internal use, as in etcd."""
 LOOK_NS: Final = 5 * NS_PER_S
 
 
@@ -52,7 +51,7 @@ def connections_max() -> int:
 
 
 class Watch:
-    """Says when descriptors become few, and when a connection could not be taken."""
+    """Warns when descriptors run low or connections cannot be accepted."""
 
     def __init__(self, transport: Transport, logger: Logger) -> None:
         self._transport = transport
@@ -61,7 +60,7 @@ class Watch:
         self.due_ns = 0
 
     def look(self, now_ns: int) -> None:
-        """Every 5 s, by the loop."""
+        """Check descriptor usage. The loop calls this every 5 s."""
         self.due_ns = now_ns + LOOK_NS
         used, limit = open_fds(), fd_limit()
         if limit > 0 and used >= limit // 5 * 4:

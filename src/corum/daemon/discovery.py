@@ -40,14 +40,11 @@ class Registered:
     members: list[str]
     index: int
     mine: int | None
-    """Our place among them, from 0."""
+    """This member's zero-based position, or None if it is not registered."""
 
 
 class Discovery:
-    """One token of one service.
-
-    `proxy`: an HTTP proxy on the way; without one the environment's is used, as by any tool.
-    """
+    """A client for one discovery token. Without `proxy`, the environment's HTTP proxy is used."""
 
     def __init__(self, url: str, proxy: str, logger: Logger) -> None:
         parts = urlsplit(url)
@@ -78,7 +75,7 @@ class Discovery:
         return size
 
     def register(self, member: int, config: str) -> None:
-        """Put ourselves on the list; raises BootstrapError when we have been there before."""
+        """Register this member. Raises BootstrapError if it is already registered."""
         body = f"value={quote(config, safe='')}"
         answer = self._ask("PUT", f"/{member:x}?prevExist=false", body)
         if answer.status == 412:
@@ -103,7 +100,7 @@ class Discovery:
         return Registered([one["value"] for one in nodes[:size]], index, mine)
 
     def wait(self, after: int) -> None:
-        """Until something happens behind index `after`, or a minute."""
+        """Wait up to a minute for a change after index `after`."""
         try:
             target = f"?recursive=true&wait=true&waitIndex={after + 1}"
             self._once("GET", target, "", WAIT_S)
@@ -143,7 +140,7 @@ def _system_proxy(origin: Origin) -> str:
 
 
 def join(url: str, name: str, peer_urls: Sequence[str], proxy: str, logger: Logger) -> str:
-    """Register under `url` and wait for the others: an `--initial-cluster` of all.
+    """Register under `url`, wait for the other members, and return the `--initial-cluster`.
 
     Raises ClusterFull, BootstrapError.
     """

@@ -42,7 +42,7 @@ class Registered:
 
 
 class Registry:
-    """One token of one service."""
+    """A client for one discovery token."""
 
     def __init__(self, session: Session, token: str, logger: Logger) -> None:
         self._session = session
@@ -83,7 +83,7 @@ class Registry:
         return Registered(ids, [kv.value.decode() for kv in rows], found.header.revision)
 
     def wait(self, after: int) -> None:
-        """Until the list changes behind revision `after`, or a minute."""
+        """Wait up to a minute for the list to change after revision `after`."""
         begin, end = requests.key_range(self._members, None, prefix=True, from_key=False)
         request = rpc.WatchCreateRequest(key=begin, range_end=end, start_revision=after + 1)
         with Watching(self._session, WatchState(request)) as watch:
@@ -99,7 +99,7 @@ class Registry:
         return self._session.call(method, request)
 
     def _ask(self, what: str, call: Callable[[], Any]) -> Any:
-        """Until there is an answer, as with the v2 protocol."""
+        """Retry `call` with exponential backoff until it succeeds."""
         attempt = 0
         while True:
             try:
@@ -117,7 +117,7 @@ class Registry:
 
 
 def options_of(config: Config) -> Options:
-    """How --discovery-* say that the service is reached."""
+    """Build client options from the --discovery-* flags."""
     user, colon, password = config.discovery_user.partition(":")
     skip = config.discovery_insecure_skip_tls_verify
     secure = skip or config.discovery_cacert or config.discovery_cert
@@ -141,7 +141,7 @@ def options_of(config: Config) -> Options:
 
 
 def join(options: Options, token: str, name: str, peer_urls: Sequence[str], logger: Logger) -> str:
-    """Register under `token` and wait for the others: an `--initial-cluster` of all.
+    """Register under `token`, wait for the other members, and return the `--initial-cluster`.
 
     Raises ClusterFull, BootstrapError.
     """

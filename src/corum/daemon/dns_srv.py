@@ -1,4 +1,4 @@
-"""A cluster's first list from DNS: `_etcd-server-ssl._tcp` and `_etcd-server._tcp` of a domain."""
+"""Finds the initial members in the SRV records `_etcd-server-ssl._tcp` and `_etcd-server._tcp`."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from corum.membership.bootstrap import BootstrapError
 def cluster(
     domain: str, suffix: str, name: str | None = None, peer_urls: Sequence[str] = ()
 ) -> str:
-    """An `--initial-cluster`: ourselves under `name`, the others numbered. `name` None: we are none
-    of them.
+    """Return an `--initial-cluster` with this member as `name` and the others numbered.
 
-    Raises BootstrapError when there are no records, or none that leads to us.
+    `name` is None for a proxy. Raises BootstrapError if there are no records, or none matches this
+    member.
     """
     mine = [_address(urlsplit(url).hostname, urlsplit(url).port) for url in peer_urls]
     found: list[str] = []
@@ -47,7 +47,7 @@ def _named(peer_urls: Sequence[str], host: str) -> bool:
 
 
 def _address(host: str | None, port: int | None) -> tuple[str, int] | None:
-    """Where a host name leads; None when it is not known (yet)."""
+    """Resolve a host name. Return None if the lookup fails."""
     try:
         info = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError:

@@ -49,13 +49,13 @@ class Member:
         )
         self._log = log or _quiet
         self._thread: threading.Thread | None = None
-        self._process = 0  # the one that started it
+        self._process = 0  # pid of the process that started the member
         self._runtime: Any = None
         self._ready = threading.Event()
         self._error: BaseException | None = None
 
     def start(self) -> Member:
-        """Start and wait until it serves. Raises what kept it from starting."""
+        """Start the member and wait until it serves. Startup errors are raised here."""
         assert self._thread is None, "started twice"
         if are_greenlets():
             raise RuntimeError(
@@ -92,9 +92,9 @@ class Member:
         return self._runtime.addresses[0]
 
     def stop(self) -> None:
-        """Stop in good order and wait. Idempotent; `start` begins anew (on disk: with the data).
+        """Shut down gracefully and wait. Idempotent; `start` restarts with any data on disk.
 
-        In a forked child nothing happens, as the member is its parent's.
+        Does nothing in a forked child, because the member belongs to the parent.
         """
         if os.getpid() != self._process:
             return
@@ -113,4 +113,4 @@ class Member:
 
 
 def _quiet(level: str, message: str, **fields: object) -> None:
-    """Says nothing."""
+    """Discard a log line."""

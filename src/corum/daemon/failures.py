@@ -34,7 +34,7 @@ _BY_ERRNO: Final = {
 
 
 def fields(error: BaseException) -> dict[str, str]:
-    """`error`, and `remedy` where the disk is to blame."""
+    """Return the log fields `error` and, if one is known, `remedy`."""
     found = _remedy(error)
     return {"error": _in_words(error)} | ({} if found is None else {"remedy": found})
 

@@ -1,8 +1,8 @@
-"""`--force-new-cluster`: the last member left goes on alone (peer-wire §9).
+"""`--force-new-cluster`: makes this member the only one in its cluster (peer-wire §9).
 
-Entries not known to be committed are dropped, and committed configuration changes that remove all
-other members are appended; the cluster keeps its id. There is no way back: the others, should they
-live, are another cluster from then on.
+Entries not known to be committed are dropped, and committed changes that remove all other members
+are appended. The cluster keeps its id. This is irreversible: any surviving members become a
+separate cluster.
 """
 
 from __future__ import annotations

@@ -23,7 +23,6 @@ ALL: Final = ("*",)
 
 
 def settings_of(config: Config) -> Settings:
-    """Settings of the member."""
     return Settings(
         node_config_of(config),
         config.data_dir or f"{config.name}.etcd",
@@ -59,7 +58,6 @@ def settings_of(config: Config) -> Settings:
 
 
 def node_config_of(config: Config) -> NodeConfig:
-    """Settings of its node."""
     emulated = versions.EMULATED[config.emulate_version]
     return NodeConfig(
         tick_ns=config.heartbeat_interval * NS_PER_MS,
@@ -103,7 +101,6 @@ def node_config_of(config: Config) -> NodeConfig:
 
 
 def rules_of(config: Config) -> Rules:
-    """Settings of HTTP."""
     return Rules(
         config.cors or (ALL if "cors" in config.given else ()),
         config.host_whitelist or (ALL if "host-whitelist" in config.given else ()),

@@ -1,5 +1,4 @@
-"""Host names of members: two URLs are the same when they lead to the same place, and a connection
-comes from a name that leads to its address."""
+"""DNS lookups for comparing peer URLs and for checking a peer's address against its names."""
 
 from __future__ import annotations
 
@@ -14,7 +13,7 @@ from corum.addresses import bracketed
 from corum.config.urls import is_ip
 
 TIMEOUT_S: Final = 30.0
-"""A name may be known a little later than its member starts (etcd: the same)."""
+"""How long to retry, as in etcd: a member's DNS record may appear after it starts."""
 RETRY_S: Final = 1.0
 
 Warn = Callable[[str, str], None]
@@ -26,10 +25,10 @@ def ignore(url: str, problem: str) -> None:
 
 
 def resolver(warn: Warn = ignore, timeout_s: float = TIMEOUT_S) -> Callable[[str], str]:
-    """A function from a URL to the same with an address for its host.
+    """Return a function that replaces a URL's host name with its IP address.
 
-    All its calls together wait `timeout_s` at most; then OSError says why. `localhost` stays, as
-    with etcd.
+    Its calls share one deadline of `timeout_s`, after which a failed lookup raises OSError. As in
+    etcd, `localhost` is not resolved.
     """
     until = time.monotonic() + timeout_s
 
@@ -57,8 +56,7 @@ def resolver(warn: Warn = ignore, timeout_s: float = TIMEOUT_S) -> Callable[[str
 
 
 def belongs(address: str, names: Sequence[str]) -> str:
-    """Why none of these host names is the address's, "" if one is. Asks the system, which may take
-    its time."""
+    """Return "" if one of `names` matches the address, else an error text. Blocks on DNS."""
     from corum.peer.san_check import fits, same
 
     try:

@@ -28,7 +28,7 @@ _REFUSALS: Final = {
 def check(
     node: Node, tls: _transport.ClientTls | None, logger: Logger, local_address: str | None = None
 ) -> None:
-    """Raises BootstrapError when another member holds something else."""
+    """Raise BootstrapError if another member's hash differs."""
     local = {"local-member-id": f"{node.members.local:x}"}
     logger("info", "starting initial corruption check", **local)
     mine = node.store.hash_kv().run()
@@ -53,7 +53,7 @@ def _differs(
     logger: Logger,
     local_address: str | None = None,
 ) -> bool:
-    """Has this member another hash where it should have the local one?"""
+    """Whether the member's hash differs at the same revision and compact revision."""
     headers = [("X-Etcd-Cluster-ID", f"{node.members.cluster:x}")]
     fields = {"local-member-id": f"{node.members.local:x}", "remote-peer-id": f"{member:x}"}
     timeout_ms = node.config.timeout_ns // NS_PER_MS

@@ -1,4 +1,4 @@
-"""Work off the loop: a few threads that run closures on immutable data and report by the inbox."""
+"""Worker threads that run closures on immutable data and post the results to the loop."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ WORKERS: Final = 3
 """One for commits, which must never wait behind a big read; two for everything else."""
 LOGIN_WORKERS: Final = 2
 LOGIN_NICENESS: Final = 10
-"""Passwords take all the time that they get: the loop and other work go first."""
+"""bcrypt is CPU-bound, so its threads run at a lower priority than the loop."""
 
 Job: TypeAlias = tuple[Callable[[], object], Callable[[object], None]]
 Queue: TypeAlias = "SimpleQueue[Job | None]"

@@ -21,7 +21,7 @@ from corum.values import ClusterId, MemberId, value
 
 CLUSTER_ID: Final = "x-etcd-cluster-id"
 ASK_MS: Final = 1_000
-"""In a new cluster the other members need not be running yet."""
+"""A short timeout, because the other members of a new cluster may not be running yet."""
 
 
 @value

@@ -1,4 +1,4 @@
-"""Where a member listens: every URL of its flags, for clients, peers and metrics."""
+"""Opens the client, peer and metrics listeners."""
 
 from __future__ import annotations
 

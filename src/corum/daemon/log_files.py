@@ -1,7 +1,7 @@
-"""The driver's log on real files: a `Wal` that frames, the transport's log thread that writes.
+"""The log on disk: `Wal` frames the records and the transport's log thread writes them.
 
-Segments are cut by a worker when no write is under way; until it has finished, `ready` is False and
-writes wait here, in order (Raft's limits on what is not acknowledged bound them).
+A worker rotates segments between writes. Meanwhile `ready` is False and writes queue here in order,
+bounded by Raft's limits on unacknowledged entries.
 
 A write that did not fit on the disk is truncated by the transport, and repeated every second until
 it fits. A sync that fails stops the member, whatever the error: see `corum.wal.segments`. No client
@@ -28,9 +28,9 @@ from corum.wal import Cut, Wal, WalSnapshot, Write
 
 RETRY_NS: Final = NS_PER_S
 SLOW_SYNC_NS: Final = NS_PER_S
-"""Worth a line (as in etcd)."""
+"""Slower syncs are logged, as in etcd."""
 QUICK_NS: Final = 10 * NS_PER_MS
-"""A sync up to here is done by a lone member's loop; longer ones are left to the log thread."""
+"""A lone member syncs on the loop thread as long as syncs take at most this long."""
 NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 """Errors of a full disk. The failed write is repeated, because space may be freed later."""
 
@@ -56,7 +56,7 @@ class Snapshots(Protocol):
 
 @mypyc_attr(allow_interpreted_subclasses=True)  # the simulator has one
 class LogFiles:
-    """See the module's docstring. Owned by the loop."""
+    """Implements the `Log` and `SnapshotStore` ports on files. Used by the loop thread only."""
 
     def __init__(
         self,
@@ -82,13 +82,13 @@ class LogFiles:
         self._cutting = False
         self._housekeeping = False
         self._stopped = False
-        """A failure was final; the member ends."""
+        """An unrecoverable error occurred, and the member is exiting."""
         self._failed: dict[int, Write] = {}
         """Failed writes. They are repeated with the same bytes before anything else is written."""
         self._logger = logger
         self._metrics = metrics or Disk(Registry())
         self._quick = True
-        """The last sync was."""
+        """The last sync took at most `QUICK_NS`."""
         self._saving = 0
         """Snapshot files that must be on the disk before the next write."""
         self.finished_total = 0
@@ -113,12 +113,12 @@ class LogFiles:
 
     @property
     def idle(self) -> bool:
-        """Is nothing being written, and nothing in the way?"""
+        """Whether no write or segment rotation is running or queued."""
         return not (self._in_flight or self._cutting or self._later or self._failed)
 
     @property
     def prompt(self) -> bool:
-        """Would `write_now` take no time worth mentioning?"""
+        """Whether `write_now` is expected to return quickly."""
         return self._quick and self.idle
 
     @property
@@ -127,7 +127,7 @@ class LogFiles:
         return not self.idle and self._full is None
 
     def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
-        """Write, now or in its turn; False when there is nothing to write or to wait for."""
+        """Submit or queue a write. Return False if there is nothing to write."""
         if self._cutting or self._later:
             if state is None and not entries:
                 return False
@@ -151,8 +151,10 @@ class LogFiles:
     def write_now(
         self, token: int, state: HardState | None, entries: list[Entry], sync: bool
     ) -> bool:
-        """Write and sync on this thread, only while nothing is under way; False: it failed, and
-        `token` is reported when it is written after all."""
+        """Write synchronously on an idle log.
+
+        Returns False on failure; `token` is then reported when a retry succeeds.
+        """
         write = self.wal.save(state, entries, sync)
         if write is not None:
             self._metrics.wal_write_bytes_total.add(len(write.data))

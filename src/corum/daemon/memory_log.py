@@ -8,7 +8,7 @@ from corum.raft import Entry, HardState, Snapshot
 
 
 class MemoryLog:
-    """Everything is durable at once, as far as this member's short life goes."""
+    """Treats every write as durable immediately."""
 
     ready = True
     idle = True
@@ -41,5 +41,5 @@ class MemoryLog:
         """Do nothing: there is no file."""
 
     def record(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
-        """Noted."""
+        """Call `done` immediately."""
         done()

@@ -1,7 +1,7 @@
-"""Does a data directory belong to the cluster that the flags name?
+"""Detects a data directory that belongs to a different cluster than the flags describe.
 
-A member that has run before goes on with its own cluster, and ignores the flags that describe a new
-one. That is right after a restart, and puzzling in a directory that was left from something else.
+A member with data ignores the bootstrap flags. That is right for a restart, but confusing if the
+directory is left over from another cluster.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 def conflict(stored: Members, config: Config) -> str:
     """The first difference between the flags and the data directory, or "".
 
-    Flags that were not given count only for the name of one of several members. Members come and
-    go, so a list is in conflict only when it has no peer URL in common.
+    Default flag values are ignored, except --name in a cluster of several members. Membership
+    changes over time, so member lists conflict only if they share no peer URL.
     """
     if len(stored) == 0:  # it has not received the member list yet
         return ""

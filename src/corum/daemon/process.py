@@ -1,7 +1,7 @@
 """The process around a member: from its Config to its exit code.
 
-Signals end it in good order; the exit code then is etcd's: the process dies by the signal it got
-(143 for SIGTERM as a shell sees it). A service manager is told when the member is ready.
+On a signal the member shuts down gracefully and then, like etcd, re-raises it (a shell sees 143 for
+SIGTERM). The service manager is notified when the member is ready.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from corum.wal.datadir import Contents
 
 _log = logs.get()
 PANICKED: Final = 2
-"""Exit code of a member that found itself wrong."""
+"""Exit code after an unexpected exception."""
 _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
@@ -52,7 +52,7 @@ def _exit_during_start(number: int, frame: FrameType | None) -> None:
 
 
 def has_run(settings: Settings) -> bool:
-    """Is there a log already? Then flags about the beginning of a cluster are ignored."""
+    """Whether a log exists, in which case the bootstrap flags are ignored."""
     data = DataDir(
         Path(settings.data_dir or ""), Path(settings.wal_dir) if settings.wal_dir else None
     )
@@ -70,8 +70,7 @@ class Daemon:
         self.runtime: Any = None
 
     def run(self) -> int:
-        """Until a signal, a failure or removal; the exit code (a signal ends the process
-        itself)."""
+        """Run until failure or removal and return the exit code. A signal ends the process."""
         if os.getpid() == 1:  # the first process of a container gets only signals that it handles
             for number in _SIGNALS:
                 signal.signal(number, _exit_during_start)
@@ -212,7 +211,7 @@ class Daemon:
         return config.initial_cluster
 
     def _be_proxy(self, cluster: str) -> int:
-        """Forward to a cluster instead of being one of it."""
+        """Run as a v2 proxy instead of a member."""
         from corum.apps.proxy.v2_proxy import ProxyRuntime
         from corum.daemon.listeners import listen_all
 

@@ -40,7 +40,7 @@ TAKEN_OVER: Final = "db.taken-over"
 
 
 class Received:
-    """See the module's docstring. `install` is for the loop, everything else for workers."""
+    """Turns received databases into backends. `install` runs on the loop, the rest in workers."""
 
     def __init__(self, data: DataDir) -> None:
         self._files = SnapshotFiles(data.snap)
@@ -48,8 +48,8 @@ class Received:
         self._ready = made_of(data.backend)
         self._count = itertools.count(1)
         self._prepared: dict[int, Path] = {}
-        """Backends made of databases, by the index of their snapshot. Two may be there at a time,
-        and of one index too: the leader sends again what it thinks was lost."""
+        """Prepared backends by snapshot index. There can be two at once, and an index can recur,
+        because the leader resends snapshots that it considers lost."""
         for left in data.backend.parent.glob(f"{self._ready.name}*"):
             left.unlink()  # left by an earlier start
         self._etcd = data.snap / "db"
@@ -78,8 +78,10 @@ class Received:
         return took_ns
 
     def prepare(self, file: Arriving, index: int, term: int) -> int:
-        """Make the database kept for `index` into a backend, unless it became one while it came:
-        then it is put on the disk now. Raises BboltError, BackendError, OSError."""
+        """Convert the database for `index` to a backend, or sync one that was built on the fly.
+
+        Raises BboltError, BackendError, OSError.
+        """
         took_ns = 0
         if file.building is None:
             path = self._next_path()
@@ -99,7 +101,7 @@ class Received:
         backend.adopt(self._prepared.pop(snapshot.index))
 
     def release(self, index: int) -> None:
-        """Databases up to this index have been taken over."""
+        """Delete received databases up to the installed index."""
         self._files.release_databases(index + 1)
         self.forget(index)
         for old in [each for each in list(self._prepared) if each <= index]:
@@ -131,14 +133,14 @@ class Received:
 
 
 class Arriving:
-    """A database that is being received: a backend, if it comes as one or in order, else a file."""
+    """An incoming database. Raw copies and ordered images become a backend, others a file."""
 
     def __init__(self, fd: int, path: Path, backend: Path) -> None:
         self.path = path
         self._file = open(fd, "wb")  # noqa: SIM115  # closed by `close`
         self._backend = backend
         self._head: bytes | None = b""
-        """The first bytes, until there are enough to tell; then None."""
+        """The first bytes, buffered until the format can be detected; then None."""
         self.building: Building | Copy | None = None
 
     def write(self, *pieces: bytes) -> None:
@@ -160,15 +162,17 @@ class Arriving:
             self._file.writelines(pieces)
 
     def sync(self) -> None:
-        """All of the file is on the disk. Raises OSError."""
+        """Flush, sync and close the file. Raises OSError."""
         self._file.write(self._head or b"")
         self._file.flush()
         system.sync(self._file.fileno())
         self._file.close()
 
     def finish(self, index: int, term: int, path: Path) -> None:
-        """The backend is whole: put it on the disk as `path`, as of this entry.
-        Raises BboltError, BackendError, OSError."""
+        """Finish the backend at this index and term, and store it durably at `path`.
+
+        Raises BboltError, BackendError, OSError.
+        """
         building, self.building = self.building, None
         assert building is not None, "it is a file"
         self.close()
@@ -190,7 +194,7 @@ class Arriving:
 
 
 class Building:
-    """A corum backend, made of a database while that arrives. Counts once it is finished."""
+    """Builds a backend from a database as it arrives. It is valid only after `finish`."""
 
     def __init__(self, path: Path, spans: Sequence[Span]) -> None:
         from corum.backend.lmdb_backend import LmdbBackend
@@ -215,7 +219,7 @@ class Building:
                 commit(self._backend, 0, 0)  # index 0: the database is not complete yet
 
     def finish(self, index: int, term: int) -> None:
-        """All has come: on the disk, as of this entry. Raises BboltError, BackendError."""
+        """Commit at this index and term, then close. Raises BboltError, BackendError."""
         try:
             self._arrival.finish()
             self._indexing.finish()
@@ -264,7 +268,7 @@ def made_of(backend: Path) -> Path:
 
 
 def whole_of(backend: Path, index: int | None) -> Path:
-    """Where a backend made for the snapshot at `index` waits; without: how all such begin."""
+    """Return the path of the backend prepared for `index`, or the common prefix for None."""
     name = f"{backend.name}.whole-"
     return backend.with_name(name if index is None else f"{name}{index:016x}")
 

@@ -206,7 +206,7 @@ class Runtime(LifeCycle[_transport.Transport]):
         return first
 
     def _boot(self, first: FirstList | None) -> boot.Booted:
-        """`first`: of a new member; None when there is a log."""
+        """`first` is the initial member list, or None if a log exists."""
         settings, data = self.settings, self._data
         if data is None:
             assert first is not None
@@ -223,7 +223,7 @@ class Runtime(LifeCycle[_transport.Transport]):
         self._cleanup.append(self.backend.close)
         if first is None:
             booted = boot.restart(data, self.backend, force_new_cluster=settings.force_new_cluster)
-            self._received.forget()  # what the log does not name, or what was just taken over
+            self._received.forget()  # delete received backends that are unrecorded or installed
             if settings.defragment_bytes:
                 self._defragment(settings.defragment_bytes)
         elif self._others:
@@ -247,7 +247,7 @@ class Runtime(LifeCycle[_transport.Transport]):
         return booted
 
     def _defragment(self, threshold_bytes: int) -> None:
-        """Rewrite the database if that frees as much (--bootstrap-defrag-threshold-megabytes)."""
+        """Defragment if that frees at least --bootstrap-defrag-threshold-megabytes."""
         backend = self.backend
         sizes = {
             "current-db-size-bytes": backend.size,
@@ -263,7 +263,7 @@ class Runtime(LifeCycle[_transport.Transport]):
         error = job.run()
         backend.defragmented(job)
         job.free()
-        if error is not None:  # as large as before it serves, too
+        if error is not None:  # not fatal: the original file is still usable
             self._logger("error", "failed to defragment", error=str(error))
         else:
             self._logger(
@@ -298,7 +298,7 @@ class Runtime(LifeCycle[_transport.Transport]):
         )
 
     def _look_up(self, address: str, names: Sequence[str], done: Callable[[str], None]) -> None:
-        """See `peer.san_check`. A thread of its own: names that nobody answers for take long."""
+        """Resolve names for `peer.san_check` in a new thread, since DNS timeouts are long."""
 
         def ask() -> None:
             why = belongs(address, names)

@@ -46,10 +46,10 @@ class Settings:
     client_tls: PortTls | None = None
     peer_tls: PortTls | None = None
     defragment_bytes: int = 0
-    """Free space in the database that is worth rewriting it at a start; 0: never."""
+    """Defragment at startup if that frees at least this much; 0: never."""
     metrics_client_cert_auth: bool = False
     audit_log: str = ""
     """Path; "" for none."""
     space_recovery: str = "auto"
-    """on, off, or auto: on for the first members of a new cluster with a data directory."""
+    """Space recovery is enabled unless this is `off`."""
     emulate_version: str = versions.DEFAULT

@@ -1,7 +1,7 @@
 """Refuse `--unsafe-skip-entry` where another member has applied the entry.
 
-Asked before the member applies anything. A member that does not answer says nothing against it: it
-refuses the flag itself if it has applied the entry.
+The check runs before anything is applied. Unreachable members are ignored: one that has applied the
+entry refuses the flag itself.
 """
 
 from __future__ import annotations

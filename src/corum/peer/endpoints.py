@@ -1,4 +1,4 @@
-"""Requests of members to each other beside Raft: members, versions, leases, hashes (http §6)."""
+"""Serves peer requests other than Raft messages: members, versions, leases, hashes (http §6)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ONLY_READ: Final = frozenset(
 )
 ID_DIGITS_MAX: Final = len(str(2**64))
 QUESTION_MAX: Final = 1_024
-"""Bytes of JSON that a question can have."""
+"""Size limit for the JSON body of a hash request."""
 
 
 class Endpoints:
@@ -51,7 +51,6 @@ class Endpoints:
     def answer(
         self, call: int, verb: str, target: str, headers: dict[str, str], body: bytes
     ) -> None:
-        """One request."""
         path = target.partition("?")[0]
         reply = self._peers.reply
         if path == "/raft/probing":
@@ -136,14 +135,14 @@ class Endpoints:
             self.failed(call, error)
 
     def renewed(self, call: int, lease: LeaseId, ttl_s: int) -> None:
-        """See `server.leases.Asker`."""
+        """See `leader_queries.Asker`."""
         if ttl_s:
             self._protobuf(call, rpc.LeaseKeepAliveResponse(ID=lease, TTL=ttl_s))
         else:
             self._peers.reply(call, 404, "lease not found\n")
 
     def failed(self, call: int, error: BaseException) -> None:
-        """See `server.leases.Asker`."""
+        """See `leader_queries.Asker`."""
         self._peers.reply(call, 500, f"{error}\n")
 
     def _time_to_live(self, call: int, body: bytes) -> None:

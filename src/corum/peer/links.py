@@ -1,4 +1,4 @@
-"""One other member: its addresses, the streams of the pair, and single posts while it has none."""
+"""The link to one peer: its URLs, its streams, and POST requests as a fallback."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ POST_TIMEOUT_MS: Final = 5_000
 
 
 class Channel(Protocol):
-    """A way to one URL."""
+    """An HTTP client for one URL."""
 
     def http_request(
         self,
@@ -44,7 +44,7 @@ class Call(Protocol):
 
 
 class Hub(Protocol):
-    """All members together, as one of them needs it."""
+    """The part of `Peers` that each `Peer` uses."""
 
     wire: Wire
     identity: Identity
@@ -70,7 +70,7 @@ class Hub(Protocol):
 
 
 class Collected:
-    """A request whose whole answer is wanted; `done` gets status 0 when there was none."""
+    """Buffers a whole response. `done` gets status 0 if the request failed."""
 
     def __init__(
         self, wire: Wire, channel: Channel, done: Callable[[int, Headers, bytes], None]
@@ -102,7 +102,7 @@ class Collected:
 
 
 class Peer:
-    """See the module's docstring. Owned by the loop."""
+    """Exchanges messages with one other member. Used by the loop thread only."""
 
     def __init__(self, hub: Hub, member: int, peer_urls: Sequence[str]) -> None:
         self._hub = hub
@@ -116,7 +116,7 @@ class Peer:
         self.app = OutStream(wire, AppWriter, timeouts)
         self.message = OutStream(wire, MessageWriter, timeouts)
         self.incoming = tuple(InStream(wire, self, kind, timeouts) for kind in (APP, MESSAGE))
-        self._counted_bytes = 0  # received with appends, and since the ones before
+        self._counted_bytes = 0  # received bytes already counted in `appends_received`
         self._posting = 0
         self._posts: deque[Message] = deque()
         self.active_since_ns = 0
@@ -132,12 +132,12 @@ class Peer:
 
     @property
     def url(self) -> str:
-        """The one in use; an address that leads nowhere for a member that has none."""
+        """The current peer URL, or `NOWHERE` if the member has none."""
         return self.peer_urls[self._at % len(self.peer_urls)] if self.peer_urls else NOWHERE
 
     @property
     def channel(self) -> Channel:
-        """To `url`."""
+        """The channel to `url`, opened on first use."""
         if self._channel is None:
             self._channel = self._hub.connect(self.url)
         return self._channel
@@ -180,7 +180,7 @@ class Peer:
         self._hub.calls[collected.call] = collected
 
     def dial(self, stream: InStream) -> int:
-        """Open a stream of theirs."""
+        """Open an incoming stream."""
         hub = self._hub
         call = self.channel.http_request(
             "GET",
@@ -193,14 +193,14 @@ class Peer:
         return call
 
     def hang_up(self, call: int) -> None:
-        """End such a stream, and ignore its data that is still in transit."""
+        """Cancel an incoming stream, and ignore its data that is still in transit."""
         self._hub.calls.pop(call, None)
         self._hub.wire.cancel(call)
 
-    # ---- what comes of streams
+    # ---- stream events
 
     def received(self, messages: list[Message]) -> None:
-        """Messages of this member."""
+        """Count and deliver messages from this peer."""
         appends = sum([message.type == MessageType.APP for message in messages])
         if appends:
             hub, before = self._hub, self._counted_bytes
@@ -209,7 +209,7 @@ class Peer:
         self._hub.received(messages)
 
     def opened(self, stream: InStream) -> None:
-        """A stream of theirs is open."""
+        """Handle a newly established incoming stream."""
         self._hub.runs(self.id, dict(stream.headers))
         self._established("stream-reader-type", stream.kind)
 
@@ -221,12 +221,12 @@ class Peer:
         self._hub.note(text, self.id, "info", **fields)
 
     def lost(self, stream: InStream, why: str) -> None:
-        """A stream of theirs ended."""
+        """Handle the end of an incoming stream."""
         self.failed(self._stream_channels.pop(stream.kind, None))
         self.deactivate(f"lost the TCP streaming connection: {why}")
 
     def not_dialled(self, stream: InStream, why: str) -> None:
-        """A stream of theirs could not be opened."""
+        """Handle a failure to open an incoming stream."""
         self.failed(self._stream_channels.pop(stream.kind, None))
         lost = not any(one.attached for one in self.incoming)
         if lost and NOBODY_LISTENS in why and len(self.peer_urls) == 1:
@@ -335,7 +335,7 @@ class Peer:
     # ---- time
 
     def tick(self, now_ns: int) -> None:
-        """Heartbeats of the links, dialling, readers that take nothing."""
+        """Redial, send link heartbeats, and close streams whose reader has stalled."""
         for incoming in self.incoming:
             incoming.tick(now_ns)
         for stream in (self.app, self.message):
@@ -346,7 +346,7 @@ class Peer:
                 self._hub.unreachable(self.id)
 
     def close(self) -> None:
-        """Talk to it no more."""
+        """Close all streams to and from this peer."""
         self.app.close()
         self.message.close()
         for stream in self.incoming:
@@ -355,5 +355,5 @@ class Peer:
 
 
 NOWHERE: Final = "http://127.0.0.1:0"
-"""Refused at once. Clusters take URLs that nobody can dial, such as one of port 99999."""
+"""An address that refuses connections. It replaces unusable peer URLs, such as port 99999."""
 TICK_NS: Final = 100 * NS_PER_MS

@@ -40,7 +40,7 @@ UNREADABLE_MAX: Final = 64
 
 @mypyc_attr(allow_interpreted_subclasses=True)  # the simulator has one
 class Peers:
-    """See the module's docstring. Owned by the loop."""
+    """Holds the links to all peers and dispatches their events. Used by the loop thread only."""
 
     def __init__(
         self,
@@ -99,7 +99,7 @@ class Peers:
 
     @property
     def peer_urls(self) -> Sequence[str]:
-        """Where we are."""
+        """This member's peer URLs."""
         me = self._members.me
         return me.peer_urls if me is not None else self._advertised
 
@@ -131,7 +131,7 @@ class Peers:
         self._out = {call: one for call, one in self._out.items() if one[0] is not peer}
 
     def remember(self, member: int, peer_urls: Sequence[str]) -> None:
-        """A member that the log does not name yet; not one that it names no more."""
+        """Track a member that is not in the member list yet, unless it was removed."""
         members = self._members
         known = member in self._peers or member in self._remotes or member == members.local
         removed = member in members.removed
@@ -145,7 +145,7 @@ class Peers:
 
     @property
     def peers(self) -> list[Peer]:
-        """The members of the list but this one."""
+        """All listed members except this one."""
         return list(self._peers.values())
 
     @property
@@ -278,14 +278,14 @@ class Peers:
             self._observer.removed()
 
     def refused_by(self, member: int, text: str) -> None:
-        """A member refuses to talk to us; once per reason."""
+        """Log a peer's refusal, unless the reason is the same as last time."""
         if self._logged.get(member) != text:
             self._logged[member] = text
             message = rules.REFUSED.get(text.strip(), "request to remote peer refused")
             self._log("warn", message, error=text.strip(), **{"remote-peer-id": f"{member:x}"})
 
     def note(self, text: str, member: int, level: str = "info", **fields: object) -> None:
-        """A line about a member."""
+        """Log a message about a peer."""
         self._log(level, text, **{"remote-peer-id": f"{member:x}"}, **fields)
 
     def _log(self, level: str, text: str, **fields: object) -> None:

@@ -1,8 +1,8 @@
 """Measures round-trip times and clock drift of other members: `GET /raft/probing`, every 4 s.
 
-The answer holds the other member's time of day. Findings are logged every 30 s, or 5 s after a
-failure: that a member does not answer, and that a clock is more than a second off (as etcd, which
-probes all of a member's URLs; we probe the one in use). Nothing depends on it but operators.
+The response holds the peer's wall-clock time. Unreachable peers and drift above one second are
+logged every 30 s, or 5 s after a failure. etcd probes all of a peer's URLs, corum only the current
+one. The results are purely informational.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ TIMEOUT_MS: Final = 4_000
 LOG_NS: Final = 30 * NS_PER_S
 LOG_AFTER_FAILURE_NS: Final = 5 * NS_PER_S
 DRIFT_NS: Final = NS_PER_S
-"""A clock that differs by more is worth a line."""
+"""Larger clock drift is logged."""
 NAME: Final = {"round-tripper-name": "ROUND_TRIPPER_RAFT_MESSAGE"}
 TARGET: Final = "/raft/probing"
 

@@ -1,8 +1,7 @@
-"""Another member's state on its way to this one (peer-wire §3); `snapshots` is the way out.
+"""Receives snapshots from other members (peer-wire §3). `snapshots` sends them.
 
-The database is written as it comes, and made into a backend beside the running one, at the same
-time if it comes from corum; only then does Raft get the snapshot, so that installing it is a change
-of files and no more.
+The database is written as it arrives and converted to a second backend, on the fly if the sender is
+corum. Only then does Raft get the snapshot, so installing it just swaps files.
 """
 
 from __future__ import annotations
@@ -23,22 +22,21 @@ if TYPE_CHECKING:
 
 ENVELOPE_MAX: Final = 512 * 1024 * 1024
 RECEIVING: Final = "/raft/receiving"
-"""Where a sender asks whether we are still at it: 200 while something of it is on its way in. A Go
-etcd says 404."""
+"""Answers 200 while the caller's snapshot is being received, else 404. Go etcd always says 404."""
 AHEAD_BYTES: Final = 2 << 20
-"""Received and not written: beyond, no more is asked for. The next come while these are written."""
+"""Reading pauses when more than this is received but not yet written."""
 RECEIVED_MAX: Final = 2
-"""Snapshots on their way in."""
+"""Limit on concurrent incoming snapshots."""
 IDLE_NS: Final = 20 * NS_PER_S
 """A transfer without data for this long is given up, because a sender that lost power does not
 close its connection. etcd waits 5 s on its peer port; four times that tolerates a sender with a
 slow disk or a paused one, and blocks one of two places meanwhile."""
 STEP_MAX_NS: Final = NS_PER_S
-"""No turn of the loop counts for more: while it stood still nothing could come, either."""
+"""The most idle time that one tick adds, because a paused loop cannot receive data."""
 
 
 class DatabaseStore(Protocol):
-    """Where received databases go; its methods run in a worker, and raise OSError and the like."""
+    """Stores received databases. The methods run in a worker and may raise I/O errors."""
 
     def create(self) -> Any:
         """A new temporary file; `write` takes its next pieces."""
@@ -47,17 +45,16 @@ class DatabaseStore(Protocol):
     def discard(self, file: Any) -> None: ...
 
     def keep(self, file: Any, index: int) -> int:
-        """Make it durable under the index's name; how long (ns) the sync of it took."""
+        """Store the file durably under `index`, and return the sync time in ns."""
         ...
 
     def prepare(self, file: Any, index: int, term: int) -> int:
-        """Make the kept database into a backend, beside the one in use; as above, if it is only
-        now synced."""
+        """Convert the database to a second backend, and return any further sync time in ns."""
         ...
 
 
 class Incoming:
-    """Snapshots from others."""
+    """Tracks the snapshots being received."""
 
     def __init__(
         self,
@@ -108,7 +105,7 @@ class Incoming:
             self._receptions[call] = reception
 
     def is_receiving(self, member: int) -> bool:
-        """Is something of this member on its way in?"""
+        """Whether a snapshot from this member is being received."""
         return any(each.sender == member for each in self._receptions.values())
 
     def tick(self, now_ns: int) -> None:
@@ -134,7 +131,7 @@ class Incoming:
             found.end()
 
     def cancelled(self, call: int) -> bool:
-        """The sender is gone; False when it was none of these."""
+        """Abort a reception whose sender disconnected. Return False for other calls."""
         found = self._receptions.get(call)
         if found is None:
             return False
@@ -184,7 +181,7 @@ class Reception:
         self._saved_ns = self._synced_ns = 0
 
     def waited(self, step_ns: int) -> None:
-        """Time went by. A slow local disk is not the sender's fault."""
+        """Add idle time and abort at the limit. Time spent on local writes does not count."""
         if self._writing or self._whole:
             return
         self._idle_ns += step_ns

@@ -37,7 +37,7 @@ class Identity:
     cluster: int
     server_version: str
     copies_as: str = ""
-    """The form in which we can take another member's backend; "": as a bbolt file only."""
+    """The backend format that this member accepts as a raw copy; empty for bbolt only."""
 
     @property
     def versions(self) -> Headers:

@@ -1,9 +1,9 @@
-"""Does a member's connection come from where its certificate says (etcd: `checkCertSAN`)?
+"""Checks a peer's source address against its certificate's SANs (etcd: `checkCertSAN`).
 
-A certificate that names neither addresses nor hosts is believed. One with addresses fits if the
-connection's is among them; one with host names fits if one of these leads to the address, or the
-address to one of these (or below a `*.` one). Requests wait while names are resolved, and the
-result is cached for a while. etcd ends the connection, we refuse its requests.
+A certificate without SANs is accepted. Otherwise the address must match an IP SAN, a DNS SAN must
+resolve to it, or its reverse lookup must match a DNS SAN (wildcards included). Requests wait during
+lookups, and results are cached. On a mismatch etcd closes the connection; corum refuses its
+requests.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ if TYPE_CHECKING:
     from corum.peer.port import Port
 
 HELD_MAX: Final = 64
-"""Events that wait for names; further requests are refused."""
+"""Limit on events waiting for DNS lookups. Further requests are refused."""
 KNOWN_MAX: Final = 256
 FITS_NS: Final = 60 * NS_PER_S
 """How long a successful look-up is cached."""
 UNFIT_NS: Final = 5 * NS_PER_S
 """How long a failed one is cached."""
 LOG_NS: Final = 60 * NS_PER_S
-"""A refused address is worth a line this often."""
+"""Minimum interval between log lines about one refused address."""
 
 Origin = tuple[str, tuple[str, ...]]
 """(address, host names of the certificate)"""
 LookUp = Callable[[str, Sequence[str], Callable[[str], None]], None]
-"""`look_up(address, names, done)`: `done("")` on the loop if one of them fits, else why not."""
+"""`look_up(address, names, done)` calls `done` on the loop with an error text, empty on a match."""
 
 
 class SanCheck:
-    """See the module's docstring. Owned by the loop."""
+    """Holds peer requests until their address is verified. Used by the loop thread only."""
 
     def __init__(
         self,
@@ -46,21 +46,20 @@ class SanCheck:
         look_up: LookUp,
         logger: Logger,
     ) -> None:
-        """`go_on(event)` with those that had to wait; `hub` replies, and knows the time (`Peers`);
-        `logger(level, message, fields)` is the member's log."""
+        """`go_on(event)` dispatches a held event once its address is verified."""
         self._go_on = go_on
         self._hub = hub
         self._look_up = look_up
         self._logger = logger
         self._known: dict[Origin, tuple[str, int]] = {}
-        """(why not, until when)"""
+        """Cached (error text, expiry time) by origin."""
         self._held: dict[Origin, list[TransportEvent]] = {}
         self._calls: dict[int, Origin] = {}
         """Calls whose beginning is held."""
         self._logged: dict[str, int] = {}
 
     def admits(self, event: TransportEvent) -> bool:
-        """May it be dealt with now? If not, that is done here, at once or later."""
+        """Whether to dispatch the event now. Otherwise it has been refused or is held."""
         kind = event[0]
         if kind in (_transport.HTTP_CHUNK, _transport.HTTP_END):
             origin = self._calls.get(event[1])
@@ -83,7 +82,7 @@ class SanCheck:
             self._held[origin] = [each for each in self._held[origin] if each[1] != call]
 
     def _verdict(self, peer: Peer) -> str | None:
-        """Why the connection does not fit its certificate, "" if it does, None: not known yet."""
+        """Return an error text, "" on a match, or None if a DNS lookup is needed."""
         host = host_of(peer.address)
         found = by_address(host, peer.ip_addresses, peer.dns_names)
         if found is not None:
@@ -137,7 +136,7 @@ class SanCheck:
 def by_address(host: str, addresses: Sequence[str], names: Sequence[str]) -> str | None:
     """The verdict without looking names up: "" if the address fits, else the reason; None if names
     must be looked up."""
-    if not (addresses or names) or not host:  # a unix socket is nowhere
+    if not (addresses or names) or not host:  # a unix socket has no IP address
         return ""
     if any(same(host, each) for each in addresses):
         return ""
@@ -168,8 +167,11 @@ def _plain(text: str) -> Any:
 def fits(
     host: str, names: Sequence[str], reverse_names: Sequence[str], leads: Callable[[str], bool]
 ) -> str:
-    """Why no name is the address's, "" if one is. `reverse_names`: names that the address leads to;
-    `leads(name)`: does it lead to the address?"""
+    """Return "" if one of `names` matches the address, else an error text.
+
+    `reverse_names` come from a reverse lookup. `leads(name)` tells whether a name resolves to the
+    address.
+    """
     wildcards = tuple(name[1:] for name in names if name.startswith("*."))
     plain = [name for name in names if not name.startswith("*.")]
     back = [name.removesuffix(".") for name in reverse_names]

@@ -1,7 +1,7 @@
-"""A whole member's state on its way to another one (peer-wire §3); `receptions` is the way in.
+"""Sends snapshots to other members (peer-wire §3). `receptions` receives them.
 
-The v2 store goes in the message, the backend after it piece by piece, from a view: as it is to a
-corum member that can use that, else as a bbolt file.
+The Raft message carries the v2 store. The backend follows in chunks read from a view: as a raw copy
+if the receiver supports that, else as a bbolt file.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ SENT_MAX: Final = 16
 
 @dataclass
 class Backoff:
-    """The consequences of failed transfers to one member."""
+    """Retry delay and stall timeout for one member, which grow with failed transfers."""
 
     next_start_ns: int = 0
     pause_ns: int = RETRY_NS
@@ -158,11 +158,11 @@ class Transfer:
         self._over = False
         self._status = 0
         self._head = b""
-        """The message, from the worker, as soon as it is made."""
+        """The encoded Raft message, set by the worker."""
         self._fed = 0
         """Bytes that were sent in advance."""
         self._begun = False
-        """Has a whole piece been made?"""
+        """Whether the first chunk has been produced."""
         self._fed_ns = peers.now_ns
         self.started_ns = self.moved_ns = peers.now_ns
         headers = peers.identity.headers(peers.peer_urls)
@@ -181,7 +181,7 @@ class Transfer:
         return cast("LmdbView", self._view).open_file()
 
     def work(self) -> None:
-        """Have the next piece made, unless the reader is slow."""
+        """Produce the next chunk in a worker, unless the receiver is behind."""
         if not (self._working or self.blocked or self._sent or self._over):
             self._working = True
             self._jobs.start(self._produce, self._produced)
@@ -238,7 +238,7 @@ class Transfer:
             self.give_up("the member stopped reading")
 
     def feed(self, now_ns: int) -> None:
-        """Keep the reader awake while the first piece is being made."""
+        """Send single bytes until the first chunk is ready, so the receiver does not time out."""
         if self._begun or self._over or now_ns - self._fed_ns < FEED_NS:
             return
         self._fed_ns = now_ns
@@ -263,7 +263,7 @@ class Transfer:
             self.give_up("the member is not receiving it")
 
     def give_up(self, why: str) -> None:
-        """Break it off."""
+        """Abort the transfer."""
         self._peers.calls.pop(self.call, None)
         self._peers.wire.http_abort(self.call)
         self._finish(False, why)
@@ -273,7 +273,7 @@ class Transfer:
         self._status = status
 
     def chunk(self, data: bytes, now_ns: int) -> None:
-        """Why they refuse."""
+        """Discard the response body."""
         self._peers.wire.consume(self.call, len(data))
 
     def end(self, code: int, text: str, now_ns: int) -> None:

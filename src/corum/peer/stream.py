@@ -1,8 +1,8 @@
-"""The two long-lived streams of a pair: one end writes frames into an answer, the other reads them.
+"""The long-lived HTTP streams that carry Raft messages between two members.
 
-To receive from a member we open a request to it and read the endless answer; it does the same with
-us (peer-wire §1). Bounds: `QUEUE_MAX` messages wait for a stream whose reader does not keep up,
-further ones are dropped and reported to Raft.
+To receive messages, a member sends a request to its peer and reads the endless response (peer-wire
+§1). At most `QUEUE_MAX` messages wait for a slow reader. Further ones are dropped and reported to
+Raft.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ MESSAGE: Final = "message"
 
 @value
 class PeerTimeouts:
-    """How long (ns) a stream may say nothing, or take nothing, until it is given up."""
+    """How long a stream may be silent (read) or blocked (write) before it is closed."""
 
     read_ns: int = 5_000 * NS_PER_MS
     write_ns: int = 5_000 * NS_PER_MS
@@ -85,7 +85,7 @@ class OutStream:
         return self.call is not None
 
     def attach(self, call: int, now_ns: int) -> None:
-        """A new reader; one from before is let go."""
+        """Attach a new reader, closing the previous one."""
         self.close()
         self.call = call
         self._writer = self._make()
@@ -117,12 +117,12 @@ class OutStream:
             self._write(self._writer.encode((self._waiting.popleft(),)), now_ns)
 
     def heartbeat(self, now_ns: int) -> None:
-        """Tell the reader that the link lives."""
+        """Send a link heartbeat."""
         if self.call is not None and not self._blocked_ns:
             self._write(self._writer.heartbeat, now_ns)
 
     def is_stuck(self, now_ns: int) -> bool:
-        """Has the reader taken nothing for too long?"""
+        """Whether the stream has been blocked for longer than the write timeout."""
         return self._blocked_ns > 0 and now_ns - self._blocked_ns > self._timeouts.write_ns
 
     def closed(self) -> None:
@@ -132,7 +132,7 @@ class OutStream:
         self._blocked_ns = 0
 
     def close(self) -> None:
-        """Let the reader go."""
+        """End the response."""
         if self.call is not None:
             self._wire.http_finish(self.call)
         self.closed()
@@ -199,7 +199,7 @@ class InStream:
             self._peer.opened(self)
 
     def chunk(self, data: bytes, now_ns: int) -> None:
-        """Bytes of the other member."""
+        """Decode and deliver received bytes."""
         assert self.call is not None
         self._heard_ns = now_ns
         self._unconsumed += len(data)
@@ -235,7 +235,7 @@ class InStream:
         self._dial_ns, self._backoff_ns = 0, REDIAL_NS
 
     def close(self) -> None:
-        """Hear no more."""
+        """Cancel the request."""
         if self.call is not None:
             self._peer.hang_up(self.call)
         self.call = None

@@ -39,7 +39,7 @@ class Client:
 
 
 class Admission:
-    """Its checks raise EtcdError to refuse a call, or Postponed; see `wait`."""
+    """Checks requests. Raises EtcdError to refuse a call, or Postponed to delay it (see `wait`)."""
 
     def __init__(
         self,
@@ -124,16 +124,18 @@ class Admission:
             self._auth.wait(reason, again)
 
     def check_open(self, meta: Meta | None) -> None:
-        """A call that needs a running member. Raises STOPPED, and NO_LEADER if the client demands a
-        leader."""
+        """Raise STOPPED during shutdown, or NO_LEADER if the client requires a leader and none is
+        known."""
         if self._state.stopping:
             raise errors.STOPPED()
         if meta is not None and meta[HAS_LEADER] == "true" and not self._state.leader:
             raise errors.NO_LEADER()
 
     def check_writable(self, meta: Meta | None, *, despite_corruption: bool = False) -> None:
-        """A call that will be proposed. Raises as `check_open`, CORRUPT, NO_SPACE,
-        TOO_MANY_REQUESTS."""
+        """Check that this member can propose a request.
+
+        Raises CORRUPT, NO_SPACE, TOO_MANY_REQUESTS and the errors of `check_open`.
+        """
         self.check_open(meta)
         state = self._state
         if self._alarms.corrupt and not despite_corruption:

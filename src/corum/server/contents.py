@@ -1,4 +1,4 @@
-"""Everything that the backend holds, as the objects that a node works with."""
+"""Loads members, keys, leases, alarms and users from the backend."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Contents:
         alarms: Alarms,
         auth: Auth,
     ) -> None:
-        """`members` and `store` are as of `backend` already."""
+        """`members` and `store` must already be loaded from `backend`."""
         self._backend = backend
         self._members = members
         self._store = store
@@ -35,7 +35,7 @@ class Contents:
         self._read()
 
     def replaced(self) -> None:
-        """The backend has other contents now."""
+        """Reload everything after the backend was replaced."""
         backend, members = self._backend, self._members
         self._store.open()
         members.by_id.clear()

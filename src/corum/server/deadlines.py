@@ -8,8 +8,7 @@ from corum.server.state import TurnClock
 
 
 class Deadlines:
-    """Looks at all of them once per tick. Holds nothing for calls that are over, so there are never
-    more than open calls."""
+    """Holds the deadlines of open calls and checks them once per tick."""
 
     def __init__(self, clock: TurnClock) -> None:
         self._clock = clock

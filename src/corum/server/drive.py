@@ -41,7 +41,7 @@ from corum.values import MIB, NS_PER_MS
 LONE_ENTRIES_MAX: Final = 1
 """Entries in a write that the loop does itself instead of handing it to the log thread."""
 LONE_STREAK: Final = 1
-"""Such writes in a row before the short path is taken: the next client may be on its way."""
+"""Consecutive single-entry writes required first, since more clients may be about to write."""
 BACKLOG_MAX: Final = 4_096
 """Batches that may wait for a slow or hanging log."""
 AHEAD_BYTES_MAX: Final = 64 * MIB
@@ -62,11 +62,11 @@ class Installs(Protocol):
     """Gets a leader's snapshot."""
 
     def keep(self, snapshot: Snapshot) -> None:
-        """Make it durable, change nothing yet."""
+        """Persist the snapshot without changing any state."""
         ...
 
     def install(self, snapshot: Snapshot) -> None:
-        """Replace all state by it: it is durable."""
+        """Replace all state with this snapshot, which is already on disk."""
         ...
 
 
@@ -106,8 +106,8 @@ class Driver:
         self._in_flight: deque[tuple[int, list[Message]]] = deque()
         """Writes under way, by token: the messages that each write fulfils, in order."""
         self._waiting: list[Message] = []
-        """The next write: STORAGE_APPENDs that came while one was under way. Raft bounds them by
-        what it sends unacknowledged, and by what it keeps unapplied."""
+        """STORAGE_APPENDs queued for the next write. Raft's limits on unacknowledged and unapplied
+        entries bound the list."""
         self._outgoing: list[Message] = []
         """Leaves with the next `_flush`."""
         self._token = 0
@@ -138,7 +138,7 @@ class Driver:
 
     @property
     def _silent(self) -> bool:
-        """A member whose disk has no space left says nothing, so that another one may lead."""
+        """Whether the disk is full. The member then sends nothing, so that another can lead."""
         return self._log.full is not None or self._state.backend_full
 
     def synced(self, token: int, error: OSError | None, took_ns: int) -> None:
@@ -155,7 +155,7 @@ class Driver:
             self._write_waiting()
 
     def flush_state(self) -> None:
-        """Write the commit index that waits for company: a snapshot record must not run ahead."""
+        """Write any deferred commit index. It must precede a snapshot record in the log."""
         self._write_waiting()
         if self._unsaved is not None:
             self._write([])
@@ -248,7 +248,7 @@ class Driver:
                 proposals.refused_total += 1  # the sender gets no answer, as in etcd
 
     def _turn(self) -> None:
-        """One Ready."""
+        """Handle one Ready."""
         ready = self.raft.ready()
         if ready.soft_state is not None:
             self._leadership.changed(ready.soft_state)
@@ -343,7 +343,7 @@ class Driver:
             self._write(group)
 
     def _write(self, group: list[Message], *, here: bool = False) -> None:
-        """One write for all of `group`, with the newest state; `here`: by this thread, now."""
+        """Write `group` and the latest hard state together; synchronously if `here` is set."""
         entries = [entry for message in group for entry in message.entries]
         sync = bool(group) or self._promises
         state, self._unsaved = self._unsaved, None

@@ -18,7 +18,7 @@ class Headers:
         self.set_term(0)
 
     def set_term(self, term: int) -> None:
-        """A new term; cheap when it is the old one."""
+        """Rebuild the cached bytes if the term has changed."""
         if term == self.term:
             return
         self.term = term

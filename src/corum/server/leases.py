@@ -3,12 +3,13 @@
 The leader is the primary: it alone knows deadlines. Every 500 ms it proposes revokes for what is
 due (at most 1,000 a second) and, when the feature is on, checkpoints of remaining TTLs.
 
-A leader's view can be stale: a process that stood still wakes up deposed, and a leader with a slow
-disk applies later than its followers. So nothing is said of a lease before a round of linearizable
-reads has confirmed that this member leads and has applied all that was committed (as etcd's
-`ensureLeadership`); and what a leader proposes here is never forwarded to another one.
-A lease that is due is not gone: until its revocation is applied, the next leader may find it alive
-and extend it. A renewal in that time waits for the outcome (as in etcd).
+A leader's view can be stale: it may have been paused and deposed, or apply later than its
+followers. So it answers only after a read index confirms that it leads and has applied all
+committed entries (etcd: `ensureLeadership`). Its lease proposals are never forwarded to a new
+leader.
+
+An expired lease exists until its revocation is applied, and a new leader may still extend it.
+Renewals in that window wait for the outcome, as in etcd.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ class Leases:
         """(deadline, renewal of a lease that is due)."""
 
     def leader_changed(self) -> None:
-        """A member that begins to lead starts all deadlines anew; one that ends forgets them."""
+        """Restart all lease deadlines on becoming leader, and drop them on stepping down."""
         if self._state.is_leader and not self.primary:
             self.primary = True
             self.lessor.promote(self._state.now_ns, self._extend_ns)
@@ -145,7 +146,7 @@ class Leases:
             asker.failed(call, error)
 
     def _ask_again(self, now_ns: int) -> None:
-        """Renewals that wait for a revocation: it came, or another leader is to decide, or none."""
+        """Answer, retry or time out the renewals that wait for a pending revocation."""
         ending, self._ending = self._ending, []
         for deadline_ns, renewal in ending:
             lease, asker, call = renewal

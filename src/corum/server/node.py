@@ -1,8 +1,8 @@
 """Builds the parts of one node. The client port uses them through `services`.
 
-No part gets the node itself. Each gets the few others that it works with, through its constructor,
-so they are made from the bottom up: state machines, ways in, cluster, ways out, upkeep, and the
-turn loop that drives them (`turn_loop`).
+Each part gets its dependencies through its constructor, never the node itself. So they are built
+from the bottom up: state machines, request queues, cluster, apply and reads, upkeep, and finally
+the turn loop that drives them (`turn_loop`).
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ FRAGMENT_MARGIN_BYTES = 512 * KIB
 
 
 class Node:
-    """See the module's docstring."""
+    """Creates and holds all parts of a node."""
 
     def __init__(
         self,
@@ -134,7 +134,7 @@ class Node:
         self.v2_members = V2Members(self.v2_store, members, self.ports.unix_time_ns)
 
     def _make_ways_in(self) -> None:
-        """Where requests wait: for the log, for a read index, for the leader."""
+        """Create admission and the queues for proposals, reads and leader queries."""
         config, state = self.config, self.state
         self.compatibility = Compatibility(self.members)
         self.proposals = Proposals(

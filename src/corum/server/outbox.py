@@ -1,4 +1,4 @@
-"""Answers gathered during one turn of the loop, handed over in one crossing each."""
+"""Collects the answers of one turn, and passes them to the transport in batches."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ class Outbox:
         return blocked
 
     def _convert(self) -> list[int]:
-        """Give answers to the converters that wait for them; the streams that are blocked."""
+        """Pass answers to their converters, and return the streams that are blocked."""
         converters = self.converters
         blocked: list[int] = []
         messages, self.messages = self.messages, []

@@ -134,7 +134,7 @@ class Log(Protocol):
 
     @property
     def ready(self) -> bool:
-        """Would a write start at once? False while a segment is cut."""
+        """Whether a write would start at once; False during segment rotation."""
         ...
 
     @property
@@ -175,7 +175,7 @@ class Log(Protocol):
     def write_now(
         self, token: int, state: HardState | None, entries: list[Entry], sync: bool
     ) -> bool:
-        """Write and sync at once, only while nothing is under way; False: `token` is reported."""
+        """Write synchronously on an idle log. If it returns False, `token` is reported later."""
         ...
 
     def retry(self, now_ns: int) -> None:
@@ -183,7 +183,7 @@ class Log(Protocol):
         ...
 
     def synced(self, token: int, error: OSError | None, took_ns: int) -> bool:
-        """A started write ended; False when it failed: it is repeated, or the member stops."""
+        """Handle a finished write. False means it failed: it is retried, or the member stops."""
         ...
 
 
@@ -199,7 +199,7 @@ class SnapshotStore(Protocol):
         ...
 
     def record(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
-        """Note it in the log and release segments; `done` when that is durable."""
+        """Log the snapshot and release old segments. Calls `done` once the record is durable."""
         ...
 
 
@@ -247,7 +247,7 @@ class Ports(Clock, Protocol):
         ...
 
     def bug(self, where: str, error: Exception) -> None:
-        """A handler raised something else than an error for its client."""
+        """Report an unexpected exception in a handler."""
         ...
 
     def send(self, messages: list[Message]) -> None:

@@ -51,7 +51,7 @@ class NodeState:
         self.log_full = False
         """The log's disk has no space left: writes are refused until it has."""
         self.backend_full = False
-        """The backend's disk has no space left although the log's has."""
+        """The backend's disk is full."""
         self.leader = 0
         """Id of the leader; 0: none is known."""
         self.role = Role.FOLLOWER
@@ -68,7 +68,7 @@ class NodeState:
         self.first_commit = self.committed
         """The commit index at this start."""
         self.replaying = snapshot.index < self.first_commit
-        """Some of it is not applied yet."""
+        """Entries up to `first_commit` are still being applied."""
 
     @property
     def committed(self) -> int:

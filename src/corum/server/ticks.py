@@ -1,4 +1,4 @@
-"""Work of each heartbeat interval: Raft's clock moves, other parts look at theirs."""
+"""Ticks Raft and the node's other timers once per heartbeat interval."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from corum.server.upkeep.slowness import Slowness
 
 
 class Ticking(Protocol):
-    """Does something, or looks whether there is something to do, once per interval."""
+    """A part with periodic work."""
 
     def tick(self, now_ns: int) -> None: ...
 
 
 class Ticks:
-    """Every 100 ms (--heartbeat-interval)."""
+    """Schedules a tick every --heartbeat-interval (100 ms by default)."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class Ticks:
             self._grace_ns = half_ns // 2
 
     def tick(self, now_ns: int) -> None:
-        """The interval is over, perhaps for long."""
+        """Run one tick, however late it is, and schedule the next."""
         if self._state.is_leader:
             self._slowness.heartbeat(now_ns - self.next_ns)
         self.next_ns = max(self.next_ns + self._interval_ns, now_ns) + self._grace_ns

@@ -40,7 +40,7 @@ class Timeouts:
 
     @property
     def leader_is_lost(self) -> bool:
-        """Is there no way to the leader? Proposals wait until there is one, or another leader."""
+        """Whether the leader is unreachable. Proposals wait for a reconnect or a new leader."""
         leader = self._state.leader
         if leader in (0, self._members.local):
             return False
@@ -68,7 +68,7 @@ class Timeouts:
             self._out.refuse(waiter.call, error)
 
     def _reason(self, since_ns: int) -> errors.EtcdError:
-        """Why a request that came at `since_ns` was not decided."""
+        """Return the timeout error for a request that arrived at `since_ns`."""
         state, peers = self._state, self._network.peers
         if state.leader_since_ns - self._two_elections_ns < since_ns < state.leader_since_ns:
             return errors.TIMEOUT_DUE_TO_LEADER_FAIL()

@@ -69,7 +69,7 @@ class TurnLoop:
         self.admission.begin_turn()
 
     def receive(self, messages: list[Message]) -> None:
-        """Take messages of other members; Raft counts for nothing those that it refuses."""
+        """Pass peer messages to Raft. Messages that it rejects are dropped."""
         raft, step = self.raft, self.raft.step
         gathers = raft.is_leader or not raft.leader
         is_backlogged = self.driver.backlogged or (
@@ -140,7 +140,7 @@ class TurnLoop:
         return max(0, -(-(next_ns - now_ns) // NS_PER_MS))
 
     def stop(self) -> None:
-        """Answer all waiting calls that the server stops."""
+        """Fail all waiting calls with STOPPED."""
         self.state.stopping = True
         for waiter in self.proposals.drop_all():
             self.out.refuse(waiter.call, errors.STOPPED())

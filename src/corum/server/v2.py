@@ -110,7 +110,7 @@ class V2:
         return b"" if result is None else result
 
     def tick(self, now_ns: int) -> None:
-        """The leader lets due nodes expire, at the same place of the log everywhere."""
+        """On the leader, propose SYNC so that all members expire keys at the same log index."""
         self.guard.tick(now_ns)
         if now_ns < self._next_sync_ns or not self._state.is_leader or not self.store.has_ttl_keys:
             return

@@ -92,7 +92,7 @@ class Guard:
         self._look()
 
     def knows(self, member: int) -> bool:
-        """Whether it need not be asked soon."""
+        """Whether the member's version is known."""
         return member in self._runs
 
     def _look(self) -> None:
@@ -102,7 +102,7 @@ class Guard:
     # ---- requests in doubt
 
     def keeps(self, request: Request, call: Call, answer: Answer) -> bool:
-        """Whether a request waits here now; raises EtcdError when it is refused."""
+        """Hold the request if necessary, and return whether it is held. Raises EtcdError."""
         refusal, may_end = self._doubt()
         if refusal is None:
             return False
@@ -128,7 +128,7 @@ class Guard:
                 self._out.refuse(call, error)
 
     def _doubt(self) -> tuple[errors.EtcdError | None, bool]:
-        """(why requests are refused, whether that may be over in a moment)."""
+        """Return (the error for v2 requests or None, whether it may clear soon)."""
         for member, version in self._runs.items():
             if version:
                 why = f"member {member:x} runs etcd {version}, the last with v2 is 3.5"
@@ -147,7 +147,7 @@ class Guard:
         return not self._members.by_id[member].client_urls and self._log_has_v2()
 
     def _last_request(self) -> int:
-        """The store's index at the last change that a v2 request made, of those remembered."""
+        """Return the store index of the latest v2 client write in the event history, or 0."""
         history = self._store.hub.history
         for event in history.newest_first():
             if not event.node.key.startswith(CLUSTER_PREFIX + "/"):

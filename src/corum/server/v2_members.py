@@ -23,7 +23,7 @@ class V2Members:
         self._unix_time_ns = unix_time_ns
 
     def member_added(self, member: Member) -> None:
-        """A member's peer URLs, where v2 clients of old look for them."""
+        """Store a member's peer URLs where v2 clients expect them."""
         body: JsonObject = {"peerURLs": member.peer_urls}
         if member.is_learner:
             body["isLearner"] = True
@@ -32,7 +32,7 @@ class V2Members:
         self._set(path, body, exists=known)
 
     def member_removed(self, member: int) -> None:
-        """Gone for good."""
+        """Delete the member and record its id as removed."""
         now_ns = self._unix_time_ns()
         request = Request(
             "DELETE", f"{v2store.MEMBERS_PREFIX}/{member:x}", dir=True, recursive=True
@@ -47,7 +47,7 @@ class V2Members:
         self._set(f"{v2store.MEMBERS_PREFIX}/{member:x}/attributes", body)
 
     def members_then(self) -> Members:
-        """The list as this store has it: while a log is replayed, that of the entry before."""
+        """Return the v2 store's member list. During a replay, it is as of the previous entry."""
         mine = self._members
         found = Members(mine.cluster, mine.local)
         found.learners_max = mine.learners_max
@@ -66,12 +66,11 @@ class V2Members:
         return found
 
     def version_set(self, version: str) -> None:
-        """The cluster's version."""
         request = Request("PUT", v2store.CLUSTER_PREFIX + "/version", version)
         v2store.apply(self._store, request, self._unix_time_ns())
 
     def _set(self, path: str, body: JsonObject, *, exists: bool | None = None) -> None:
-        """`exists` as in etcd: it shows in the statistics, which are saved and compared."""
+        """`exists` must match etcd's, because it affects statistics that are saved and compared."""
         text = json.dumps(body, separators=(",", ":"))
         request = Request("PUT", path, text, prev_exist=exists)
         v2store.apply(self._store, request, self._unix_time_ns())

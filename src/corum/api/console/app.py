@@ -1,7 +1,6 @@
 """Serves the web console's files, with content types, ETags, gzip and security headers.
 
-A file is read when it is first asked for and kept from then on; a member that nobody looks at
-reads none.
+Each file is read on first use and then cached.
 """
 
 from __future__ import annotations
@@ -32,8 +31,7 @@ _POLICY: Final = (
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
     "require-trusted-types-for 'script'; trusted-types 'none'; connect-src 'self'"
 )
-"""Forbids resources of other origins, evaluating text as code, and embedding in frames. Members
-follow."""
+"""Forbids foreign resources, eval and framing. `policy` appends the members' URLs."""
 _NAMED: Final = re.compile(r"https?://[A-Za-z0-9.-]+(:[0-9]+)?")
 _NUMBERED: Final = re.compile(r"(https?:)//\[[0-9A-Fa-f:.]+\](:[0-9]+)?")
 _GUARDS: Final[Headers] = (

@@ -1,1 +1,2 @@
-"""The v3 gRPC services. A handler decodes, validates and authorizes; the node does the rest."""
+"""The v3 gRPC API. `dispatch` takes each call through admission to one of the `handlers`, which
+decodes it and calls a service in `server.services`."""

@@ -43,7 +43,7 @@ class Decoder:
 
 
 def decoded(kind: type[M], message: bytes) -> M:
-    """`message` as a `kind`; raises Internal with grpc-go's words when it is none."""
+    """Decode `message` as `kind`. Raises Internal, with grpc-go's text, if it is invalid."""
     try:
         return kind.FromString(message)  # type: ignore[attr-defined]
     except DecodeError as error:

@@ -63,7 +63,7 @@ class Calls:
         self.index = {path: n for n, (path, _) in enumerate(METHODS)}
         self.grpc = metrics.serve_grpc(METHODS)
         self.versions: dict[str | None, int] = {None: 0}
-        """Unary calls by the version that the client names; None: no version, or one too many."""
+        """Unary calls by client version; None counts missing, invalid and excess versions."""
         self._policies: list[Policy] = [POLICIES[path] for path in self.index]
         self._stream_services = stream_services(services)
         self._open: dict[int, _Stream] = {}

@@ -29,11 +29,11 @@ class Health:
         self._out.replies.append((call.id, SERVING))
 
     def watch(self, call: Rpc) -> None:
-        """The status now; the stream stays open, also for an unknown service, which might come."""
+        """Send the current status and keep the stream open, even for an unknown service."""
         self._out.messages.append((call.id, SERVICE_UNKNOWN if call.request.service else SERVING))
 
     def list(self, call: Rpc) -> None:
-        """The status of everything that has one."""
+        """List the status of each service."""
         serving = health.HealthCheckResponse.FromString(SERVING)
         answer = health.HealthListResponse(statuses={"": serving})
         self._out.replies.append((call.id, answer.SerializeToString()))

@@ -106,10 +106,10 @@ class KvHandlers:
 
 
 def _without_zeros(message: bytes, request: Any) -> bytes:
-    """`message` as it enters the log: without fields that hold zero, but are written out.
+    """Strip explicitly encoded default values before the message enters the log.
 
-    A Go member up to 3.6 takes an empty range_end that it finds in an entry for "all keys from here
-    on". It never writes one itself, so a client's must not get there.
+    Go etcd up to 3.6 reads an explicit empty range_end in an entry as "all keys from here on". It
+    never writes one itself, so corum must not either.
     """
     return request.SerializeToString() if b"\0" in message else message
 

@@ -15,5 +15,5 @@ PACED_METHODS: Final = tuple(
     for index, (path, _) in enumerate(METHODS)
     if path.rpartition("/")[2] in ("Put", "DeleteRange", "Txn", "LeaseGrant", "LeaseRevoke")
 )
-"""Writes, of which the transport takes only so many from one connection. They end within the
-request timeout. Locks are not among them: they may wait for a later call of their connection."""
+"""Writes that the transport limits per connection. They end within the request timeout. Locks are
+exempt, because they may wait for a later call on the same connection."""

@@ -138,7 +138,7 @@ def _status_answer(status: int, code: int, text: str) -> Answer:
 
 
 def timeout_ns(headers: Mapping[str, str]) -> int:
-    """How long the call may take by its `Grpc-Timeout` ("500m" is 500 ms); 0: as long as it likes.
+    """Parse `Grpc-Timeout` ("500m" is 500 ms); 0 means no timeout.
 
     Raises EtcdError InvalidArgument for one that cannot be read, DEADLINE_PASSED if it is negative.
     """

@@ -38,7 +38,7 @@ NAME_IGNORED: Final = (
     "CommonName of client sending a request against gateway will be ignored "
     "and not used as expected"
 )
-"""To a client whose certificate would name its user by gRPC; the gateway looks at tokens only."""
+"""The error for clients whose certificate names a user. The gateway accepts only tokens."""
 
 
 class Answers(Protocol):
@@ -120,14 +120,14 @@ class Gateway:
         return self._sockets
 
     def _late(self, call: int, method: Method) -> None:
-        """The client's time is over: it gets an error, and its call ends."""
+        """Fail a call whose deadline has passed."""
         converter = self._out.converters.pop(call, None) or _Call(call, method, self)
         self._calls.hang_up(call)
         error = errors.DEADLINE_PASSED()
         converter.fail(error.code, error.text)
 
     def _ask(self, call: int, method: Method, meta: Meta, body: bytes) -> None:
-        """Carry out an RPC; when its token is not known yet, it is asked again."""
+        """Run an RPC. It is retried if its token is not known yet."""
         converter = _Call(call, method, self)
         try:
             if len(body) > LIGHT_BYTES:
@@ -186,7 +186,7 @@ class Gateway:
         self._http.answer(call.call, Answer(200, gateway.SUCCESS_HEADERS, body))
 
     def fail(self, call: _Call, code: int, text: str) -> None:
-        """The end of a call, with an error or (code 0) of a stream without one."""
+        """End a call with an error. Code 0 ends a stream successfully."""
         self._services.deadlines.forget(call.call)
         if not call.streaming:
             self._http.answer(call.call, gateway.failure(code, text, self._emulated))
@@ -246,7 +246,7 @@ class _Call:
         self.streaming = True
 
     def half_close(self) -> None:
-        """The body has been read: streams whose client only asks (keep-alive) end, watches stay."""
+        """Close the request side after the body. Keep-alive streams end; watches stay open."""
         if self.method.name != "Watch":
             self._owner.end(self.call)
 

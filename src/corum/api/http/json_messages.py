@@ -74,7 +74,7 @@ def _value_writer(field: Any) -> Callable[[Any], str]:
 
 
 class _Fraction(str):
-    """A number with a point or an exponent, as it was written: it may be a whole one."""
+    """The text of a number with a decimal point or exponent. It may still be an integer."""
 
     __slots__ = ()
 
@@ -90,10 +90,9 @@ _DECODER: Final = json.JSONDecoder(
 
 
 def values(body: bytes) -> Iterator[Any]:
-    """The JSON values of `body`, one after the other; `message` takes them.
+    """Yield the JSON values in `body`, in the form that `message` accepts.
 
-    Raises EtcdError InvalidArgument for what is no JSON, RecursionError for what is nested deeper
-    than Python can go.
+    Raises EtcdError InvalidArgument for invalid JSON, and RecursionError for excessive nesting.
     """
     document = body.decode("utf-8", "surrogateescape")
     at = 0
@@ -200,7 +199,7 @@ def _reader(field: Any) -> Callable[[Any, Any], None]:
 
 
 def _fill_one(inner: Any, found: Any) -> None:
-    inner.SetInParent()  # an empty message that was sent is there
+    inner.SetInParent()  # mark the field as present even if it is empty
     _fill(inner, found)
 
 
@@ -267,8 +266,10 @@ def _value_reader(field: Any) -> Callable[[Any], Any]:
 
 
 def _from_base64(text: str) -> bytes:
-    """URL-safe if one of its characters is; padded, or without any padding; in any number of lines,
-    as the command `base64` writes it. Raises ValueError."""
+    """Decode standard or URL-safe base64, with optional padding and line breaks.
+
+    Raises ValueError.
+    """
     if "\n" in text or "\r" in text:
         text = text.translate(_NO_LINE_ENDS)
     if "-" in text or "_" in text:

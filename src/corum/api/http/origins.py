@@ -1,7 +1,7 @@
 """Refuses foreign origins and host names on the client port, before a request is handled.
 
-Programs are treated as by etcd. A browser is refused when it asks for a page of another origin
-(`--cors`), or by a name that an outsider may have pointed at this member (`--host-whitelist`).
+Non-browser clients are treated as in etcd. A browser request is refused if it comes from a page of
+another origin (`--cors`), or uses a host name open to DNS rebinding (`--host-whitelist`).
 docs/operating/security.md has the rules.
 """
 
@@ -44,7 +44,7 @@ class OriginPolicy:
         self._proxies: deque[str] = deque(maxlen=PROXIES_MAX)
         """Origins at which browsers have reached this member through TLS."""
         self._accepted: Headers | None = None
-        """Headers of a program; requests of one connection share them."""
+        """The last accepted non-browser headers. A connection's requests share this object."""
 
     def refusal(self, headers: Headers, peer: Peer) -> Answer | None:
         """Why a request is not served; None if it is."""

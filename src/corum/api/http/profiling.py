@@ -1,6 +1,6 @@
 """Serves /debug/pprof/ with `--enable-pprof`: profiles of a running member.
 
-Go's profiles are those of its runtime; ours are Python's. The index names what there is.
+The profiles describe Python's runtime instead of Go's. The index page lists them.
 """
 
 from __future__ import annotations

@@ -56,7 +56,7 @@ Headers = Sequence[tuple[str, str]]
 
 V2_VERBS: Final = frozenset(("GET", "HEAD", "PUT", "POST", "DELETE"))
 V2_DOCUMENT_MAX: Final = 256 * KIB
-"""Bytes of a member, user or role of the v2 API."""
+"""Size limit for a v2 member, user or role document."""
 
 
 @value
@@ -69,15 +69,15 @@ class Rules:
     console: bool = True
     pprof: bool = False
     metrics: bool = True
-    """Whether clients' listeners serve /metrics and /debug; without, the metrics listeners do."""
+    """Whether client listeners serve /metrics and /debug. If not, only metrics listeners do."""
     v2: bool = True
     v2_guests: bool = False
     """Whether /v2/keys needs no login while authentication is on."""
     features: Mapping[str, bool] = field(default_factory=dict[str, bool])
     """State of every feature gate, for the metrics."""
     storage_version: bool = False
-    """/version names the storage version as etcd from 3.6 on; many clients break on it, so only
-    when a version to emulate was asked for."""
+    """Whether /version includes the storage version, as etcd 3.6 does. It breaks many clients, so
+    it needs an explicit --emulate-version."""
 
 
 def _is_metrics(path: str) -> bool:
@@ -294,11 +294,11 @@ class HttpRouter:
             self.answer(call, not_found())
 
     def answer(self, call: int, answer: Answer) -> None:
-        """A whole answer, with the headers that every one carries."""
+        """Send a complete response, adding the CORS headers."""
         self.answer_with(call, answer.status, lines_of(canonical(answer.headers)), answer.body)
 
     def answer_with(self, call: int, status: int, lines: bytes, body: bytes) -> None:
-        """The same for one whose headers are written already (see `lines_of`)."""
+        """Like `answer`, with headers already encoded by `lines_of`."""
         lines += lines_of(self.cors(call)) if self._named_origins else self._cors_lines
         self._out.pages.append((call, status, lines, body))
 

@@ -36,7 +36,7 @@ class Answer:
 
 
 def text_answer(status: int, text: str, *more: tuple[str, str]) -> Answer:
-    """A refusal in plain words, as Go's `http.Error` writes it: a newline follows the text."""
+    """Build a plain-text response with a trailing newline, like Go's `http.Error`."""
     return Answer(status, (TEXT, NOSNIFF, *more), f"{text}\n".encode())
 
 
@@ -51,7 +51,7 @@ def wrong_verb(*allowed: str) -> Answer:
 
 
 def moved(verb: str, where: str) -> Answer:
-    """301, with the page for people that Go's `http.Redirect` adds to a GET."""
+    """Build a 301 response, with the HTML body that Go's `http.Redirect` adds for GET."""
     if verb not in ("GET", "HEAD"):
         return Answer(301, (("location", where),), b"")
     headers = (("location", where), ("content-type", "text/html; charset=utf-8"))
@@ -131,5 +131,5 @@ def lines_of(headers: Iterable[tuple[str, str]]) -> bytes:
 
 
 def canonical(headers: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
-    """Headers as Go spells them (`X-Etcd-Index`): there are clients that compare the letters."""
+    """Capitalize header names as Go does (`X-Etcd-Index`), for case-sensitive clients."""
     return [(name.title(), text) for name, text in headers]

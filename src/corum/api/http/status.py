@@ -1,7 +1,7 @@
 """/health, /livez, /readyz, /version, /metrics, /debug/vars: pure handlers.
 
-A probe may need a read that takes a round through the cluster, so probes answer through `done`.
-The member gives `Facts`, which are there, and `Read`, which is asked for. Nothing here waits.
+Probes get local state as `Facts`, and may start a `Read`. A read can need a round trip through the
+cluster, so probes answer through the `done` callback and never block.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Gateway streams over websockets: a text frame in is a JSON message, a text frame out an answer.
+"""Runs gateway streams over websockets, with one JSON message per text frame.
 
-As etcd's gateway does it for browsers, which cannot read an answer while they still send: every
-streaming call (watches, renewals of leases) may be opened by a websocket handshake at its path.
+Browsers cannot read a response while still sending the request. So, as in etcd, watches and lease
+renewals can be opened with a websocket handshake on their usual path.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from corum.versions import Emulated
 MESSAGE_BYTES_MAX: Final = 8 * MIB
 """Limit for a message with all its fragments: gRPC's limit in base64, and a reserve."""
 HELD_MAX: Final = 64 * MIB
-"""Limit for the unfinished messages of all clients. A client that exceeds it is disconnected,"""
+"""Limit for the unfinished messages of all clients. A client that exceeds it is disconnected."""
 SPARED_BYTES: Final = 64 * KIB
-"""unless its own unfinished message is no longer than this."""
+"""A client whose unfinished message is at most this long is exempt from `HELD_MAX`."""
 
 
 class Sockets:

@@ -1,8 +1,7 @@
 """Authenticates and authorizes callers of the v2 API.
 
-Two user stores count (docs/operating/security.md): the cluster's own users, as for v3, while v3
-authentication is on; and the users of the v2 API (v2-store §10) while theirs is on. A request may
-do what either of them allows its credentials.
+There are two user stores, the v3 users and the v2 users (v2-store §10). Each applies while its own
+authentication is on. A request is allowed if either permits it (docs/operating/security.md).
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ Then: TypeAlias = Callable[[], None]
 
 
 class Answers(Protocol):
-    """Where whole answers go."""
+    """Sends complete HTTP responses."""
 
     def answer(self, call: int, answer: Answer) -> None: ...
 
@@ -49,14 +48,14 @@ class Privilege(Enum):
     USERS = auto()
     """See and change users of the v2 API: root of either store."""
     MEMBERS = auto()
-    """Change members: root of the cluster's users, once v3 authentication is on; else of v2's."""
+    """Change members: requires the v3 root role if v3 authentication is on, else v2 root."""
 
 
 Known: TypeAlias = Callable[[Caller], None]
 
 
 class Access:
-    """The permissions of the v2 API as this member has them, and its callers."""
+    """Identifies v2 callers and checks them against this member's copy of the permissions."""
 
     def __init__(self, services: Services, http: Answers, *, guests: bool = False) -> None:
         """`guests`: requests without a login may use keys while v3 authentication is on."""
@@ -150,7 +149,7 @@ class Access:
         return self._may(Caller(caller.user, is_root, v2_user), _key_of(path), False, recursive)
 
     def with_user(self, call: int, headers: dict[str, str], peer: Peer | None, then: Then) -> None:
-        """`then()` for any user, else 401 with code 110; only while v3 authentication is on."""
+        """Call `then()` for any user, else answer 401 (code 110). Needs v3 authentication on."""
 
         def known(caller: Caller) -> None:
             if caller.user or caller.v2_user or self._is_guest(caller):
@@ -212,7 +211,7 @@ class Access:
     def _identify(
         self, call: int, headers: dict[str, str], peer: Peer | None, known: Known
     ) -> None:
-        """`known(caller)`, perhaps later: by password, token or certificate."""
+        """Identify the caller by password, token or certificate. `known` may be called later."""
         header = headers.get("authorization", "")
         guarded = self._auth.enabled
         if header.partition(" ")[0].lower() == BASIC or (header and not guarded):
@@ -348,7 +347,7 @@ class Access:
         self.go_on(call, lambda: self.error(call, error))
 
     def error(self, call: int, error: object) -> None:
-        """End a call: with a Refused's own words, with 500 for anything else."""
+        """Answer with a `Refused` error's status and text, or with 500 for any other error."""
         self._open.discard(call)
         status, text = 500, "Internal Server Error"
         if isinstance(error, Refused):

@@ -21,7 +21,7 @@ _ID: Final = re.compile("[0-9A-Fa-f]+")
 
 
 class Answers(Protocol):
-    """Where whole answers go."""
+    """Sends complete HTTP responses."""
 
     def answer(self, call: int, answer: Answer) -> None: ...
 
@@ -39,7 +39,7 @@ class Admin:
     def request(
         self, call: int, verb: str, path: str, headers: dict[str, str], body: bytes
     ) -> bool:
-        """Answer if the path is one of these; False when it is not."""
+        """Handle the request. Return False if the path is not an admin route."""
         if path == MEMBERS or path.startswith(MEMBERS + "/"):
             rest = unescaped(path)[len(MEMBERS) :].removeprefix("/")
             try:
@@ -168,7 +168,7 @@ class Admin:
 
 
 class _Refused(Exception):
-    """An answer of this API's own."""
+    """An error response with its HTTP status and message."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
@@ -203,7 +203,7 @@ def _as_json(member: Member) -> JsonObject:
 
 
 def _listed_urls(body: bytes) -> list[str]:
-    """The texts of field peerURLs, in whatever case it is written; raises _Refused."""
+    """Return the strings in the case-insensitive field peerURLs. Raises _Refused."""
     try:
         found: object = json.loads(body)
     except ValueError as error:

@@ -19,14 +19,14 @@ _LAST_LINES: Final = re.compile(r"[\r\n]\s*\Z")
 _U64_MAX: Final = 2**64 - 1
 _I64_HALF: Final = 2**63
 FORM_MAX: Final = 10 << 20
-"""Bytes of a form, and with that of a value: etcd's --max-request-bytes holds for v3 only."""
+"""Size limit for a form, and thus a value. As in etcd, --max-request-bytes covers only v3."""
 FIELDS_MAX: Final = 1_000
-"""Parameters of a request; each takes as long as a short value of a thousand bytes."""
+"""Limit on parameters per request. Each costs as much to parse as a 1 kB value."""
 _FLAG_ORDER: Final = ("recursive", "sorted", "wait", "dir", "quorum", "stream")
 _FLAGS: Final = frozenset(_FLAG_ORDER)
 _NO_FLAGS: Final[frozenset[str]] = frozenset()
 _HARMLESS: Final = frozenset(("value",))
-"""Parameters that any request may have, and any text may be."""
+"""Parameters that need no validation."""
 FORM: Final = "application/x-www-form-urlencoded"
 PREFIX: Final = "/v2/keys"
 
@@ -35,7 +35,7 @@ Form = dict[str, str]
 
 @value
 class Wanted:
-    """A request of the store, and how its answer is wanted."""
+    """A parsed store request with its response options."""
 
     request: Request
     wait: bool = False
@@ -46,7 +46,7 @@ class Wanted:
 
 
 def form_of(query: str, content_type: str, body: bytes, verb: str) -> Form:
-    """Parameters of body (PUT and POST of a form) and query; of repeated ones the first counts."""
+    """Merge the form body (PUT, POST) and the query. A parameter's first occurrence wins."""
     found: Form = {}
     sources = [query] if query else []
     if verb in ("PUT", "POST") and _is_form(content_type):
@@ -76,10 +76,10 @@ def form_of(query: str, content_type: str, body: bytes, verb: str) -> Form:
 
 
 def _text_of(body: bytes) -> str:
-    """A form, also one that was saved as a file, with a byte-order mark or a line end behind it.
+    """Decode a form body, dropping a byte-order mark and trailing newline left by an editor.
 
-    A code page is refused: its letters would be lost silently. Line ends that belong to a
-    value are escaped.
+    Legacy code pages are refused, because their characters would be lost silently. Newlines within
+    a value are escaped, so they are kept.
     """
     if body.isascii() and 0 not in body[:2]:
         text = body.decode("ascii")
@@ -98,14 +98,14 @@ def _is_form(content_type: str) -> bool:
 def _unescape(text: str) -> str:
     """Decode the escapes of a form, which must be complete. Bytes that are not UTF-8 are replaced.
 
-    Quoted-printable has the same escapes behind another sign, and is read in C.
+    Quoted-printable uses the same escapes with `=` for `%`, and its decoder is written in C.
     """
     quoted = text.encode().replace(b"+", b" ").replace(b"=", b"=3D").replace(b"%", b"=")
     return a2b_qp(quoted).decode("utf-8", "replace")
 
 
 def parse(verb: str, path: str, form: Form, now_ns: int) -> Wanted:
-    """The request, or the first thing wrong with it (V2Error with index 0)."""
+    """Parse a key request. Raises V2Error (index 0) for the first invalid parameter."""
     key = unquote(path, errors="replace") if "%" in path else path
     path = KEYS_PREFIX + key.removeprefix(PREFIX)
     method = "QGET" if verb in ("GET", "HEAD") else verb

@@ -36,7 +36,7 @@ class Streams(Protocol):
 
 
 class Answers(Protocol):
-    """Where whole answers go."""
+    """Sends complete HTTP responses."""
 
     def answer(self, call: int, answer: Answer) -> None: ...
 
@@ -146,7 +146,7 @@ class Keys:
         self._reply(call, event, wanted.no_value)
 
     def _read_latest(self, pending: Pending, wanted: forms.Wanted) -> None:
-        """This member has all that was committed when the request came."""
+        """Serve a quorum read whose read index has been applied."""
         try:
             self._read(pending.call, wanted)
         except V2Error as error:
@@ -167,7 +167,7 @@ class Keys:
         self._http.answer_with(call, 201 if event.created else 200, lines, body)
 
     def refuse(self, call: int, cause: str) -> None:
-        """A request that the cluster could not decide in time."""
+        """Answer with a Raft internal error, for example after a timeout."""
         self._refuse(call, V2Error(errors.RAFT_INTERNAL, cause))
 
     def _refuse(self, call: int, error: V2Error) -> None:
@@ -259,7 +259,7 @@ class Keys:
 
 
 class Pending:
-    """Stands where a call stands until the cluster has decided it, or has not in time."""
+    """Represents an HTTP call while its proposal or quorum read is pending."""
 
     __slots__ = ("_keys", "call", "no_value")
 

@@ -45,7 +45,7 @@ class Refused(Exception):
 
 
 def wrong(status: int, text: str) -> Refused:
-    """An error of etcd's auth package, whose texts have its name in http."""
+    """Build an error with the prefix that etcd's auth package uses."""
     return Refused(status, f"auth: {text}")
 
 
@@ -76,7 +76,7 @@ def _bad_json() -> Refused:
 
 
 def _shaped(found: object, shape: dict[str, Any]) -> Document:
-    """The fields of `shape`, of their kinds; others are left out. Raises Refused."""
+    """Type-check the fields in `shape` and drop all others. Raises Refused."""
     if found is None:
         found = {}
     if not isinstance(found, dict):
@@ -159,7 +159,7 @@ GUEST_ROLE: Final[Document] = {**ROOT_ROLE, "role": GUEST}
 
 
 def is_empty(role: Document, name: str) -> bool:
-    """Does `permissions`, `grant` or `revoke` say nothing?"""
+    """Whether the role's `permissions`, `grant` or `revoke` field has no patterns."""
     kv = role.get(name, {}).get("kv", {})
     return not kv.get("read") and not kv.get("write")
 

@@ -33,7 +33,7 @@ Put: TypeAlias = tuple[Request, bool]
 
 
 class Security:
-    """See the module's docstring."""
+    """Handles requests below `/v2/auth`."""
 
     def __init__(self, v2: V2Service, http: Answers, access: Access) -> None:
         self._v2 = v2
@@ -127,7 +127,7 @@ class Security:
         return handle
 
     def _shown(self, now: Permissions, user: Document, *, strict: bool = False) -> Document:
-        """A user with the whole of their roles; those that are gone are left out, or an error."""
+        """Return a user with expanded roles. Missing roles are omitted, or raise if `strict`."""
         names = [
             name for name in user.get("roles") or () if strict or name == ROOT or name in now.roles
         ]
@@ -258,7 +258,7 @@ class Security:
     # ---- the store
 
     def _create(self, kind: str, name: str, text: str) -> list[Put]:
-        """The changes that make a new document, and before the first one the places for all."""
+        """Return the writes that create a document and any missing parent directories."""
         changes: list[Put] = [
             (Request("PUT", AUTH_PREFIX + folder, dir=True, prev_exist=False), True)
             for folder in ("", "/users", "/roles")

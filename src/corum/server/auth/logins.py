@@ -63,7 +63,7 @@ class _Job:
 
 
 class Logins:
-    """See the module's docstring. Owned by the loop."""
+    """Queues password checks and delays answers to failed logins. Used by the loop thread only."""
 
     def __init__(self, clock: TurnClock, jobs: Jobs, logger: Logger, cache: PasswordCache) -> None:
         self._cache = cache
@@ -71,13 +71,14 @@ class Logins:
         self._jobs = jobs
         self._logger = logger
         self._queue: list[tuple[int, int, int, _Job]] = []
-        """(jobs of this client before it, of this address, number, ...)."""
+        """Heap of (earlier jobs of the client, earlier jobs of its address, sequence number, job).
+        """
         self._number = 0
         self._running = 0
         self._open: dict[LoginAttempt, int] = {}
-        """Jobs and late answers, of clients and (without a user) of addresses."""
+        """Counts of pending jobs and delayed answers, by client and (empty user) by address."""
         self._failures: dict[LoginAttempt, tuple[int, int]] = {}
-        """(how many, when the last one was), likewise."""
+        """(failure count, time of the last failure), with the same keys as `_open`."""
         self._last_wrong: dict[LoginAttempt, bytes] = {}
         self._late: list[tuple[int, int, LoginAttempt, Done, object]] = []
         self._lines_since_ns = 0

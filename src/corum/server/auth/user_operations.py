@@ -58,9 +58,9 @@ class UserOperations:
         return b""
 
     def _hash_of(self, request: Any) -> bytes:
-        """etcd up to 3.4 proposes the password itself, and every member hashes it.
+        """Return the password hash. etcd up to 3.4 proposes plain text, which each member hashes.
 
-        The salt is the same everywhere, so that members do not differ. No other hash has it.
+        The salt is unique but deterministic, so that all members store the same hash.
         """
         if request.password and not request.hashedPassword:
             unique = f"{self._cluster} {self._store.revision} {request.name}"
@@ -87,5 +87,5 @@ def _strings(names: list[str]) -> bytes:
 
 
 def _done(_: None) -> bytes:
-    """The empty rest of an answer."""
+    """Return an empty response body."""
     return b""

@@ -54,7 +54,7 @@ class ClusterInfo:
     def told_by_v2(self, path: str, text: str, *, repeats: bool) -> None:
         """Apply the v2 form in which etcd up to 3.5 sends these requests (peer-wire §6).
 
-        `repeats`: the backend has it already.
+        `repeats`: the entry is being replayed and is already in the backend.
         """
         if path == VERSION_PATH:
             if not repeats and WHOLE_VERSION.fullmatch(text):
@@ -83,7 +83,7 @@ class ClusterInfo:
         write_rows(self._backend, self._members.set_attributes(member, name, client_urls))
 
     def _apply_version(self, request: Any) -> bytes | errors.EtcdError:
-        """The cluster's version; from 3.6 on the storage's follows."""
+        """Set the cluster version and, from 3.6 on, the storage version."""
         if not WHOLE_VERSION.fullmatch(request.ver):
             return errors.WRONG_DOWNGRADE_VERSION_FORMAT()
         members, backend = self._members, self._backend

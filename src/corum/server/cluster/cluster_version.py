@@ -22,14 +22,13 @@ from corum.values import NS_PER_S
 
 RETRY_NS: Final = 2 * NS_PER_S
 VERSIONS_WAIT_NS: Final = 3 * NS_PER_S
-"""How long a new leader waits for the versions of all before it takes the oldest for granted."""
+"""How long a new leader waits for all members' versions before assuming `OLDEST_CLUSTER`."""
 OLDEST_CLUSTER: Final = "3.0.0"
 _VERSION: Final = re.compile(r"(\d+)\.(\d+)(?:\.\d+)?$")
 
 
 class Versions:
-    """Publishes until it is known, decides the cluster version when leading, runs downgrade
-    jobs."""
+    """Publishes this member's attributes. On the leader, also manages version and downgrades."""
 
     def __init__(
         self,
@@ -62,7 +61,7 @@ class Versions:
             self._lead(now_ns)
 
     def _lead(self, now_ns: int) -> None:
-        """The cluster's version follows its members', a downgrade job ends when all are down."""
+        """Derive the cluster version from the members' versions, and end a completed downgrade."""
         members = self._members
         known = members.version
         alone = len(members) == 1
@@ -88,11 +87,11 @@ class Versions:
             self._set_version(f"{wanted[0]}.{wanted[1]}.0")
 
     def leader_changed(self) -> None:
-        """The new leader can be asked at once."""
+        """Retry pending proposals immediately."""
         self._next_ns = 0
 
     def members_known(self) -> None:
-        """A version of another member is known."""
+        """Reconsider an unset cluster version, because a member has reported its own."""
         if self._members.version is None:
             self._next_ns = 0
 
@@ -134,7 +133,7 @@ class Versions:
     # ---- downgrade
 
     def downgrade(self, request: Any, done: Callable[[Any], None]) -> None:
-        """VALIDATE, ENABLE or CANCEL; `done(cluster version, `3.7`-like, or error)`."""
+        """Run VALIDATE, ENABLE or CANCEL. `done` gets the cluster version (`3.7`) or an error."""
         if request.action not in rpc.DowngradeRequest.DowngradeAction.values():
             done(errors.UNKNOWN_METHOD())
             return

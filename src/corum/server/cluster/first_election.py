@@ -1,4 +1,4 @@
-"""The first election of a member's life, without most of its timeout."""
+"""Speeds up the first election after a start."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class FirstElection:
         self._hurries = hurries
 
     def tick(self, now_ns: int) -> None:
-        """Let the timeout end when the others are there."""
+        """Fast-forward the election timer once enough members are reachable."""
         if not self._hurries:
             return
         others = [one for one in self._members.by_id if one != self._members.local]

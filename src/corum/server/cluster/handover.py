@@ -1,6 +1,4 @@
-"""Leadership given to another: asked for by a client, because this one stops, or is removed
-(diss. §3.10, §4.2.2).
-"""
+"""Transfers leadership on request, at shutdown and on removal (diss. §3.10, §4.2.2)."""
 
 from __future__ import annotations
 
@@ -24,7 +22,7 @@ Done = Callable[[BaseException | None], None]
 
 
 class Handover:
-    """One at a time; Raft gives up after an election timeout, and so do we."""
+    """Runs one transfer at a time. Like Raft, it gives up after an election timeout."""
 
     def __init__(
         self,
@@ -45,8 +43,10 @@ class Handover:
         self._unheard_until_ns = 0
 
     def start(self, target: int, done: Done) -> None:
-        """Hand over to `target`; `done` gets an error if another member wins or time runs out. A
-        newer wish replaces an older one."""
+        """Transfer leadership to `target`, superseding any earlier transfer.
+
+        `done` gets an error if another member wins or the transfer times out.
+        """
         if target == self._state.leader:
             done(None)
             return
@@ -78,11 +78,11 @@ class Handover:
         self._unheard_until_ns = 0
 
     def may_go(self, now_ns: int) -> bool:
-        """May a member that was removed end?"""
+        """Whether this member may exit after its removal."""
         return now_ns >= self._unheard_until_ns
 
     def tick(self, now_ns: int) -> None:
-        """Give up in time."""
+        """Fail pending transfers after their deadline."""
         if self._waiting and now_ns >= self._deadline_ns:
             self._finish(0)
 

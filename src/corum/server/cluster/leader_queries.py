@@ -1,8 +1,9 @@
-"""Questions that only the leader can answer, asked again until it does or time is up (rpc §6).
+"""Sends queries to the leader, and retries until it answers or they time out (rpc §6).
 
-Leases live on the leader: renewals and remaining times are asked there, over the peer port. While
-nobody leads, and while the leader does not answer, a question waits for the next tick.
-Bound: `WAITING_MAX` questions.
+Lease renewals and TTL queries go to the leader's peer port, because only it tracks expiry. If there
+is no leader or no answer, the query is retried at the next tick.
+
+At most `WAITING_MAX` queries are pending.
 """
 
 from __future__ import annotations
@@ -26,17 +27,17 @@ NOT_FOUND: Final = 404
 
 
 class Asker(Protocol):
-    """Renews a lease for a client, which it knows by `call`."""
+    """Receives the result of a lease renewal for the client call `call`."""
 
     def renewed(self, call: int, lease: LeaseId, ttl_s: int) -> None:
-        """The whole TTL again; 0 for a lease that is not there."""
+        """Report the renewed TTL; 0 if the lease does not exist."""
         ...
 
     def failed(self, call: int, error: BaseException) -> None: ...
 
 
 class Question:
-    """One of them."""
+    """A pending query to the leader."""
 
     __slots__ = ("answered", "body", "deadline_ns", "failed", "headers", "local", "path")
 
@@ -49,7 +50,7 @@ class Question:
         failed: Callable[[BaseException], None],
         headers: Sequence[tuple[str, str]] = (),
     ) -> None:
-        """`local`: this member leads by now. `answered(status, body)`: False to ask again."""
+        """`local` runs if this member becomes leader. `answered` returns False to retry."""
         self.path = path
         self.body = body
         self.local = local
@@ -60,7 +61,7 @@ class Question:
 
 
 class LeaderQueries:
-    """Asks the leader. `here` in the questions below answers instead once this member leads."""
+    """Queries the leader. If this member becomes leader, a query's `here` callback runs instead."""
 
     def __init__(self, state: NodeState, network: Network, timeout_ns: int) -> None:
         self._state = state
@@ -73,7 +74,7 @@ class LeaderQueries:
         self._term = 0
 
     def ask(self, question: Question) -> None:
-        """Have it answered; raises TOO_MANY_REQUESTS."""
+        """Send a query. Raises TOO_MANY_REQUESTS."""
         if self._count >= WAITING_MAX:
             raise errors.TOO_MANY_REQUESTS()
         self._count += 1
@@ -171,7 +172,7 @@ class LeaderQueries:
         here: Callable[[], None],
         token: str | None,
     ) -> None:
-        """Have the leader make a learner a voter: it alone knows how far the learner is.
+        """Ask the leader to promote a learner. Only the leader knows the learner's progress.
 
         `token`: the client's, which the leader checks.
         """

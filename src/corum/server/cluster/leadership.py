@@ -66,10 +66,10 @@ class Leadership:
             part.leader_changed()
 
     def look(self) -> None:
-        """Space on the disk has run out, or there is some again.
+        """Update the reported leader after the disk has filled up or has free space again.
 
-        A member that is silent for lack of space reports to its clients that there is no leader.
-        Afterwards Raft's own view applies again.
+        A member with a full disk stops sending Raft messages, and tells clients that it has no
+        leader.
         """
         state = self._state
         silent = state.log_full or state.backend_full
@@ -80,7 +80,7 @@ class Leadership:
             self.changed(known)
 
     def roles_changed(self, changes: list[RoleChange]) -> None:
-        """Write a line for each role that this member had."""
+        """Log each role change."""
         me = f"{self._raft.raft.id:x}"
         for change in changes:
             self._headers.set_term(change.term)

@@ -1,4 +1,4 @@
-"""The other members as the node needs them, beside Raft's messages; and a node without any."""
+"""The node's interface to other members, apart from Raft messages, and peer statistics."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RECENT_MAX: Final = 200
 
 
 class Appends:
-    """Messages with log entries, MsgApp, that left or came; for `/v2/stats/self`."""
+    """Counts sent or received MsgApp messages for `/v2/stats/self`."""
 
     __slots__ = ("_recent", "total")
 
@@ -29,7 +29,7 @@ class Appends:
         self._recent.append((now_ns, messages, size_bytes))
 
     def rates(self, now_ns: int) -> tuple[float, float]:
-        """(messages, bytes) per second over the last ones; zeros a second after the last."""
+        """Return recent (messages, bytes) per second; zeros after one idle second."""
         recent = self._recent
         if not recent or now_ns - recent[-1][0] > NS_PER_S:
             recent.clear()
@@ -41,8 +41,7 @@ class Appends:
 
 
 class LinkStatistics:
-    """Messages to one member: how many appends left, how often some were lost, and how long its
-    answers take (etcd: how long writing a message takes)."""
+    """Traffic, failures and latency for one peer. Latency is the round trip (etcd: the write)."""
 
     __slots__ = (
         "average_ms",
@@ -75,7 +74,7 @@ class LinkStatistics:
         """Sum of squared distances from the average (Welford)."""
 
     def took(self, ms: float) -> None:
-        """An answer came after `ms`."""
+        """Record a round-trip time."""
         self.samples += 1
         self.current_ms = ms
         self.minimum_ms = min(self.minimum_ms, ms) if self.samples > 1 else ms
@@ -100,8 +99,7 @@ class LinkStatistics:
 
 @value
 class SnapshotTimes:
-    """How long (ns) a snapshot of another member took: in all, of that until it was saved, and of
-    that to sync it."""
+    """Durations of receiving a snapshot: in total, until it was saved, and of the sync alone."""
 
     total_ns: int
     saved_ns: int
@@ -109,23 +107,20 @@ class SnapshotTimes:
 
 
 class PeerDurations:
-    """How long things between members take, for the metrics."""
+    """Records the durations of peer operations in the metrics."""
 
     def __init__(self, network: metrics.Network, disk: metrics.Disk) -> None:
         self._network = network
         self._disk = disk
 
     def round_trip(self, member: int, took_ns: int) -> None:
-        """To a member and back."""
         self._network.peer_round_trip_time_seconds.labels(f"{member:x}").observe_ns(took_ns)
 
     def snapshot_sent(self, member: int, took_ns: int) -> None:
-        """A snapshot has arrived at a member."""
         sent = self._network.snapshot_send_total_duration_seconds
         sent.labels(f"{member:x}").observe_ns(took_ns)
 
     def snapshot_received(self, member: int, took: SnapshotTimes) -> None:
-        """A snapshot of another member is saved here."""
         received = self._network.snapshot_receive_total_duration_seconds
         received.labels(f"{member:x}").observe_ns(took.total_ns)
         self._disk.snap_db_save_total_duration_seconds.observe_ns(took.saved_ns)
@@ -138,7 +133,7 @@ class Peering(Protocol):
     appends_sent: Appends
     appends_received: Appends
     unreadable: dict[str, int]
-    """Address -> how much came from there that could not be read."""
+    """Number of malformed inputs by sender address."""
 
     def post(
         self,
@@ -167,16 +162,16 @@ class Peering(Protocol):
         ...
 
     def runs_corum_only(self) -> bool:
-        """Has every other member said that it is one of corum?"""
+        """Whether every other member has identified itself as corum."""
         ...
 
     def statistics(self) -> dict[int, LinkStatistics]:
-        """How sending to each other member went, for `/v2/stats/leader`."""
+        """Return the statistics of each peer, for `/v2/stats/leader`."""
         ...
 
 
 class Network(Protocol):
-    """Where the other members are found."""
+    """Gives access to the other members."""
 
     @property
     def peers(self) -> Peering:

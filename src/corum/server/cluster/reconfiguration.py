@@ -38,7 +38,7 @@ HEALTHY_NS: Final = 5 * NS_PER_S
 
 
 class Reconfiguration:
-    """One change at a time, as etcd proposes them."""
+    """Proposes and applies membership changes, one at a time as in etcd."""
 
     def __init__(
         self,
@@ -75,12 +75,12 @@ class Reconfiguration:
         self.strict = strict
         self.promotions_total = 0
         self.promotions_failed: dict[str, int] = {}
-        """Reason -> how often; those that this member was asked for."""
+        """Failed promotions requested through this member, counted by reason."""
 
     def propose(
         self, kind: int, member: int, context: bytes, call: Call, answer: Answer | None
     ) -> None:
-        """Have the cluster change; `answer(call, None or error)` once it is applied here."""
+        """Propose a change. `answer(call, None or error)` runs once it is applied locally."""
         request_id, _ = self._proposals.ids.next()
         change = raftpb.ConfChange(id=request_id, type=kind, node_id=member)  # type: ignore[arg-type]
         if context:
@@ -91,8 +91,10 @@ class Reconfiguration:
         self.heard_of((entry,))
 
     def heard_of(self, entries: Sequence[Entry]) -> None:
-        """These wait to be proposed. A leader that is to be removed hands over first, as once it is
-        removed it learns of no successor (diss. §4.2.2): messages sent to it would be lost.
+        """Transfer leadership if one of these queued entries removes this leader.
+
+        A removed leader never learns of its successor, so messages sent to it would be lost (diss.
+        §4.2.2).
         """
         changes = [entry for entry in entries if entry.type]
         if not changes or not self._state.is_leader:
@@ -118,7 +120,7 @@ class Reconfiguration:
     def check_remove(self, member: int) -> None:
         """Raise an error if removing `member` may not be proposed now.
 
-        One that cannot be reached may go: the quorum does without it already.
+        Removing an unreachable member skips the health check: it adds nothing to the quorum.
         """
         members = self._members
         found = members.get(member)
@@ -143,7 +145,7 @@ class Reconfiguration:
             raise errors.MEMBER_NOT_ENOUGH_STARTED()
 
     def _connected(self, members: list[Member]) -> int:
-        """How many of them have been reachable long enough, this one among them."""
+        """Count the members that have been reachable for `HEALTHY_NS`, including this one."""
         since_ns, peers = self._state.now_ns - HEALTHY_NS, self._network.peers
         return sum(
             one.id == self._members.local or 0 < peers.active_since(one.id) <= since_ns
@@ -231,7 +233,7 @@ class Reconfiguration:
             waiter.answer(waiter.call, error)
 
     def _notify(self, kind: int, member: int) -> None:
-        """A change was applied."""
+        """Log an applied change and run the callbacks."""
         self._logger(
             "info",
             ("added member", "removed member", "updated member", "added member")[kind],
@@ -245,7 +247,7 @@ class Reconfiguration:
             self._on_removed()
 
     def _mirror(self, change: raftpb.ConfChange) -> None:
-        """The v2 store knows the members too; it replays the whole log, the backend does not."""
+        """Copy the change to the v2 store. Unlike the backend, it also needs replayed changes."""
         mirror = self._v2_members
         if change.type == raftpb.ConfChangeRemoveNode:
             mirror.member_removed(change.node_id)
@@ -262,9 +264,11 @@ class Reconfiguration:
         self._backend.put(schema.META, schema.CONF_STATE, conf_state)
 
     def _check_replayed(self, change: raftpb.ConfChange) -> None:
-        """Validate a replayed change. The backend's list is ahead of the log then, and would refuse
-        accepted changes, so Raft would count removed members. The v2 store is where the log is
-        (etcd does the same)."""
+        """Validate a replayed change against the v2 store's member list, as etcd does.
+
+        The backend's list is ahead of the log during a replay. It would reject changes that were
+        accepted, and Raft would then count removed members.
+        """
         then = self._v2_members.members_then()
         if then.by_id:  # a snapshot without a v2 store has no member list
             self._check(then, change)

@@ -1,10 +1,9 @@
-"""A leader's snapshot takes the place of everything this member holds (peer-wire §3).
+"""Replaces all of this member's state with a snapshot from the leader (peer-wire §3).
 
-By the time Raft gets it, the database that came with it has been made into a backend beside the one
-in use. Commits pause while Raft decides; if it wants the snapshot, the `.snap` file and the log's
-record come first. When both are durable, and not before (or the backend would be ahead of the log
-after a crash), the backends change places, and every part of the node starts over from the new one.
-After a crash in between, the next start finds the received database and finishes the installation.
+The received database is converted to a second backend before Raft sees the snapshot. If Raft
+accepts it, commits pause and the `.snap` file and log record are written. Only when both are
+durable are the backends swapped and the state reloaded; otherwise a crash could leave the backend
+ahead of the log. After a crash before the swap, the next start finishes the installation.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ Done = Callable[[RaftError | None], None]
 
 @dataclass(eq=False, repr=False, kw_only=True)
 class Installation:
-    """One offered snapshot at a time; another one meanwhile takes its place."""
+    """Installs one snapshot at a time. A new offer replaces one that is still waiting."""
 
     state: NodeState
     raft: RawNode
@@ -50,7 +49,7 @@ class Installation:
     on_members_changed: Callable[[], None]
     _offer: tuple[Message, Done] | None = field(default=None, init=False)
     _installing: bool = field(default=False, init=False)
-    """Raft wants it; its record is on the way to the disk."""
+    """Raft has accepted a snapshot, and its log record is being written."""
 
     @property
     def active(self) -> bool:
@@ -58,7 +57,7 @@ class Installation:
         return self._offer is not None
 
     def offer(self, message: Message, done: Done) -> None:
-        """Show it to Raft as soon as the backend rests; `done(error or None)`."""
+        """Pass the snapshot to Raft once the backend is idle, then call `done(error or None)`."""
         if self._offer is not None:
             self._offer[1](None)
         self._offer = (message, done)
@@ -88,7 +87,7 @@ class Installation:
         return self._installing
 
     def keep(self, snapshot: Snapshot) -> None:
-        """Raft wants it: its file and its record go to the disk, before anything else does."""
+        """Persist an accepted snapshot's file and log record before any later write."""
         about = {"incoming-leader-snapshot-index": snapshot.index}
         self.logger("info", "applying snapshot", **about)
         self.snapshots.save_and_record(snapshot)

@@ -21,7 +21,7 @@ from corum.server.reads.fair_queue import Ticket
 from corum.server.writes.apply import kv_fields, range_tail, txn_body
 
 CHUNK_BYTES: Final = 262_144
-"""KeyValues in one message of a RangeStream, at least, and one KeyValue more."""
+"""A RangeStream message is sent once its KeyValues reach this size."""
 SLICE_KEYS: Final = 5_000
 TURN_S: Final = 0.02
 

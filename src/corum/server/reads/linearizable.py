@@ -29,7 +29,7 @@ class Reads:
     """Reads between their arrival and the moment they may be served."""
 
     def __init__(self, timeout_ns: int, first_round: int = 0) -> None:
-        """`first_round`: no other member, and no earlier start, counts from there."""
+        """`first_round` must be unique across members and restarts."""
         self._timeout_ns = timeout_ns
         self._gathered: list[Read] = []
         self._rounds: dict[bytes, tuple[list[Read], int]] = {}
@@ -42,7 +42,7 @@ class Reads:
         self.slow_total = 0
 
     def add(self, serve: Callable[..., None], call: Call, request: Any, meta: Meta = ()) -> None:
-        """A read of this batch; raises TOO_MANY_REQUESTS."""
+        """Queue a read for the next round. Raises TOO_MANY_REQUESTS."""
         if self._count >= WAITING_MAX:
             raise errors.TOO_MANY_REQUESTS()
         self._count += 1
@@ -106,7 +106,7 @@ class Reads:
         return late
 
     def leader_changed(self) -> list[Read]:
-        """Rounds asked of a leader that is gone are lost: their reads are asked anew."""
+        """Requeue and return the reads whose rounds were sent to the previous leader."""
         lost = [read for reads, _ in self._rounds.values() for read in reads]
         self._rounds.clear()
         self._gathered = lost + self._gathered

@@ -27,7 +27,7 @@ def folder_of(name: bytes) -> bytes:
 
 
 def created_at(key: bytes, revision: int) -> Any:
-    """The comparison that a key was created at this revision; at 0: it is not there."""
+    """Build a comparison of the key's create revision; 0 means that the key is absent."""
     return rpc.Compare(
         key=key,
         target=rpc.Compare.CREATE,
@@ -74,7 +74,7 @@ class _Recipes:
         return key, answer.responses[0].response_range.kvs[0].create_revision, answer
 
     def _leave(self, call: MultiStepCall, key: bytes, revision: int) -> Generator[Step, Any, Any]:
-        """Delete one's key, if it still is the one of this revision."""
+        """Delete the caller's key if its create revision still matches."""
         request = rpc.TxnRequest(compare=[created_at(key, revision)], success=[_delete(key)])
         return (yield from call.txn(request))
 
@@ -83,7 +83,7 @@ class LockService(_Recipes):
     """Lock, Unlock."""
 
     def lock(self, call: Rpc) -> None:
-        """Wait for the lock as long as the client does."""
+        """Wait until the lock is acquired or the client cancels."""
         self._start(call, self._lock)
 
     def _lock(self, call: MultiStepCall, request: Any) -> Recipe:
@@ -115,7 +115,7 @@ class ElectionService(_Recipes):
     """Campaign, Proclaim, Leader, Observe, Resign."""
 
     def campaign(self, call: Rpc) -> None:
-        """Wait to be elected as long as the client does."""
+        """Wait until the caller is elected or cancels."""
         self._start(call, self._campaign)
 
     def _campaign(self, call: MultiStepCall, request: Any) -> Recipe:
@@ -140,7 +140,7 @@ class ElectionService(_Recipes):
     def _set_value(
         self, call: MultiStepCall, key: bytes, created: int, lease: int, value: bytes
     ) -> Generator[Step, Any, Any]:
-        """A new value for one's key, if it still is the one of that revision."""
+        """Update the caller's key if its create revision still matches."""
         request = rpc.TxnRequest(
             compare=[created_at(key, created)], success=[_put(key, value, lease)]
         )
@@ -204,5 +204,4 @@ class ElectionService(_Recipes):
             found = call.oldest(folder)
 
     def _leader_response(self, revision: int, stored: bytes) -> bytes:
-        """A LeaderResponse."""
         return self.context.headers.at(revision) + bytes_field(2, stored)

@@ -62,7 +62,7 @@ class LeaseService:
         """The answer to a renewal. It is reused, because filling one costs half of making one."""
 
     def grant(self, call: Rpc) -> None:
-        """A lease with the client's id, or a random positive one."""
+        """Grant a lease with the requested id, or a random positive one."""
         request, message = call.request, call.message
         self._space.admit(64)
         if request.ID == 0:
@@ -98,7 +98,7 @@ class LeaseService:
         self._leases.renew(LeaseId(call.request.ID), self, call.id)
 
     def renewed(self, call: int, lease: LeaseId, ttl_s: int) -> None:
-        """See `server.leases.Asker`."""
+        """See `leader_queries.Asker`."""
         left = self._renewing.get(call)
         if left is None:  # the stream has ended in the meantime
             return
@@ -115,7 +115,7 @@ class LeaseService:
             self._out.finish(call)
 
     def failed(self, call: int, error: BaseException) -> None:
-        """See `server.leases.Asker`."""
+        """See `leader_queries.Asker`."""
         self.closed(call)
         self._out.error(call, error)
 

@@ -110,7 +110,7 @@ class Monitoring:
 
 
 def _appends(which: str, appends: Appends, now_ns: int) -> dict[str, float]:
-    """A direction's count and, unless it is quiet, its rates."""
+    """Return the append count for one direction, and its rates if they are nonzero."""
     messages_s, bytes_s = appends.rates(now_ns)
     rates = {f"{which}PkgRate": messages_s, f"{which}BandwidthRate": bytes_s}
     found = {name: rate for name, rate in rates.items() if rate}

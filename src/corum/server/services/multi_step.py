@@ -87,7 +87,7 @@ class MultiStepCall:
         self.resume(None)
 
     def resume(self, result: object) -> None:
-        """The step's result, or the error that came of it."""
+        """Resume the recipe with a step's result or exception."""
         try:
             if isinstance(result, BaseException):
                 step = self._recipe.throw(result)
@@ -103,7 +103,7 @@ class MultiStepCall:
             self._end(errors.EtcdError(errors.INTERNAL, repr(error)))
 
     def _begin(self, step: Step) -> None:
-        """A step that cannot even begin is an error inside the recipe, like one that failed."""
+        """Start a step. Any EtcdError is thrown into the recipe."""
         try:
             self.check_present()
             self.context.admission.check_open(None)
@@ -131,7 +131,7 @@ class MultiStepCall:
     # ---- events
 
     def fail(self, error: errors.EtcdError) -> None:
-        """See `Outbox.refuse`: a proposal or read of it was not decided."""
+        """Resume the recipe with the error of a proposal or read; see `Outbox.refuse`."""
         self.resume(error)
 
     def gone(self) -> None:
@@ -191,7 +191,7 @@ class MultiStepCall:
         return lease
 
     def txn(self, request: Any) -> Generator[Step, Any, Any]:
-        """A transaction through the log; its TxnResponse."""
+        """Propose a transaction and return its TxnResponse."""
         context = self.context
         context.admission.check_writable(None)
         context.space.admit(request.ByteSize())
@@ -200,7 +200,7 @@ class MultiStepCall:
         return rpc.TxnResponse.FromString((yield _proposed(op.TXN, request, plan, user)))
 
     def delete(self, key: bytes) -> Generator[Step, Any, Any]:
-        """Delete a key; its DeleteRangeResponse."""
+        """Delete a key and return the DeleteRangeResponse."""
         if not key:
             raise errors.EMPTY_KEY()
         request = rpc.DeleteRangeRequest(key=key)
@@ -210,7 +210,7 @@ class MultiStepCall:
         return rpc.DeleteRangeResponse.FromString(answer)
 
     def first(self, folder: bytes) -> Generator[Step, Any, Any]:
-        """The oldest key of a folder as the cluster has it now; None when there is none."""
+        """Return the folder's oldest key by a linearizable read, or None."""
 
         def read(call: MultiStepCall) -> None:
             asked = rpc.RangeRequest(key=folder, range_end=end_of(folder))
@@ -221,7 +221,7 @@ class MultiStepCall:
         return self.oldest(folder)
 
     def oldest(self, folder: bytes) -> Any:
-        """The oldest key of a folder as this member has it; None when there is none."""
+        """Return the folder's oldest key from local state, or None."""
         return self._one(folder, sort_order=rpc.RangeRequest.ASCEND)
 
     def change(self, key: bytes, after: int, *, whole: bool = True) -> Generator[Step, Any, Change]:
@@ -237,7 +237,7 @@ class MultiStepCall:
         return (yield listen)
 
     def older_gone(self, folder: bytes, revision: int) -> Generator[Step, Any, bool]:
-        """Wait until no key of the folder is older than `revision`; was there one?"""
+        """Wait until no key in the folder is older than `revision`. Return True if it waited."""
         waited = False
         while True:
             self.context.auth.authorizer.read(self.meta, folder, end_of(folder))

@@ -1,4 +1,4 @@
-"""The Watch service: requests of a stream to the hub, the hub's answers to the stream (rpc §5)."""
+"""The Watch service: connects client streams to the watch hub (rpc §5)."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ class AlarmRequests:
             self._no_space_proposed = True
 
     def _no_space_decided(self, call: Call, result: object) -> None:
-        """Applied, or lost: it is proposed again when space is short the next time."""
+        """Allow another proposal, whether this one was applied or lost."""
         self._no_space_proposed = False
 
     def end_no_space(self, member: int) -> None:
@@ -44,7 +44,7 @@ class AlarmRequests:
         self._end_proposed = True
 
     def _end_decided(self, call: Call, result: object) -> None:
-        """Applied, or lost: it is proposed again while the alarm is on."""
+        """Allow another proposal, whether this one was applied or lost."""
         self._end_proposed = False
 
     def raise_alarm(self, alarm: int, member: int, answer: Answer | None = None) -> None:

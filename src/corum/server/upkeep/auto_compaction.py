@@ -1,9 +1,8 @@
 """Automatic compaction: when, and up to which revision (etcd: `--auto-compaction-mode`).
 
-Periodic: the revision is noted ten times per period (at most hourly periods count: longer
-retentions compact once an hour), and what was current one retention ago is compacted. Revision:
-every five minutes everything but the newest N revisions. The leader alone decides; it does nothing
-else.
+Periodic mode samples the revision ten times per period, and compacts to the revision that was
+current one retention ago. The period is the retention, capped at one hour. Revision mode runs every
+five minutes and keeps the newest N revisions. Only the leader starts compactions.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ HOUR_NS: Final = 3_600 * NS_PER_S
 SAMPLES_PER_PERIOD: Final = 10
 REVISION_INTERVAL_NS: Final = 300 * NS_PER_S
 SAMPLES_MAX: Final = 10_000
-"""Notes kept at most: a retention of about six weeks in hourly periods."""
+"""Enough samples for a retention of about six weeks."""
 
 
 class Periodic:
@@ -51,7 +50,7 @@ class Periodic:
         return target
 
     def paused(self) -> None:
-        """This member leads no more: its notes are stale when it leads again."""
+        """Drop the samples on losing leadership, because they would become stale."""
         self._notes.clear()
         self._next_ns = 0
 
@@ -78,7 +77,7 @@ class ByRevision:
         return target
 
     def paused(self) -> None:
-        """Do nothing: no state can become stale."""
+        """Reset the timer while this member is not the leader."""
         self._next_ns = None
 
 

@@ -18,7 +18,7 @@ KEPT_MAX: Final = 10
 
 
 class CompactionHashes:
-    """The newest ones, oldest first."""
+    """Holds the most recent compaction hashes, oldest first."""
 
     def __init__(self, store: Store, jobs: Jobs, logger: Logger) -> None:
         self._store = store
@@ -69,8 +69,7 @@ class CompactionHashes:
             done(result)
 
     def when_hashed(self, revision: int, done: Callable[[Any], None]) -> bool:
-        """`done(hash or exception)` of the compaction to `revision`, once it is made; False: none
-        is kept."""
+        """Call `done` with a compaction's hash or exception. Return False if it is not kept."""
         if revision in self._waiting:
             self._waiting[revision].append(done)
             return True

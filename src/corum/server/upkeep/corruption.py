@@ -32,7 +32,7 @@ from corum.telemetry.logger import Logger
 from corum.values import NS_PER_MS, value
 
 NOBODY_IN_PARTICULAR: Final = 0
-"""The alarm's member when the majority is not known: the cluster as a whole."""
+"""The member id of an alarm when no majority identifies the corrupt member."""
 PATH: Final = "/members/hashkv"
 
 
@@ -49,7 +49,7 @@ Line = tuple[str, str, Mapping[str, object]]
 
 
 def parse(body: bytes) -> PeerHash | None:
-    """The answer of /members/hashkv; None when it is none. Zeros are left out of it."""
+    """Parse a /members/hashkv response; None if it is invalid. Omitted fields are zero."""
     try:
         answer = json.loads(body)
         return PeerHash(
@@ -202,7 +202,7 @@ class Corruption:
     # ---- when
 
     def tick(self, now_ns: int) -> None:
-        """Begin the check that is due longest; a follower only moves its alarm clocks."""
+        """Start the most overdue check. A follower only advances its timers."""
         leads = self._state.is_leader
         for clock in sorted(self._clocks, key=lambda one: one.due_ns):
             if now_ns < clock.due_ns or (leads and self._busy):
@@ -226,7 +226,7 @@ class Corruption:
         self._hash(0, lambda mine: self._ask(mine.hash_revision, lambda p: self._confirm(mine, p)))
 
     def _confirm(self, mine: HashKv, peers: dict[int, PeerHash | None]) -> None:
-        """All that was committed by now is to be in our second hash."""
+        """Hash again after a read index, so that the second hash covers all committed entries."""
 
         def confirmed() -> None:
             self._hash(0, lambda after: self._compare(mine, after, peers))
@@ -251,7 +251,7 @@ class Corruption:
         self._next_compaction([one for one in self._hashes if one.hash_revision > self._settled], 0)
 
     def _next_compaction(self, hashes: Sequence[HashKv], checked: int) -> None:
-        """The newest of these, then older ones while members are behind."""
+        """Compare the newest hash, and fall back to older ones while members lag."""
         text = "finished compaction hash check"
         if not hashes:
             self._end(text, **{"number-of-hashes-checked": checked})
@@ -287,7 +287,7 @@ class Corruption:
             done(error)
 
     def _ask(self, revision: int, then: Callable[[dict[int, PeerHash | None]], None]) -> None:
-        """Every other member, at once; `then` has all answers, None for those without one."""
+        """Request all peers' hashes in parallel. `then` gets None for those that fail."""
         members, peers_port = self._members, self._network.peers
         peers: dict[int, PeerHash | None] = {
             member.id: None for member in members if member.id != members.local

@@ -14,8 +14,7 @@ from corum.telemetry.logger import Logger
 
 
 class DiskSpace:
-    """A member of several keeps silent, so that one with space may lead. A lone one raises an
-    alarm."""
+    """On a full disk, a member goes silent so another can lead. A sole voter raises an alarm."""
 
     def __init__(
         self,
@@ -38,7 +37,7 @@ class DiskSpace:
         self._log.retry(now_ns)
 
     def look(self, commits: Commits) -> None:
-        """Once per turn: has space run out, or is there some again?"""
+        """Update the disk-full flags. Called once per turn."""
         state = self._state
         error = self._log.full
         if (error is not None) != state.log_full:

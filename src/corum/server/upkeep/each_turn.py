@@ -49,7 +49,7 @@ class Upkeep:
             self.compactions.step(now_ns)
 
     def tick(self, now_ns: int) -> None:
-        """Tell watchers how far they are, where that is due."""
+        """Send the progress notifications that are due."""
         self.out.messages += self.watch.tick(now_ns)
 
     def next_ns(self, now_ns: int, latest_ns: int) -> int:

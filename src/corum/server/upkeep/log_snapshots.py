@@ -1,9 +1,9 @@
-"""When the log is cut short: a `.snap` file every `--snapshot-count` applied entries (peer-wire
-§10), or sooner when they are large: every entry since then is in memory.
+"""Saves `.snap` files and truncates the log (peer-wire §10).
 
-Order, each step durable before the next: the backend covers the index; the `.snap` file; the log's
-snapshot record. Then old segments are released and entries older than the catch-up window
-forgotten. A follower that needs an older one is sent the whole state.
+A snapshot is taken every `--snapshot-count` applied entries, or sooner if they are large, because
+they stay in memory until then. Each step is durable before the next: backend commit, `.snap` file,
+log record. Then old segments and entries before the catch-up window are dropped. A follower that
+needs an older entry is sent the whole state.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ ENTRY_PAYS_BYTES: Final = 500
 """A snapshot contains the whole v2 tree. A large snapshot is saved only after as many entries as
 its size divided by this (decisions/0008)."""
 FREE_BYTES: Final = 1 << 20
-"""The v2 store's history is in each, however small the tree."""
+"""Bytes exempt from that rule, since every snapshot contains the v2 event history."""
 
 
 class Snapshotting:
@@ -65,7 +65,7 @@ class Snapshotting:
         self._busy = False
         self._retry_at_ns = 0
         self._unrecorded: Snapshot | None = None
-        """Its file is there; the log may be busy with a new segment just now."""
+        """A saved snapshot whose log record waits for segment rotation to finish."""
         self.being_sent = 0
         """Snapshots on their way to other members: the log is not cut short meanwhile."""
         self._newest = storage.snapshot()
@@ -73,8 +73,10 @@ class Snapshotting:
         self._next_index, self._next_bytes = self._next_after(self._newest, 0)
 
     def _next_after(self, newest: Snapshot, appended_bytes: int) -> tuple[int, int]:
-        """The applied index, or else the bytes appended to the log, at which the next one is due:
-        later when it will be large."""
+        """Return the applied index and appended bytes that trigger the next snapshot.
+
+        Either suffices. Both thresholds grow with the snapshot's size.
+        """
         paid = (len(newest.data) - FREE_BYTES) // ENTRY_PAYS_BYTES
         next_index = newest.index + max(self._config.snapshot_count, paid) + 1
         return next_index, appended_bytes + max(

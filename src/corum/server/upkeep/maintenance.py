@@ -1,6 +1,4 @@
-"""Work on the whole backend: rewriting it without holes, hashing it, sending it away as a bbolt
-file.
-"""
+"""Defragments the backend, hashes it, and streams it to clients as a bbolt file."""
 
 from __future__ import annotations
 
@@ -50,15 +48,15 @@ class Defragmentation:
 
     @property
     def active(self) -> bool:
-        """Does the loop have to come back soon?"""
+        """Whether a defragmentation is pending or running."""
         return bool(self._waiting)
 
     def start(self, done: Callable[[BaseException | None], None]) -> None:
-        """Rewrite; `done(error or None)`. A second call waits for the first one's end."""
+        """Defragment, then call `done(error or None)`. Concurrent calls share one run."""
         self._waiting.append(done)
 
     def step(self) -> None:
-        """Once per turn: whatever can be done next."""
+        """Start once no compaction is running. Called once per turn."""
         if self._job is None and not self._committing and self._store.compaction is None:
             self._committing = True
             self._commits.when_durable(self._begin)
@@ -86,7 +84,7 @@ class Defragmentation:
 
 
 DOWNLOADS_MAX: Final = 16
-"""Snapshots being sent to clients at once; to plan one takes a worker a pass over the backend."""
+"""Limit on concurrent downloads. Each costs a worker a full scan of the backend."""
 HASHES_MAX: Final = 32
 """Hashes that run or wait for a worker."""
 
@@ -196,7 +194,7 @@ class Downloads:
         self._durations.observe_ns(self._clock_ns() - began_ns)
 
     def blocked(self, call: int) -> bool:
-        """The call's queue is over its mark; False when it is no download."""
+        """Pause a download whose send queue is full. Return False for other calls."""
         stream = self._streams.get(call)
         if stream is None:
             return False

@@ -1,7 +1,6 @@
-"""Operations that take too long are logged and counted, and streams without a leader are ended.
-Also clocks that jump.
+"""Reports slow operations, wall-clock jumps and long periods without a leader.
 
-Thresholds are etcd's.
+The thresholds match etcd's.
 """
 
 from __future__ import annotations
@@ -14,13 +13,13 @@ from corum.telemetry.logger import Logger
 from corum.values import NS_PER_MS, NS_PER_S
 
 JUMP_NS: Final = NS_PER_S
-"""Between two looks at the wall clock; slewing (NTP) moves it by less."""
+"""Smallest change between two ticks that counts as a jump. NTP slewing stays below it."""
 LEADERLESS_ELECTIONS: Final = 3
 """Election timeouts without a leader after which streams that require one end."""
 
 
 class Slowness:
-    """Gets measurements from other parts; writes lines and counts."""
+    """Logs and counts measurements that exceed their thresholds."""
 
     def __init__(
         self,
@@ -32,7 +31,7 @@ class Slowness:
         *,
         apply_ns: int = 100 * NS_PER_MS,
     ) -> None:
-        """`apply_ns`: of a batch of entries (etcd: of one)."""
+        """`apply_ns`: the warning threshold per batch (etcd: per entry)."""
         self._apply_ns = apply_ns
         self._tick_ns = tick_ns
         self._patience_ns = LEADERLESS_ELECTIONS * election_ns
@@ -42,7 +41,7 @@ class Slowness:
         self._leaderless_at_ns = 0
         """When to report the missing leader; 0 if there is one or it was reported."""
         self._wall_offset_ns = 0
-        """Wall clock minus ours, when last looked at."""
+        """Wall clock minus monotonic clock at the last tick."""
         self.late_heartbeats_total = 0
         self.slow_applies_total = 0
 

@@ -79,7 +79,7 @@ class Alarms:
         self.no_space = False
         self.corrupt = False
         self.refuses_growth = False
-        """Either of the two: no put, no grant."""
+        """Either alarm is active, so puts and lease grants are refused."""
 
     def restore(self, alarms: Iterable[tuple[int, int]]) -> None:
         """Load the (member, alarm) pairs from the backend."""
@@ -91,14 +91,14 @@ class Alarms:
         return sorted(a for a in self._active if (member in (0, a[0])) and (alarm in (0, a[1])))
 
     def activate(self, member: int, alarm: int) -> list[tuple[int, int]]:
-        """Raise; the alarm itself, also when it was active already."""
+        """Activate an alarm and return it, even if it was already active."""
         self._active.add((member, alarm))
         self._backend.put(schema.ALARM, alarm_bytes(member, alarm), b"")
         self._refresh()
         return [(member, alarm)]
 
     def deactivate(self, member: int, alarm: int) -> list[tuple[int, int]]:
-        """Clear; empty when it was not active."""
+        """Clear an alarm and return it; the list is empty if it was not active."""
         if (member, alarm) not in self._active:
             return []
         self._active.remove((member, alarm))

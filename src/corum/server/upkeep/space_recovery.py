@@ -1,4 +1,4 @@
-"""A database that fills up: warnings before it is full, and the end of the alarm when it is not.
+"""Warns as the database nears its quota, and clears NOSPACE once there is space again.
 
 Every member raises and ends its own NOSPACE alarm, each time by a proposal in the log. So all
 members agree at which entry writes are refused and admitted, whatever their databases measure.
@@ -21,7 +21,7 @@ from corum.values import NS_PER_S
 WARNINGS: Final = (90, 80)
 """Per cent of the quota that are worth a line in the log."""
 MARGIN: Final = 5
-"""Per cent below a warning at which it may be given again."""
+"""Usage must fall this many percentage points below a threshold to rearm its warning."""
 RECOVERED: Final = 90
 """Per cent of the quota below which the alarm ends."""
 PAUSE_NS: Final = 3 * NS_PER_S
@@ -30,7 +30,7 @@ PAUSE_NS: Final = 3 * NS_PER_S
 
 
 class SpaceRecovery:
-    """Looks at the quota ten times a second."""
+    """Checks the quota once per tick."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""When the backend's pending writes become one synced transaction, off the loop.
+"""Commits the backend's pending writes as one synced transaction, in a worker.
 
 Every 100 ms or 10,000 operations (`--backend-batch-interval`, `--backend-batch-limit`), one batch
 in flight at a time. Each batch carries the applied index and its term, so a restart replays the log

@@ -1,7 +1,7 @@
 """Reads the request in a committed entry from its bytes.
 
-Entries come from any member: ours, or a Go etcd from 3.4 on, which writes v2 requests as themselves
-(up to 3.5) and texts that are not UTF-8 (up to 3.6).
+Entries may come from corum or Go etcd 3.4 and later. Go etcd writes unwrapped v2 requests (up to
+3.5) and strings with invalid UTF-8 (up to 3.6).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ NO_REQUEST: Final = frozenset((op.OLD_ID, op.HEADER))
 
 
 class UnknownRequest(ValueError):
-    """An entry asks for nothing that this version knows: a newer member may have written it."""
+    """The entry's request type is unknown. A newer member may have written it."""
 
 
 def decode(entry: Entry) -> tuple[int, int, Any]:
@@ -52,7 +52,7 @@ def decode(entry: Entry) -> tuple[int, int, Any]:
 
 
 def _whole(data: bytes) -> Any:
-    """The InternalRaftRequest; None where a v2 request stands as itself."""
+    """Decode an InternalRaftRequest. Return None for an unwrapped v2 request."""
     try:
         return raft_internal.InternalRaftRequest.FromString(data)
     except DecodeError:

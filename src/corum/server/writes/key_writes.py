@@ -1,4 +1,4 @@
-"""Where clients' writes of keys come in: one call admits, authorizes and queues each."""
+"""Admits, authorizes and queues clients' key writes."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The commonest log entry, read from its bytes by hand: a put of a key and a value. Pure.
+"""Decodes the most common log entry, a plain put, by hand. Pure.
 
-A follower opens every entry. A plain put need not be taken apart as a message in a message
-(measured: 0.4 of the time), and is applied the short way, as on the leader.
+Followers decode every entry. This takes 40 % of the time of protobuf's decoder, and lets them use
+the same fast apply path as the leader.
 """
 
 from __future__ import annotations

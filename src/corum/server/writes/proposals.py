@@ -26,7 +26,7 @@ from corum.server.writes.request_ids import ID_AT, RequestIds
 from corum.values import MIB, NS_PER_S
 
 APPLY_GAP_MAX: Final = 5_000
-"""Committed, not applied; beyond it proposals are refused (as etcd)."""
+"""Proposals are refused beyond this many committed but unapplied entries, as in etcd."""
 
 PENDING_MAX: Final = 200_000
 """Proposals that wait for an answer on this member."""
@@ -100,18 +100,16 @@ class Proposals:
         self._compatibility = compatibility
         self.queued: list[Entry] = []
         self.never_proposed: set[int] = set()
-        """Request ids of those that were `overdue` last, for whom no leader was found all the time.
-        """
+        """Ids from the last `overdue` call that timed out before they were proposed."""
         self.held = False
-        """The backend does not keep up, or there is no way to the leader: nothing of our own is
-        proposed until it does, or there is one."""
+        """Local proposals are paused because the backend lags or the leader is unreachable."""
         self.waiting: dict[int, Waiter] = {}
         self.failed_total = 0
         self.forwarded: list[Forwarded] = []
         """Proposals of other members, for the leader's next batch."""
         self._forwarded_bytes = 0
         self.refused_total = 0
-        """Messages with such that Raft did not take."""
+        """Forwarded proposals that Raft rejected or that expired."""
         self.for_leader: list[Entry] = []
         """The entries of `queued` that only a leader may propose; dropped when another member
         leads."""
@@ -126,10 +124,10 @@ class Proposals:
         answer: Answer | None = None,
         prefix: bytes = b"",
     ) -> int:
-        """Queue a request for the next batch; its request id.
+        """Queue a request for the next batch and return its id.
 
-        `prefix` goes before the header (auth's user name and revision live there).
-        Raises REQUEST_TOO_LARGE, TOO_MANY_REQUESTS, and as `Compatibility.check`.
+        `prefix` holds the header's user name and auth revision. Raises REQUEST_TOO_LARGE,
+        TOO_MANY_REQUESTS and the errors of `Compatibility.check`.
         """
         size = len(message)
         if size + ENTRY_OVERHEAD > self.request_bytes_max:
@@ -221,7 +219,7 @@ class Proposals:
         return True
 
     def put_back(self, waits: Forwarded) -> None:
-        """Raft did not take it: it may, later."""
+        """Requeue a forwarded proposal that Raft cannot accept yet."""
         self._forwarded_bytes += _size_of(waits.message)
         self.forwarded.append(waits)
 
@@ -289,7 +287,7 @@ def timeout_ns(election_ms: int) -> int:
 
 
 def nobody_waits(call: Call, result: object) -> None:
-    """The answer to a proposal of this member's own."""
+    """Discard the result of an internal proposal."""
 
 
 def _size_of(message: Message) -> int:

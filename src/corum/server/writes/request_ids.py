@@ -16,7 +16,7 @@ _LOW: Final = [bytes((n | 0x80,)) for n in range(1 << _LOW_BITS)]
 """The first byte of an id's varint, with the continuation bit; the others change rarely."""
 
 ID_AT: Final = 3
-"""Where in the header its one field begins, the id."""
+"""Offset of the id field in the encoded header."""
 
 
 class RequestIds:

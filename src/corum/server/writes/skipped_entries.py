@@ -1,4 +1,4 @@
-"""The way back when applying an entry raises: the operator names the entry, and members skip it.
+"""Lets an operator make all members skip an entry that fails to apply.
 
 An entry is named by its index and a checksum of its data, so a typing error skips nothing. The
 names of skipped entries are kept in the backend, written together with the applied index. The page
@@ -87,7 +87,7 @@ class SkippedEntries:
         return {"applied": applied_index, "skipped": self.recorded}
 
     def emptied(self, entries: list[Entry]) -> list[Entry]:
-        """`entries`, where those to skip have lost their data."""
+        """Return `entries` with the skipped ones replaced by empty entries."""
         if entries[0].index > self._last:
             return entries
         return [self._emptied(entry) for entry in entries]
@@ -106,9 +106,10 @@ class SkippedEntries:
 
 
 def has_applied(status: int, body: bytes, name: str) -> bool:
-    """Has the member that answers this at POSITION_PATH applied the entry called `name`?
+    """Whether a response from POSITION_PATH shows that the entry `name` was applied.
 
-    Go etcd does not know the path, and ends at an entry that it cannot apply: it has applied it.
+    Go etcd lacks this path. It exits at an entry that it cannot apply, so a running Go member
+    counts as having applied it.
     """
     if status != HTTP_OK:
         return True
