@@ -100,8 +100,8 @@ fn call_and_bytes<'py>(item: &Bound<'py, PyTuple>) -> PyResult<(u64, Bound<'py, 
     Ok((call, data.map_err(|_| PyTypeError::new_err("a message must be bytes"))?))
 }
 
-// Pieces are dropped by the runtime thread, which has no interpreter: the next thread that enters
-// this module with one gives the objects back.
+// The runtime thread drops pieces without the GIL. The next thread that enters this module with the
+// GIL releases their Python objects.
 
 /// One message: bytes, or a sequence of bytes.
 fn pieces_of(data: &Bound<'_, PyAny>) -> PyResult<Vec<Piece>> {
@@ -137,7 +137,7 @@ impl Transport {
         self.shared.command(|outbound| outbound.commands.push(command));
     }
 
-    /// A message or piece of one call; is it over the high-water mark?
+    /// Send a message or chunk. Returns whether the call is over its high-water mark.
     fn send_one(&self, call: u64, data: &[u8]) -> bool {
         let Some(level) = self.shared.flows.add(call, data.len()) else {
             self.stale();
@@ -154,7 +154,7 @@ impl Transport {
         level == Level::Over
     }
 
-    /// The one answer to a lone call goes out from here, see `loan`. False: hand it over.
+    /// Write a single answer from this thread (see `loan`). Returns false if it must be queued.
     fn reply_alone(&self, batch: &Bound<'_, PyAny>) -> PyResult<bool> {
         let Some(list) = batch.cast::<PyList>().ok().filter(|list| list.len() == 1) else {
             return Ok(false);
@@ -483,7 +483,7 @@ impl Transport {
         }
     }
 
-    // Life
+    // Life cycle
 
     fn stats<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let stats = PyDict::new(py);

@@ -132,7 +132,7 @@ impl HttpClient {
             let before = rest.len();
             let next = match &mut self.reading {
                 Reading::Idle if rest.is_empty() => return Next::Go,
-                Reading::Idle => return Next::Close, // an answer to nothing
+                Reading::Idle => return Next::Close, // unsolicited response
                 Reading::Head => self.read_head(ctx, rest),
                 _ => self.read_body(ctx, rest),
             };
@@ -259,7 +259,7 @@ impl HttpClient {
         self.reading = Reading::Idle;
         self.unconsumed = 0;
         self.finish(core, code::OK, String::new(), trailers);
-        // An answer before the whole request was sent: the rest would have no reader.
+        // Close if the response came before the whole request was sent.
         if self.keep_alive && self.body_done { Next::Go } else { Next::Close }
     }
 

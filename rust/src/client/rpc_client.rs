@@ -78,7 +78,7 @@ pub struct Start {
     pub message: Option<Vec<u8>>,
     pub deadline: Option<Instant>,
     pub sink: Sink,
-    /// How often the server has refused it unseen.
+    /// How often the server has refused the call without processing it.
     pub refusals: u32,
 }
 
@@ -94,7 +94,7 @@ fn unprocessed(reason: &str) -> String {
     format!("connection error: desc = {reason:?}")
 }
 
-/// The last event of a call; its id is dead from here on.
+/// Deliver the last event of a call, which invalidates its id.
 fn finish(core: &Core, call: u64, sink: &Sink, outcome: Outcome) {
     core.release(call);
     match sink {
@@ -111,7 +111,7 @@ fn finish(core: &Core, call: u64, sink: &Sink, outcome: Outcome) {
     }
 }
 
-/// The request of a call, kept to repeat it if the server refuses it unseen (RFC 9113 §8.7).
+/// The request of a call, kept to repeat it if the server refuses it unprocessed (RFC 9113 §8.7).
 struct Request {
     path: String,
     metadata: Headers,
@@ -261,7 +261,7 @@ impl RpcClient {
         });
     }
 
-    /// One message; its framed size, and whether all of it is in the output.
+    /// Send a message. Returns its framed size, and whether all of it is in the output.
     fn message(&mut self, ctx: &mut Ctx<'_>, id: u32, data: &[u8]) -> (usize, bool) {
         if self.target.settings.gzip {
             let packed = grpc::gzip([data]);
@@ -363,7 +363,7 @@ impl RpcClient {
         Ok(())
     }
 
-    /// The call is over with this status.
+    /// End the call with this status.
     fn end(&mut self, ctx: &mut Ctx<'_>, id: u32, code: u32, text: String, trailers: Headers) {
         let Some(stream) = self.h2.forget(id, ctx.out) else { return };
         let outcome = match (code, stream.message) {
@@ -414,7 +414,7 @@ impl RpcClient {
         );
     }
 
-    /// Ask again, after a pause: the call is as if it had not been sent yet.
+    /// Queue the call to be sent again after a pause.
     fn repeat(&mut self, ctx: &mut Ctx<'_>, stream: Stream, request: Request) {
         let Stream { call, sink, is_held, .. } = stream;
         let Request { path, metadata, message, deadline, refusals, mut commands, .. } = request;
@@ -489,7 +489,7 @@ impl RpcClient {
         self.check_done()
     }
 
-    /// A call that waits for a free stream was given up.
+    /// Remove a cancelled call that is waiting for a free stream.
     pub fn drop_waiting(&mut self, call: u64) -> Option<Start> {
         let at = self.waiting.iter().position(|start| start.call == call)?;
         self.waiting.remove(at)
@@ -602,7 +602,7 @@ impl Protocol for RpcClient {
                 self.pause(ctx);
                 self.start_waiting(ctx);
             }
-            // HTTP answers and the server's do not fit here.
+            // Server and HTTP commands do not apply to a gRPC client.
             _ => {}
         }
         self.check_done()

@@ -93,7 +93,7 @@ impl Target {
         self.status.state.store(if self.closed.get() { CLOSED } else { state }, SeqCst);
     }
 
-    /// The server has spoken: the connection works.
+    /// Record that the server has responded on the connection.
     pub fn connected(&self) {
         self.backoff.set(self.settings.backoff_min);
         self.failed_until.set(None);
@@ -123,7 +123,7 @@ impl Target {
         (Instant::now() < until).then(|| lock(&self.status.error).clone().unwrap_or_default())
     }
 
-    /// The connection may serve the next request; false: there are enough of them.
+    /// Keep the connection for the next request. Returns false if the idle pool is full.
     pub fn park(&self, conn: Rc<Conn>) -> bool {
         let mut idle = self.idle.borrow_mut();
         if self.closed.get() || idle.len() >= self.settings.idle_max {

@@ -13,7 +13,7 @@ pub fn crc32c(data: &[u8], crc: u32) -> u32 {
     ::crc32c::crc32c_append(crc, data)
 }
 
-/// The running value after each part.
+/// Return the running checksum after each part.
 #[pyfunction]
 #[pyo3(signature = (parts, crc, /))]
 pub fn crc32c_chain(parts: Vec<PyBackedBytes>, crc: u32) -> Vec<u32> {
@@ -27,7 +27,7 @@ pub fn crc32c_chain(parts: Vec<PyBackedBytes>, crc: u32) -> Vec<u32> {
 
 type Records<'py> = (Bound<'py, PyBytes>, Bound<'py, PyBytes>, usize, u32);
 
-/// Offsets of the whole records from `at` on: of entries, and of others, as arrays of u64.
+/// Scan complete records from `at`. Returns the offsets of entries and of others as u64 arrays.
 #[pyfunction]
 #[pyo3(signature = (image, at, crc, /))]
 pub fn log_records<'py>(py: Python<'py>, image: &[u8], at: usize, crc: u32) -> Records<'py> {

@@ -1,14 +1,14 @@
-//! Walks over the records of the log, up to the first that needs judgement: its end, or damage.
+//! Scans the log's records up to the end of the log or the first damaged record.
 
 use crc32c::crc32c_append;
 
-/// Kinds of records: what the log is for, and the value that the checksums go on from.
+/// Record types: a Raft entry, and the seed of the running checksum.
 const ENTRY: u64 = 2;
 const CRC: u64 = 4;
 const ALIGN: usize = 8;
 const LENGTH_BITS: u32 = 56;
 
-/// Offsets of whole records in order, and where and with which checksum to go on.
+/// The offsets of complete records, and the offset and checksum at which the scan stopped.
 pub struct Walk {
     pub entries: Vec<u64>,
     pub others: Vec<u64>,
@@ -23,7 +23,7 @@ struct Record<'a> {
     end: usize,
 }
 
-/// From `at` on, where the running checksum is `crc` (0: unknown yet).
+/// Scan from offset `at`, where the running checksum is `crc` (0 if unknown).
 pub fn walk(image: &[u8], at: usize, crc: u32) -> Walk {
     let mut found = Walk { entries: Vec::new(), others: Vec::new(), at, crc };
     while let Some(record) = read(image, found.at) {

@@ -67,7 +67,7 @@ fn append(fd: i32, data: &[u8], sync: bool) -> Result<u64, Failure> {
     Ok(begun.elapsed().as_nanos() as u64)
 }
 
-/// Cut off the last `written` bytes and stand where they began.
+/// Truncate the last `written` bytes and seek to the new end.
 fn take_back(file: BorrowedFd<'_>, written: u64) -> rustix::io::Result<()> {
     let start = seek(file, SeekFrom::Current(0))? - written;
     ftruncate(file, start)?;
@@ -156,7 +156,7 @@ impl LogWriter {
         let thread = lock(&self.thread).take();
         py.detach(|| {
             if let Some(thread) = thread {
-                let _ = thread.join(); // a panic there has nothing to tell that events did not
+                let _ = thread.join(); // failures are already reported as events
             }
         });
     }

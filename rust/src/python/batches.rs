@@ -3,7 +3,7 @@
 use pyo3::prelude::*;
 use pyo3::types::{PyList, PySequence, PyTuple};
 
-/// The items of a batch; a list costs no call per item.
+/// Visit each item of a batch. Lists are read without a Python call per item.
 pub fn each(
     batch: &Bound<'_, PyAny>,
     mut act: impl FnMut(&Bound<'_, PyTuple>) -> PyResult<()>,

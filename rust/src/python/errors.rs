@@ -21,7 +21,7 @@ pyo3::create_exception!(
     "A log write may be partly on disk, so nothing may be appended after it."
 );
 
-/// With errno, so that `error.errno` and `error.strerror` are set as everywhere in Python.
+/// Convert to an `OSError` with `errno` and `strerror` set.
 pub fn io(error: &io::Error, what: &str) -> PyErr {
     match error.raw_os_error() {
         Some(code) => TransportError::new_err((code, format!("{what}: {}", os_text(error)))),

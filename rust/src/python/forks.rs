@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// How often this process has come out of a fork.
+/// Incremented in the child after each fork.
 static FORKS: AtomicU32 = AtomicU32::new(0);
 
 /// The process in which something was made.
@@ -28,7 +28,7 @@ fn forked() {
     FORKS.fetch_add(1, Relaxed);
 }
 
-/// Have Python tell of every fork.
+/// Register a fork handler with Python.
 pub fn watch(module: &Bound<'_, PyModule>) -> PyResult<()> {
     let hooks = PyDict::new(module.py());
     hooks.set_item("after_in_child", wrap_pyfunction!(forked, module)?)?;

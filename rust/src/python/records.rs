@@ -13,7 +13,7 @@ enum Kind {
     Int,
 }
 
-/// A field as it stands on the wire; Absent has the default of its kind.
+/// A field's wire value. `Absent` stands for the default of its type.
 #[derive(Clone, Copy)]
 enum Found<'a> {
     Absent,
@@ -21,7 +21,7 @@ enum Found<'a> {
     Int(u64),
 }
 
-/// A repeated field of some message, and the fields of what is repeated.
+/// Describes a repeated field and the fields of its records.
 #[pyclass(frozen, module = "corum._transport")]
 pub struct Records {
     number: u64,
@@ -43,8 +43,8 @@ impl Records {
         Ok(Records { number, fields: fields.into_iter().map(kind).collect::<PyResult<_>>()? })
     }
 
-    /// The records, each a tuple of its fields in the order they were named in, and what else is
-    /// in the message, unchanged.
+    /// Return the records as tuples in the declared field order, and the rest of the message
+    /// unchanged.
     fn decode<'py>(
         &self,
         py: Python<'py>,
@@ -94,7 +94,7 @@ fn malformed() -> PyErr {
     PyValueError::new_err("not a protobuf message")
 }
 
-/// One field off `data`: its number, and what it holds if that is bytes or a varint.
+/// Consume one field. Returns its number, and its value if it is bytes or a varint.
 fn field<'a>(data: &mut &'a [u8]) -> Option<(u64, Found<'a>)> {
     let tag = varint(data)?;
     let found = match tag & 7 {

@@ -16,7 +16,7 @@ const CHUNK: usize = 1024;
 const CHUNKS: usize = CALLS_MAX / CHUNK;
 const GENERATION_MASK: u32 = (1 << 30) - 1;
 
-/// Bytes that may wait, see `Settings`.
+/// Limits on a call's queued bytes; see `Settings`.
 #[derive(Clone, Copy)]
 pub struct Marks {
     pub high: usize,
@@ -24,13 +24,13 @@ pub struct Marks {
     pub max: usize,
 }
 
-/// How much of a call waits after more was handed over.
+/// How full a call's queue is after a send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Level {
     Fine,
-    /// The sender is to wait for WRITABLE.
+    /// The sender must wait for WRITABLE.
     Over,
-    /// It did not: the call is to be ended.
+    /// The sender ignored back-pressure, so the call must end.
     Overfull,
 }
 
@@ -61,7 +61,7 @@ impl Flow {
         }
     }
 
-    /// `size` bytes have left; true when a WRITABLE is due.
+    /// Subtract `size` sent bytes. Returns true if a WRITABLE is due.
     fn sub(&self, size: usize, low: usize) -> bool {
         let queued = self.queued.fetch_sub(size, SeqCst).wrapping_sub(size);
         queued <= low && self.over.load(SeqCst) && self.over.swap(false, SeqCst)
@@ -103,7 +103,7 @@ impl Flows {
         live.then(|| act(flow))
     }
 
-    /// None: the call is dead.
+    /// Count `size` queued bytes. Returns None if the call has ended.
     pub fn add(&self, call: u64, size: usize) -> Option<Level> {
         self.with(call, |flow| flow.add(size, self.marks))
     }
@@ -112,7 +112,7 @@ impl Flows {
         size > 0 && self.with(call, |flow| flow.sub(size, self.marks.low)).unwrap_or(false)
     }
 
-    /// Is nothing of the call on its way?
+    /// Whether the call has no queued bytes.
     pub fn is_empty(&self, call: u64) -> bool {
         self.with(call, |flow| flow.queued.load(SeqCst) == 0).unwrap_or(false)
     }
@@ -156,7 +156,7 @@ pub struct Calls<Owner> {
 
 /// Interval of deadline checks, and so their greatest delay.
 pub const TICK_MS: u64 = 10;
-/// A far deadline is looked at in between, so that reused slots never pile up timer entries.
+/// Distant deadlines are rechecked at this interval, so reused slots do not pile up timer entries.
 const TIMER_SPAN_MS: u64 = 30_000;
 
 impl<Owner: Clone> Calls<Owner> {
@@ -210,7 +210,7 @@ impl<Owner: Clone> Calls<Owner> {
         self.slot(call)?.owner.clone()
     }
 
-    /// The call is over: its id is dead from here on.
+    /// End the call and invalidate its id.
     pub fn release(&mut self, call: u64) -> Option<Owner> {
         if call & CLIENT != 0 {
             self.flows.drop_client(call);
@@ -243,7 +243,7 @@ impl<Owner: Clone> Calls<Owner> {
         }
     }
 
-    /// When `expired` has to look next.
+    /// When `expired` must next be called.
     pub fn next_timer_ms(&self) -> Option<u64> {
         let server = self.timers.first_key_value().map(|(slice, _)| *slice);
         let client = self.client_timers.first_key_value().map(|(slice, _)| *slice);

@@ -31,7 +31,7 @@ pub struct ListenerRules {
     pub allows_plaintext: bool,
 }
 
-/// One of `connections_max`.
+/// A permit for one of the `connections_max` connections.
 pub type Permit = tokio::sync::OwnedSemaphorePermit;
 
 /// The context of a protocol while it handles an event.
@@ -110,7 +110,7 @@ pub trait Protocol: Any {
     fn loan(&self, io: &mut Io, conn: u64, stream: u32, call: u64) -> Option<Loan> {
         None
     }
-    /// That thread has written the whole answer.
+    /// Called after another thread has written the whole answer.
     fn answered_elsewhere(&mut self, core: &Core, stream: u32, data_bytes: usize) {}
     /// Keep `receipt` until the stream's answer is sent or dropped.
     fn track(&mut self, stream: u32, receipt: Receipt) {}
@@ -182,7 +182,7 @@ enum Phase {
 struct State {
     io: Io,
     protocol: Box<dyn Protocol>,
-    input: Vec<u8>, // received, not yet understood
+    input: Vec<u8>, // received, not yet parsed
     phase: Phase,
     waker: Option<Waker>,
     opened: Instant,
@@ -210,7 +210,7 @@ const HALF_CLOSE_DELAY_MAX: Duration = Duration::from_millis(100);
 /// How long a half-closed connection waits for its answer, so that abandoned long polls end.
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(2);
 const LINGER: Duration = Duration::from_secs(1);
-/// More unsent bytes than this and we stop reading: the peer must take its answers first.
+/// Reading stops above this many unsent bytes, until the peer reads its answers.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
 
 impl Conn {
@@ -323,7 +323,7 @@ impl Conn {
                     state.linger(core)
                 }
                 _ if progress => {}
-                _ if !may_read && state.may_read() => {} // what was unsent kept it from reading
+                _ if !may_read && state.may_read() => {} // unsent output had paused reading
                 _ => return Poll::Pending,
             }
         }
@@ -360,7 +360,7 @@ impl Conn {
         true
     }
 
-    /// Let the protocol take what it can of the old input and `data`; keep the rest.
+    /// Pass buffered input and `data` to the protocol, and buffer what it does not consume.
     fn parse_input(&self, core: &Rc<Core>, state: &mut State, data: &[u8]) {
         let State { io, protocol, input, .. } = state;
         let mut kept = std::mem::take(input);
@@ -435,7 +435,7 @@ impl Conn {
             state.protocol.on_sent(core, state.io.unsent());
             if !all || sent == 0 {
                 state.protocol.on_flushed(core, &state.io);
-                return Ok(all); // what is left waits for the socket or for a handshake
+                return Ok(all); // the rest waits for the socket or for a handshake
             }
         }
     }

@@ -49,7 +49,7 @@ pub trait Connection {
     fn flush(&self, core: &Rc<Core>);
     /// Let the thread that answers `call` write the answer, if the connection is idle otherwise.
     fn lend(&self, core: &Core, stream: u32, call: u64);
-    /// Go on with a piece of a streamed answer that its sender has begun to write.
+    /// Send the rest of a chunk that its sender has partly written.
     fn send_rest(&self, core: &Rc<Core>, rest: &[u8]);
     /// Keep `receipt` until the stream's answer is sent or dropped.
     fn track(&self, core: &Core, stream: u32, receipt: Receipt);
@@ -109,7 +109,7 @@ impl AsRef<Inbox> for Shared {
 }
 
 impl Shared {
-    /// Hand commands over; the runtime is woken only if it is not about to look anyway.
+    /// Queue commands, and wake the runtime unless a wake-up is already pending.
     pub fn command(&self, fill: impl FnOnce(&mut Outbound)) {
         if self.process.is_forked_child() {
             return;
@@ -140,7 +140,7 @@ pub struct Core {
     pub listeners: RefCell<HashMap<u64, Rc<Notify>>>,
     /// For connections of limited listeners; None: any number.
     pub permits: Option<Arc<Semaphore>>,
-    /// For large answers being compressed; names are looked up by helpers of the same kind.
+    /// Limits concurrent compressions, which share their worker threads with name lookups.
     pub compression: Semaphore,
     pub channels: RefCell<HashMap<u64, Rc<dyn Any>>>,
     /// Client calls that have no connection yet.
@@ -149,10 +149,10 @@ pub struct Core {
     pub cipher_scratch: RefCell<Vec<u8>>,
     pub failures: RefCell<Failures>,
     pub ticker: Notify,
-    /// When the ticker looks at the clock next, as `now_ms`; `u64::MAX`: not by itself.
+    /// The next tick, on the clock of `now_ms`; `u64::MAX` if none is scheduled.
     pub next_tick_ms: Cell<u64>,
     pub stop: Notify,
-    /// When the drain that was asked for is over.
+    /// The deadline of the current drain.
     pub draining: Cell<Option<Instant>>,
     drained: Cell<bool>,
     batch: RefCell<Batch>,
@@ -165,10 +165,10 @@ pub struct Core {
     started: Instant,
 }
 
-/// Connections that are ended in one go.
+/// The most connections evicted at once.
 const EVICTED_MAX: usize = 64;
 const SCRATCH_BYTES: usize = 64 << 10;
-/// Large answers that are compressed at a time.
+/// The most large answers compressed at once.
 const COMPRESSIONS_MAX: usize = 2;
 
 impl Core {
@@ -271,7 +271,7 @@ impl Core {
         }
     }
 
-    /// Counting what is about to be handed over.
+    /// Whether the inbox is full, counting the batch that is not delivered yet.
     pub fn inbox_full(&self) -> bool {
         let (inbox, batch) = (&self.shared.inbox, self.batch.borrow());
         inbox.events.load(Relaxed) + batch.events.len() >= self.rules.inbox_events_max
@@ -295,7 +295,7 @@ impl Core {
 
     // Partial messages ------------------------------------------------------------------------
 
-    /// Count `now - before` bytes of unfinished messages; false: there are too many everywhere.
+    /// Count `now - before` bytes of partial messages. Returns false if the total is too large.
     pub fn partial(&self, before: usize, now: usize) -> bool {
         let counter = &self.stats().partial_bytes;
         if now >= before {
@@ -335,7 +335,7 @@ impl Core {
         }
     }
 
-    /// When something is due on the clock; None while there is nothing to watch.
+    /// The time of the next timer, if there is one.
     pub fn due_ms(&self) -> Option<u64> {
         let draining = self.draining.get().is_some() && !self.drained.get();
         let due = [
@@ -347,7 +347,7 @@ impl Core {
         due.into_iter().flatten().min()
     }
 
-    /// How often connections look at the clock.
+    /// The interval of the connections' timeout checks.
     fn conn_tick_ms(&self) -> u64 {
         let rules = &self.rules;
         let intervals = [
@@ -392,7 +392,7 @@ impl Core {
         self.stats().calls.store(self.calls.borrow().open() as u64, Relaxed);
     }
 
-    /// The call was given up by the other side: tell Python, unless it was answered already.
+    /// Notify Python that the client cancelled the call, unless it was answered already.
     pub fn cancelled(&self, call: u64, code: u32) {
         if call != 0 {
             self.release(call);

@@ -25,17 +25,17 @@ pub struct Direct {
     handles: Mutex<Handles>,
 }
 
-/// How a piece left.
+/// The outcome of a direct write.
 pub enum Written {
     Whole,
     /// The runtime thread must send the queued TLS records, and then these framed bytes.
     Rest(Vec<u8>),
-    /// There is no handle: hand the piece over.
+    /// There is no handle; the runtime thread must send the piece.
     Refused,
 }
 
 impl Direct {
-    /// `is_idle` says, under the lock, that nothing is on its way to the runtime thread.
+    /// Lend a socket handle if `is_idle`, called under the lock, finds no queued output.
     pub fn lend(
         &self,
         call: u64,
@@ -57,7 +57,7 @@ impl Direct {
         lock(&self.handles).remove(&call);
     }
 
-    /// For one piece; keep it until the piece is handed over, if it has to be.
+    /// Take the lock for one piece. Hold it until the piece is written or queued.
     pub fn sending(&self) -> Sending<'_> {
         Sending { handles: lock(&self.handles) }
     }

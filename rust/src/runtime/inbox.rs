@@ -77,7 +77,7 @@ impl Meta {
     }
 }
 
-/// Headers of requests, mostly those of the request before; become one Python tuple.
+/// Request headers. Consecutive requests with equal headers share one Python tuple.
 pub struct SharedHeaders {
     pub list: Headers,
     tuple: PyOnceLock<Py<PyTuple>>,
@@ -234,7 +234,7 @@ struct Signal {
 pub struct Inbox {
     waiting: Mutex<Waiting>,
     arrived: Condvar,
-    taken: Mutex<VecDeque<Batch>>, // the owner's; locked by nobody else for long
+    taken: Mutex<VecDeque<Batch>>, // only the owner holds this lock for long
     signal: OnceLock<Signal>,
     signalled: AtomicBool,
     pub events: AtomicUsize,
@@ -243,7 +243,7 @@ pub struct Inbox {
     pub stalled: AtomicBool,
 }
 
-/// A thread that panicked while holding the lock has left plain data: go on with it.
+/// Lock `mutex`, ignoring poisoning: it guards plain data.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
@@ -277,7 +277,7 @@ impl Inbox {
 
     fn wake(&self, mut waiting: MutexGuard<'_, Waiting>) {
         let owner_waits = std::mem::take(&mut waiting.owner_waits);
-        drop(waiting); // lest the owner wakes up only to wait for it
+        drop(waiting); // or the owner would wake up and block on the lock
         if owner_waits {
             self.arrived.notify_one();
         }
@@ -289,7 +289,7 @@ impl Inbox {
         }
     }
 
-    /// Does the owner wait in `poll`, with nothing to take?
+    /// Whether the owner is blocked in `poll` on an empty inbox.
     pub fn is_owner_idle(&self) -> bool {
         let waiting = lock(&self.waiting);
         waiting.owner_waits && waiting.batches.is_empty()
@@ -320,7 +320,7 @@ impl Inbox {
         }
     }
 
-    /// Move what waits to `taken`, waiting until `until` for something. False: nothing came.
+    /// Move queued batches to `taken`, waiting until `until`. Returns false if there are none.
     fn take(&self, taken: &mut VecDeque<Batch>, until: Option<Instant>) -> bool {
         let mut waiting = lock(&self.waiting);
         loop {

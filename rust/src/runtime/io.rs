@@ -14,7 +14,7 @@ use crate::runtime::socket::{Session, Socket, write};
 
 /// The most bytes that are encrypted ahead of the socket.
 const ENCRYPTED_BYTES_MAX: usize = 256 << 10;
-/// Output that never runs empty drops its sent part from this size on.
+/// The sent part of a non-empty output buffer is dropped once it reaches this size.
 const COMPACTED_BYTES_MIN: usize = 1 << 20;
 
 /// First bytes of TLS records. A client that begins with anything else could not read an
@@ -76,7 +76,7 @@ impl Io {
     }
 
     /// Lend the socket to another thread, with the bytes that must go first; None if it is busy.
-    /// Only with the output as it is may it be lent: empty, or `small` and not begun.
+    /// The output must be empty, or `small` and entirely unsent.
     pub fn lend(&self, small: bool) -> Option<(Arc<Socket>, Vec<u8>)> {
         let ready = self.output.is_empty() || small && self.output_start == 0;
         ready.then(|| (Arc::clone(&self.socket), self.output.clone()))
@@ -195,12 +195,12 @@ impl Io {
     }
 }
 
-/// The socket, which is not lent now.
+/// Return the socket for exclusive use. It must not be on loan.
 fn only(socket: &mut Arc<Socket>) -> io::Result<&mut Socket> {
     Arc::get_mut(socket).ok_or_else(|| io::Error::other("the socket is lent"))
 }
 
-/// Move decrypted bytes into `scratch` behind `plain` others; true: the peer closed its half.
+/// Append decrypted bytes to `scratch` at offset `plain`. Returns true if the peer half-closed.
 fn read_plain(
     tls: &mut rustls::Connection,
     scratch: &mut [u8],

@@ -4,10 +4,10 @@
 //! reaches an idle owner, the runtime thread lends the connection to the answering thread: the
 //! frames around the message, prepared, and the socket. The borrower writes once and tells nobody;
 //! the runtime thread takes the loan back, used or not, before it touches the connection again
-//! (`Conn::state`). So the connection has one writer at any time, and nothing is prepared that a
-//! loan that was never used would leave behind in the encoder or the windows.
+//! (`Conn::state`). So the connection has one writer at any time, and an unused loan changes
+//! neither the encoder nor the windows.
 //!
-//! There is one loan at most: with more calls than one the hand-over in batches is the better way.
+//! There is at most one loan, because batching is faster for concurrent calls.
 
 use std::io::IoSlice;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -43,13 +43,13 @@ pub struct Loan {
     pub used: Option<Used>,
 }
 
-/// How far an answer came.
+/// How much of an answer was written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
-    /// There is no loan for it: hand it over.
+    /// The call has no loan; the runtime thread must send the answer.
     Refused,
     Sent,
-    /// This connection must go on with the rest.
+    /// Partly written; this connection must send the rest.
     Begun(u64),
 }
 
@@ -61,7 +61,7 @@ pub struct LoanSlot {
 }
 
 impl LoanSlot {
-    /// The connection whose loan lies here.
+    /// The id of the connection that is on loan.
     pub fn borrower(&self) -> Option<u64> {
         lock(&self.loan).as_ref().map(|loan| loan.conn)
     }
@@ -82,7 +82,7 @@ impl LoanSlot {
         place.take()
     }
 
-    /// On the answering thread.
+    /// Write the answer to the lent socket. Runs on the answering thread.
     pub fn answer(&self, call: u64, message: &[u8], stats: &Stats) -> Answer {
         if self.call.load(SeqCst) != call {
             return Answer::Refused;
@@ -114,7 +114,7 @@ impl LoanSlot {
         let whole = rest.is_empty() && progress.error.is_none();
         loan.used = Some(Used { data_bytes, rest });
         self.call.store(0, SeqCst);
-        // Counted before the lock is free: then the runtime thread counts for itself.
+        // Count under the lock; after its release the runtime thread does the counting.
         count(&stats.grpc_sent_bytes, progress.sent as u64);
         stats.calls.fetch_sub(1, SeqCst);
         if whole { Answer::Sent } else { Answer::Begun(loan.conn) }

@@ -31,7 +31,7 @@ pub enum Command {
         at: usize,
         len: usize,
     },
-    /// A large stream message, of calls that are served.
+    /// A large stream message of a server call.
     SendPieces {
         call: u64,
         pieces: Vec<Piece>,
@@ -62,7 +62,7 @@ pub enum Command {
         call: u64,
         size: usize,
     },
-    /// Let a server send no more of a stream than fits into its window, or let it go on.
+    /// Pause or resume the window updates of a stream, to slow the server down.
     Hold {
         call: u64,
         is_held: bool,
@@ -79,10 +79,10 @@ pub enum Command {
     Run,
 }
 
-/// To the caller whose call was overfull.
+/// The error text of a call that exceeded its queue limit.
 pub const OVERFULL: &str = "more is sent than the other side takes";
 
-/// From here on a payload is handed over as it is.
+/// Payloads of at least this size are passed without copying.
 pub const LARGE_BYTES: usize = 256 << 10;
 
 pub struct Commands<Task> {

@@ -1,8 +1,8 @@
-//! How often something happened of late, for what is fine now and then, or all at once.
+//! A leaky-bucket counter, for events that are acceptable at a low rate or in short bursts.
 
 use std::time::{Duration, Instant};
 
-/// A count of which one is forgotten each `every`.
+/// A count that decreases by one per `every`.
 pub struct Rate {
     every: Duration,
     count: u32,
@@ -14,7 +14,7 @@ impl Rate {
         Rate { every, count: 0, since: None }
     }
 
-    /// Count one more; the count, which is 1 when all before is forgotten.
+    /// Count an event and return the current count, including that event.
     pub fn add(&mut self, now: Instant) -> u32 {
         let since = self.since.get_or_insert(now);
         let steps = now.saturating_duration_since(*since).as_nanos() / self.every.as_nanos();

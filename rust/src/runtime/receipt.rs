@@ -10,7 +10,7 @@ use crate::runtime::inbox::{Event, Inbox};
 /// A client that reads less than this within the timeout has stalled.
 const PROGRESS_BYTES_MIN: usize = 64 << 10;
 
-/// Kept with a call's answer. Dropping it posts the object, so no way of ending a call misses that.
+/// Kept with a call's answer. Dropping it posts the object, however the call ends.
 pub struct Receipt {
     inbox: Arc<dyn AsRef<Inbox>>,
     object: Option<Py<PyAny>>,

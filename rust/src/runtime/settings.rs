@@ -1,4 +1,4 @@
-//! The settings objects of the boundary and the plain rules behind them.
+//! The settings classes that Python sees, and their plain Rust counterparts.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The server's side of one HTTP/1.1 connection: one request after the other, as events.
 //!
-//! A following request (pipelined) is not looked at before the answer is complete. After an answer
-//! 101 there is none: both sides send what they like, as chunks of the one call.
+//! A pipelined request is not parsed until the previous answer is complete. After status 101 the
+//! connection is a tunnel, whose bytes are passed on as chunks of that call.
 
 use std::io::Write;
 use std::rc::Rc;
@@ -183,7 +183,7 @@ impl Protocol for Server {
                 self.answered(ctx.core);
                 Next::Close
             }
-            // gRPC answers do not fit here.
+            // gRPC commands do not apply to HTTP/1.1.
             Command::Reply { .. }
             | Command::ReplyPieces { .. }
             | Command::Fail { .. }
@@ -286,7 +286,7 @@ impl Server {
         }
     }
 
-    /// May more than a little be read ahead?
+    /// Whether reading may continue beyond the small read-ahead limit.
     fn wants_more(&self) -> bool {
         match self.reading {
             Reading::Head => self.call == 0,
@@ -295,7 +295,7 @@ impl Server {
         }
     }
 
-    /// In the middle of a request head or of a body that we wait for?
+    /// Whether a request's head or body is partly received.
     fn is_within_request(&self) -> bool {
         match self.reading {
             Reading::Head => self.head_begun,
@@ -487,7 +487,7 @@ impl Server {
         }
     }
 
-    /// An answer of our own; the connection closes, since we no longer know where we are.
+    /// Send an error status and close, since the start of the next request is unknown.
     fn refuse(&mut self, ctx: &mut Ctx<'_>, status: u16) -> Next {
         self.give_up(ctx.core);
         self.keep_alive = false;
@@ -501,7 +501,7 @@ impl Server {
         Next::Close
     }
 
-    /// The call will not be answered: tell Python if it knows of it.
+    /// Abandon the call, and notify Python if it has seen the request.
     fn give_up(&mut self, core: &Core) {
         let call = self.take_call(core);
         self.body = Vec::new();
@@ -531,7 +531,7 @@ impl Server {
         }
     }
 
-    /// The call is over here.
+    /// Detach the current call from the connection and return its id.
     fn take_call(&mut self, core: &Core) -> u64 {
         if std::mem::take(&mut self.is_direct) {
             core.shared.direct.take_back(self.call);

@@ -53,7 +53,7 @@ fn bind(address: &Address, unix_mode: u32, reuse_port: bool) -> io::Result<(Boun
         }
         Address::Unix(path) => {
             use std::os::unix::fs::{FileTypeExt, PermissionsExt};
-            // A socket that a dead process left behind is in the way; a live one is not ours.
+            // Remove a stale socket file, but not one that another process listens on.
             let stale = std::fs::symlink_metadata(path).is_ok_and(|m| m.file_type().is_socket())
                 && std::os::unix::net::UnixStream::connect(path).is_err();
             if stale {
@@ -235,7 +235,7 @@ async fn accept(
             Err(error) => {
                 count(&core.stats().accept_errors, 1);
                 if error.kind() != io::ErrorKind::ConnectionAborted {
-                    // Out of descriptors: let some go first.
+                    // Out of file descriptors: wait for some to be closed.
                     tokio::time::sleep(OUT_OF_DESCRIPTORS).await;
                 }
             }

@@ -59,8 +59,8 @@ impl Common {
     }
 }
 
-/// Keep the named suites. TLS 1.3's stay unless some of them are named: as in Go, a list of
-/// older names is no statement about them.
+/// Keep the named suites. TLS 1.3's stay unless some of them are named: as in Go, a list of older
+/// names does not affect them.
 fn select_suites(provider: &mut CryptoProvider, names: &[String]) -> PyResult<()> {
     if names.is_empty() {
         return Ok(());

@@ -101,7 +101,7 @@ fn private_key(file: &str, provider: &CryptoProvider) -> io::Result<Arc<dyn Sign
     Err(bad_file(file, &cause))
 }
 
-/// A chain with the key of its first certificate. rustls would do it, but reads version 3 only.
+/// Load a chain and its leaf's key. The loader in rustls accepts only X.509 version 3.
 pub fn certified(
     cert: &str,
     key: &str,

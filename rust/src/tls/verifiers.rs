@@ -190,7 +190,7 @@ fn other(text: &str) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(io::Error::other(text))))
 }
 
-/// In TLS 1.2 a scheme tells the hash, and any curve will do.
+/// In TLS 1.2 a signature scheme fixes the hash but allows any curve.
 fn tls12_signature(
     message: &[u8],
     certificate: &CertificateDer<'_>,

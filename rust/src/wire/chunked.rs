@@ -30,7 +30,7 @@ enum State {
 pub struct Decoder(State);
 
 impl Decoder {
-    /// The next piece of the body, at most `capacity` bytes; `rest` shrinks by what was understood.
+    /// Consume and return the next piece of the body, at most `capacity` bytes.
     pub fn next<'a>(&mut self, rest: &mut &'a [u8], capacity: usize) -> Result<Piece<'a>, Bad> {
         loop {
             match &mut self.0 {

@@ -45,7 +45,7 @@ pub struct Assembler {
 }
 
 impl Assembler {
-    /// Take the next message out of `data`, which shrinks; None: all of it was kept for later.
+    /// Consume the next message from `data`. An incomplete one is buffered, and None is returned.
     pub fn next<'a>(
         &mut self,
         data: &mut &'a [u8],

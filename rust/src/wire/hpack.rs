@@ -283,7 +283,7 @@ impl Encoder {
         }
     }
 
-    /// A field that is not worth remembering.
+    /// Write a field without adding it to the table.
     pub fn literal(&self, out: &mut Vec<u8>, name: &str, value: &str) {
         match static_index(name, value) {
             (index, true) => put_integer(out, 0x80, 7, index),
@@ -297,7 +297,7 @@ impl Encoder {
         }
     }
 
-    /// A field that writing leaves no trace of here: it is known already. False: it is not.
+    /// Write a field that is already in a table. Returns false if it is not.
     pub fn known(&self, out: &mut Vec<u8>, name: &str, value: &str) -> bool {
         let found = self.entries.iter().rposition(|e| e.0 == name && e.1 == value);
         let index = match (found, static_index(name, value)) {
@@ -309,7 +309,7 @@ impl Encoder {
         !self.announce_empty
     }
 
-    /// A field that will be sent again: one byte from the second time on.
+    /// Write a field and add it to the table, so that repeats take one byte.
     pub fn remembered(&mut self, out: &mut Vec<u8>, name: &str, value: &str) {
         let found = self.entries.iter().rposition(|e| e.0 == name && e.1 == value);
         if let Some(position) = found {

@@ -51,7 +51,7 @@ fn is_token(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }
 
-/// May this header of ours be sent? Line breaks would smuggle others in.
+/// Whether the header is safe to send. A line break would inject further headers.
 pub fn is_clean(name: &str, value: &str) -> bool {
     !name.is_empty()
         && name.bytes().all(is_token)

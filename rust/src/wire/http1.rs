@@ -43,7 +43,7 @@ fn length_of(headers: &Headers, is_http11: bool) -> Result<Option<u64>, u16> {
     let mut lengths = headers.iter().filter(|header| header.0 == "content-length");
     let length = lengths.next();
     if headers.iter().any(|header| header.0 == "transfer-encoding") {
-        // Both, or anything but plain chunked, is how requests are smuggled.
+        // Refuse both headers together, and codings other than chunked: they allow smuggling.
         let fine = is_http11 && length.is_none() && codings == ["chunked"];
         return if fine { Ok(None) } else { Err(400) };
     }

@@ -1,6 +1,6 @@
-//! Bytes that wait for a window: small ones gathered in buffers, large ones left where they are.
+//! A queue of bytes waiting for flow control. Small writes share buffers; large are not copied.
 //!
-//! A hole keeps the place of bytes that another thread is still making; nothing behind it leaves.
+//! A hole reserves the place of bytes that another thread produces, and blocks all later bytes.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -30,7 +30,7 @@ impl Part {
 /// First in, first out. Nothing is moved or copied as a whole, however long the queue is.
 #[derive(Default)]
 pub struct Queue {
-    parts: VecDeque<Part>, // none is empty, but for holes
+    parts: VecDeque<Part>, // only holes are empty
     start: usize,          // bytes of the first part that have left
     len: usize,
     ready: usize, // bytes before the first hole
@@ -38,7 +38,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Bytes, with those behind holes.
+    /// The number of queued bytes, including those after holes.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -48,12 +48,12 @@ impl Queue {
         self.ready
     }
 
-    /// Neither bytes nor holes.
+    /// Whether the queue has neither bytes nor holes.
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }
 
-    /// Without holes.
+    /// Whether the queue has no holes.
     pub fn is_filled(&self) -> bool {
         self.holes == 0
     }
@@ -84,7 +84,7 @@ impl Queue {
         }
     }
 
-    /// `fill` will put its bytes here. The name becomes invalid with the queue.
+    /// Reserve a place for `fill`. The returned handle expires when the queue is dropped.
     pub fn leave_hole(&mut self) -> Weak<()> {
         let hole = Arc::new(());
         let name = Arc::downgrade(&hole);
@@ -93,7 +93,7 @@ impl Queue {
         name
     }
 
-    /// `bytes`, not empty, take the place of their hole; without one they are dropped.
+    /// Replace the hole with `bytes`, which must not be empty. Drops them if the hole is gone.
     pub fn fill(&mut self, name: &Weak<()>, bytes: Vec<u8>) {
         let is_it = |part: &Part| match part {
             Part::Hole(hole) => std::ptr::eq(Arc::as_ptr(hole), name.as_ptr()),

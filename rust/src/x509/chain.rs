@@ -1,4 +1,4 @@
-//! Is there a chain of signatures from a certificate to one that is trusted?
+//! Finds a chain of signatures from a certificate to a trusted one.
 //!
 //! The rules are those of Go's crypto/x509, which is what etcd's users made their certificates for.
 //! Beside RFC 5280 that means: a leaf may have any version, and may be an authority's; a trusted
@@ -74,7 +74,7 @@ impl Check<'_> {
         self.climb(&mut vec![leaf], above, &mut 0)
     }
 
-    /// Go on from the last of `chain`. The refusal tells of the first authority that was tried.
+    /// Extend `chain` towards a root. On failure, returns the error for the first CA tried.
     fn climb<'c>(
         &self,
         chain: &mut Vec<&'c Certificate<'c>>,
@@ -112,7 +112,7 @@ impl Check<'_> {
         Err(refusal.unwrap_or(Refusal::UnknownAuthority))
     }
 
-    /// Did `parent` sign the last certificate of `chain`, and might it?
+    /// Check that `parent` signed the last certificate of `chain` and was allowed to.
     fn step(
         &self,
         chain: &[&Certificate<'_>],
@@ -158,7 +158,7 @@ impl Check<'_> {
         }
     }
 
-    /// A chain has been found: may its certificates be used for this, and for these names?
+    /// Check that a complete chain permits the required usage and the certified names.
     fn accept(&self, chain: &[&Certificate<'_>]) -> Result<(), Refusal> {
         let is_fit = |one: &&Certificate<'_>| match self.purpose {
             Purpose::Server => one.is_for_servers,

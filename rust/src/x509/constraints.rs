@@ -134,7 +134,7 @@ fn uri_host(uri: &str) -> Option<&str> {
     is_valid.then_some(host)
 }
 
-/// Is `name` this tree's root or below it? A tree that begins with a dot is without its root.
+/// Whether `name` is in the domain `tree`. A leading dot matches subdomains only.
 fn is_below(name: &str, tree: &str) -> bool {
     let Some(start) = name.len().checked_sub(tree.len()) else { return false };
     let (before, end) = name.as_bytes().split_at(start);
@@ -142,7 +142,7 @@ fn is_below(name: &str, tree: &str) -> bool {
         && (tree.is_empty() || tree.starts_with('.') || before.is_empty() || before.ends_with(b"."))
 }
 
-/// Does the wildcard `name` stand for this tree's root, too?
+/// Whether the wildcard `name` matches the domain `tree` itself.
 fn covers(name: &str, tree: &str) -> bool {
     let (Some(above), Some((_, parent))) = (name.strip_prefix("*."), tree.split_once('.')) else {
         return false;

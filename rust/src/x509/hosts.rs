@@ -1,4 +1,4 @@
-//! Does a certificate speak for a host? By alternative names only, as in Go; never by its CN.
+//! Matches hosts against a certificate's alternative names. As in Go, the CN is ignored.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! A channel as Python holds it.
+//! The Python handle of a channel.
 
 use super::*;
 

@@ -97,10 +97,10 @@ impl ChannelSettings {
     }
 }
 
-/// The channel as the runtime thread has it.
+/// A channel's state on the runtime thread.
 pub struct Channel {
     target: Rc<Target>,
-    waiting: RefCell<Vec<Start>>, // until the connection is there
+    waiting: RefCell<Vec<Start>>, // set while connecting
     rpc_dial: RefCell<Option<AbortHandle>>,
     http_dials: RefCell<HashMap<u64, AbortHandle>>, // by call
 }

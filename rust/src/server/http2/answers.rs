@@ -67,7 +67,7 @@ impl Server {
         }
     }
 
-    /// The answer is complete: the id is dead, the stream lives until all is sent.
+    /// Release the id of an answered call. The stream remains until its data is sent.
     pub(super) fn finished(&mut self, core: &Core, id: u32) {
         if let Some(stream) = self.h2.streams.get_mut(&id) {
             let call = std::mem::take(&mut stream.app.call);
@@ -125,7 +125,7 @@ impl Server {
         if all_moved {
             ctx.core.sent(call, data.len());
         } else {
-            // Count what waits as it waits: framed, perhaps compressed.
+            // Count queued bytes at their size after framing and compression.
             ctx.core.shared.flows.adjust(call, framed as isize - data.len() as isize);
         }
     }
@@ -144,7 +144,7 @@ impl Server {
         ctx.core.shared.flows.adjust(call, framed as isize - size as isize);
     }
 
-    /// Response headers, unless they are out; whether messages are compressed.
+    /// Send the response headers if not yet sent. Returns whether messages are compressed.
     fn begin_answer(&mut self, ctx: &mut Ctx<'_>, id: u32) -> Option<bool> {
         let stream = self.h2.streams.get_mut(&id)?;
         let gzip = matches!(stream.app.kind, Kind::Grpc { gzip: true, .. });
@@ -160,8 +160,8 @@ impl Server {
         Some(gzip)
     }
 
-    /// One gRPC message, after the response headers; its framed size, and whether all has moved.
-    /// `call`: whose outbound bytes are counted, 0: nobody's.
+    /// Send a gRPC message. Returns its framed size, and whether all of it is in the output. The
+    /// bytes are counted for `call`, unless it is 0.
     pub(super) fn message(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -182,7 +182,7 @@ impl Server {
         (prefix.len() + data.len(), self.h2.data(id, &prefix, data, ctx.out))
     }
 
-    /// The same for a message in pieces, which waits in the stream's queue; its framed size.
+    /// Queue a message that is given in pieces, and return its framed size.
     fn large_message(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -201,8 +201,8 @@ impl Server {
         prefix.len() + size
     }
 
-    /// Have a message compressed by a helper: 300 MB take seconds, and all others would wait.
-    /// Later answers on the stream wait behind it.
+    /// Compress on a worker thread, since 300 MB would block all other calls for seconds. Later
+    /// answers on the stream wait behind it.
     fn compress(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64, pieces: Vec<Piece>) {
         let (core, me) = (Rc::clone(ctx.core), ctx.me.shared());
         let hole = self.h2.leave_hole(id);
@@ -309,7 +309,7 @@ impl Server {
         self.h2.finish(id, None, ctx.out);
     }
 
-    /// An answer of our own, without a call.
+    /// Send an HTTP error without creating a call.
     pub(super) fn refuse_http(&mut self, ctx: &mut Ctx<'_>, id: u32, status: u16) {
         self.h2.headers(id, true, ctx.out, |encoder, out| {
             encoder.literal(out, ":status", &status.to_string());

@@ -77,7 +77,7 @@ struct Stream {
     message: Option<Vec<u8>>, // of a unary call whose client has not half-closed yet
     received: u64,
     partial: usize, // bytes accounted for in `Core::partial`
-    unread: usize,  // of a stream whose client does not take our answers: window to return
+    unread: usize,  // window withheld while the client does not read its answers
     head_sent: bool,
     unsent: Option<Charge>,
     paced: Option<Charge>,
@@ -103,7 +103,7 @@ impl Drop for Charge {
     }
 }
 
-/// From here on a helper compresses: that takes longer than handing over (0.2 ms).
+/// Messages from this size on are compressed by a worker: they outweigh the hand-over (0.2 ms).
 const COMPRESS_IN_WORKER_BYTES: usize = 16 << 10;
 /// While a connection has this many unread HTTP answers, and this many bytes in them, further
 /// answers reset their streams. Otherwise a client that never reads could fill the memory.
@@ -120,11 +120,11 @@ const PING_STRIKES_MAX: u32 = 2;
 /// grpc-go's rule for clients without a call: one ping in two hours.
 const IDLE_PING_TIME: Duration = Duration::from_secs(7200);
 
-/// Calls that a client may give up before they are answered, beside those that were open at once
-/// when it began: these were work, too, and it ends all of them when a deadline passes. More than
-/// that is a rapid-reset attack (CVE-2023-44487), which a limit on open calls does not stop.
+/// The most unanswered calls that a client may cancel, on top of its peak of open calls (one
+/// deadline can cancel all of those). More is a rapid-reset attack (CVE-2023-44487), which a limit
+/// on open calls does not stop.
 const RESETS_MAX: usize = 1000;
-/// One of them is forgotten each time this has passed.
+/// The count of resets decreases by one per this interval.
 const RESET_FORGOTTEN: Duration = Duration::from_millis(10);
 
 pub struct Server {
@@ -473,7 +473,7 @@ impl Server {
         }
     }
 
-    /// Count a call that its client gives up, which is still among the open ones.
+    /// Count the cancellation of a call that is still open. Returns true above the limit.
     fn too_many_resets(&mut self) -> bool {
         let count = self.resets.add(Instant::now()) as usize;
         let before = if count == 1 { 0 } else { self.open_at_resets };

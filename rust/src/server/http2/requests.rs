@@ -182,7 +182,7 @@ impl Stream {
     ) -> Result<(), Status> {
         let Kind::Grpc { kind, gzip, .. } = self.kind else { return Ok(()) };
         if self.message.is_some() {
-            return Ok(()); // nobody reads what is behind the only message (as in grpc-go)
+            return Ok(()); // ignore data after the only message, as grpc-go does
         }
         let max = core.rules.recv_max;
         while let Some(message) = self.assembler.next(&mut data, max)? {

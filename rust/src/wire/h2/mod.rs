@@ -28,7 +28,7 @@ pub const STREAM_WINDOW: u32 = 1 << 20;
 pub const CONNECTION_WINDOW: u32 = 4 << 20;
 /// While more than this waits for the socket, stream data stays in its stream's queue.
 pub const OUTPUT_BYTES_MAX: usize = 256 << 10;
-const FRAME_BYTES_MAX: usize = 16_384; // the default, for what we take and what we send
+const FRAME_BYTES_MAX: usize = 16_384; // the default, used in both directions
 pub const FRAME_HEAD: usize = 9;
 const WINDOW_MAX: i64 = (1 << 31) - 1;
 const CACHED_BLOCKS_MAX: usize = 8;
@@ -40,7 +40,7 @@ const RESET_IDS_REMEMBERED: usize = 64;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Fatal(pub u32, pub &'static str);
 
-/// Decoded fields and what the caller made of them.
+/// Decoded header fields, and the value that the caller derived from them.
 pub struct Block<F> {
     pub fields: Fields,
     pub derived: OnceCell<F>,
@@ -57,7 +57,7 @@ pub enum Input<'a, T, F> {
         data: &'a [u8],
         end: bool,
     },
-    /// The peer (or a stream error of it) ended the stream; it is gone.
+    /// The stream was removed, after a reset or a stream error by the peer.
     Reset {
         app: T,
         code: u32,
@@ -166,7 +166,7 @@ pub struct Connection<T, F> {
     /// Bytes that `pump` moved from each stream's queue to the output; the caller empties it.
     pub moved: Vec<(u32, usize)>,
     pub goaway_sent: bool,
-    /// HEADERS or DATA went into the output since the caller last took this mark.
+    /// Set when HEADERS or DATA is written; the caller resets it.
     pub has_answered: bool,
 }
 
@@ -217,7 +217,7 @@ impl<T, F> Connection<T, F> {
         self.last_peer_id
     }
 
-    /// The next event in `input`, which shrinks by what was understood; None: more bytes needed.
+    /// Consume the next event from `input`. Returns None if more bytes are needed.
     pub fn next<'a>(
         &mut self,
         input: &mut &'a [u8],

@@ -18,7 +18,7 @@ impl<T, F> Connection<T, F> {
         }
     }
 
-    /// A stream of ours; Err when the ids are used up and the connection must be replaced.
+    /// Open a stream. Returns Err when the ids are used up and the connection must be replaced.
     pub fn open(&mut self, app: T) -> Result<u32, T> {
         let id = self.next_id;
         if id > 0x7fff_ff00 {
@@ -90,7 +90,7 @@ impl<T, F> Connection<T, F> {
         }
     }
 
-    /// A header block of fields that the encoder knows: nothing changes here. False: it does not.
+    /// Write a header block without changing the encoder. Returns false if a field is not indexed.
     pub fn known_headers(
         &self,
         id: u32,
@@ -121,7 +121,7 @@ impl<T, F> Connection<T, F> {
     }
 
     /// Send `prefix` and `data` as DATA. Data beyond the window waits in the stream's queue.
-    /// True: all is in the output; otherwise `moved` will tell of it.
+    /// Returns true if all is in the output; otherwise `moved` reports the progress.
     pub fn data(&mut self, id: u32, prefix: &[u8], data: &[u8], out: &mut Vec<u8>) -> bool {
         let Some(stream) = self.streams.get_mut(&id) else { return true };
         let size = prefix.len() + data.len();
@@ -146,7 +146,7 @@ impl<T, F> Connection<T, F> {
         false
     }
 
-    /// Like `data`, for what is too large to be copied at once: all of it waits in the queue.
+    /// Like `data`, but queues everything, because it is too large to copy at once.
     pub fn large_data(&mut self, id: u32, prefix: &[u8], pieces: Vec<Piece>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.queue.push(prefix);
@@ -168,7 +168,7 @@ impl<T, F> Connection<T, F> {
         }
     }
 
-    /// Nothing more from us after what is queued; `trailers` None: END_STREAM on data.
+    /// End the stream after its queued data. Without `trailers`, DATA carries END_STREAM.
     pub fn finish(&mut self, id: u32, trailers: Option<Trailers>, out: &mut Vec<u8>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         if !stream.queue.is_empty() {
