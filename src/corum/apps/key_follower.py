@@ -42,7 +42,7 @@ class Follower:
         self._notify = notify
         self._known: Mapping[bytes, KeyValue] = {}
         self._lost_at: float | None = monotonic()
-        self._complaint = ""
+        self._last_error = ""
 
     @property
     def silent_s(self) -> float:
@@ -98,8 +98,8 @@ class Follower:
     def _lost(self, error: Exception) -> None:
         if self._lost_at is None:
             self._lost_at = monotonic()
-        if str(error) != self._complaint:
-            self._complaint = str(error)
+        if str(error) != self._last_error:
+            self._last_error = str(error)
             _log.warn(
                 "cannot read from etcd: using the last known keys",
                 prefix=self.prefix,
@@ -110,4 +110,4 @@ class Follower:
     def _found(self) -> None:
         if self._lost_at is not None:
             _log.info("following etcd", prefix=self.prefix, revision=self.revision)
-        self._lost_at, self._complaint = None, ""
+        self._lost_at, self._last_error = None, ""

@@ -192,15 +192,15 @@ class _Session:
         self._screen.say(f"{len(self._cluster.members)} members start in {_near(directory)}")
         try:
             self._cluster.start(wait=False)
-            control = Control(directory, self._obey_other)
+            control = Control(directory, self._execute_remote)
             self._wait_ready()
             if not self._done.is_set():
                 self._welcome()
             while not self._done.wait(LOOK_EVERY_S):
-                self._tell_changes()
+                self._report_changes()
             with self._one_at_a_time:
                 self._cluster.stop()
-                self._tell_changes()
+                self._report_changes()
         finally:
             if control is not None:
                 control.close()
@@ -211,7 +211,7 @@ class _Session:
         end = time.monotonic() + READY_S
         waiting = list(self._cluster.members.values())
         while waiting and time.monotonic() < end and not self._done.wait(LOOK_EVERY_S):
-            self._tell_changes()
+            self._report_changes()
             if not all(member.is_running for member in waiting):
                 break
             waiting = [member for member in waiting if not member.is_healthy()]
@@ -239,25 +239,25 @@ class _Session:
     def _end(self, number: int, frame: FrameType | None) -> None:
         self._done.set()
 
-    def _tell_changes(self) -> None:
+    def _report_changes(self) -> None:
         now = {name: member.state for name, member in list(self._cluster.members.items())}
         for name, state in now.items():
             if self._states.get(name, "running") != state:
                 self._screen.say(f"{name} {state}")
                 if state.startswith("ended") and not state.endswith("-9"):
-                    self._tell_end_of_log(self._cluster.members[name])
+                    self._print_log_tail(self._cluster.members[name])
         self._states = now
 
-    def _tell_end_of_log(self, member: LocalMember) -> None:
+    def _print_log_tail(self, member: LocalMember) -> None:
         lines = member.tail().splitlines()[-LAST_LINES:]
         self._screen.say("\n".join([f"the end of {_near(member.log_path)}:", *lines]))
 
-    def _obey_other(self, words: list[str]) -> str:
+    def _execute_remote(self, words: list[str]) -> str:
         """Run a command from another terminal, and show it here."""
         self._screen.say(shlex.join(words))
-        return self._obey(words)
+        return self._execute(words)
 
-    def _obey(self, words: list[str]) -> str:
+    def _execute(self, words: list[str]) -> str:
         if words == ["quit"]:
             self._done.set()
             return ""
@@ -267,7 +267,7 @@ class _Session:
     def _keyboard(self) -> None:
         for line in sys.stdin:
             try:
-                told = self._obey(line.split())
+                told = self._execute(line.split())
             except ClusterError as error:
                 told = str(error)
             if told:

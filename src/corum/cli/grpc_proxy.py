@@ -134,10 +134,12 @@ def _proxy(transport: _transport.Transport, values: Values) -> GrpcProxy:
         keepalive_timeout_ms=values.integer("dial-keepalive-timeout") // NS_PER_MS,
         keepalive_permit_without_stream=values.boolean("permit-without-stream"),
     )
-    return make(transport, settings, up, _way_home(transport, settings.advertised, port), _logger)
+    return make(
+        transport, settings, up, _self_channel(transport, settings.advertised, port), _logger
+    )
 
 
-def _way_home(
+def _self_channel(
     transport: _transport.Transport, advertised: str, port: tls.PortTls | None
 ) -> _transport.Channel | None:
     """Connect to the proxy's own address for health checks, without verifying its certificate."""

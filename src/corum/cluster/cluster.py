@@ -76,7 +76,7 @@ class LocalCluster:
         self._network = Network(lambda: _processes(members_now)) if relayed else None
         self._reaper = Reaper(self.directory if self._is_temporary else None)
         self._finalizer = weakref.finalize(
-            self, _leave_nothing, os.getpid(), self.members, self._network, self._reaper
+            self, _clean_up, os.getpid(), self.members, self._network, self._reaper
         )
         try:
             known = self._known_ports(names)
@@ -88,7 +88,7 @@ class LocalCluster:
         except BaseException:
             self.close()
             raise
-        everybody = self._everybody()
+        everybody = self._initial_cluster()
         for member in self.members.values():
             member.bootstrap = [f"--initial-cluster={everybody}", "--initial-cluster-state=new"]
 
@@ -142,7 +142,7 @@ class LocalCluster:
             return own_etcd()
         return [os.fspath(found)] if isinstance(found, str | os.PathLike) else list(found)
 
-    def _everybody(self) -> str:
+    def _initial_cluster(self) -> str:
         return ",".join(f"{m.name}={m.peer_url}" for m in self.members.values())
 
     # ---- life
@@ -272,7 +272,7 @@ class LocalCluster:
     @property
     def links_cut(self) -> frozenset[tuple[str, str]]:
         """(sender, receiver) of every direction that is cut."""
-        return self._wires().links_cut if self._network else frozenset()
+        return self._relays().links_cut if self._network else frozenset()
 
     def partition(self, *groups: Sequence[str]) -> None:
         """Block traffic between the groups, replacing earlier cuts.
@@ -283,7 +283,7 @@ class LocalCluster:
         for number, group in enumerate(groups):
             for member in self._named([group] if isinstance(group, str) else group):
                 group_of[member.name] = number
-        self._wires().cut(
+        self._relays().cut(
             {
                 (a, b)
                 for a in self.members
@@ -295,13 +295,13 @@ class LocalCluster:
     def cut(self, source: str, target: str) -> None:
         """Block traffic from `source` to `target`, in that direction only."""
         self._named((source, target))
-        self._wires().cut({*self._wires().links_cut, (source, target)})
+        self._relays().cut({*self._relays().links_cut, (source, target)})
 
     def heal(self) -> None:
         """Reconnect all members."""
-        self._wires().cut(())
+        self._relays().cut(())
 
-    def _wires(self) -> Network:
+    def _relays(self) -> Network:
         if self._network is None:
             raise ClusterError(
                 "connections cannot be cut: members are connected directly (relayed=False)"
@@ -334,7 +334,7 @@ class LocalCluster:
         except BaseException:
             self._forget(name)
             raise
-        everybody = self._everybody()
+        everybody = self._initial_cluster()
         member.bootstrap = [f"--initial-cluster={everybody}", "--initial-cluster-state=existing"]
         self._remember()
         member.spawn()
@@ -385,7 +385,7 @@ def _processes(members: dict[str, LocalMember]) -> dict[int, str]:
     return {m.pid: m.name for m in list(members.values()) if m.is_running}
 
 
-def _leave_nothing(
+def _clean_up(
     owner: int, members: dict[str, LocalMember], network: Network | None, reaper: Reaper
 ) -> None:
     """Stop all members and delete temporary files. `close` does this, or the end of the process."""

@@ -24,15 +24,15 @@ LINE_BYTES_MAX: Final = 1 << 16
 ASK_TIMEOUT_S: Final = 120.0
 READ_TIMEOUT_S: Final = 5.0
 
-Obey = Callable[[list[str]], str]
+Handler = Callable[[list[str]], str]
 """Runs a command and returns its output; raises ClusterError."""
 
 
 class Control:
     """Listens until closed; commands come one at a time, on a thread of its own."""
 
-    def __init__(self, directory: Path, obey: Obey) -> None:
-        self._obey = obey
+    def __init__(self, directory: Path, handler: Handler) -> None:
+        self._handler = handler
         self._link = directory / SOCKET
         self._path = self._link
         if len(os.fsencode(self._link)) > PATH_BYTES_MAX:
@@ -65,7 +65,7 @@ class Control:
         with connection.makefile("rw", encoding="utf-8") as stream:
             try:
                 words = json.loads(stream.readline(LINE_BYTES_MAX))
-                answer = (True, self._obey([str(word) for word in words]))
+                answer = (True, self._handler([str(word) for word in words]))
             except ClusterError as error:
                 answer = (False, str(error))
             except (ValueError, TypeError):

@@ -23,7 +23,7 @@ STOP_TIMEOUT_S: Final = 15.0
 ANSWER_TIMEOUT_S: Final = 2.0
 LOG_TAIL_BYTES: Final = 4_000
 
-_IN_GOOD_ORDER: Final = (None, 0, -signal.SIGTERM, -signal.SIGINT)
+_CLEAN_EXITS: Final = (None, 0, -signal.SIGTERM, -signal.SIGINT)
 
 Json = dict[str, Any]
 _given: set[int] = set()  # ports already handed out, which are never picked again
@@ -142,7 +142,7 @@ class LocalMember:
         if self.is_running:
             return "paused" if self.is_paused else "running"
         code = None if self._process is None else self._process.returncode
-        return "stopped" if code in _IN_GOOD_ORDER else f"ended with {code}"
+        return "stopped" if code in _CLEAN_EXITS else f"ended with {code}"
 
     # ---- its process
 

@@ -99,7 +99,7 @@ class Agent:
         try:
             snapshot, refused = self._read(self._resources if self._watching is None else names)
         except SourceError as error:
-            self._begin_anew(schedule, str(error))
+            self._schedule_resync(schedule, str(error))
             return
         if self._unwatched.intersection(names) - refused.keys():  # readable by now
             self._stop()
@@ -129,12 +129,12 @@ class Agent:
 
     def _handle(self, schedule: Schedule, change: Change) -> None:
         if change.error:
-            self._begin_anew(schedule, change.error)
+            self._schedule_resync(schedule, change.error)
         else:
             self._breaks = 0
             schedule.changed(change.keys, change.revision, _now())
 
-    def _begin_anew(self, schedule: Schedule, why: str) -> None:
+    def _schedule_resync(self, schedule: Schedule, why: str) -> None:
         """Schedule a full read and a new watch, backing off after consecutive failures."""
         self._stop()
         self._breaks += 1

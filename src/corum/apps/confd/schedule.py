@@ -36,7 +36,7 @@ def shared_reload(resource: Resource) -> str:
     return "" if "{{" in resource.reload_cmd else resource.reload_cmd
 
 
-class _Turn:
+class _ResourceState:
     """The scheduling state of one resource."""
 
     __slots__ = ("due_ns", "failures", "last_ns", "resource", "revision", "spacing_ns")
@@ -69,25 +69,25 @@ class Schedule:
     """All resources by name; begins with all of them due."""
 
     def __init__(self, resources: Iterable[Resource], now_ns: int) -> None:
-        self._turns = {resource.name: _Turn(resource) for resource in resources}
+        self._states = {resource.name: _ResourceState(resource) for resource in resources}
         self.all_due(now_ns)
 
     def all_due(self, now_ns: int) -> None:
-        for turn in self._turns.values():
-            turn.due_ns, turn.revision = now_ns, 0  # a restore may have lowered the revision
+        for state in self._states.values():
+            state.due_ns, state.revision = now_ns, 0  # a restore may have lowered the revision
 
     def changed(self, keys: Iterable[str], revision: int, now_ns: int) -> None:
         """These keys changed, the last of them at `revision`."""
         keys = list(keys)
-        for turn in self._turns.values():
-            if revision <= turn.revision:
+        for state in self._states.values():
+            if revision <= state.revision:
                 continue
             if any(
                 is_below(key, root) or is_below(root, key)
                 for key in keys
-                for root in turn.resource.keys
+                for root in state.resource.keys
             ):
-                turn.wake(now_ns)
+                state.wake(now_ns)
 
     def due(self, now_ns: int) -> list[str]:
         """Return the names of the due resources, and clear their due times.
@@ -97,33 +97,33 @@ class Schedule:
         """
         ready = {
             name
-            for name, turn in self._turns.items()
-            if turn.due_ns is not None and turn.due_ns <= now_ns
+            for name, state in self._states.items()
+            if state.due_ns is not None and state.due_ns <= now_ns
         }
-        commands = {shared_reload(self._turns[name].resource) for name in ready} - {""}
+        commands = {shared_reload(self._states[name].resource) for name in ready} - {""}
         names = [
             name
-            for name, turn in self._turns.items()
-            if name in ready or (turn.may_be_early and shared_reload(turn.resource) in commands)
+            for name, state in self._states.items()
+            if name in ready or (state.may_be_early and shared_reload(state.resource) in commands)
         ]
         for name in names:
-            self._turns[name].due_ns = None
+            self._states[name].due_ns = None
         return names
 
     def done(self, name: str, revision: int, now_ns: int) -> None:
         """Record a successful render at `revision`."""
-        turn = self._turns[name]
-        turn.revision, turn.last_ns, turn.failures = revision, now_ns, 0
+        state = self._states[name]
+        state.revision, state.last_ns, state.failures = revision, now_ns, 0
 
     def failed(self, name: str, revision: int, now_ns: int, rng: Random) -> int:
         """Record a failed render at `revision`, and return the time until the retry."""
-        turn = self._turns[name]
-        turn.revision, turn.last_ns = max(revision, turn.revision), now_ns
-        turn.failures += 1
-        pause = retry_ns(turn.failures, rng)
-        turn.due_ns = now_ns + pause
+        state = self._states[name]
+        state.revision, state.last_ns = max(revision, state.revision), now_ns
+        state.failures += 1
+        pause = retry_ns(state.failures, rng)
+        state.due_ns = now_ns + pause
         return pause
 
     def next_ns(self) -> int | None:
         """When something is due; None: only after a change."""
-        return min((t.due_ns for t in self._turns.values() if t.due_ns is not None), default=None)
+        return min((t.due_ns for t in self._states.values() if t.due_ns is not None), default=None)

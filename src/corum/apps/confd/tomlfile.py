@@ -29,7 +29,7 @@ def parse_toml(text: str) -> dict[str, object]:
     try:
         return tomllib.loads(plain)
     except tomllib.TOMLDecodeError as error:
-        raise ValueError(_complaint(plain, str(error))) from None
+        raise ValueError(_format_error(plain, str(error))) from None
 
 
 def as_kind(value: object, kind: type) -> object:
@@ -40,7 +40,7 @@ def as_kind(value: object, kind: type) -> object:
     return int(word) if kind is int and re.fullmatch(r"-?[0-9]{1,18}", word) else value
 
 
-def _complaint(text: str, problem: str) -> str:
+def _format_error(text: str, problem: str) -> str:
     """Format the error with its line, and name look-alike characters such as a curly quote."""
     found = _PLACE.fullmatch(problem)
     if found is None:

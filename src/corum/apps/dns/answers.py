@@ -93,26 +93,26 @@ def answer(
     """
     zone = zone_of(question.name, zones)
     assert zone is not None, f"{question.name} is in none of our zones"
-    looked = _Look(record_set, zones, elsewhere)
+    lookup = _Lookup(record_set, zones, elsewhere)
     name, rdtype = question
     records: list[Record] = []
     if rdtype in (A, AAAA, TXT):
-        records = looked.follow(name, rdtype, ())
+        records = lookup.follow(name, rdtype, ())
     elif rdtype in (CNAME, PTR):
-        records = looked.pointers(name, rdtype)
+        records = lookup.pointers(name, rdtype)
     elif rdtype in (SRV, MX):
-        records = looked.services(name, rdtype)
+        records = lookup.services(name, rdtype)
     elif rdtype == NS and name == zone:
-        records = looked.name_servers(zone)
+        records = lookup.name_servers(zone)
     elif rdtype == SOA and name == zone:
         records = [_soa(zone, serial)]
     if records:
-        additional = _once(looked.additional)
+        additional = _deduplicated(lookup.additional)
         is_whole = any(record.data.rdtype == rdtype for record in records)
-        rcode = SERVFAIL if looked.has_failed and not is_whole else NOERROR
-        return Answer(rcode, _once(records), (), additional, looked.wanted)
-    exists = name == zone or looked.exists(name)
-    return Answer(NOERROR if exists else NXDOMAIN, (), [_soa(zone, serial)], (), looked.wanted)
+        rcode = SERVFAIL if lookup.has_failed and not is_whole else NOERROR
+        return Answer(rcode, _deduplicated(records), (), additional, lookup.wanted)
+    exists = name == zone or lookup.exists(name)
+    return Answer(NOERROR if exists else NXDOMAIN, (), [_soa(zone, serial)], (), lookup.wanted)
 
 
 def _soa(zone: dns.name.Name, serial: int) -> Record:
@@ -122,7 +122,7 @@ def _soa(zone: dns.name.Name, serial: int) -> Record:
     return Record(zone, SOA_TTL_S, Soa(IN, SOA, server, mailbox, *numbers))
 
 
-class _Look:
+class _Lookup:
     """The lookup of one question; `additional` are addresses of hosts that it named."""
 
     def __init__(
@@ -309,7 +309,7 @@ def _moved(service: Service, labels: int, to: dns.name.Name) -> Service:
     return replace(service, name=name, target=name if service.address else service.target)
 
 
-def _once(records: Iterable[Record]) -> list[Record]:
+def _deduplicated(records: Iterable[Record]) -> list[Record]:
     """Remove duplicates, ignoring their TTLs."""
     first: dict[tuple[dns.name.Name, Rdata], Record] = {}
     for record in records:

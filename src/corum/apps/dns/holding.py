@@ -41,7 +41,7 @@ class Holder:
         self._value = value
         self._ttl_s = ttl_s
         self._lease: Lease | None = None
-        self._complaint = ""
+        self._last_error = ""
 
     def hold(self, pause: Callable[[float], bool], held: Callable[[], None]) -> None:
         """Runs until `pause(seconds)` returns True. `held` is called after the first registration.
@@ -56,9 +56,9 @@ class Holder:
                     if is_new:
                         held()
                         is_new = False
-                    if self._complaint:
+                    if self._last_error:
                         _log.info("registered again", key=self._key)
-                        self._complaint = ""
+                        self._last_error = ""
                 except ClientError as error:
                     if is_new and not isinstance(error, Unavailable | DeadlineExceeded):
                         raise
@@ -90,6 +90,6 @@ class Holder:
 
     def _complain(self, error: ClientError) -> None:
         text = error.detail or str(error)
-        if text != self._complaint:
-            self._complaint = text
+        if text != self._last_error:
+            self._last_error = text
             _log.warn("the service is not registered; trying again", key=self._key, error=text)

@@ -65,7 +65,7 @@ def read_query(data: bytes) -> Message:
     return query
 
 
-def gist_of(data: bytes) -> tuple[bytes, int] | None:
+def cache_key_of(data: bytes) -> tuple[bytes, int] | None:
     """Return a UDP query's cache key and the end of its question; None if it must be parsed.
 
     The key ignores letter case and EDNS options (cookies), which vary but do not affect the answer.
@@ -105,7 +105,7 @@ def reply(query: Message, answer: Answer, *, recursive: bool, tcp: bool, rng: Ra
     message = dns.message.make_response(query, recursive, EDNS_BYTES)
     message.flags |= AA
     message.set_rcode(answer.rcode)
-    message.answer = _rrsets(_mixed(answer.answer, rng))
+    message.answer = _rrsets(_shuffled(answer.answer, rng))
     message.authority = _rrsets(answer.authority)
     message.additional = _rrsets(answer.additional)
     size = TCP_BYTES if tcp else min(max(query.payload, UDP_BYTES), EDNS_BYTES)
@@ -122,7 +122,7 @@ def _rrsets(records: Iterable[Record]) -> list[RRset]:
     return found
 
 
-def _mixed(records: Iterable[Record], rng: Random) -> list[Record]:
+def _shuffled(records: Iterable[Record], rng: Random) -> list[Record]:
     """Shuffle adjacent records of one name and type to spread load. Keeps CNAME chain order."""
     mixed: list[Record] = []
     run: list[Record] = []

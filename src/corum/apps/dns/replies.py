@@ -15,8 +15,8 @@ from corum.apps.dns.answers import Question, Record, answer, zone_of
 from corum.apps.dns.messages import (
     HEADER_BYTES,
     NotAnswered,
+    cache_key_of,
     failure,
-    gist_of,
     question_of,
     read_query,
     reply,
@@ -62,13 +62,13 @@ class Replies:
 
     def at_once(self, data: bytes, *, tcp: bool) -> bytes | None:
         """Return the reply, b"" to send none, or None if the caller must use `later`."""
-        gist = None if tcp else gist_of(data)
-        if gist is not None:
-            orders = self._kept.get(gist[0])
+        cache_key = None if tcp else cache_key_of(data)
+        if cache_key is not None:
+            orders = self._kept.get(cache_key[0])
             if orders is not None and len(orders) == ORDERS:
                 self._turn += 1
                 head, tail = orders[self._turn % ORDERS]
-                return b"".join((data[:2], head, data[HEADER_BYTES : gist[1]], tail))
+                return b"".join((data[:2], head, data[HEADER_BYTES : cache_key[1]], tail))
         try:
             query = read_query(data)
         except NotAnswered as refusal:
@@ -82,21 +82,25 @@ class Replies:
         if found.wanted and self._upstream:
             return None
         response = self._written(query, found, tcp=tcp)
-        if gist is not None:
-            self._keep(gist[0], (response[2:HEADER_BYTES], response[gist[1] :]), len(found.answer))
+        if cache_key is not None:
+            self._keep(
+                cache_key[0],
+                (response[2:HEADER_BYTES], response[cache_key[1] :]),
+                len(found.answer),
+            )
         return response
 
     def _written(self, query: Message, found: Answer, *, tcp: bool) -> bytes:
         return reply(query, found, recursive=bool(self._upstream), tcp=tcp, rng=self._rng)
 
-    def _keep(self, gist: bytes, response: tuple[bytes, bytes], records: int) -> None:
+    def _keep(self, cache_key: bytes, response: tuple[bytes, bytes], records: int) -> None:
         """Cache the parts around the question, whose spelling differs between clients."""
         if len(self._kept) >= KEPT_MAX:
             self._kept.clear()
         if records > 1:
-            self._kept.setdefault(gist, []).append(response)
+            self._kept.setdefault(cache_key, []).append(response)
         else:
-            self._kept[gist] = [response] * ORDERS
+            self._kept[cache_key] = [response] * ORDERS
 
     async def later(self, data: bytes, *, tcp: bool) -> bytes:
         """Ask upstream servers for the answer that `at_once` could not give."""

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 TIMEOUT_S: Final = 2.0
 """Timeout of one server; then the next is asked."""
-NO_HELP: Final = (SERVFAIL, NOTIMP, REFUSED)
+RETRY_RCODES: Final = (SERVFAIL, NOTIMP, REFUSED)
 """Response codes after which the next server is tried."""
 Address = tuple[str, int]
 
@@ -58,7 +58,7 @@ class Upstream:
                 self._servers.append(server)
                 continue
             answer = query[:2] + answer[2:]
-            if rcode_of(answer) not in NO_HELP:
+            if rcode_of(answer) not in RETRY_RCODES:
                 return answer
             failure = failure or answer
         return failure
@@ -69,7 +69,7 @@ class Upstream:
         answer = await self.relay(query, tcp=False)
         if answer is not None and is_truncated(answer):
             answer = await self.relay(query, tcp=True)
-        if answer is None or rcode_of(answer) in NO_HELP:
+        if answer is None or rcode_of(answer) in RETRY_RCODES:
             return None
         try:
             return records_in(dns.message.from_wire(answer))

@@ -11,7 +11,7 @@ from corum import textfiles
 from corum.apps.metadata.tree import DEPTH_MAX, FORBIDDEN, READ
 from corum.values import JsonObject
 
-UNSAID: Final = -1
+UNSPECIFIED: Final = -1
 """A rule mode that neither allows nor forbids. Metad accepts it too."""
 
 
@@ -101,7 +101,7 @@ def rules_of(document: Any) -> list[PathRule]:
     except (TypeError, KeyError, ValueError, AttributeError):
         raise BadRequest('rules are a list of {"path": "/...", "mode": 0 or 1}') from None
     for rule in rules:
-        if not UNSAID <= rule.mode <= READ:
+        if not UNSPECIFIED <= rule.mode <= READ:
             raise BadRequest(f"Invalid AccessMode [{rule.mode}]")
     return rules
 

@@ -22,7 +22,7 @@ _PUT: Final = "/etcdserverpb.KV/Put"
 _RANGE: Final = "/etcdserverpb.KV/Range"
 
 
-class Neighbours:
+class ProxyRegistry:
     """Registers this proxy and lists all registered proxies."""
 
     def __init__(self, parts: Parts, address: str, prefix: str, ttl_s: int) -> None:

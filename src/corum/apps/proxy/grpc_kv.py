@@ -98,11 +98,11 @@ class KeyValues:
         parts = self.parts
         looked_at = self._is_used or self._ordered or self.leasing is not None
         if looked_at or parts.namespace is not None:
-            _Passing(self, call, method, message, meta, question).send()
+            _ForwardedCall(self, call, method, message, meta, question).send()
         else:
             parts.forward(call, method, message, meta, None)
 
-    def answered(self, passing: _Passing, revision: int, answer: bytes) -> None:
+    def answered(self, passing: _ForwardedCall, revision: int, answer: bytes) -> None:
         """Cache and deliver a response. With `ordered`, a stale one is retried instead."""
         parts = self.parts
         if revision < min(passing.newest, self.newest):
@@ -126,7 +126,7 @@ class KeyValues:
             self._unnoticed = [ask for ask in self._unnoticed if not is_over(ask)]
         return not self._unnoticed
 
-    def notice(self, passing: _Passing, revision: int) -> None:
+    def notice(self, passing: _ForwardedCall, revision: int) -> None:
         """Invalidate the cached keys of a write. `revision` 0: it may have failed."""
         cache, message = self.cache, passing.message
         path = METHODS[passing.method][0]
@@ -157,7 +157,7 @@ class KeyValues:
                 self._notice_txn(operation.request_txn)
 
 
-class _Passing:
+class _ForwardedCall:
     """A forwarded call whose response the proxy inspects."""
 
     __slots__ = (

@@ -1,6 +1,6 @@
 """`etcd grpc-proxy`: one address for clients of a cluster that it is no member of.
 
-    clients ─▶ transport ─▶ GrpcProxy ─▶ KeyValues · Watches · Renewals · Neighbours · Pages
+    clients ─▶ transport ─▶ GrpcProxy ─▶ KeyValues · Watches · Renewals · ProxyRegistry · Pages
                                 │                        │
                                 └── everything else ─────┴─▶ Upstream ─▶ members
 
@@ -18,7 +18,7 @@ from typing import Final
 
 from corum import _transport, errors
 from corum.api.grpc.methods import METHODS
-from corum.apps.proxy.grpc_cluster import LIST, Neighbours
+from corum.apps.proxy.grpc_cluster import LIST, ProxyRegistry
 from corum.apps.proxy.grpc_kv import KeyValues
 from corum.apps.proxy.grpc_lease import PATH as KEEP_ALIVE
 from corum.apps.proxy.grpc_lease import Renewals
@@ -116,13 +116,13 @@ class GrpcProxy:
         self._kv = KeyValues(parts, ordered=settings.ordered, leasing=self._leasing)
         self._watches = Watches(parts, self._watch)
         self._renewals = Renewals(parts, self._keep_alive)
-        self._neighbours = Neighbours(
+        self._registry = ProxyRegistry(
             parts, settings.advertised, settings.resolver_prefix, settings.resolver_ttl_s
         )
-        timed = (self._watches, self._renewals, self._neighbours, self._leasing)
+        timed = (self._watches, self._renewals, self._registry, self._leasing)
         self._timed = [part for part in timed if part is not None]
         self._server_streams: dict[int, ServerStream] = {}
-        special: dict[str, Handler] = {**self._kv.handlers, LIST: self._neighbours.list}
+        special: dict[str, Handler] = {**self._kv.handlers, LIST: self._registry.list}
         self._handlers: list[Handler] = [
             special.get(path) or self._handler_of(path, kind) for path, kind in METHODS
         ]

@@ -52,7 +52,7 @@ class Context:
                     sys.stderr.write(f"{variable(name)}={shown}\n")
         self.out = Printer(self.values.string("write-out"), hexadecimal=self.values.boolean("hex"))
         self._session: Session | None = None
-        self._is_trouble_told = False
+        self._is_outage_reported = False
 
     def __enter__(self) -> Context:
         return self
@@ -133,12 +133,12 @@ class Context:
         is_bare = error.text == DEADLINE_TEXT and not sys.stderr.isatty()
         return ExitError(code, wrap.format(error.text if is_bare else error.go_text()))
 
-    def tell_trouble(self) -> None:
+    def report_outage(self) -> None:
         """Report why a waiting command is not served, once for each outage."""
         trouble = str(self.session.trouble)
-        if trouble and not self._is_trouble_told:
+        if trouble and not self._is_outage_reported:
             log("warn", "no member answers; trying again", error=trouble)
-        self._is_trouble_told = bool(trouble)
+        self._is_outage_reported = bool(trouble)
 
     # Flags -----------------------------------------------------------------------------------
 

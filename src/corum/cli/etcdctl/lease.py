@@ -188,7 +188,7 @@ def renewals(context: Context, identity: int) -> Iterator[rpc.LeaseKeepAliveResp
             failure = context.session.stream_ended(stream, error)
             if failure is not None:
                 raise context.failure(failure) from None
-            context.tell_trouble()
+            context.report_outage()
         finally:
             stream.cancel()
 

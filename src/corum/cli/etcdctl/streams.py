@@ -30,7 +30,7 @@ def responses(context: Context, watching: Watching) -> Iterator[Response]:
         except ClientError:
             raise
         except TimeoutError:
-            context.tell_trouble()
+            context.report_outage()
             continue
         if response is None:
             return

@@ -90,7 +90,7 @@ def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float)
     A corum member may keep running; a running Go member causes DataDirLocked. Raises OSError,
     WalError, BboltError, BackendError, ValueError (damaged).
     """
-    who = Identity(_chance(), _chance(), _chance())
+    who = Identity(_random_id(), _random_id(), _random_id())
     with ExitStack() as undo:
         undo.callback(shutil.rmtree, target.member, ignore_errors=True)
         undo.callback(shutil.rmtree, target.wal, ignore_errors=True)
@@ -167,7 +167,7 @@ def _write_log(target: DataDir, log: Log, who: Identity, index: int, with_v3: bo
     """Write the snapshot and then the log, both with the new identity."""
     committed = log.committed(index)
     state = log.replay.hard_state
-    entries = [_disarmed(entry, with_v3) for entry in committed]
+    entries = [_sanitized(entry, with_v3) for entry in committed]
     start = None
     if log.snapshot is None:
         _add_placeholder(entries, committed, who)
@@ -213,7 +213,7 @@ def _v2_without_members(snapshot: Snapshot, who: Identity) -> bytes:
     return v2store.capture(store).encode()
 
 
-def _disarmed(entry: Entry, with_v3: bool) -> Entry:
+def _sanitized(entry: Entry, with_v3: bool) -> Entry:
     """Blank an entry that concerns the old members, or is a v3 request without `with_v3`."""
     request = request_of(entry)
     if isinstance(request, Request):
@@ -236,6 +236,6 @@ def _json(body: object) -> bytes:
     return json.dumps(body, separators=(",", ":")).encode()
 
 
-def _chance() -> int:
+def _random_id() -> int:
     """Return a random, non-zero id of 63 bits."""
     return int.from_bytes(os.urandom(8)) >> 1 | 1

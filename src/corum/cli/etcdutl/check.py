@@ -47,12 +47,12 @@ def has_content(store: Store) -> bool:
             continue
         if f"/{name}" == KEYS_PREFIX and root.children:
             return True
-        if f"/{name}" == AUTH_PREFIX and _has_rights(root):
+        if f"/{name}" == AUTH_PREFIX and _has_auth_data(root):
             return True
     return False
 
 
-def _has_rights(root: Node) -> bool:
+def _has_auth_data(root: Node) -> bool:
     """Whether there are users or roles. Empty directories and `enabled` = false remain when all
     were deleted."""
     children = root.children or {}

@@ -69,7 +69,9 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
         with LmdbFile(source.backend) as saved:
             index = consistent_index(saved)
             rows = {
-                bucket.name.decode(): _rows(bucket) for bucket in saved.buckets() if _few(bucket)
+                bucket.name.decode(): _rows(bucket)
+                for bucket in saved.buckets()
+                if _is_metadata(bucket)
             }
             snapshot = _snapshot_at(log, index, rows, with_v2=with_v2)
             write_database(target.bbolt, image_with(saved, NOTHING))
@@ -77,7 +79,7 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
         undo.pop_all()
 
 
-def _few(bucket: Any) -> bool:
+def _is_metadata(bucket: Any) -> bool:
     """Whether a bucket holds member or cluster metadata."""
     return bucket.name.decode() in (
         schema.META,
@@ -99,7 +101,7 @@ def _snapshot_at(log: Log, index: int, rows: Rows, *, with_v2: bool) -> Snapshot
     entries = [entry for entry in log.replay.entries if entry.index <= index]
     if index > known.index and (not entries or entries[-1].index != index):
         raise ValueError(f"the log ends before the backend's entry {index}")
-    told = Told(v2_store_of(log.snapshot) if with_v2 else Store())
+    told = V2Replay(v2_store_of(log.snapshot) if with_v2 else Store())
     if with_v2:
         for entry in entries:
             told.follow(entry)
@@ -110,7 +112,7 @@ def _snapshot_at(log: Log, index: int, rows: Rows, *, with_v2: bool) -> Snapshot
     return Snapshot(index, term, conf_state, v2store.capture(told.store).encode())
 
 
-class Told:
+class V2Replay:
     """A v2 store that replays the member's entries, so the indexes that v2 clients hold stay
     valid."""
 

@@ -381,20 +381,20 @@ class Client:
         waits: bool,
     ) -> Answer:
         headers = {**self._headers, **headers}
-        answer = self._somewhere(verb, target, body, headers, timeout, waits)
+        answer = self._send_with_failover(verb, target, body, headers, timeout, waits)
         for _ in range(REDIRECTS_MAX if self.allow_redirect else 0):
             if answer.status not in REDIRECTS:
                 break
             location = urlsplit(answer.headers.get("location", ""))
             self._go_to((location.hostname or self.host, location.port or self.port))
             target = urlunsplit(("", "", location.path, location.query, "")) or target
-            answer = self._somewhere(verb, target, body, headers, timeout, waits)
+            answer = self._send_with_failover(verb, target, body, headers, timeout, waits)
         self._check_cluster(answer)
         if answer.status >= 300:
             raise _refusal(answer)
         return answer
 
-    def _somewhere(
+    def _send_with_failover(
         self,
         verb: str,
         target: str,

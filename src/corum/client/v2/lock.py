@@ -21,7 +21,7 @@ from corum.client.v2.errors import (
 if TYPE_CHECKING:
     from corum.client.v2.client import Client
 
-STAYS = 3  # a waiter refreshes its key this many times per TTL
+REFRESHES_PER_TTL = 3  # a waiter refreshes its key this many times per TTL
 
 
 class Lock:
@@ -66,7 +66,7 @@ class Lock:
                     self.release()
                     return False
                 self._wait_for(before, end, lock_ttl)
-                self._stay(lock_ttl)
+                self._refresh(lock_ttl)
         except BaseException:
             self.release()
             raise
@@ -112,7 +112,7 @@ class Lock:
         found = self.client.read(self.path, recursive=True, quorum=True)
         return sorted(leaf.key or "" for leaf in found.leaves)
 
-    def _stay(self, ttl: int | None) -> None:
+    def _refresh(self, ttl: int | None) -> None:
         """Refresh the TTL, so that the key does not expire while it is queued."""
         if ttl is not None and self._key is not None:
             try:
@@ -123,7 +123,7 @@ class Lock:
     def _wait_for(self, before: tuple[str, int], end: float | None, ttl: int | None) -> None:
         """Wait until the preceding key changes, `end` passes, or a TTL refresh is due."""
         limits = [end - monotonic()] if end is not None else []
-        limits += [ttl / STAYS] if ttl is not None else []
+        limits += [ttl / REFRESHES_PER_TTL] if ttl is not None else []
         try:
             self.client.watch(
                 before[0], index=before[1], timeout=max(min(limits), 0.001) if limits else 0
