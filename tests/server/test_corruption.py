@@ -8,7 +8,7 @@ from corum import errors
 from corum.mvcc.hashing import HashKv
 from corum.pb import rpc
 from corum.server.upkeep.corruption import (
-    NOBODY_IN_PARTICULAR,
+    UNKNOWN_MEMBER,
     PeerHash,
     answer,
     minority,
@@ -76,9 +76,9 @@ def test_the_minority_is_wrong() -> None:
 
 def test_without_a_majority_nobody_in_particular_is_wrong() -> None:
     settled, wrong, lines = minority(ME, MINE, {OTHER: theirs(88), THIRD: theirs(99)})
-    assert (settled, wrong) == (True, [NOBODY_IN_PARTICULAR])
+    assert (settled, wrong) == (True, [UNKNOWN_MEMBER])
     assert "cannot identify" in lines[0][1]
-    assert minority(ME, MINE, {OTHER: theirs(88)})[1] == [NOBODY_IN_PARTICULAR]
+    assert minority(ME, MINE, {OTHER: theirs(88)})[1] == [UNKNOWN_MEMBER]
 
 
 def test_members_that_do_not_answer_leave_the_question_open() -> None:

@@ -11,7 +11,7 @@ from corum.daemon.memory_log import MemoryLog
 from corum.pb import rpc
 from corum.raft import Snapshot
 from corum.raft.messages import payload_bytes
-from corum.server.upkeep.log_snapshots import ENTRY_PAYS_BYTES, FREE_BYTES
+from corum.server.upkeep.log_snapshots import BYTES_PER_ENTRY, FREE_BYTES
 from corum.server.writes import operations as op
 from support.lone_node import Lone
 
@@ -66,11 +66,11 @@ def fill(lone: Lone, until: int) -> None:
 
 def test_a_large_tree_is_saved_less_often(lone: Lone, keeper: Keeper) -> None:
     """An entry pays for so many bytes of the last snapshot and no more."""
-    value = "x" * (FREE_BYTES + 10 * COUNT * ENTRY_PAYS_BYTES)
+    value = "x" * (FREE_BYTES + 10 * COUNT * BYTES_PER_ENTRY)
     v2store.apply(lone.node.v2.store, v2store.Request("PUT", "/1/big", value), 0)
     fill(lone, COUNT + 1)
     assert len(keeper.saved) == 1
-    due = (len(keeper.saved[0].data) - FREE_BYTES) // ENTRY_PAYS_BYTES
+    due = (len(keeper.saved[0].data) - FREE_BYTES) // BYTES_PER_ENTRY
     assert due >= 10 * COUNT
     fill(lone, COUNT + 1 + due)
     assert len(keeper.saved) == 1

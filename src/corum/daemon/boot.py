@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.daemon import received_databases
-from corum.daemon.force_new_cluster import go_on_alone
+from corum.daemon.force_new_cluster import make_sole_member
 from corum.membership import bootstrap
 from corum.membership.members import Member, Members
 from corum.mvcc.rebuild import needs_index, rebuild_index
@@ -126,7 +126,7 @@ def restart(
         rebuild_index(backend)
     if force_new_cluster:
         stored = [Member.from_json(row) for _, row in backend.range(schema.MEMBERS)]
-        go_on_alone(wal, snapshot, received_databases.consistent_index(backend), stored)
+        make_sole_member(wal, snapshot, received_databases.consistent_index(backend), stored)
     return resumed(wal, snapshot, backend)
 
 

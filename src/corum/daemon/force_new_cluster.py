@@ -19,7 +19,7 @@ from corum.wal.errors import naming
 from corum.wal.segments import write_all
 
 
-def go_on_alone(
+def make_sole_member(
     wal: Wal, snapshot: Snapshot | None, consistent_index: int, stored: list[Member]
 ) -> None:
     """Rewrite the membership in the log, durably, and in its replayed entries.

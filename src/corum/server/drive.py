@@ -48,7 +48,7 @@ AHEAD_BYTES_MAX: Final = 64 * MIB
 """Size of the entries by which a leader may run ahead of its own disk."""
 SETTLE_NS: Final = 100 * NS_PER_MS
 """Time that a follower allows a new leader for applying what it has committed."""
-WITH_THE_LAST: Final = 0
+EMPTY_WRITE: Final = 0
 """The token of an empty write, which is durable together with the previous one."""
 
 
@@ -149,7 +149,7 @@ class Driver:
             return  # a record that was written without Raft, or a commit index
         self._sync_ns, self._has_synced = took_ns, True
         self._done(self._in_flight.popleft()[1])
-        while self._in_flight and self._in_flight[0][0] == WITH_THE_LAST:
+        while self._in_flight and self._in_flight[0][0] == EMPTY_WRITE:
             self._done(self._in_flight.popleft()[1])
         if not self._in_flight:
             self._write_waiting()
@@ -172,8 +172,8 @@ class Driver:
         while raft.has_ready() and not self._silent:
             self._turn()
         self._flush()
-        in_company = raft.raft.peers or not self._was_alone
-        if self._unsaved is not None and not self._in_flight and in_company:
+        is_clustered = raft.raft.peers or not self._was_alone
+        if self._unsaved is not None and not self._in_flight and is_clustered:
             self._note_commit()
 
     def _propose_during_write(self, proposals: Proposals) -> None:
@@ -300,7 +300,7 @@ class Driver:
             return  # nothing depends on it
         elif self._waiting:
             self._waiting.append(message)
-        elif message.entries or self._promises:
+        elif message.entries or self._vote_unsaved:
             if self._in_flight:
                 self._waiting.append(message)
             else:
@@ -310,12 +310,12 @@ class Driver:
                     self._streak = self._streak + 1 if alone else 0
                 self._write([message], here=here)
         elif self._in_flight:
-            self._in_flight.append((WITH_THE_LAST, [message]))
+            self._in_flight.append((EMPTY_WRITE, [message]))
         else:
             self._durable(message)
 
     @property
-    def _promises(self) -> bool:
+    def _vote_unsaved(self) -> bool:
         """Is there a term or a vote that is not written?"""
         state = self._unsaved
         return state is not None and (state.term, state.vote) != self._promised
@@ -326,7 +326,7 @@ class Driver:
         The last member of a cluster has no other source for it (`--force-new-cluster`), nor for
         the fact that it has become the last one.
         """
-        if not self._log.idle or self._promises or self._silent:
+        if not self._log.idle or self._vote_unsaved or self._silent:
             return
         if not self.raft.raft.peers:
             self._write([], here=True)
@@ -345,7 +345,7 @@ class Driver:
     def _write(self, group: list[Message], *, here: bool = False) -> None:
         """Write `group` and the latest hard state together; synchronously if `here` is set."""
         entries = [entry for message in group for entry in message.entries]
-        sync = bool(group) or self._promises
+        sync = bool(group) or self._vote_unsaved
         state, self._unsaved = self._unsaved, None
         self._was_alone = not self.raft.raft.peers
         if state is not None:
@@ -359,7 +359,7 @@ class Driver:
             self._in_flight.append((self._token, group))
         # nothing to write, but the state that the messages depend on is still being written
         elif self._in_flight:
-            self._in_flight.append((WITH_THE_LAST, group))
+            self._in_flight.append((EMPTY_WRITE, group))
         else:
             self._done(group)
 

@@ -105,10 +105,10 @@ class Node:
         self.out = Outbox()
         self.deadlines = Deadlines(self.state)
         self._make_state_machines()
-        self._make_ways_in()
+        self._make_queues()
         self._make_cluster()
         self._make_membership()
-        self._make_ways_out()
+        self._make_apply()
         self._make_upkeep()
         self._make_copies()
         self._make_driver()
@@ -133,7 +133,7 @@ class Node:
         self.v2_store = v2store.Store()
         self.v2_members = V2Members(self.v2_store, members, self.ports.unix_time_ns)
 
-    def _make_ways_in(self) -> None:
+    def _make_queues(self) -> None:
         """Create admission and the queues for proposals, reads and leader queries."""
         config, state = self.config, self.state
         self.compatibility = Compatibility(self.members)
@@ -258,7 +258,7 @@ class Node:
             state, self.raft, self.headers, self.slowness, followers, ports.logger, ports
         )
 
-    def _make_ways_out(self) -> None:
+    def _make_apply(self) -> None:
         """Create the parts that apply committed entries and answer reads."""
         ports, metrics = self.ports, self.metrics
         self.compaction_hashes = CompactionHashes(self.store, ports.jobs, ports.logger)

@@ -80,7 +80,7 @@ class TurnLoop:
                 continue  # bounds memory while the disk hangs; the leader sends the entries again
             proposes = message.type == MessageType.PROP and message.entries and not message.term
             if proposes and gathers and self.proposals.forward(message):
-                self.reconfiguration.heard_of(message.entries)
+                self.reconfiguration.check_queued(message.entries)
                 continue  # proposed together with this member's writes when the log is free
             try:
                 step(message)

@@ -106,7 +106,7 @@ class V2:
         if not path.startswith(v2store.KEYS_PREFIX):
             self.permissions_changed = self.permissions_changed or path.startswith(AUTH_PREFIX)
             if path.startswith(v2store.CLUSTER_PREFIX + "/") and isinstance(result, Event):
-                self._info.told_by_v2(path, request.val, repeats=repeats)
+                self._info.apply_v2(path, request.val, repeats=repeats)
         return b"" if result is None else result
 
     def tick(self, now_ns: int) -> None:

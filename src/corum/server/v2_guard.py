@@ -26,7 +26,7 @@ from corum.telemetry.logger import Logger
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, Request, Store
 from corum.values import NS_PER_S
 
-FIRST_DEAF: Final = (3, 6)
+FIRST_WITHOUT_V2: Final = (3, 6)
 HOLD_NS: Final = 5 * NS_PER_S
 HELD_MAX: Final = 1_000
 V2_ENTRY: Final = b"\x08"
@@ -79,7 +79,7 @@ class Guard:
 
     def member_runs(self, member: int, version: str, *, corum: bool) -> None:
         """Note the version of a member of the list."""
-        too_new = not corum and numbers_of(version) >= FIRST_DEAF
+        too_new = not corum and numbers_of(version) >= FIRST_WITHOUT_V2
         found = version if too_new else ""
         if member not in self._members.by_id or self._runs.get(member) == found:
             return
@@ -103,7 +103,7 @@ class Guard:
 
     def keeps(self, request: Request, call: Call, answer: Answer) -> bool:
         """Hold the request if necessary, and return whether it is held. Raises EtcdError."""
-        refusal, may_end = self._doubt()
+        refusal, may_end = self._refusal()
         if refusal is None:
             return False
         if not may_end or call is None or len(self._held) >= HELD_MAX:
@@ -115,7 +115,7 @@ class Guard:
         """Propose or refuse the held requests, once that can be decided."""
         if not self._held:
             return
-        refusal, may_end = self._doubt()
+        refusal, may_end = self._refusal()
         held = self._held
         while held and (not may_end or refusal is None or now_ns >= held[0][3]):
             request, call, answer, _ = held.popleft()
@@ -127,7 +127,7 @@ class Guard:
             except errors.EtcdError as error:  # too many requests are waiting already
                 self._out.refuse(call, error)
 
-    def _doubt(self) -> tuple[errors.EtcdError | None, bool]:
+    def _refusal(self) -> tuple[errors.EtcdError | None, bool]:
         """Return (the error for v2 requests or None, whether it may clear soon)."""
         for member, version in self._runs.items():
             if version:

@@ -51,7 +51,7 @@ class ClusterInfo:
             op.DOWNGRADE_INFO_SET: self._apply_downgrade,
         }
 
-    def told_by_v2(self, path: str, text: str, *, repeats: bool) -> None:
+    def apply_v2(self, path: str, text: str, *, repeats: bool) -> None:
         """Apply the v2 form in which etcd up to 3.5 sends these requests (peer-wire §6).
 
         `repeats`: the entry is being replayed and is already in the backend.

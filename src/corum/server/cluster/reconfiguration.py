@@ -88,9 +88,9 @@ class Reconfiguration:
         data = change.SerializeToString()
         entry = Entry(0, 0, EntryType.CONF_CHANGE, data)
         self._proposals.add_entry(entry, request_id, change, call, answer)
-        self.heard_of((entry,))
+        self.check_queued((entry,))
 
-    def heard_of(self, entries: Sequence[Entry]) -> None:
+    def check_queued(self, entries: Sequence[Entry]) -> None:
         """Transfer leadership if one of these queued entries removes this leader.
 
         A removed leader never learns of its successor, so messages sent to it would be lost (diss.

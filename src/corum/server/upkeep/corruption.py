@@ -31,7 +31,7 @@ from corum.server.upkeep.space import CORRUPT, Alarms
 from corum.telemetry.logger import Logger
 from corum.values import NS_PER_MS, value
 
-NOBODY_IN_PARTICULAR: Final = 0
+UNKNOWN_MEMBER: Final = 0
 """The member id of an alarm when no majority identifies the corrupt member."""
 PATH: Final = "/members/hashkv"
 
@@ -113,7 +113,7 @@ def minority(
 
     Settled: all members answered, or one differs. Otherwise an older compaction is worth comparing.
     Members that differ from what a quorum has are wrong; without such a quorum the wrong one is
-    unknown (`NOBODY_IN_PARTICULAR`).
+    unknown (`UNKNOWN_MEMBER`).
     """
     by_hash: dict[int, list[int]] = {mine.hash: [local]}
     lines: list[Line] = []
@@ -151,7 +151,7 @@ def minority(
         "so intentionally set the memberID as 0"
     )
     lines.insert(0, ("error", text, {"leader-id": f"{local:x}", "leader-hash": mine.hash}))
-    return True, [NOBODY_IN_PARTICULAR], lines
+    return True, [UNKNOWN_MEMBER], lines
 
 
 class _Clock:
@@ -323,7 +323,7 @@ class Corruption:
         self._logger(level, text, **fields)
 
     def _raise(self, member: int) -> None:
-        if not self._alarms.get(member, CORRUPT) or member == NOBODY_IN_PARTICULAR:
+        if not self._alarms.get(member, CORRUPT) or member == UNKNOWN_MEMBER:
             self._requests.raise_alarm(CORRUPT, member)
 
 

@@ -24,7 +24,7 @@ RETRY_NS: Final = NS_PER_S
 """Pause after a snapshot could not be saved; the log grows in the meantime."""
 
 
-ENTRY_PAYS_BYTES: Final = 500
+BYTES_PER_ENTRY: Final = 500
 """A snapshot contains the whole v2 tree. A large snapshot is saved only after as many entries as
 its size divided by this (decisions/0008)."""
 FREE_BYTES: Final = 1 << 20
@@ -77,7 +77,7 @@ class Snapshotting:
 
         Either suffices. Both thresholds grow with the snapshot's size.
         """
-        paid = (len(newest.data) - FREE_BYTES) // ENTRY_PAYS_BYTES
+        paid = (len(newest.data) - FREE_BYTES) // BYTES_PER_ENTRY
         next_index = newest.index + max(self._config.snapshot_count, paid) + 1
         return next_index, appended_bytes + max(
             self._config.thresholds.log_bytes_max, len(newest.data)

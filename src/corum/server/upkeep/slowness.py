@@ -34,7 +34,7 @@ class Slowness:
         """`apply_ns`: the warning threshold per batch (etcd: per entry)."""
         self._apply_ns = apply_ns
         self._tick_ns = tick_ns
-        self._patience_ns = LEADERLESS_ELECTIONS * election_ns
+        self._leaderless_ns = LEADERLESS_ELECTIONS * election_ns
         self._logger = logger
         self._clock = clock
         self._on_leaderless = on_leaderless
@@ -50,7 +50,7 @@ class Slowness:
         if after:
             self._leaderless_at_ns = 0
         elif before:
-            self._leaderless_at_ns = now_ns + self._patience_ns
+            self._leaderless_at_ns = now_ns + self._leaderless_ns
 
     def tick(self, now_ns: int) -> None:
         """Compare the clocks, and tell when there has been no leader for long."""
