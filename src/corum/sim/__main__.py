@@ -1,5 +1,5 @@
-"""`python -m corum.sim --seeds 1-1000 --members 3 --jobs 2`: runs, their speed, and the seeds that
-fail with the end of their story."""
+"""Runs seeds, and prints their speed and the end of each failed trace: `python -m corum.sim --seeds
+1-1000 --members 3 --jobs 2`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ Outcome = tuple[int, str, str, Counter[str]]
 
 
 def main() -> int:
-    """1 if a seed fails."""
+    """Run the seeds and return 1 if any fails."""
     parser = argparse.ArgumentParser(prog="python -m corum.sim", description=__doc__)
     parser.add_argument("--seed", type=int, action="append", default=[], help="may be repeated")
     parser.add_argument("--seeds", default="", help="A-B, both included")
@@ -84,7 +84,7 @@ def run(seed: int, members: int, steps: bool, story: int, plain: bool = False) -
         )
     else:
         simulation = ClusterSimulation(seed, members=members, on_trace=on_trace, features=features)
-    gc.disable()  # one run's garbage is a few MB; looking for it in between takes a tenth
+    gc.disable()  # a run leaves only a few MB of garbage, and collecting costs 10% of the time
     try:
         simulation.run()
     except Exception as error:

@@ -50,11 +50,11 @@ REPLICATED: Final = tuple(
 
 
 TICKS: Final = ((100, 10), (200, 5), (250, 4))
-"""(ms, of them in an election timeout of a second): fewer ticks are more seeds, and more ties."""
+"""(tick in ms, ticks per election timeout). Fewer ticks run faster and split more votes."""
 
 
 def of_cluster(world: World, config: NodeConfig) -> NodeConfig:
-    """How finely members see time, and whether changes of members wait for six calm seconds."""
+    """Choose the tick length, and whether membership changes need a stable cluster."""
     tick_ms, election_ticks = world.rng.choice(TICKS)
     return replace(
         config,
@@ -65,7 +65,7 @@ def of_cluster(world: World, config: NodeConfig) -> NodeConfig:
 
 
 def random_conditions(world: World) -> Conditions:
-    """Loops that take events one by one or many at once, machines that are back soon or late."""
+    """Choose the machines' shared settings, such as wake-up and restart delays."""
     rng = world.rng
     return Conditions(
         wake_ns=rng.choice((20_000, 20_000, 400_000)),
@@ -86,7 +86,7 @@ def random_faults(world: World) -> Faults:
 
 
 class ClusterSimulation(Phases[ClusterWorkload]):
-    """One seed."""
+    """The run of one seed on a cluster."""
 
     phase_ns = PHASE_NS
     answer_ns = CONVERGED_NS
@@ -136,7 +136,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         """Events of the first phase, by kind (`coverage`)."""
 
     def run(self) -> None:
-        """Both phases and the verdict. Raises Violation."""
+        """Run both phases and the final checks. Raises Violation."""
         with closing(self.cluster):
             self._run()
 
@@ -159,7 +159,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         check_linearizable(workload.operations)
 
     def _compare(self) -> Process:
-        """Hashes of all members at the same revision, again and again."""
+        """Periodically compare all members' hashes at the same revision."""
         history = self.workload.auditor.history
         while True:
             yield lambda resume: self.world.after(COMPARE_NS, lambda: resume(None))
@@ -180,7 +180,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
     # ---- phase two
 
     def _settle(self) -> int:
-        """All come together, leases run out, watchers catch up, a power failure changes nothing."""
+        """Wait for members, leases and watchers, then check that a power failure loses nothing."""
         self._until("the list of members is not answered", self.workload.adopt)
         if self.features.downgrades:
             self._end_downgrades()
@@ -231,7 +231,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         self._converge()
 
     def _let_v2_keys_expire(self, v2: V2Workload) -> None:
-        """All wall clocks go to where the last is due: they are hours apart by now."""
+        """Advance all wall clocks, which may be hours apart, to the last expiry."""
         due_ns = max((each.node.expire_ns for each in v2.record.changes.values()), default=0)
         for machine in self.cluster.machines:
             machine.wall_offset_ns = max(machine.wall_offset_ns, due_ns - self.world.unix_ns)
@@ -268,7 +268,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
             self.run_phase(lambda: bool(done), complaint, CONVERGED_NS)
 
     def _end_downgrades(self) -> None:
-        """The cluster has its version again."""
+        """Cancel any downgrade and wait for the original cluster version."""
         self._until("a downgrade does not end", self.workload.revert)
         wanted = self.cluster.config.cluster_version
 
@@ -287,7 +287,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         return (yield from probe(auth, client))
 
     def _alarms_end(self) -> None:
-        """All disks have free space again, and all members know it."""
+        """Wait until all space alarms are cleared."""
         self.run_phase(
             lambda: not any(each.node.alarms.get(0, 0) for each in self.cluster.up),
             "alarms that nobody can end",
@@ -302,7 +302,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         return written.succeeded
 
     def _converge(self) -> None:
-        """Each member runs, follows the one leader, and holds the same state. Raises Violation."""
+        """Wait until all members run, follow one leader and agree. Raises Violation."""
         if not self.world.run_until(self._is_converged, CONVERGED_NS):
             raise Violation(f"no agreement: {self._about()}")
         machines = self._listed()
@@ -371,8 +371,7 @@ def content_of(machine: Machine) -> dict[str, list[tuple[bytes, bytes]]]:
 
 
 def v2_content_of(machine: Machine) -> str:
-    """The v2 store as a `.snap` file holds it, but for events and statistics, which hold seconds
-    left and reads of each member's own."""
+    """Return the encoded v2 store without events and statistics, which differ by member."""
     saved = v2store.capture(machine.node.v2.store).encode().decode()
     return saved.partition(',"WatcherHub"')[0]
 

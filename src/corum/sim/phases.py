@@ -16,7 +16,8 @@ from corum.sim.workloads.watchers import WatchStream
 from corum.values import NS_PER_MS, NS_PER_S
 
 LEASES_GONE_NS: Final = 2 * (TTL_MAX_S + 1 + 4 + 1) * NS_PER_S
-"""Longest TTL, an election timeout, one retry of a revocation, some checks; by a slow clock."""
+"""Time for all leases to expire: the longest TTL, an election timeout, one retried revocation and
+some checks, doubled for slow clocks."""
 
 QUIET: Final = 0.1
 QUIET_NS: Final = 10 * NS_PER_S
@@ -25,7 +26,7 @@ W = TypeVar("W", bound=Workload)
 
 
 class Phases(Generic[W]):
-    """One seed, whatever runs in its world."""
+    """The base class of single-member and cluster simulations."""
 
     world: World
     workload: W
@@ -60,7 +61,7 @@ class Phases(Generic[W]):
         return found[0]
 
     def everything(self) -> Operation:
-        """All keys."""
+        """Read all keys."""
         return self.ask("KV/Range", rpc.RangeRequest(key=b"\0", range_end=b"\0"))
 
     def fastest(self) -> float:
@@ -68,14 +69,14 @@ class Phases(Generic[W]):
         return 1.0
 
     def leases_left(self) -> bool:
-        """Does any member hold one?"""
+        """Whether any member still holds a lease."""
         raise NotImplementedError
 
     def await_slow_disks(self) -> None:
         """Wait for members whose sync from phase one is still running."""
 
     def let_leases_expire(self) -> None:
-        """Raises Violation when one is left. Now and then nothing happens for a while after."""
+        """Wait for all leases to expire, and sometimes idle afterwards. Raises Violation."""
         if not self.world.run_until(lambda: not self.leases_left(), LEASES_GONE_NS):
             self.await_slow_disks()
         if self.world.chance(QUIET):
@@ -85,7 +86,7 @@ class Phases(Generic[W]):
             raise Violation(f"leases that do not expire: {leases}")
 
     def unchanged(self, before: Operation, event: str) -> Operation:
-        """All keys, as they were `before` some event."""
+        """Read all keys and check that `event` has not changed them."""
         after = self.everything()
         if (before.response.kvs, before.revision) != (after.response.kvs, after.revision):
             raise Violation(f"{event} has changed {before} to {after}")

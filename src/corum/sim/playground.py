@@ -47,15 +47,15 @@ if TYPE_CHECKING:
     T = TypeVar("T", bound=Message)
 
 ANSWER_S = 30  # of simulated time, for one call
-AWAKE_NS = 2 * NS_PER_S  # in which what is due gets done
-AWAKE_TOGETHER_NS = 6 * NS_PER_S  # the same with elections
+AWAKE_NS = 2 * NS_PER_S  # the end of `advance`, in which members run their due timers
+AWAKE_TOGETHER_NS = 6 * NS_PER_S  # the same for a cluster, which may need an election
 FOR_EVER_NS = 1 << 60
 SEGMENT_BYTES = 64 * 1024
 _INDEX = {path: number for number, (path, _) in enumerate(METHODS)}
 
 
 class SimulatedEtcd:
-    """Members in a world of their own; the calls are those of `corum.Client`, without timeouts.
+    """A simulated cluster with the methods of `corum.Client`, without timeouts.
 
     Each call goes to the leader, and waits for one that reaches a majority. Methods that act on
     members are named as in `corum.LocalCluster`. Without a member's name they act on all.
@@ -77,7 +77,7 @@ class SimulatedEtcd:
         return self.world.now_ns / NS_PER_S
 
     def advance(self, seconds: float) -> None:
-        """Let time pass. All members sleep through all but the last seconds of it."""
+        """Advance virtual time. Members run only during the last few seconds."""
         duration_ns = int(seconds * NS_PER_S)
         if duration_ns > self._awake_ns:
             self.world.jump(duration_ns - self._awake_ns)
@@ -107,7 +107,7 @@ class SimulatedEtcd:
         self.wait_for(lambda: all(machine.is_up for machine in machines), "the return")
 
     def kill(self, *names: str) -> None:
-        """The processes are gone until `start`; their data stays."""
+        """Kill the members until `start`, keeping their data."""
         for machine in self._named(names):
             machine.stay_away(FOR_EVER_NS)
             machine.crash(power=False)
@@ -125,7 +125,7 @@ class SimulatedEtcd:
         self.start(*names)
 
     def pause(self, *names: str) -> None:
-        """The processes stand still until `resume`: connections stay, nothing is answered."""
+        """Pause the members until `resume`. Connections stay open but get no answers."""
         for machine in self._named(names):
             machine.pause(FOR_EVER_NS)
             self._paused.add(machine.name)
@@ -225,7 +225,7 @@ class SimulatedEtcd:
         self._call("KV/Compact", request, rpc.CompactionResponse())
 
     def watch(self, key: Bytes, *, prefix: bool = False, revision: int = 0) -> SimulatedWatch:
-        """Changes from `revision` (0: from now) on; it has begun when this returns."""
+        """Watch from `revision` (0: from now). The watch is active when this returns."""
         begin, stop = requests.key_range(key, None, prefix=prefix)
         request = rpc.WatchCreateRequest(key=begin, range_end=stop, start_revision=revision)
         return SimulatedWatch(self, request)
@@ -233,12 +233,12 @@ class SimulatedEtcd:
     # Leases ----------------------------------------------------------------------------------
 
     def lease(self, ttl_s: int, *, lease_id: int = 0) -> int:
-        """Grant a lease; its id. Nobody renews it by himself."""
+        """Grant a lease and return its id. The lease is not renewed automatically."""
         request = rpc.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
         return self._call("Lease/LeaseGrant", request, rpc.LeaseGrantResponse()).ID
 
     def keep_alive(self, lease_id: int) -> int:
-        """Renew it once; its seconds from now on, 0 when it is gone."""
+        """Renew a lease once. Returns its TTL in seconds, or 0 if it no longer exists."""
         request = rpc.LeaseKeepAliveRequest(ID=lease_id)
         return self._call("Lease/LeaseKeepAlive", request, rpc.LeaseKeepAliveResponse()).TTL
 
@@ -282,13 +282,13 @@ class SimulatedEtcd:
         return response
 
     def wait_for(self, done: Callable[[], bool], what: str) -> None:
-        """Live on until `done()`. Raises DeadlineExceeded after thirty simulated seconds."""
+        """Run until `done()`. Raises DeadlineExceeded after thirty simulated seconds."""
         if not self.world.run_until(done, ANSWER_S * NS_PER_S):
             raise DeadlineExceeded(f"no answer to {what}")
 
 
 class SimulatedWatch:
-    """Changes since the last `take`."""
+    """A watch that collects events until `take` is called."""
 
     def __init__(self, etcd: SimulatedEtcd, request: rpc.WatchCreateRequest) -> None:
         self._etcd = etcd
@@ -329,5 +329,5 @@ class SimulatedWatch:
             self._events += response.events
 
     def _ended(self, code: int, text: str) -> None:
-        """The member has died: go on where we were, when it is back."""
+        """Reopen the watch at its last position after the stream breaks."""
         self._etcd.world.after(NS_PER_S // 10, self._open)

@@ -22,7 +22,7 @@ PHASE_NS: Final = 600 * NS_PER_S
 
 
 def random_config(world: World, features: Features) -> NodeConfig:
-    """Small numbers, so that snapshots, compactions and commits happen all the time."""
+    """Choose small limits, so that snapshots, compactions and commits are frequent."""
     rng = world.rng
     return NodeConfig(
         batch_interval_ns=rng.choice((1, 10, 100)) * NS_PER_MS,
@@ -52,7 +52,7 @@ def random_faults(world: World) -> Faults:
 
 
 class Simulation(Phases[Workload]):
-    """One seed."""
+    """The run of one seed on a single member."""
 
     phase_ns = answer_ns = PHASE_NS
 
@@ -83,7 +83,7 @@ class Simulation(Phases[Workload]):
         )
 
     def run(self) -> None:
-        """Both phases and the verdict. Raises Violation."""
+        """Run both phases and the final checks. Raises Violation."""
         with closing(self.member):
             self._run()
 
@@ -123,7 +123,7 @@ class Simulation(Phases[Workload]):
         return not self.member.is_up or bool(len(self.member.node.lessor))
 
     def _settle(self) -> int:
-        """Leases run out, watchers catch up, a restart changes nothing; the last revision."""
+        """Wait for leases and watchers, verify a restart, and return the last revision."""
         self.run_phase(lambda: self.member.is_up, "the member does not come up")
         self.let_leases_expire()
         self.ask("Maintenance/HashKV", rpc.HashKVRequest())
@@ -137,7 +137,7 @@ class Simulation(Phases[Workload]):
 
 
 def simulate(seed: int, on_trace: Callable[[str], None] | None = None) -> str:
-    """Run a seed; the hash of its trace. Raises Violation and whatever the member raises."""
+    """Run a seed and return its trace hash. Raises Violation or the member's exception."""
     simulation = Simulation(seed, on_trace=on_trace)
     simulation.run()
     return simulation.world.trace_hash

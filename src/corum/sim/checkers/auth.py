@@ -1,6 +1,6 @@
 """Checks of authentication, by the answers that the administrator and the users got.
 
-`checkers` makes sure that a refused request changed nothing. Users, roles and auth revision of all
+`kv` makes sure that a refused request changed nothing. Users, roles and auth revision of all
 members are compared at each step and at the end.
 """
 

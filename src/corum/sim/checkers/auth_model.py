@@ -18,7 +18,7 @@ Fact: TypeAlias = tuple[str, ...]
 
 OFF: Final[Fact] = ("off",)
 ALL: Final = ("p", "q")
-"""A range that covers all of `KEYS`, beside each alone."""
+"""A range that covers all of `KEYS`."""
 KEYS: Final = ("p0", "p1", "p2", "p3")
 READ, WRITE = "read", "write"
 
@@ -33,19 +33,19 @@ class Facts:
         """Facts that hold from the beginning, until a request ends them."""
 
     def makes(self, fact: Fact, by: Operation) -> None:
-        """Once `by` is carried out, it holds."""
+        """Record that applying `by` makes the fact true."""
         self._made[fact].append(by)
 
     def ends(self, fact: Fact, by: Operation) -> None:
-        """Once `by` is carried out, it does not."""
+        """Record that applying `by` makes the fact false."""
         self._ended[fact].append(by)
 
     def known(self, head: Fact) -> list[Fact]:
-        """All facts that begin so and were ever made."""
+        """Return every recorded fact that starts with `head`."""
         return [fact for fact in self._made if fact[: len(head)] == head]
 
     def may_hold(self, fact: Fact, begin: int, end: int) -> bool:
-        """Can it have held at any moment from ticket `begin` to `end`?"""
+        """Whether the fact may have held at any time from ticket `begin` to `end`."""
         ended = [each for each in self._ended[fact] if each.succeeded and each.returned < begin]
         if fact in self.always and not ended:
             return True
@@ -57,14 +57,14 @@ class Facts:
         return False
 
     def ended_between(self, fact: Fact, begin: int, end: int) -> bool:
-        """Was it ended for certain, by a request that began and was over in this time?"""
+        """Whether a request that ran entirely within this period made the fact false."""
         return any(
             each.succeeded and begin < each.invoked and each.returned < end
             for each in self._ended[fact]
         )
 
     def may_do(self, user: str, kind: str, keys: tuple[str, str], begin: int, end: int) -> bool:
-        """May the user have had the right to `kind` on a key, (key, ""), or on `ALL`?"""
+        """Whether the user may have had permission `kind` on `keys`: (key, "") or `ALL`."""
         if self.may_hold(OFF, begin, end):
             return True
         return any(

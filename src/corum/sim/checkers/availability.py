@@ -28,7 +28,7 @@ PROBE: Final = rpc.DeleteRangeRequest(key=b"probe")
 
 
 class Availability:
-    """Writes at the healthy members from `start` to `stop`, and raises Violation in the world."""
+    """Sends probe writes to the healthy members, and raises Violation if they stall."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster

@@ -26,10 +26,8 @@ _LOGGED: Final = ("Lease/LeaseGrant", _REVOKE, "KV/Compact")
 
 
 def check(auditor: Auditor, operations: Sequence[Operation], fastest: float = 1.0) -> None:
-    """Everything below but watches and hashes; no clock runs faster than `fastest`.
-
-    Raises Violation.
-    """
+    """Run all checks except those of watches and hashes. `fastest` is the highest clock rate.
+    Raises Violation."""
     owners = Attribution(auditor, operations)
     _check_reads(auditor.history, operations, owners)
     _check_order(operations, owners)
@@ -38,7 +36,7 @@ def check(auditor: Auditor, operations: Sequence[Operation], fastest: float = 1.
 
 
 class Attribution:
-    """Which request made which revision: each at most one, each revision by one."""
+    """Matches each revision to the one request that made it."""
 
     def __init__(self, auditor: Auditor, operations: Sequence[Operation]) -> None:
         self._auditor = auditor
@@ -115,7 +113,7 @@ class Attribution:
         return False
 
     def _deletes(self, operation: Operation, revision: int) -> bool:
-        """Would it have made exactly this revision?"""
+        """Whether the operation would have made exactly this revision."""
         events = self.history.revisions[revision]
         if operation.name == "Lease/LeaseRevoke":
             return _ends(self.history, operation.request.ID, revision, events)
@@ -166,7 +164,7 @@ def augment(
     taken: dict[int, int],
     tried: set[int],
 ) -> bool:
-    """Kuhn's step: give `revision` an owner, moving others if need be; owners have numbers."""
+    """Find an owner for `revision`, reassigning others if needed (Kuhn's algorithm)."""
     for who, _ in candidates[revision]:
         if who in tried:
             continue
@@ -267,7 +265,7 @@ def _check_order(operations: Sequence[Operation], owners: Attribution) -> None:
 
 
 def _check_compactions(operations: Sequence[Operation]) -> None:
-    """No read below an acknowledged compaction; no refusal without one."""
+    """Check that reads fail below an acknowledged compaction, and never without a compaction."""
     compactions = [each for each in operations if each.name == "KV/Compact"]
     for operation in operations:
         if operation.name != "KV/Range" or not operation.request.revision:

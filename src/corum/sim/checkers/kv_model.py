@@ -43,11 +43,11 @@ class History:
 
     @property
     def revision(self) -> int:
-        """The newest."""
+        """The newest revision."""
         return len(self.revisions) - 1
 
     def add(self, events: Sequence[Event]) -> None:
-        """The next revision."""
+        """Append a revision with these events."""
         revision = len(self.revisions)
         self.revisions.append(list(events))
         for event in events:
@@ -61,7 +61,7 @@ class History:
         return states[place - 1][1] if place else None
 
     def every_key(self) -> list[bytes]:
-        """Every key that ever was."""
+        """Return every key that has ever existed."""
         return sorted(self._states)
 
     def leased(self, lease: int, revision: int) -> list[bytes]:
@@ -154,7 +154,7 @@ class Step:
         return response
 
     def put(self, request: Any) -> Any:
-        """PutRequest."""
+        """Apply a PutRequest."""
         before = self.get(request.key)
         response = rpc.PutResponse()
         if request.prev_kv and before is not None:
@@ -166,7 +166,7 @@ class Step:
         return response
 
     def delete(self, request: Any) -> Any:
-        """DeleteRangeRequest."""
+        """Apply a DeleteRangeRequest."""
         found = self.select(request.key, request.range_end)
         for kv in found:
             self._change(Event(kv.key, None))

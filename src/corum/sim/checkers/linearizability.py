@@ -1,8 +1,8 @@
-"""Are the clients' answers those of one key after the other, each at one moment of its call?
+"""Checks that the history of each key is linearizable.
 
-Unlike `checkers`, this check ignores headers and revisions, and uses only values and real time. An
+Unlike `kv`, this check ignores headers and revisions, and uses only values and real time. An
 operation on several keys is looked at key by key, so it must fit each of them: a condition that is
-necessary, and quick to decide. Search after Wing and Gong (1993) with the memory of Lowe (2017): a
+necessary, and quick to decide. Search after Wing and Gong (1993) with the cache of Lowe (2017): a
 set of operations done and the value they leave is never tried twice. Keys with leases are left out,
 since nobody knows when a lease ended.
 """
@@ -61,7 +61,7 @@ class OnKey:
 
 
 def check_linearizable(operations: Sequence[Operation]) -> int:
-    """Raises Violation; how many keys were decided."""
+    """Check each key's history and return how many were decided. Raises Violation."""
     decided = 0
     for key, found in sorted(_by_key(operations).items()):
         verdict = is_linearizable(found)
@@ -73,7 +73,7 @@ def check_linearizable(operations: Sequence[Operation]) -> int:
 
 
 def is_linearizable(history: Sequence[OnKey]) -> bool | None:
-    """Is there an order? None: undecided after `TRIES_MAX` steps."""
+    """Whether a valid order exists; None if undecided after `TRIES_MAX` steps."""
     ordered = sorted(history, key=lambda each: each.invoked)
     must = sum(1 << at for at, each in enumerate(ordered) if each.returned < NEVER)
     tried: set[tuple[int, Value]] = {(0, None)}
@@ -96,7 +96,7 @@ def is_linearizable(history: Sequence[OnKey]) -> bool | None:
 def _next(ordered: Sequence[OnKey], done: int) -> Iterator[tuple[int, Effects]]:
     """Operations that may come next: those that began before the first end of the others.
 
-    The one that ends first comes last, for it is tried first.
+    The earliest to end is yielded last, so that it is tried first.
     """
     candidates: list[tuple[int, int]] = []
     first_end = NEVER
@@ -126,7 +126,7 @@ def _carried_out(way: Effects, state: Value) -> tuple[bool, Value]:
     return True, state
 
 
-# ---- from requests and answers to what a key sees of them
+# ---- splitting operations by key
 
 
 def _by_key(operations: Sequence[Operation]) -> dict[bytes, list[OnKey]]:
@@ -176,7 +176,7 @@ def _touches(request: Any, key: bytes) -> bool:
 
 
 def _ways(operation: Operation, key: bytes) -> list[Effects]:
-    """All that it may have been for this key; empty when it says nothing of it."""
+    """Return the operation's possible effects on `key`; empty if it reveals nothing about it."""
     request, response = operation.request, operation.response
     if not isinstance(request, rpc.TxnRequest):
         way = tuple(_effects(request, response, key))

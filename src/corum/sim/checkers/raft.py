@@ -26,19 +26,19 @@ class Promises:
 
     def __init__(self) -> None:
         self.term = 0
-        """The highest in any message that a member may send only when it is durable."""
+        """The highest term of any sent message that requires a durable term."""
         self.vote = 0
-        """Given in `term`; 0: none."""
+        """The vote cast in `term`; 0 if none."""
         self.acknowledged = 0
-        """Index up to which the log was called durable in `term`."""
+        """The highest index acknowledged as durable in `term`."""
 
     def sent(self, message: Message) -> None:
-        """A message leaves. Raises Violation."""
+        """Record and check an outgoing message. Raises Violation."""
         kind = message.type
         if kind not in (MessageType.VOTE_RESP, MessageType.APP_RESP) or not message.term:
             return
         if message.term < self.term:
-            return  # on its way since before
+            return  # queued in an earlier term
         if message.term > self.term:
             self.term, self.vote, self.acknowledged = message.term, 0, 0
         if message.reject:
@@ -54,7 +54,7 @@ class Promises:
             self.acknowledged = max(self.acknowledged, message.index)
 
     def kept(self, node: Node) -> None:
-        """The member has started again. Raises Violation."""
+        """Check that a restarted member remembers its promises. Raises Violation."""
         raft = node.raft.raft
         who = f"{node.members.local:x}"
         if raft.term < self.term:
@@ -88,10 +88,10 @@ class Invariants:
         """By member: its current node, and the term last written at each index, since one write may
         hold entries that replace each other."""
         self._seen: dict[int, int] = {}
-        """Member -> the applied index it was looked at last."""
+        """By member: the applied index at the last check."""
 
     def written(self, node: Node, entries: Sequence[Entry]) -> None:
-        """Entries go into a member's log. Raises Violation."""
+        """Check the entries that a member writes to its log. Raises Violation."""
         storage, known = node.raft_storage, self.entries
         written_by, terms = self._written.get(node.members.local, (None, dict[int, int]()))
         if written_by is not node:
@@ -99,7 +99,7 @@ class Invariants:
             self._written[node.members.local] = (node, terms)
         for entry in entries:
             before = terms.get(entry.index - 1)
-            if entry.index - 1 == storage.snapshot().index:  # a leader's, in place of what it wrote
+            if entry.index - 1 == storage.snapshot().index:  # a received snapshot replaced the log
                 before = storage.snapshot().term
             if (
                 before is None
@@ -115,7 +115,7 @@ class Invariants:
             terms[entry.index] = entry.term
 
     def turned(self, node: Node) -> None:
-        """A member has ended a turn. Raises Violation."""
+        """Check a member after its turn. Raises Violation."""
         if node.raft.is_leader:
             self._leads(node)
         if node.state.applied_index != self._seen.get(node.members.local):

@@ -23,7 +23,7 @@ TIMED: Final = "expire"
 
 
 def check_v2(record: V2Record, operations: Sequence[V2Operation]) -> None:
-    """Everything but waits. Raises Violation."""
+    """Check all requests except waits. Raises Violation."""
     asked = [each for each in operations if not each.request.wait]
     makers = _Makers(record, asked)
     at: defaultdict[int, list[V2Operation]] = defaultdict(list)
@@ -47,7 +47,7 @@ def check_v2(record: V2Record, operations: Sequence[V2Operation]) -> None:
 
 
 class _Makers:
-    """Which request made which change: each at most one, each change by one or by a TTL."""
+    """Matches each change to the one request or TTL expiry that made it."""
 
     def __init__(self, record: V2Record, operations: Sequence[V2Operation]) -> None:
         self._record = record
@@ -73,7 +73,7 @@ class _Makers:
             raise Violation(f"v2 index {index} was made by two: {other}\n{operation}")
 
     def check(self, index: int, change: Change, tree: V2Tree) -> None:
-        """A change, before it is in the `tree`. Raises Violation."""
+        """Check a change before it is applied to `tree`. Raises Violation."""
         if not change.path.startswith(ROOT + "/"):
             return
         if change.action == TIMED:
@@ -209,7 +209,7 @@ def _check_order(operations: Sequence[V2Operation], makers: _Makers) -> None:
 def check_waits(
     record: V2Record, watchers: Sequence[V2Watcher], streams: Sequence[V2Stream]
 ) -> None:
-    """Every event once and in order. Raises Violation."""
+    """Check that waiters received every event once and in order. Raises Violation."""
     for watcher in watchers:
         for received in watcher.received:
             _check_received(record, watcher.client.name, watcher.request, received)

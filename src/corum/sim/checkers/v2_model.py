@@ -75,11 +75,11 @@ class V2Record:
 
     @property
     def index(self) -> int:
-        """The newest that any member has."""
+        """The highest index of any member."""
         return max(self.changes, default=0)
 
     def turned(self, node: Node) -> None:
-        """A member has ended a turn. Raises Violation."""
+        """Record and compare a member's new changes after its turn. Raises Violation."""
         store, member = node.v2.store, node.members.local
         known, last = self._known.get(member, (None, 0))
         if known is not store:
@@ -158,7 +158,7 @@ class V2Tree:
         self.nodes: dict[str, Content] = {ROOT: Content(None, 0, 0, directory=True)}
 
     def apply(self, index: int, change: Change) -> None:
-        """The next change. Raises Violation when it does not follow from what there is."""
+        """Apply the next change. Raises Violation if the current tree does not allow it."""
         path, nodes = change.path, self.nodes
         if not path.startswith(ROOT + "/"):
             return
@@ -249,12 +249,12 @@ class V2Tree:
 
 
 def is_below(path: str, top: str) -> bool:
-    """Is it this node, or below?"""
+    """Whether `path` is `top` or one of its descendants."""
     return path == top or path.startswith(top + "/")
 
 
 def _compared(ask: V2Request, found: Content) -> int:
-    """0 if it is as expected."""
+    """Return the comparison's error code, or 0 if it holds."""
     if found.directory:
         return NOT_FILE
     as_expected = ask.prev_value in ("", found.text) and ask.prev_index in (0, found.modified)

@@ -15,8 +15,7 @@ from corum.sim.workloads.watchers import Watch, WatchStream
 
 
 def check_watches(history: History, streams: Iterable[WatchStream]) -> None:
-    """Reliable: everything in its range between begin and end, and nothing else. Raises
-    Violation."""
+    """Check that each watch received exactly the events of its range. Raises Violation."""
     for stream in streams:
         for watch in stream.watches.values():
             _check_watch(history, stream.name, watch)
@@ -82,7 +81,7 @@ def check_hashes(history: History, operations: Sequence[Operation]) -> None:
 
 
 def is_inhabited(history: History, revision: int) -> bool:
-    """Without any key alive, the hash depends on how far compaction has got (as etcd's)."""
+    """Whether any key exists. If none does, the hash depends on the compaction's progress."""
     return any(history.at(key, revision) is not None for key in history.every_key())
 
 

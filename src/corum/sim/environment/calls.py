@@ -1,4 +1,4 @@
-"""The network between clients and one member: calls in order each, in any order among them.
+"""The network between clients and one member: ordered within a call, but not across calls.
 
 Takes the place of the transport: answers arrive late, slow readers fill a bounded queue, and when
 the member dies a part of what it had sent still arrives, then the connection breaks.
@@ -33,14 +33,14 @@ OnEnd = Callable[[int, str], None]
 
 
 class Server(Protocol):
-    """Where calls go."""
+    """The member that receives the calls."""
 
     @property
     def is_up(self) -> bool: ...
     @property
     def incarnation(self) -> int: ...
     def deliver(self, event: TransportEvent) -> None:
-        """Into the inbox of the loop."""
+        """Queue an event in the loop's inbox."""
         ...
 
 
@@ -80,7 +80,7 @@ class Call:
         self._network = network
 
     def send(self, message: bytes) -> None:
-        """A message of a stream."""
+        """Send a message on the stream."""
         self._network.forward(self, (_transport.STREAM_MESSAGE, self.number, message))
 
     def half_close(self) -> None:
@@ -88,14 +88,14 @@ class Call:
         self._network.forward(self, (_transport.STREAM_END, self.number))
 
     def cancel(self) -> None:
-        """The client is not interested any more; `on_end` is not called."""
+        """Cancel the call without calling `on_end`."""
         self.open = False
         self.pending.clear()
         self._network.forward(self, (_transport.CANCELLED, self.number, errors.CANCELLED))
 
 
 class Network:
-    """`Answers` for the node, calls for the clients."""
+    """A member's client port: implements `Answers` for the node and `Calls` for clients."""
 
     def __init__(self, world: World, server: Server) -> None:
         self._world = world
@@ -122,7 +122,7 @@ class Network:
     def http(
         self, verb: str, target: str, body: bytes, on_message: OnMessage, on_end: OnEnd
     ) -> Call:
-        """An HTTP request; its messages are status and headers, then (or behind it) the body."""
+        """Send an HTTP request. `on_message` receives the status and headers, then the body."""
         call = self._open(on_message, on_end, NETWORK_NS)
         about = (call.number, CLIENTS, verb, target, FORM, body, self.meta[PEER])
         self.forward(call, (_transport.HTTP, *about))
@@ -171,12 +171,12 @@ class Network:
         return bool(self._calls)
 
     def reply(self, batch: Sequence[tuple[int, Message]], /) -> None:
-        """Answers of unary calls."""
+        """Answer unary calls."""
         for number, message in batch:
             self._answer(number, (-1, whole(message)), (errors.OK, ""))
 
     def fail(self, batch: Sequence[tuple[int, int, str]], /) -> None:
-        """Ends of calls."""
+        """End calls with a status."""
         for number, code, text in batch:
             self._answer(number, (code, text))
 
@@ -209,7 +209,7 @@ class Network:
         self._push(call, f"{status}\r\n{lines}\r\n".encode())
 
     def http_send(self, call: int, chunk: bytes, /) -> bool:
-        """A piece of a streamed answer; True when the client is too slow."""
+        """Send a chunk of a streamed answer. Returns True if the client is too slow."""
         return self._push(call, chunk)
 
     def http_finish(self, call: int, /) -> None:
@@ -224,7 +224,7 @@ class Network:
             self._move(call)
 
     def send(self, batch: Sequence[tuple[int, bytes]], /) -> list[int]:
-        """Messages of streams; the calls whose client is too slow."""
+        """Send stream messages, and return the calls whose clients are too slow."""
         over: dict[int, None] = {}
         for number, message in batch:
             if self._push(number, message):

@@ -1,4 +1,4 @@
-"""Machines that make a cluster, and a client's choice among them."""
+"""A simulated cluster, and the balancer through which clients reach it."""
 
 from __future__ import annotations
 
@@ -189,7 +189,7 @@ class Balancer:
     """`Calls` on a cluster: stays with a machine for a while, and takes another when it is gone."""
 
     def __init__(self, cluster: Cluster, *, restless: float = 0.1) -> None:
-        """`restless`: how often a call goes elsewhere than the one before; a probability."""
+        """`restless` is the probability that a call switches to another member."""
         self._cluster = cluster
         self._restless = restless
         self._at: Machine | None = None

@@ -20,7 +20,7 @@ from corum.sim.environment.log import Machine
 
 
 class ImageDatabase(Database):
-    """A bbolt file that is a value."""
+    """A bbolt file held in memory."""
 
     def __init__(self, image: bytes) -> None:
         self.path = Path("sim")
@@ -153,7 +153,7 @@ class MemoryFiles:
 
 
 class _File(bytearray):
-    """Open for writing."""
+    """An in-memory file that is open for writing."""
 
     def write(self, *pieces: bytes) -> None:
         """Append the data."""

@@ -24,7 +24,7 @@ from corum.wal.snapshot_files import decode_file, encode_file
 DIRECTORY: Final = Path("wal")
 NO_SPACE: Final = "No space left on device"
 SYNC_ERRORS: Final = (errno.EIO, errno.ENOSPC, errno.EDQUOT)
-"""Whichever it is, a sync that fails is final."""
+"""The errors of a failed sync; all of them are fatal."""
 
 
 class Segment:
@@ -36,19 +36,19 @@ class Segment:
         self.name = name
         self.data = bytearray(data)
         self.synced = len(data)
-        """Bytes from the start that power failure leaves."""
+        """The length of the prefix that survives a power failure."""
         self.writes: list[int] = []
         """Where each write since the last sync ended."""
         self.dropped: list[tuple[int, int]] = []
         """Writes that the page cache has marked as synced although the disk has lost them."""
 
     def append(self, data: bytes) -> None:
-        """Into the page cache."""
+        """Write to the page cache."""
         self.data += data
         self.writes.append(len(self.data))
 
     def sync(self) -> None:
-        """To the disk."""
+        """Make all written bytes durable."""
         self.synced = len(self.data)
         self.writes.clear()
 
@@ -106,7 +106,7 @@ class Disk:
         self.databases: dict[int, bytes] = {}
         """Databases of leaders that were received whole, by the index of their snapshot."""
         self.received: dict[int, MemoryDisk] = {}
-        """Made of them, to take the place of the backend in use."""
+        """Backends built from those databases, ready to replace the one in use."""
         self.is_full = False
         self.log_is_full = False
         """Even the segment in use has no free space (it was not reserved)."""
@@ -122,7 +122,7 @@ class Disk:
         self.backend.error = None
 
     def check_space(self) -> None:
-        """Raises OSError when there is none."""
+        """Raise OSError if the disk is full."""
         if self.is_full:
             raise OSError(errno.ENOSPC, NO_SPACE)
 
@@ -131,7 +131,7 @@ class Disk:
         return next(one for one in self.segments if one.name.sequence == sequence)
 
     def power_failure(self) -> None:
-        """Unsynced bytes are at the mercy of chance."""
+        """Lose a random part of the unsynced bytes."""
         for segment in self.segments:
             segment.power_failure(self._world)
 
@@ -143,7 +143,7 @@ class Disk:
         self.snapshots[snapshot.term, snapshot.index] = encode_file(snapshot)
 
     def newest(self, known: list[WalSnapshot]) -> Snapshot | None:
-        """The newest that the log knows, as `SnapshotFiles.newest`."""
+        """Return the newest snapshot that the log records, like `SnapshotFiles.newest`."""
         wanted = {(each.term, each.index) for each in known}
         for key in sorted(self.snapshots, reverse=True):
             if key in wanted:

@@ -24,7 +24,7 @@ class SimJobs:
         self._urgent_free_ns = 0
 
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
-        """One after the other."""
+        """Queue a job for the urgent worker, which runs its jobs in order."""
         world = self._machine.world
         free_ns = max(self._urgent_free_ns, self._machine.backend_hangs_until_ns)
         at_ns = max(free_ns, world.now_ns) + world.delay(JOB_NS)
@@ -32,7 +32,7 @@ class SimJobs:
         self._machine.later(at_ns - world.now_ns, lambda: self._run(run, done))
 
     def start(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
-        """Beside all others."""
+        """Run a job concurrently with all others."""
         self._machine.later(self._machine.world.delay(JOB_NS), lambda: self._run(run, done))
 
     start_login = start
@@ -42,7 +42,7 @@ class SimJobs:
         machine.effect(f"job: before {name}")
         try:
             result = self._hashed(run)
-        except Exception as error:  # as the real workers: it is the result
+        except Exception as error:  # real workers also return the exception as the result
             result = error
         machine.effect(f"job: after {name}")
         delay_ns = machine.world.delay(50_000)

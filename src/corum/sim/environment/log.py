@@ -46,11 +46,11 @@ class Machine(Protocol):
         ...
 
     def later(self, delay_ns: int, action: Callable[[], None]) -> None:
-        """`action`, unless the machine has died meanwhile."""
+        """Run `action` after the delay, unless the machine crashes first."""
         ...
 
     def deliver(self, event: TransportEvent) -> None:
-        """Into the inbox of the loop."""
+        """Queue an event in the loop's inbox."""
         ...
 
     def stall(self, duration_ns: int) -> None:
@@ -210,7 +210,7 @@ class SimWriter:
         machine.deliver((LOG_SYNCED, token, None, took_ns))
 
     def write_now(self, fd: int, data: bytes, sync: bool, /) -> int:
-        """The short path, on the loop. Raises OSError."""
+        """Write on the loop, bypassing the log thread. Raises OSError."""
         machine, segment = self._machine, self._machine.disk.segment(fd)
         assert self._free_ns <= machine.world.now_ns, "the short path overtook the log thread"
         machine.effect("log: before the short path")
@@ -248,7 +248,7 @@ class SimWriter:
 def create(
     machine: Machine, first: FirstList, segment_bytes: int, *, joins: bool = False
 ) -> SimWal:
-    """A new log, synced, whole or not there; empty for a member that `joins` a cluster."""
+    """Create and sync a log atomically. It is empty for a member that `joins` a cluster."""
     state, entries = (HardState(), []) if joins else boot.first_entries(first)
     metadata = boot.metadata(first.local, first.cluster)
     content: Sequence[tuple[int, bytes]] = [

@@ -1,6 +1,6 @@
 """A machine of a cluster: the lone machine of `member`, joined with others by its peer port.
 
-Beside crashes it knows what only matters among several: processes that stand still, wall clocks
+It adds the faults that only matter in a cluster: paused processes, wall clocks
 that jump, messages that are lost, doubled or late between two members, and the end of a member that
 was removed.
 """
@@ -27,9 +27,9 @@ from corum.values import NS_PER_MS, value
 from corum.wal import Wal
 
 LATE_NS: Final = 100 * NS_PER_MS
-"""How late a message is that others overtake, typically."""
+"""The typical delay of a reordered message."""
 NEVER_TWICE: Final = (MessageType.PROP,)
-"""A proposal that arrives twice is proposed twice; no connection does that."""
+"""Never duplicated: a proposal would be applied twice, and real connections do not do that."""
 SLOW_SYNC_NS: Final = 100 * NS_PER_MS
 """A disk does not count as healthy during a sync that takes longer."""
 _OFTEN: Final = ("log: ", "job: ")
@@ -53,7 +53,7 @@ class MangledPeers(Peers):
         super().__init__(local, wire, wire.connect, machine.urls, machine.databases)
 
     def received(self, messages: list[Message]) -> None:
-        """Messages of another member."""
+        """Pass another member's messages on, dropping, duplicating or delaying some."""
         machine = self.machine
         world, odds = machine.world, machine.mangling
         if not (odds.lost or odds.twice or odds.late):
@@ -106,7 +106,7 @@ class CheckedLog(LogFiles):
 
 
 class Machine(SimMember):
-    """One of several; `first` says whom it starts with, and whether it joins them."""
+    """A machine of a cluster. `first` returns its initial member list."""
 
     def __init__(
         self,
@@ -144,7 +144,7 @@ class Machine(SimMember):
         """The earliest time of the next boot."""
         self._paused_until_ns = 0
         self._held: list[Callable[[], None]] = []
-        """Work that is due while the process stands still."""
+        """Actions that became due while the process was paused."""
         self.campaigns: dict[int, int] = {}
         """When this member asked for votes, by term."""
         self.late_until_ns = 0
@@ -178,7 +178,7 @@ class Machine(SimMember):
     # ---- clocks
 
     def clock_ns(self) -> int:
-        """The member's monotonic clock: of its own beginning at each boot of the machine."""
+        """The member's monotonic clock, whose origin changes at each boot."""
         return int(self.world.now_ns * self.pace) + self._clock_offset_ns
 
     def unix_time_ns(self) -> int:
@@ -188,7 +188,7 @@ class Machine(SimMember):
         return now_ns
 
     def pause(self, duration_ns: int) -> None:
-        """The process stands still."""
+        """Pause the process for this long."""
         self.world.trace(f"{self.name}: paused for {duration_ns // NS_PER_MS} ms")
         self._paused_until_ns = max(self._paused_until_ns, self.world.now_ns + duration_ns)
         self.world.at(self._paused_until_ns, self._resume)
@@ -198,13 +198,13 @@ class Machine(SimMember):
             self.go_on()
 
     def go_on(self) -> None:
-        """The process stands still no more."""
+        """Resume a paused process."""
         held, self._held, self._paused_until_ns = self._held, [], 0
         for run in held:
             self.world.after(0, run)
 
     def stay_away(self, duration_ns: int) -> None:
-        """Once it is down, it stays so for a while."""
+        """Prevent the machine from booting for this long."""
         self.away_until_ns = self.world.now_ns + duration_ns
 
     def come_back(self) -> None:
@@ -213,7 +213,7 @@ class Machine(SimMember):
         self.world.after(RESTART_NS, lambda: self._restart(incarnation))
 
     def later(self, delay_ns: int, action: Callable[[], None]) -> None:
-        """`action`, unless this incarnation is dead by then; not while it stands still."""
+        """Run `action` after the delay and any pause, unless the process crashes first."""
         incarnation, world = self.incarnation, self.world
 
         def run() -> None:
@@ -238,7 +238,7 @@ class Machine(SimMember):
         self.deliver((POSTED, (done, None)))
 
     def effect(self, name: str) -> None:
-        """The machine may die here; only then it is worth a line, but for rare steps."""
+        """Mark a possible crash point. Frequent ones are traced only if the machine crashes."""
         if not name.startswith(_OFTEN):
             self.world.trace(f"{self.name}: {name}")
         count = self.crash_at.get(name)
@@ -298,7 +298,7 @@ class Machine(SimMember):
         super()._exited()
 
     def crash(self, *, power: bool) -> None:
-        """Die now; boot again after a while."""
+        """Crash now, and restart after a delay."""
         was_up = self.is_up
         if was_up:
             self.world.trace(f"{self.name}: crashes")
@@ -310,7 +310,7 @@ class Machine(SimMember):
     # ---- ports of the node
 
     def send(self, messages: list[Message]) -> None:
-        """To other members."""
+        """Send Raft messages to other members."""
         for message in messages:
             self.promises.sent(message)
             if message.type == MessageType.VOTE:
@@ -318,14 +318,14 @@ class Machine(SimMember):
         super().send(messages)
 
     def removed(self) -> None:
-        """This member was removed: it leaves soon, for good."""
+        """Schedule the final exit of a removed member."""
         if not self.is_removed:
             self.world.trace(f"{self.name}: removed")
             self.is_removed = True
         super().removed()
 
     def logger(self, level: str, message: str, /, **fields: Any) -> None:
-        """A line for operators."""
+        """Write a log line to the trace."""
         self.world.trace(f"{self.name}: {level}: {message}")
 
     def bug(self, where: str, error: Exception) -> None:

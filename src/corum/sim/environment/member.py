@@ -45,20 +45,20 @@ PURGE_NS: Final = 1_000 * NS_PER_MS
 
 
 class Crash(BaseException):
-    """The machine died in the middle of whatever runs."""
+    """Raised at a crash point to abort the running code."""
 
 
 @value
 class Faults:
-    """How often things go wrong; probabilities."""
+    """The probabilities of a machine's faults."""
 
     crash: float = 0.0
     """Probability of a crash at each effect."""
     power: float = 0.5
-    """A crash is a power failure; otherwise only the process dies, the page cache stays."""
+    """Probability that a crash is a power failure, which also loses the page cache."""
     sync_error: float = 0.0
     clean_stop: float = 0.0
-    """Per turn: the member is asked to stop, and does it in good order."""
+    """Probability of a graceful stop at each turn."""
 
 
 NO_FAULTS: Final = Faults()
@@ -95,9 +95,9 @@ class SimMember(LifeCycle[Network]):
         self.incarnation = 0
         self.is_up = False
         self.crash_at: dict[str, int] = {}
-        """Effect -> die when it happens for the n-th time from now; for directed scenarios."""
+        """By effect: crash at its n-th occurrence from now; for directed scenarios."""
         self.loses_power = False
-        """The next of these deaths is a power failure."""
+        """Whether the next crash from `crash_at` is a power failure."""
         self.crashes = 0
         self.pre_vote = True
         self.pace = 1.0
@@ -105,7 +105,7 @@ class SimMember(LifeCycle[Network]):
         self.wake_ns = WAKE_NS
         self.restart_ns = RESTART_NS
         self.is_powered = True
-        """If it is not up: only the process is gone, the machine refuses connections."""
+        """Whether the machine has power, and so refuses connections while its process is down."""
         self.applied: dict[int, tuple[int, bytes]] = {}
         """The entry applied at each index, over all restarts: it must never change."""
         self.consistent_index = 0
@@ -192,7 +192,7 @@ class SimMember(LifeCycle[Network]):
         self.consistent_index = index
 
     def crash(self, *, power: bool) -> None:
-        """Die now; boot again after a while."""
+        """Crash now, and restart after a delay."""
         if not self.is_up:
             return
         self.is_up, self.is_powered = False, not power
@@ -228,7 +228,7 @@ class SimMember(LifeCycle[Network]):
     # ---- the loop
 
     def deliver(self, event: TransportEvent) -> None:
-        """Into the inbox."""
+        """Queue an event in the loop's inbox."""
         self._inbox.append(event)
         self._wake(self.world.delay(self.wake_ns))
 
@@ -279,7 +279,7 @@ class SimMember(LifeCycle[Network]):
     # ---- `log.Machine`
 
     def effect(self, name: str) -> None:
-        """The machine may die here."""
+        """Mark a point at which the machine may crash."""
         self.world.trace(name)
         count = self.crash_at.get(name)
         if count is not None:
@@ -290,7 +290,7 @@ class SimMember(LifeCycle[Network]):
             raise Crash
 
     def later(self, delay_ns: int, action: Callable[[], None]) -> None:
-        """`action`, unless this incarnation is dead by then."""
+        """Run `action` after the delay, unless the process crashes first."""
         incarnation = self.incarnation
 
         def run() -> None:
@@ -303,7 +303,7 @@ class SimMember(LifeCycle[Network]):
         self.world.after(delay_ns, run)
 
     def stall(self, duration_ns: int) -> None:
-        """The loop is busy."""
+        """Block the loop for this long."""
         self._stall_ns += duration_ns
 
     def sync_duration_ns(self) -> int:
@@ -342,7 +342,7 @@ class SimMember(LifeCycle[Network]):
         return self.network.has_calls
 
     def logger(self, level: str, message: str, /, **fields: object) -> None:
-        """A line for operators."""
+        """Write a log line to the trace."""
         self.world.trace(f"{level}: {message}")
 
     def bug(self, where: str, error: Exception) -> None:

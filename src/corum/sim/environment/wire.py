@@ -5,7 +5,7 @@ between members are the real ones, byte for byte. An exchange is a connection of
 one direction keep their order and are neither lost nor doubled, as TCP has it. The possible faults
 are delay, a piece cut in two, a link that lets nothing through for a while, and a connection that
 breaks with part of what was sent. Loss, doubling and reordering of whole messages come on top, at
-the reader (`peer_port`).
+the reader (`machines`).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ PIECE_BYTES: Final = 16 * 1024
 """More than this arrives in several pieces."""
 LISTENER: Final = 1
 FIRST_CALL: Final = 1 << 40
-"""Clear of the ids of clients' calls, which share the member's tables."""
+"""The first peer call id; above the ids of client calls, which share the member's tables."""
 DEADLINE: Final = 4
 UNREACHABLE: Final = 14
 
@@ -50,7 +50,7 @@ class Host(Protocol):
     @property
     def incarnation(self) -> int: ...
     def deliver(self, event: TransportEvent) -> None:
-        """Into the inbox of the loop."""
+        """Queue an event in the loop's inbox."""
         ...
 
 
@@ -66,14 +66,14 @@ class End:
         self.open = True
         """Whether the call is still open."""
         self.arrived_ns = 0
-        """When the last thing on its way to this side arrives."""
+        """The arrival time of the last event in transit to this side."""
         self.queued_bytes = 0
         """Sent by this side, not arrived yet."""
         self.blocked = False
 
     @property
     def alive(self) -> bool:
-        """The process that opened it is the one that runs."""
+        """Whether the process that opened the exchange is still running."""
         return self.host.is_up and self.host.incarnation == self.incarnation
 
 
@@ -91,7 +91,7 @@ class Exchange:
 
 
 class Fabric:
-    """All links."""
+    """The network between all machines."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -123,7 +123,7 @@ class Fabric:
     # ---- faults
 
     def cut_links(self, links: Sequence[tuple[str, str]]) -> None:
-        """Let nothing through from each first to each second."""
+        """Block traffic on each (source, target) link."""
         self.cut.update(links)
 
     def heal(self) -> None:
@@ -135,14 +135,14 @@ class Fabric:
                 go_on()
 
     def break_between(self, one: str, other: str) -> None:
-        """Every connection of two machines ends."""
+        """Break every connection between two machines."""
         pair = {one, other}
         for exchange in self._all():
             if {exchange.client.host.name, exchange.server.host.name} == pair:
                 self.break_exchange(exchange)
 
     def died(self, host: Host, *, silent: bool) -> None:
-        """A process is gone. `silent`: the machine too, so no connection is closed."""
+        """Handle a crash. With `silent`, the machine lost power and closes no connections."""
         for exchange in self._all():
             if host not in (exchange.client.host, exchange.server.host):
                 continue
@@ -167,7 +167,7 @@ class Fabric:
         self.exchanges.pop(exchange.server.call, None)
 
     def _tell(self, end: End, event: TransportEvent) -> None:
-        """The machine's own kernel says it: no link is in the way."""
+        """Deliver an event from the local kernel, which link faults do not affect."""
         if not end.open:
             return
         end.open = False
@@ -178,7 +178,7 @@ class Fabric:
         if end.alive:
             end.host.deliver(event)
 
-    # ---- what moves
+    # ---- delivery
 
     def move(self, exchange: Exchange, sender: End, to: End, event: TransportEvent) -> None:
         """Deliver an event to the other side, after the earlier ones."""
@@ -281,7 +281,7 @@ class Fabric:
         return client.call
 
     def _given_up(self, exchange: Exchange, code: int, why: str = "no answer") -> None:
-        """The client waits no longer."""
+        """Fail an exchange whose client has stopped waiting."""
         if exchange.over:
             return
         client, server = exchange.client, exchange.server
@@ -307,7 +307,7 @@ class PeerWire:
         self._host = host
 
     def connect(self, url: str) -> SimChannel:
-        """A way to the machine with this URL."""
+        """Return a channel to the machine with this URL."""
         return SimChannel(self._fabric, self._host, url)
 
     def _find(self, call: int) -> Exchange | None:
@@ -363,7 +363,7 @@ class PeerWire:
             self._fabric.break_exchange(exchange)
 
     def cancel(self, call: int) -> None:
-        """A request of ours is of no interest any more."""
+        """Cancel an outgoing request."""
         exchange = self._find(call)
         if exchange is not None:
             exchange.client.open = False
@@ -394,4 +394,4 @@ class SimChannel:
         return self._fabric.request(self._host, self._url, verb, target, headers, body, timeout_ms)
 
     def close(self) -> None:
-        """Requests under way end by themselves."""
+        """Do nothing: pending requests end by themselves."""

@@ -1,4 +1,4 @@
-"""Virtual time, one source of chance, and the queue of everything that will happen.
+"""Virtual time, the only random source, and the event queue.
 
 Same seed, same run: nothing here or above may look at a real clock, at `hash()`, or at the order
 of a set. The trace of a run is hashed, so that two runs can be compared.
@@ -20,7 +20,7 @@ UNIX_NS: Final = 1_700_000_000_000_000_000
 TRACE_LINES: Final = 80
 """Lines kept to explain a failure."""
 STEPS_MAX: Final = 5_000_000
-"""Events in one run; more means that something goes round and round."""
+"""The most events in one run; more indicates an endless loop."""
 
 
 class Violation(AssertionError):
@@ -28,7 +28,7 @@ class Violation(AssertionError):
 
 
 class World:
-    """See the module's docstring."""
+    """The virtual clock, random source, event queue and trace of a run."""
 
     def __init__(self, seed: int, on_trace: Callable[[str], None] | None = None) -> None:
         """`on_trace` gets every line of the trace."""
@@ -57,7 +57,7 @@ class World:
         self.at(self.now_ns + delay_ns, action)
 
     def step(self) -> bool:
-        """The next thing happens; False when nothing is left."""
+        """Run the next event. Returns False if there is none."""
         if not self._events:
             return False
         self.steps += 1
@@ -96,7 +96,7 @@ class World:
         """Wall time."""
         return UNIX_NS + self.now_ns
 
-    # ---- chance
+    # ---- randomness
 
     def chance(self, probability: float) -> bool:
         """Return True with this probability."""
@@ -113,10 +113,10 @@ class World:
         shortest = typical_ns // 4
         return shortest + int(random() * (longest - shortest))
 
-    # ---- what happened
+    # ---- trace
 
     def trace(self, line: str) -> None:
-        """One line of the run's story."""
+        """Append a line to the trace."""
         counted(line, self.counts)
         line = f"{self.now_ns / 1e6:12.3f} {line}"
         self._digest.update(line.encode())
@@ -126,5 +126,5 @@ class World:
 
     @property
     def trace_hash(self) -> str:
-        """Over all lines so far: equal for two runs of a seed."""
+        """The hash of the trace so far, which is equal for all runs of a seed."""
         return self._digest.hexdigest()[:16]

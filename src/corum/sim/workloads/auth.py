@@ -1,6 +1,6 @@
 """Authentication on and off, permissions that change, and users that work under them with tokens.
 
-All other clients (`workload`, `cluster_workload`) use root's certificate; they only notice that a
+All other clients (`kv`, `cluster`) use root's certificate; they only notice that a
 change of permissions may refuse a request in flight.
 """
 
@@ -56,7 +56,7 @@ class AuthWorkload:
         """(user, operation, the Authenticate that gave the token)."""
         self.passwords: dict[str, list[str]] = {each: [] for each in USERS}
         self._tokens: dict[str, Operation] = {}
-        """Each user's newest."""
+        """Each user's latest successful login."""
         self.running = 0
         self._client = client
         self.new_value = new_value
@@ -66,7 +66,7 @@ class AuthWorkload:
         self._switches = world.rng.choice((0, 1, 3))
 
     def processes(self, is_over: Callable[[], bool]) -> list[Process]:
-        """All of them; they end when it `is_over`."""
+        """Return the admin and user processes, which end when `is_over` is true."""
         found = [self._auth_admin(self._client("auth_admin"), is_over)]
         for user in USERS:
             found += [self._user(user, self._client(f"{user}{n}"), is_over) for n in range(2)]
@@ -89,7 +89,7 @@ class AuthWorkload:
         self.running -= 1
 
     def found(self, client: Client) -> Process:
-        """Users, roles and permissions, and authentication on."""
+        """Create users, roles and permissions, and enable authentication."""
         for user, role in zip(USERS, ROLES, strict=True):
             yield from self._ask(client, "Auth/RoleAdd", rpc.AuthRoleAddRequest(name=role))
             for _ in range(3):
@@ -121,8 +121,7 @@ class AuthWorkload:
             yield client.sleep(self.world.delay(30 * NS_PER_MS))
 
     def _pounce(self) -> None:
-        """Each user with a token tries it at once at any member: not all members know of the change
-        yet."""
+        """Use each user's token at once, before all members have applied the change."""
         for user, token in self._tokens.items():
             client = self._client(f"{user}3")
             put = rpc.PutRequest(key=self.world.rng.choice(KEYS).encode(), value=self.new_value())
@@ -134,7 +133,7 @@ class AuthWorkload:
         self.running -= 1
 
     def enable(self, client: Client) -> Process:
-        """Authentication is on, for which there must be a root."""
+        """Create the root user and enable authentication."""
         add = rpc.AuthUserAddRequest(name=ROOT, password="root")
         yield from self._ask(client, "Auth/UserAdd", add)
         grant = rpc.AuthUserGrantRoleRequest(user=ROOT, role=ROOT)
@@ -145,7 +144,7 @@ class AuthWorkload:
         yield from self._ask(client, "Auth/AuthEnable", rpc.AuthEnableRequest(), ends=[OFF])
 
     def _switch(self, client: Client) -> Process:
-        """Off for a while."""
+        """Disable authentication for a while."""
         tokens = [("tokens", user) for user in USERS]
         request = rpc.AuthDisableRequest()
         yield from self._ask(client, "Auth/AuthDisable", request, makes=[OFF], ends=tokens)
@@ -156,7 +155,7 @@ class AuthWorkload:
         return self.world.rng.choice([ALL, *[(key, "") for key in KEYS]])
 
     def _grant_right(self, client: Client, role: str = "") -> Process:
-        """Grant a right, replacing any other for the same range."""
+        """Grant a permission, replacing any other for the same range."""
         rng = self.world.rng
         role, (key, end) = role or rng.choice(ROLES), self._bounds()
         kind = rng.choice(tuple(KINDS))
@@ -196,7 +195,7 @@ class AuthWorkload:
         yield from self._ask(client, "Auth/UserAdd", request, [("password", user, secret)])
 
     def change_password(self, client: Client, user: str = "") -> Process:
-        """A new one."""
+        """Change the password of `user`, or of a random user."""
         user = user or self.world.rng.choice(USERS)
         ends = self._log_ins(user)
         secret = self._secret(user)
@@ -205,7 +204,7 @@ class AuthWorkload:
         yield from self._ask(client, "Auth/UserChangePassword", request, makes, ends)
 
     def _log_ins(self, user: str) -> list[Fact]:
-        """Tokens and passwords so far."""
+        """Return the facts about the user's tokens and passwords."""
         return [("tokens", user), *self.facts.known(("password", user))]
 
     def _delete_user(self, client: Client) -> Process:
@@ -248,7 +247,7 @@ class AuthWorkload:
     def attempt(
         self, client: Client, user: str, name: str, request: Any, token: Operation
     ) -> Steps[Operation]:
-        """A call with a token; it will be judged."""
+        """Make a call with a token, and record it for the checker."""
         client.token = token.response.token
         wait = client.ask(name, request, TIMEOUT_NS)
         done: Operation = yield wait
@@ -257,7 +256,7 @@ class AuthWorkload:
         return done
 
     def log_in(self, client: Client, user: str, secret: str = "") -> Steps[Operation | None]:
-        """The Authenticate, if it succeeds."""
+        """Log in, and return the Authenticate operation if it succeeds."""
         known = self.passwords[user]
         if not known:
             return None

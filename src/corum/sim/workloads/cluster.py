@@ -39,7 +39,7 @@ class ClusterWorkload(Workload):
         operations: int,
         clients: int,
     ) -> None:
-        """`operations` per client."""
+        """`operations` is the number of requests per client."""
         self.features = features
         self.cluster = cluster
         self.chaos = chaos
@@ -64,21 +64,21 @@ class ClusterWorkload(Workload):
             self.auth = AuthWorkload(world, self.client, self.value)
 
     def is_over(self) -> bool:
-        """The faults are for the users: without them nothing is learnt."""
+        """Whether the clients have finished, after which faults would test nothing."""
         return not self.users
 
     def network(self) -> Calls:
-        """Any member."""
+        """Return a new balancer over all members."""
         return Balancer(self.cluster, restless=self._restless)
 
     def timeout_ns(self) -> int:
-        """Now and then less than an answer takes."""
+        """Choose a timeout, which is sometimes too short for an answer."""
         if not self.world.chance(self._short_timeout_share):
             return 0
         return self.world.delay(self.world.rng.choice((5, 1_000)) * NS_PER_MS)
 
     def client(self, name: str) -> Client:
-        """One more client, of any member."""
+        """Create a client that may call any member."""
         found = super().client(name)
         if self.features.quota_bytes:
             found.doubtful = NOT_SURELY_REFUSED
@@ -145,7 +145,7 @@ class ClusterWorkload(Workload):
         self.world.counts["space freed"] += 1
 
     def _reverter(self, client: Client) -> Process:
-        """Begins a downgrade, and thinks better of it."""
+        """Repeatedly start a downgrade and cancel it."""
         while not self.is_over():
             yield client.sleep(self.world.delay(600 * NS_PER_MS))
             begin = rpc.DowngradeRequest(action=rpc.DowngradeRequest.ENABLE, version="3.6.0")
@@ -155,7 +155,7 @@ class ClusterWorkload(Workload):
             yield from self.revert(client)
 
     def revert(self, client: Client) -> Steps[bool]:
-        """End a downgrade. Is there none any more?"""
+        """Cancel a downgrade. Returns whether none is in progress afterwards."""
         end = rpc.DowngradeRequest(action=rpc.DowngradeRequest.CANCEL)
         ended: Operation = yield client.ask("Maintenance/Downgrade", end, 10 * NS_PER_S)
         return ended.succeeded or ended.text == errors.NO_INFLIGHT_DOWNGRADE.text
@@ -209,7 +209,7 @@ class ClusterWorkload(Workload):
     # ---- membership
 
     def _architect(self, client: Client) -> Process:
-        """Members come and go."""
+        """Make random membership changes."""
         self.running += 1
         kinds = (self._add, self._add, self._remove, self._promote, self._promote, self._rename)
         for _ in range(self._changes):
@@ -220,7 +220,7 @@ class ClusterWorkload(Workload):
         self.running -= 1
 
     def _add(self, client: Client) -> Process:
-        """One more machine, as a learner or as a voter at once."""
+        """Add a machine as a learner or a voter."""
         if len(self.cluster.members) >= MEMBERS_MAX:
             return
         name = self.cluster.next_name()
@@ -254,7 +254,7 @@ class ClusterWorkload(Workload):
         self.chaos.meets(self.cluster.join(name, cluster, listed, member))
 
     def _remove(self, client: Client) -> Process:
-        """Any member goes, the leader too; three stay."""
+        """Remove a random member, possibly the leader, but keep at least three."""
         members = self.cluster.members
         if len(members) <= 3 and not (len(members) > 1 and self.world.chance(0.4)):
             return

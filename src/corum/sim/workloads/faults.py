@@ -1,6 +1,6 @@
 """Faults of links, machines, disks and clocks while clients use the cluster.
 
-Each kind is a process that strikes now and then, and lets go again. Swarm testing: the seed says
+Each kind is a process that starts and ends its fault at random. Swarm testing: the seed says
 which kinds there are, how often and how hard they strike, so that every mixture comes up, also the
 one in which a kind of fault is not hidden by the others. `stop` ends all of it.
 """
@@ -32,14 +32,14 @@ RARE: Final = (
     "database: before it is installed",
     "database: installed",
 )
-"""Effects that chance alone seldom hits."""
+"""Crash points that random crashes seldom hit."""
 OF_WRITES: Final = ("log: written", "log: written by the short path")
-"""Here a power failure finds bytes that are not synced."""
+"""Crash points at which the log has unsynced bytes."""
 OF_SNAPSHOTS: Final = tuple(each for each in RARE if each.startswith("database"))
 
 
 class Chaos:
-    """See the module's docstring."""
+    """Injects the faults that the seed selects."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.world = cluster.world
@@ -71,7 +71,7 @@ class Chaos:
         self._kinds = [(kind, rng.choice((0, 0, 1, 3))) for kind in kinds]
 
     def begin(self) -> None:
-        """Strike from now on."""
+        """Start injecting faults."""
         for machine in self.cluster.machines:
             self.meets(machine)
         if any(weight for _, weight in self._kinds):
@@ -79,12 +79,12 @@ class Chaos:
                 spawn(self._run())
 
     def meets(self, machine: Machine) -> None:
-        """A machine is exposed to it all."""
+        """Enable faults on a machine."""
         if not self.is_over:
             machine.mangling = self._mangling
 
     def stop(self) -> None:
-        """Everything works again."""
+        """End all faults."""
         self.is_over = True
         fabric = self.cluster.fabric
         fabric.heal()
@@ -111,7 +111,7 @@ class Chaos:
             yield from self.world.rng.choices(kinds, weights)[0]()
 
     def _any(self) -> Machine:
-        """A machine, the leader more often than others."""
+        """Choose a random machine, with a bias towards the leader."""
         leader = self.cluster.leader
         if leader is not None and self.world.chance(0.4):
             return leader
@@ -137,7 +137,7 @@ class Chaos:
         fabric.heal()
 
     def _division(self) -> list[Link]:
-        """Halves, one alone, one direction only, a chain."""
+        """Choose a partition: two halves, one isolated member, a one-way cut or a chain."""
         rng = self.world.rng
         names = [each.name for each in self.cluster.machines]
         rng.shuffle(names)
@@ -176,7 +176,7 @@ class Chaos:
         yield self._sleep(NS_PER_MS)
 
     def _slow_links(self) -> Iterator[Later]:
-        """All of them, or some in one direction."""
+        """Slow down all links, or some in one direction."""
         fabric = self.cluster.fabric
         everywhere = self.world.chance(0.3)
         self.world.trace(f"{'all' if everywhere else 'some'} links are slow")
@@ -198,7 +198,7 @@ class Chaos:
         yield self._sleep(NS_PER_MS)
 
     def _many_crashes(self) -> Iterator[Later]:
-        """Up to all of them, at about the same time."""
+        """Crash several or all machines at about the same time."""
         power = self.world.chance(0.7)
         victims = self.world.rng.sample(
             self.cluster.members, self.world.between(1, len(self.cluster.members))
@@ -226,7 +226,7 @@ class Chaos:
         machine.crash_at[effect] = 1
 
     def _farewell(self) -> Iterator[Later]:
-        """SIGTERM."""
+        """Stop a random member gracefully, as SIGTERM does."""
         self._any().stop()
         yield self._sleep(NS_PER_S)
 

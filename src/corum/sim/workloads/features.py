@@ -24,7 +24,7 @@ LMDB_QUOTA_FACTOR: Final = 5
 
 @value
 class Features:
-    """Which of them there are."""
+    """The optional features that a run enables."""
 
     v2: bool = False
     """Clients of the v2 API."""

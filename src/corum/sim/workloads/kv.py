@@ -25,7 +25,7 @@ class Workload:
     """All clients of one member."""
 
     def __init__(self, world: World, member: SimMember, *, operations: int, clients: int) -> None:
-        """`operations` per client."""
+        """`operations` is the number of requests per client."""
         self.world = world
         self.member = member
         self.operations: list[Operation] = []
@@ -45,7 +45,7 @@ class Workload:
         self._kinds = [(kind, world.between(1, 10)) for kind in kinds]
 
     def network(self) -> Calls:
-        """The members that one more client calls."""
+        """Return the network for a new client."""
         return self.member.network
 
     def timeout_ns(self) -> int:
@@ -53,11 +53,11 @@ class Workload:
         return self.world.delay(5 * NS_PER_MS) if self.world.chance(0.05) else 0
 
     def client(self, name: str) -> Client:
-        """One more client of the member."""
+        """Create a client of the member."""
         return Client(self.world, self.network(), name, self.operations)
 
     def processes(self) -> list[Process]:
-        """Everything that runs beside the faults."""
+        """Return all client processes."""
         found = [self.auditor.run(), self._operator(self.client("operator"))]
         found += [self._user(self.client(f"client{n}")) for n in range(self._clients)]
         found.append(self._tenant(self.client("tenant")))
@@ -201,11 +201,11 @@ class Workload:
         return b"%d" % self._values + b"." * (400 if self.world.chance(0.05) else 0)
 
     def key(self) -> bytes:
-        """One of few."""
+        """Choose a random key from a small set."""
         return self.world.rng.choice(KEYS)
 
     def bounds(self) -> tuple[bytes, bytes]:
-        """A key, a range, a prefix, everything from a key on."""
+        """Choose a single key, a range, a prefix or an open-ended range."""
         key = self.world.rng.choice(KEYS + LEASED_KEYS)
         end = self.world.rng.choice((b"", b"", key[:1] + b"9", b"z", b"\0"))
         return key, end
@@ -219,7 +219,7 @@ class Workload:
         return "KV/Put", request
 
     def lease_use(self) -> tuple[str, Any]:
-        """A put under a lease that may be gone, or a look at one."""
+        """Build a put with a lease that may have expired, or a query about that lease."""
         lease = self.world.rng.choice(self.leases) if self.leases else 7
         if self.world.chance(0.5):
             return "Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)
@@ -227,7 +227,7 @@ class Workload:
         return "KV/Put", rpc.PutRequest(key=key, value=self.value(), lease=lease)
 
     def delete(self) -> tuple[str, Any]:
-        """Mostly of one key."""
+        """Build a delete request, usually for a single key."""
         key, end = self.bounds()
         if self.world.chance(0.7):
             end = b""
@@ -251,7 +251,7 @@ class Workload:
         return "KV/Range", request
 
     def old_range(self) -> tuple[str, Any]:
-        """A read of the past, or of the future."""
+        """Build a read at a past or future revision."""
         name, request = self.range()
         newest = self.auditor.history.revision
         request.revision = max(1, newest + 3 - self.world.between(0, 40))

@@ -56,7 +56,7 @@ class Operation:
     made."""
 
     is_doubtful: bool = False
-    """Refused, and carried out nevertheless, or not."""
+    """Whether the request may have been applied despite its error."""
 
     @property
     def succeeded(self) -> bool:
@@ -99,7 +99,7 @@ class Client:
         self.name = name
         self.operations = operations
         self.token = ""
-        """Shown with every call."""
+        """The auth token that is sent with every call."""
         self.doubtful: frozenset[str] = frozenset()
         """Errors after which the request may still have been applied."""
 

@@ -21,7 +21,7 @@ FOLDERS: Final = ("/d", "/q")
 OPERATIONS_MAX: Final = 50
 """Requests of each client."""
 TIMEOUT_NS: Final = 12 * NS_PER_S
-"""More than a member takes to give a request up."""
+"""Longer than a member's request timeout."""
 
 
 class V2Workload:
@@ -46,7 +46,7 @@ class V2Workload:
         self._kinds = [(kind, world.between(1, 10)) for kind in (*plain, *rest)]
 
     def client(self, name: str) -> V2Client:
-        """One more."""
+        """Create a client."""
         return V2Client(self.world, self._network(), name, self.operations)
 
     def processes(self, is_over: Callable[[], bool]) -> list[Process]:
@@ -113,12 +113,12 @@ class V2Workload:
         return V2Request("PUT", key, self._text(), self._ttl(key))
 
     def create(self) -> V2Request:
-        """If it is not there."""
+        """Create a key if it does not exist."""
         key = self._key()
         return V2Request("PUT", key, self._text(), self._ttl(key), prev_exist=False)
 
     def update(self) -> V2Request:
-        """If it is there."""
+        """Update a key if it exists."""
         key = self._key()
         return V2Request("PUT", key, self._text(), self._ttl(key), prev_exist=True)
 
@@ -129,7 +129,7 @@ class V2Workload:
         return V2Request("PUT", key, ttl=ttl, prev_exist=True, refresh=True)
 
     def swap(self) -> V2Request:
-        """If it is as it was a moment ago: by value, by index, or both."""
+        """Compare and swap, by the last seen value, index, or both."""
         key = self._key()
         text, index = self._known.get(key, ("nothing", 1))
         kind = self.world.between(1, 3)
@@ -143,7 +143,7 @@ class V2Workload:
         )
 
     def delete(self) -> V2Request:
-        """Also if it is as it was a moment ago."""
+        """Delete a key, sometimes on condition that it is unchanged."""
         key = self._key()
         text, index = self._known.get(key, ("nothing", 1))
         match self.world.between(0, 3):
@@ -155,11 +155,11 @@ class V2Workload:
                 return V2Request("DELETE", key)
 
     def post(self) -> V2Request:
-        """One more in a queue."""
+        """Append an in-order key to a queue."""
         return V2Request("POST", "/q", self._text(), "2" if self.world.chance(0.3) else "")
 
     def folder(self) -> V2Request:
-        """A directory comes, goes, or gets a TTL."""
+        """Create or delete a directory, or set its TTL."""
         key = self.world.rng.choice(FOLDERS)
         ttl = str(self.world.between(1, 4)) if self.world.chance(0.5) else ""
         match self.world.between(0, 4):
@@ -194,7 +194,7 @@ def concerns(record: V2Record, request: V2Request, index: int) -> bool:
 
 
 def last_received(record: V2Record, request: V2Request, received: Received) -> int:
-    """The newest index from its beginning on that concerns it; 0: none."""
+    """Return the last index that the waiter must receive, or 0 if there is none."""
     for index in range(record.index, received.begin - 1, -1):
         if concerns(record, request, index):
             return index

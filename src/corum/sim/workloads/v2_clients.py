@@ -77,7 +77,7 @@ class V2Client:
         return lambda resume: self.world.after(duration_ns, lambda: resume(None))
 
     def ask(self, request: V2Request, timeout_ns: int = 0) -> Later:
-        """The process goes on with its V2Operation; with `timeout_ns` it may give up."""
+        """Send a request, and resume with its V2Operation after the answer or `timeout_ns`."""
         world = self.world
         operation = V2Operation(self.name, request, world.ticket())
         self.operations.append(operation)
@@ -132,7 +132,7 @@ def _read_answer(operation: V2Operation, answer: bytes) -> None:
 
 @dataclass(slots=True)
 class Received:
-    """Events of one request, or of one that goes on where another ended."""
+    """The events of one wait, or of a series of consecutive waits."""
 
     begin: int
     """The first index that it should receive."""
@@ -158,7 +158,7 @@ class V2Watcher:
         """The first index that it has not received."""
 
     def run(self) -> Process:
-        """The process; it never ends."""
+        """Wait for events in an endless loop."""
         client, received = self.client, self.received[0]
         while True:
             ask = V2Request("GET", self.request.key, wait=True, recursive=True, since=self.next)
@@ -175,7 +175,7 @@ class V2Watcher:
 
 
 class V2Stream:
-    """Has events stream from now on; leaves after a while and begins anew, knowing nothing."""
+    """Streams events from the current index, and periodically reconnects without resuming."""
 
     def __init__(self, client: V2Client, key: str, stay_ns: int) -> None:
         self.client = client
@@ -187,7 +187,7 @@ class V2Stream:
         self._resume: Callable[[Any], None] | None = None
 
     def run(self) -> Process:
-        """The process; it never ends."""
+        """Open streams in an endless loop."""
         while True:
             yield self._connect
             yield self.client.sleep(self.client.world.delay(20 * NS_PER_MS))

@@ -30,7 +30,7 @@ class Watch:
     next: int
     """The first revision not seen yet; 0: not known before the watch is created."""
     first: int = 0
-    """Where it began to watch."""
+    """The first watched revision."""
     created: bool = False
     received: list[Any] = field(default_factory=list[Any])
     gaps: list[tuple[int, int]] = field(default_factory=list[tuple[int, int]])
@@ -39,14 +39,14 @@ class Watch:
     """Events of fragments whose last has not come yet."""
 
     def created_at(self, revision: int) -> None:
-        """The member says since when it watches."""
+        """Record that the member created the watch at `revision`."""
         self.created = True
         if self.next == 0:
             self.next = revision + 1
         self.first = self.first or self.next
 
     def events(self, events: Sequence[Any], header: int) -> None:
-        """A whole response."""
+        """Check and record the events of a complete response."""
         if not self.created:
             raise Violation("events before the watch was created")
         revision = self.next
@@ -98,7 +98,7 @@ class WatchStream:
         self._resume: Callable[[Any], None] | None = None
 
     def run(self) -> Process:
-        """The process."""
+        """Keep the stream open until `close`."""
         while not self._closed:
             self.connections += 1
             yield self._connect
@@ -106,7 +106,7 @@ class WatchStream:
             yield lambda resume, pause_ns=pause_ns: self.world.after(pause_ns, lambda: resume(None))
 
     def close(self) -> None:
-        """No more."""
+        """Close the stream and stop reconnecting."""
         self._closed = True
         self._leave()
 
