@@ -44,9 +44,9 @@ class Server:
 
     def __init__(self, r: Registry) -> None:
         p = "etcd_server_"
-        self.has_leader = r.gauge(p + "has_leader", "Is there a leader: 1 or 0.")
-        self.is_leader = r.gauge(p + "is_leader", "Is this member the leader: 1 or 0.")
-        self.is_learner = r.gauge(p + "is_learner", "Is this member a learner: 1 or 0.")
+        self.has_leader = r.gauge(p + "has_leader", "1 if this member knows a leader, else 0.")
+        self.is_leader = r.gauge(p + "is_leader", "1 if this member is the leader, else 0.")
+        self.is_learner = r.gauge(p + "is_learner", "1 if this member is a learner, else 0.")
         self.leader_changes_seen_total = r.counter(
             p + "leader_changes_seen_total", "Leader changes seen."
         )
@@ -68,17 +68,17 @@ class Server:
         self.slow_apply_total = r.counter(p + "slow_apply_total", "Slow applications of entries.")
         self.apply_duration_seconds = r.histograms(
             p + "apply_duration_seconds",
-            "Applying one entry.",
+            "Time to apply one entry.",
             _REQUESTS,
             "version",
             "op",
             "success",
         )
         self.range_duration_seconds = r.histograms(
-            p + "range_duration_seconds", "Serving a range.", _REQUESTS, "success"
+            p + "range_duration_seconds", "Time to serve a range.", _REQUESTS, "success"
         )
         self.request_duration_seconds = r.histograms(
-            p + "request_duration_seconds", "Serving a request.", _MS_TO_8S, "type", "success"
+            p + "request_duration_seconds", "Time to serve a request.", _MS_TO_8S, "type", "success"
         )
         self.client_requests_total = r.counters(
             p + "client_requests_total", "Requests by client version.", "type", "client_api_version"
@@ -90,7 +90,8 @@ class Server:
             p + "learner_promote_successes", "Promotions of learners."
         )
         self.snapshot_apply_in_progress_total = r.gauge(
-            p + "snapshot_apply_in_progress_total", "Is a received snapshot being applied: 1 or 0."
+            p + "snapshot_apply_in_progress_total",
+            "1 while a received snapshot is applied, else 0.",
         )
         self.quota_backend_bytes = r.gauge(p + "quota_backend_bytes", "Database size limit.")
         self._about(r, p)
@@ -98,7 +99,9 @@ class Server:
     def _about(self, r: Registry, p: str) -> None:
         self.id = r.gauges(p + "id", "This member's id.", "server_id")
         self.version = r.gauges(p + "version", "Reported version.", "server_version")
-        self.go_version = r.gauges(p + "go_version", "What runs it.", "server_go_version")
+        self.go_version = r.gauges(
+            p + "go_version", "Language runtime version.", "server_go_version"
+        )
         self.feature_enabled = r.gauges(
             p + "feature_enabled", "State of each feature gate.", "name", "stage"
         )
@@ -118,13 +121,11 @@ class Server:
         self.lease_expired_total = r.counter(d + "lease_expired_total", "Leases expired.")
         self.auth_revision = r.gauge("etcd_debugging_auth_revision", "Revision of the auth store.")
         self.quota_used_ratio = r.gauge(
-            "corum_quota_used_ratio", "Part of the database's size limit that is used: 0 to 1."
+            "corum_quota_used_ratio", "Used fraction of the database quota, from 0 to 1."
         )
-        self.reads_waiting = r.gauges(
-            "corum_reads_waiting", "Reads that wait for their turn.", "size"
-        )
+        self.reads_waiting = r.gauges("corum_reads_waiting", "Queued reads.", "size")
         self.read_answer_bytes = r.gauges(
-            "corum_read_answer_bytes", "Answers that are being built or are unread.", "size"
+            "corum_read_answer_bytes", "Bytes of unfinished or unread responses.", "size"
         )
         self.reads_refused_total = r.counters(
             "corum_reads_refused_total",
@@ -135,7 +136,7 @@ class Server:
             "corum_stalled_answers_total", "Unread answers dropped to free memory for other reads."
         )
         self.logins_failed_total = r.counter(
-            "corum_logins_failed_total", "Wrong names or passwords, of v3 and v2."
+            "corum_logins_failed_total", "Logins with a wrong name or password (v2 and v3)."
         )
 
 
@@ -145,7 +146,7 @@ class Disk:
     def __init__(self, r: Registry) -> None:
         p = "etcd_disk_"
         self.wal_fsync_duration_seconds = r.histogram(
-            p + "wal_fsync_duration_seconds", "Writing to the log and syncing it.", _MS_TO_8S
+            p + "wal_fsync_duration_seconds", "Time to write and sync the log.", _MS_TO_8S
         )
         why = "the time of the write is in etcd_disk_wal_fsync_duration_seconds."
         unmeasured(r, [p + "wal_write_duration_seconds"], why, _MS_TO_8S)
@@ -153,49 +154,49 @@ class Disk:
             p + "wal_write_bytes_total", "Bytes written to the log."
         )
         self.backend_commit_duration_seconds = r.histogram(
-            p + "backend_commit_duration_seconds", "Committing to the backend.", _MS_TO_8S
+            p + "backend_commit_duration_seconds", "Time to commit to the backend.", _MS_TO_8S
         )
         self.backend_defrag_duration_seconds = r.histogram(
-            p + "backend_defrag_duration_seconds", "Defragmenting.", exponential(0.1, 2, 13)
+            p + "backend_defrag_duration_seconds", "Time to defragment.", exponential(0.1, 2, 13)
         )
         self.backend_snapshot_duration_seconds = r.histogram(
             p + "backend_snapshot_duration_seconds",
-            "Streaming the database.",
+            "Time to stream a database snapshot.",
             exponential(0.01, 2, 17),
         )
         self.write_pending_seconds = r.gauges(
             "corum_disk_write_pending_seconds", "Age of the unfinished write.", "disk", "path"
         )
-        self.stalled = r.gauges("corum_disk_stalled", "Is a write stalled: 1 or 0.", "disk", "path")
+        self.stalled = r.gauges("corum_disk_stalled", "1 if a write is stalled.", "disk", "path")
         self.leader_transfers_total = r.counters(
             "corum_disk_leader_transfers_total",
             "Handovers of leadership begun because of a stalled or slow disk.",
             "disk",
             "reason",
         )
-        self.defrag_inflight = r.gauge(
-            p + "defrag_inflight", "Is a defragmentation running: 1 or 0."
-        )
+        self.defrag_inflight = r.gauge(p + "defrag_inflight", "1 during a defragmentation, else 0.")
         parts = (
             f"backend_commit_{part}_duration_seconds" for part in ("rebalance", "spill", "write")
         )
         names = [f"etcd_debugging_disk_{part}" for part in parts]
         unmeasured(r, names, "a phase of bbolt's commit, which LMDB does not have.", _MS_TO_8S)
         self.snap_fsync_duration_seconds = r.histogram(
-            "etcd_snap_fsync_duration_seconds", "Syncing a .snap file.", _MS_TO_8S
+            "etcd_snap_fsync_duration_seconds", "Time to sync a .snap file.", _MS_TO_8S
         )
         self.snap_db_fsync_duration_seconds = r.histogram(
-            "etcd_snap_db_fsync_duration_seconds", "Syncing a received database.", _MS_TO_8S
+            "etcd_snap_db_fsync_duration_seconds", "Time to sync a received database.", _MS_TO_8S
         )
         self.snap_db_save_total_duration_seconds = r.histogram(
-            "etcd_snap_db_save_total_duration_seconds", "Saving a received database.", _SNAPSHOTS
+            "etcd_snap_db_save_total_duration_seconds",
+            "Time to save a received snapshot.",
+            _SNAPSHOTS,
         )
         d = "etcd_debugging_snap_save_"
         self.snap_save_marshalling_duration_seconds = r.histogram(
-            d + "marshalling_duration_seconds", "Encoding a snapshot.", _MS_TO_8S
+            d + "marshalling_duration_seconds", "Time to encode a snapshot.", _MS_TO_8S
         )
         self.snap_save_total_duration_seconds = r.histogram(
-            d + "total_duration_seconds", "Saving a snapshot.", _MS_TO_8S
+            d + "total_duration_seconds", "Time to save a snapshot.", _MS_TO_8S
         )
 
     def observe_snapshot(self, encoding_ns: int, syncing_ns: int, whole_ns: int) -> None:
@@ -210,9 +211,9 @@ class Mvcc:
 
     def __init__(self, r: Registry) -> None:
         p = "etcd_mvcc_"
-        self.range_total = r.counter(p + "range_total", "Ranges.")
-        self.put_total = r.counter(p + "put_total", "Puts.")
-        self.delete_total = r.counter(p + "delete_total", "Deletes.")
+        self.range_total = r.counter(p + "range_total", "Range operations served.")
+        self.put_total = r.counter(p + "put_total", "Put operations applied.")
+        self.delete_total = r.counter(p + "delete_total", "Delete operations applied.")
         self.txn_total = r.counter(p + "txn_total", "Transactions.")
         self.db_total_size_in_bytes = r.gauge(p + "db_total_size_in_bytes", "Database size.")
         self.db_total_size_in_use_in_bytes = r.gauge(
@@ -222,21 +223,23 @@ class Mvcc:
             p + "db_open_read_transactions", "Open views of the database."
         )
         self.hash_duration_seconds = r.histogram(
-            p + "hash_duration_seconds", "Hashing the database.", exponential(0.01, 2, 15)
+            p + "hash_duration_seconds", "Time to hash the database.", exponential(0.01, 2, 15)
         )
         self.hash_rev_duration_seconds = r.histogram(
-            p + "hash_rev_duration_seconds", "Hashing up to a revision.", exponential(0.01, 2, 15)
+            p + "hash_rev_duration_seconds",
+            "Time to hash the keys up to a revision.",
+            exponential(0.01, 2, 15),
         )
         self._debugging(r, "etcd_debugging_mvcc_")
 
     def _debugging(self, r: Registry, p: str) -> None:
-        self.keys_total = r.gauge(p + "keys_total", "Keys.")
+        self.keys_total = r.gauge(p + "keys_total", "Number of keys.")
         self.current_revision = r.gauge(p + "current_revision", "Current revision.")
         self.compact_revision = r.gauge(p + "compact_revision", "Compacted revision.")
         why = "puts are not added up. See etcd_network_client_grpc_received_bytes_total."
         unmeasured(r, [p + "total_put_size_in_bytes"], why)
         self.watch_stream_total = r.gauge(p + "watch_stream_total", "Open watch streams.")
-        self.watcher_total = r.gauge(p + "watcher_total", "Watchers.")
+        self.watcher_total = r.gauge(p + "watcher_total", "Number of active watchers.")
         self.slow_watcher_total = r.gauge(p + "slow_watcher_total", "Watchers catching up.")
         self.events_total = r.counter(p + "events_total", "Events sent.")
         why = "no events are kept for slow watchers; they are read from the store again."
@@ -249,12 +252,12 @@ class Mvcc:
         )
         self.db_compaction_pause_duration_milliseconds = r.histogram(
             p + "db_compaction_pause_duration_milliseconds",
-            "One step of a compaction, during which requests wait.",
+            "Duration of one compaction step, during which requests wait.",
             exponential(1, 2, 13),
         )
         self.db_compaction_total_duration_milliseconds = r.histogram(
             p + "db_compaction_total_duration_milliseconds",
-            "A whole compaction.",
+            "Duration of a whole compaction.",
             exponential(100, 2, 14),
         )
         name = p + "index_compaction_pause_duration_milliseconds"
@@ -296,16 +299,18 @@ class Network:
         )
         self.peer_round_trip_time_seconds = r.histograms(
             p + "peer_round_trip_time_seconds",
-            "Way to a peer and back.",
+            "Round-trip time to a peer.",
             exponential(0.0001, 2, 16),
             "To",
         )
-        self.peer_sent_bytes_total = r.counters(p + "peer_sent_bytes_total", "To peers.", "To")
+        self.peer_sent_bytes_total = r.counters(
+            p + "peer_sent_bytes_total", "Bytes sent to peers.", "To"
+        )
         self.peer_received_bytes_total = r.counters(
-            p + "peer_received_bytes_total", "From peers.", "From"
+            p + "peer_received_bytes_total", "Bytes received from peers.", "From"
         )
         self.peer_sent_failures_total = r.counters(
-            p + "peer_sent_failures_total", "Messages that did not leave.", "To"
+            p + "peer_sent_failures_total", "Messages that could not be sent.", "To"
         )
         self.peer_received_failures_total = r.counters(
             p + "peer_received_failures_total", "Messages that could not be read.", "From"
@@ -313,25 +318,32 @@ class Network:
         self._snapshots(r, p)
 
     def _snapshots(self, r: Registry, p: str) -> None:
-        self.snapshot_send_success = r.counters(p + "snapshot_send_success", "Sent.", "To")
-        self.snapshot_send_failures = r.counters(p + "snapshot_send_failures", "Not sent.", "To")
+        self.snapshot_send_success = r.counters(
+            p + "snapshot_send_success", "Snapshots sent.", "To"
+        )
+        self.snapshot_send_failures = r.counters(
+            p + "snapshot_send_failures", "Snapshots that could not be sent.", "To"
+        )
         self.snapshot_send_inflights_total = r.gauges(
-            p + "snapshot_send_inflights_total", "Being sent.", "To"
+            p + "snapshot_send_inflights_total", "Snapshots being sent.", "To"
         )
         self.snapshot_send_total_duration_seconds = r.histograms(
-            p + "snapshot_send_total_duration_seconds", "Sending.", _SNAPSHOTS, "To"
+            p + "snapshot_send_total_duration_seconds", "Time to send a snapshot.", _SNAPSHOTS, "To"
         )
         self.snapshot_receive_success = r.counters(
-            p + "snapshot_receive_success", "Received.", "From"
+            p + "snapshot_receive_success", "Snapshots received.", "From"
         )
         self.snapshot_receive_failures = r.counters(
-            p + "snapshot_receive_failures", "Not received.", "From"
+            p + "snapshot_receive_failures", "Snapshots that could not be received.", "From"
         )
         self.snapshot_receive_inflights_total = r.gauges(
-            p + "snapshot_receive_inflights_total", "Being received.", "From"
+            p + "snapshot_receive_inflights_total", "Snapshots being received.", "From"
         )
         self.snapshot_receive_total_duration_seconds = r.histograms(
-            p + "snapshot_receive_total_duration_seconds", "Receiving.", _SNAPSHOTS, "From"
+            p + "snapshot_receive_total_duration_seconds",
+            "Time to receive a snapshot.",
+            _SNAPSHOTS,
+            "From",
         )
 
 
@@ -346,7 +358,7 @@ class V2:
         self.writes_failed_total = r.counters(p + "writes_failed_total", "Failed writes.", "action")
         self.expires_total = r.counter(p + "expires_total", "Expired keys.")
         self.watch_requests_total = r.counter(p + "watch_requests_total", "Watch requests.")
-        self.watchers = r.gauge(p + "watchers", "Watchers.")
+        self.watchers = r.gauge(p + "watchers", "Number of active watchers.")
         self.http_received_total = r.counters(
             "etcd_http_received_total", "Requests of the v2 API.", "method"
         )
@@ -357,15 +369,15 @@ class GrpcProxy:
 
     def __init__(self, r: Registry) -> None:
         p = "etcd_grpc_proxy_"
-        where = "Of etcd grpc-proxy, 0 in a member: "
-        self.cache_hits_total = r.gauge(p + "cache_hits_total", where + "answered from the cache.")
-        self.cache_misses_total = r.gauge(p + "cache_misses_total", where + "not in the cache.")
+        where = "gRPC proxy only (0 in a member): "
+        self.cache_hits_total = r.gauge(p + "cache_hits_total", where + "cache hits.")
+        self.cache_misses_total = r.gauge(p + "cache_misses_total", where + "cache misses.")
         self.cache_keys_total = r.gauge(p + "cache_keys_total", where + "ranges in the cache.")
         self.events_coalescing_total = r.counter(
             p + "events_coalescing_total", where + "events sent to several watchers."
         )
         self.watchers_coalescing_total = r.gauge(
-            p + "watchers_coalescing_total", where + "watchers that share one."
+            p + "watchers_coalescing_total", where + "watchers that share an upstream watch."
         )
 
 
@@ -391,7 +403,7 @@ class Grpc:
         for name, counts, meaning in (
             ("grpc_server_msg_received_total", self.received, "Messages received."),
             ("grpc_server_msg_sent_total", self.sent, "Messages sent."),
-            ("grpc_server_started_total", self.started, "Calls begun."),
+            ("grpc_server_started_total", self.started, "Calls started."),
         ):
             yield from header(name, "counter", meaning)
             for labels, count in zip(self._labels, counts, strict=True):
@@ -403,7 +415,7 @@ class Grpc:
                 yield f'{name}{{grpc_code="{code_name(code)}",{labels}}} {count}'
         if self.handling:
             name = "grpc_server_handling_seconds"
-            yield from header(name, "histogram", "Time from begin to end of a call.")
+            yield from header(name, "histogram", "Time to handle a call.")
             for labels, histogram in zip(self._labels, self.handling, strict=True):
                 yield from histogram.samples(name, labels)
 
