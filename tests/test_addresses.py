@@ -22,7 +22,7 @@ from corum.addresses import BadAddress, parse, split
         ("UNIXS:///run/my etcd.sock", "unixs:///run/my etcd.sock"),
     ],
 )
-def test_what_is_unambiguous_is_understood(typed: str, url: str) -> None:
+def test_unambiguous_addresses_are_parsed(typed: str, url: str) -> None:
     """Blanks, quotes, capitals, IPv6 with and without brackets."""
     assert parse(typed).url("http") == url
 
@@ -42,7 +42,7 @@ def test_what_is_unambiguous_is_understood(typed: str, url: str) -> None:
         ("unix://", "the path of the socket is missing"),
     ],
 )
-def test_what_is_wrong_is_named(typed: str, told: str) -> None:
+def test_invalid_addresses_get_a_helpful_error(typed: str, told: str) -> None:
     """With what to write instead; a password is not repeated."""
     with pytest.raises(BadAddress, match=told):
         parse(typed)

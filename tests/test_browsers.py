@@ -11,7 +11,7 @@ NODE = {"host": "127.0.0.1:2379", "accept-language": "*", "sec-fetch-mode": "cor
 PAGE = {"host": "127.0.0.1:2379", "accept-language": "en"}
 
 
-def test_programs_are_told_from_browsers() -> None:
+def test_programs_are_distinguished_from_browsers() -> None:
     """By headers that a page can neither leave out nor set to what programs send."""
     assert not browsers.is_browser(CURL)
     assert not browsers.is_browser(NODE)
@@ -39,7 +39,9 @@ def test_programs_are_told_from_browsers() -> None:
         ({"host": "proxy.example", "origin": "https://proxy.example"}, False),
     ],
 )
-def test_pages_of_others(headers: dict[str, str], is_foreign: bool) -> None:
+def test_cross_origin_pages_need_an_allowed_origin(
+    headers: dict[str, str], is_foreign: bool
+) -> None:
     """A page asks its own server, or one that allows its origin."""
     allowed = ("http://10.0.0.2:2379", "http://a.example:80")
     origin = browsers.foreign_origin({**PAGE, **headers}, allowed)
@@ -54,6 +56,6 @@ def test_pages_of_others(headers: dict[str, str], is_foreign: bool) -> None:
         *(("evil.example", True), ("evil.example.", True), ("127.0.0.1.evil.example", True)),
     ],
 )
-def test_names_that_somebody_outside_can_have_pointed_here(host: str, public: bool) -> None:
+def test_names_open_to_dns_rebinding_are_recognized(host: str, public: bool) -> None:
     """Addresses cannot be pointed anywhere; private names are not theirs."""
     assert browsers.is_public(host) == public

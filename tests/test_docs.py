@@ -7,7 +7,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 
 
-def test_reference_pages_are_fresh() -> None:
+def test_reference_pages_are_up_to_date() -> None:
     """`tools/gen_docs.py` would write exactly what is committed."""
     done = subprocess.run(
         [sys.executable, str(ROOT / "tools/gen_docs.py"), "--check"],

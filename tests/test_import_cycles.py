@@ -10,7 +10,7 @@ import pytest
 RUST = Path(__file__).resolve().parents[1] / "rust/src"
 
 
-def test_python_modules_have_an_order() -> None:
+def test_python_imports_have_no_cycles() -> None:
     graph = grimp.build_graph("corum", cache_dir=None)
     imports = {name: graph.find_modules_directly_imported_by(name) for name in graph.modules}
     for name, imported in imports.items():
@@ -25,7 +25,7 @@ def test_python_modules_have_an_order() -> None:
 @pytest.mark.parametrize(
     ("depth", "lower", "upper"), [(1, "runtime", "server"), (2, "runtime::core", "runtime::conn")]
 )
-def test_rust_modules_have_an_order(depth: int, lower: str, upper: str) -> None:
+def test_rust_imports_have_no_cycles(depth: int, lower: str, upper: str) -> None:
     uses: dict[str, set[str]] = {}
     for path in RUST.rglob("*.rs"):
         name = "::".join(path.relative_to(RUST).with_suffix("").parts[:depth])

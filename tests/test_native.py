@@ -46,7 +46,7 @@ def test_all_listed_modules_are_compiled_or_none():
 
 
 @pytest.mark.process
-def test_the_version_names_the_form(our_program):
+def test_the_version_says_compiled_or_interpreted(our_program):
     def version(**environment):
         return subprocess.check_output([*our_program.argv, "--version"], env=environment, text=True)
 

@@ -41,7 +41,7 @@ def test_the_line_of_a_setting_is_named_and_not_that_of_a_comment():
         read_settings(lines, str.splitlines)
 
 
-def test_a_fence_around_settings_is_left_out() -> None:
+def test_a_markdown_code_fence_is_ignored() -> None:
     """Copied from a chat; a parser still counts the lines of the file."""
     assert read_settings(b'```json\n{"a": 1}\n```\n', json.loads) == {"a": 1}
     with pytest.raises(json.JSONDecodeError, match="line 3"):

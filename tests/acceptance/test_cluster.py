@@ -34,7 +34,7 @@ PROCFILE_TABLE = procfile(
 
 
 @pytest.mark.isolated
-def test_member_table_exact(t):
+def test_member_table_matches_the_example(t):
     """goreman start; ./etcdctl --write-out=table --endpoints=localhost:2379 member list -> the
     exact table."""
     Goreman(t, PROCFILE_TABLE).start()
@@ -53,7 +53,7 @@ def test_member_table_exact(t):
 
 
 @pytest.mark.isolated
-def test_procfile_literal(t):
+def test_the_unmodified_procfile_starts_a_cluster(t):
     """the Procfile byte for byte, without --endpoints on the default port."""
     Goreman(t, PROCFILE).start()
     t.default = None  # etcdctl's own default endpoint
@@ -82,7 +82,7 @@ def test_stop_and_start_a_member(t):
 
 
 @pytest.mark.isolated
-def test_static_literal(t):
+def test_the_static_bootstrap_example_runs_unmodified(t):
     """three `etcd -name infraN -initial-advertise-peer-urls http://10.0.1.1N:2380 ...` as printed
     (single dashes)."""
     ips = ["10.0.1.10", "10.0.1.11", "10.0.1.12"]
@@ -136,7 +136,7 @@ def test_static_literal(t):
     wait_until("the value everywhere", lambda: all(m.get("/v2/keys/a").status == 200 for m in ms))
 
 
-def test_static_three(t):
+def test_three_members_bootstrap_statically(t):
     """n1, n2, n3 with TOKEN, CLUSTER_STATE, CLUSTER; etcdctl
     --endpoints=$HOST_1:2379,$HOST_2:2379,$HOST_3:2379 member list."""
     ms = t.cluster(3, names=["n1", "n2", "n3"], token="token-01")
@@ -200,7 +200,7 @@ def test_initial_cluster_must_match(t):
     t.check(s.wait_exit(10) != 0, "a name that is not in -initial-cluster")
 
 
-def test_token_makes_ids(t):
+def test_the_cluster_token_determines_the_ids(t):
     """a token of its own gives each cluster and its members their own ids."""
     peer, got = t.url(), []
     for token in ("etcd-cluster-1", "etcd-cluster-2"):
@@ -214,7 +214,7 @@ def test_token_makes_ids(t):
     t.check(got[0] != got[1], str(got))
 
 
-def test_strangers_are_kept_out(t):
+def test_members_of_another_cluster_are_rejected(t):
     """what does not belong to the cluster is kept out."""
     a = t.etcd(name="a")
     peer = t.url()
@@ -336,7 +336,7 @@ def test_uncommitted_is_dropped(t):
     t.check(kv["version"] == 2, f"a=1 must never have been applied: {kv}")
 
 
-def test_capable_after_init(t):
+def test_v3_stays_available_after_failures_and_restarts(t):
     """once complete, a member that fails or a restart of the cluster changes nothing for v3."""
     ms = t.cluster(3, start=False)
     ms[0].start(ready=False), ms[1].start(ready=False)

@@ -119,7 +119,7 @@ def test_crash_recovery(t):
     )
 
 
-def test_initial_flags_once(t):
+def test_initial_flags_apply_only_to_the_first_start(t):
     """the first start stores ids and cluster in the data directory; --initial-* do not count
     later."""
     s = t.etcd(name="infra0", token="token-01")

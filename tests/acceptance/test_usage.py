@@ -75,7 +75,7 @@ def test_configuration(t):
     t.check(got == [["v0", "v1", "v2", "v3"]] * 2, str(got))
 
 
-def test_machines_of_an_application(t):
+def test_a_recursive_watch_tracks_an_applications_machines(t):
     """a directory per application with a machine per sub-directory, watched recursively."""
     t.etcd()
     t.curl(K + "/app/P -XPUT -d dir=true").expect(201)

@@ -146,7 +146,7 @@ def test_stats_store(t):
 
 
 @pytest.mark.isolated
-def test_members_exact(t):
+def test_member_list_matches_the_example(t):
     """http .../v2/members of the member keke: the exact ids and 133 bytes of the example."""
     from support.acceptance import netns
 
@@ -282,7 +282,7 @@ def test_members_update_and_delete(t):
     t.check(r.status == 410, f"a second DELETE: {r.status} {r.text}")
 
 
-def test_v2_and_v3_apart(t):
+def test_v2_and_v3_key_spaces_are_separate(t):
     """what v2 stores is not seen by v3 and the other way round."""
     t.etcd()
     t.run('etcdctl set /message "use, etcd"', "use, etcd", api=2)

@@ -77,7 +77,7 @@ def test_put_get_del_endpoints(t):
     t.run(f"etcdctl --endpoints={s.endpoint} get kfc", "")
 
 
-def test_jobs(t):
+def test_prefix_get_and_watch_on_json_values(t):
     """paths as keys with JSON values; get --prefix; get -h and watch -h; watch --prefix while job2
     changes."""
     t.etcd()
@@ -294,7 +294,7 @@ def test_watch_from_revision(t):
     t.check(w.out == HISTORY + "PUT\nfoo\nmore\n", repr(w.out))
 
 
-def test_watch_key_from(t):
+def test_watch_starts_at_the_given_revision(t):
     """a rev=1, b rev=2, a rev=3: watch a from the first gives two events, from the third one."""
     t.etcd()
     for k, v in (("a", "1"), ("b", "2"), ("a", "3")):

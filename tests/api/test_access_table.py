@@ -60,7 +60,7 @@ def short(path: str) -> str:
     return f"{service.rpartition('.')[2]}.{name}"
 
 
-def test_every_method_stands_in_the_table() -> None:
+def test_every_method_is_in_the_table() -> None:
     """A new method must be added to the table, with the callers that may use it."""
     assert {short(path) for path in methods()} == set(ALLOWED)
 
@@ -294,7 +294,7 @@ def routes_of(folder: str) -> set[str]:
     return {each.rstrip("/") for each in found - PARTS - set(gateway.PATHS)}
 
 
-def test_every_route_stands_in_the_table() -> None:
+def test_every_route_is_in_the_table() -> None:
     """The tables list all routes of the client port and of the peer port."""
     listed = {route for row in rows("HTTP routes") for route in ROUTE.findall(row[0])}
     probes = {f"/{name}" for name in status._CHECKS}

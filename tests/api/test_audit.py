@@ -29,12 +29,12 @@ def lines(path: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
-def test_reads_are_methods() -> None:
+def test_the_listed_reads_are_existing_methods() -> None:
     assert set(methods()) > READS
 
 
 @pytest.mark.process
-def test_changes_and_refusals_are_told(our_program: servers.Program, tmp_path: Path) -> None:
+def test_changes_and_refusals_are_audited(our_program: servers.Program, tmp_path: Path) -> None:
     """Through every door; reads that are allowed are not."""
     path = tmp_path / "audit.log"
     flags = (f"--audit-log={path}", "--bcrypt-cost=4")
@@ -111,7 +111,7 @@ def ask(server: servers.Server, verb: str, path: str, body: str, who: str | None
     connection.close()
 
 
-def test_no_request_tells_a_secret() -> None:
+def test_the_audit_log_contains_no_secrets() -> None:
     """Text fields of every type of request are left out unless their names are known to be
     harmless."""
     user = rpc.AuthUserAddRequest(name="u", password=SECRET, hashedPassword=SECRET)
@@ -131,7 +131,9 @@ def test_a_renamed_file_is_followed(tmp_path: Path) -> None:
     assert (lines(aside), lines(path), file.lost) == ([{"n": 1}], [{"n": 2}], 0)
 
 
-def test_a_slow_disk_costs_lines_not_time(tmp_path: Path, patch_io: pytest.MonkeyPatch) -> None:
+def test_a_slow_disk_drops_lines_instead_of_blocking(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
     """The number of waiting lines is limited. Further lines are dropped and counted."""
     patch_io.setattr(audit_file, "QUEUE_MAX", 10)
     free = threading.Event()
@@ -154,7 +156,7 @@ def test_a_full_disk_is_counted() -> None:
 
 
 @pytest.mark.process
-def test_figures_can_be_kept_to_their_own_listener(
+def test_metrics_can_be_restricted_to_their_own_listener(
     our_program: servers.Program, tmp_path: Path
 ) -> None:
     """Health checks stay; the client port knows nothing of the rest, however it is written."""

@@ -62,7 +62,7 @@ def test_other_messages_are_left_to_the_decoder(message: bytes) -> None:
     check_operations(message, OPS_MAX)
 
 
-def test_json_is_weighed_before_it_is_read() -> None:
+def test_json_size_is_checked_before_parsing() -> None:
     """By its length, and by the signs between values."""
     check_json(b'{"value":"' + b"A" * (3 * MIB) + b'"}', MIB, OPS_MAX)
     check_json(b"[" * LIGHT_BYTES, MIB, OPS_MAX)
@@ -89,7 +89,7 @@ def post(member: corum.Member, path: str, body: bytes, **headers: str) -> tuple[
 
 
 @pytest.mark.slow
-def test_a_member_refuses_them(member: corum.Member) -> None:
+def test_a_member_refuses_oversized_requests(member: corum.Member) -> None:
     """By gRPC, the gateway and the v2 API; with authentication on a stranger is refused first."""
     too_many = "etcdserver: too many operations in txn request"
     many = b'{"compare":[' + b"{}," * MIB  # and no end

@@ -28,7 +28,9 @@ READS = (
 )
 
 
-def test_it_shows_its_status_but_no_data(our_program: Program, tmp_path: Path) -> None:
+def test_a_lagging_member_serves_its_status_but_no_data(
+    our_program: Program, tmp_path: Path
+) -> None:
     with ExitStack() as stack:
         cluster = Cluster(tmp_path)
         first, second, late = (cluster.add(our_program, n, "--bcrypt-cost=4") for n in "abc")

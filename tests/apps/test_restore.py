@@ -49,7 +49,7 @@ def etcd(tmp_path: Path) -> Iterator[Restorable]:
 
 
 @pytest.mark.parametrize("writes", [1, 20], ids=["lower revision", "same revision"])
-def test_config_and_confd_read_again(etcd: Restorable, writes: int) -> None:
+def test_configuration_and_confd_reload_after_a_restore(etcd: Restorable, writes: int) -> None:
     changes: SimpleQueue[Change] = SimpleQueue()
     client = corum.Client(etcd.endpoint)
     with contextlib.closing(V3Source(client)) as source, Config(client, "/c/") as config:
@@ -63,7 +63,7 @@ def test_config_and_confd_read_again(etcd: Restorable, writes: int) -> None:
         assert "restored" in change.error or change.keys == ["/c"]
 
 
-def test_the_follower_of_dns_and_metadata_reads_again(etcd: Restorable) -> None:
+def test_dns_and_metadata_reload_after_a_restore(etcd: Restorable) -> None:
     async def main() -> None:
         changes = asyncio.Queue()
         async with corum.AsyncClient(etcd.endpoint) as client:

@@ -112,7 +112,9 @@ def same_roles(go: Go, store: AuthStore, token: str) -> None:
 @pytest.mark.process
 @pytest.mark.compat
 @pytest.mark.slow
-def test_same_changes_and_permissions(go_program: servers.Program, tmp_path: Path) -> None:
+def test_auth_changes_and_permissions_match_go_etcd(
+    go_program: servers.Program, tmp_path: Path
+) -> None:
     """250 changes with authentication on, and what three users may do in between."""
     rng = random.Random(5)
     store = AuthStore(MemoryBackend(), Silent())

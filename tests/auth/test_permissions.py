@@ -24,7 +24,7 @@ def holds(start: bytes, end: bytes, key: bytes) -> bool:
 
 @given(granted=st.lists(st.tuples(KEY, END), max_size=6), key=KEY, end=END)
 @settings(max_examples=400, deadline=None, derandomize=True)
-def test_coverage_is_that_of_the_union(granted: list, key: bytes, end: bytes) -> None:
+def test_a_range_is_covered_by_the_union_of_grants(granted: list, key: bytes, end: bytes) -> None:
     """A request is covered when every key in it is in some grant."""
     ranges = KeyRanges(granted)
     wanted = [each for each in KEYS if holds(key, end, each)]
@@ -65,7 +65,7 @@ def test_coverage_is_that_of_the_union(granted: list, key: bytes, end: bytes) ->
         (b"z", b"zz", True),
     ],
 )
-def test_as_measured_on_go_etcd(key: bytes, end: bytes, covered: bool) -> None:
+def test_range_coverage_matches_go_etcd(key: bytes, end: bytes, covered: bool) -> None:
     """Touching grants join; empty and reversed requests have etcd's answers."""
     ranges = KeyRanges([(b"b", b"d"), (b"d", b"f"), (b"m", b""), (b"z", b"\0"), (b"x", b"w")])
     assert ranges.covers(key, end) == covered
@@ -88,7 +88,7 @@ def test_reversed_ranges_as_measured_on_go_etcd(granted: str, allowed: str) -> N
     assert found == allowed.split(" ")
 
 
-def test_kinds() -> None:
+def test_readwrite_grants_both_read_and_write() -> None:
     """READWRITE is both."""
     access = Access([Permission(READ, b"r"), Permission(WRITE, b"w"), Permission(READWRITE, b"x")])
     assert [access.read.covers(key) for key in (b"r", b"w", b"x")] == [True, False, True]

@@ -129,7 +129,7 @@ def test_refused_changes_change_nothing(
     assert [backend.range(name) for name in buckets] == before
 
 
-def test_read_and_write_are_apart(enabled: AuthStore) -> None:
+def test_read_and_write_permissions_are_independent(enabled: AuthStore) -> None:
     """READ [a, c) and WRITE [b, d); prev_kv needs both."""
     u = who(enabled, "u")
     assert allowed(lambda: enabled.check_read(u, b"a", b"c"))
@@ -185,7 +185,7 @@ def test_a_second_range_at_a_key_hides_the_later_ones(enabled: AuthStore) -> Non
     assert [each.kind for each in enabled.role_get("r") if each.key == b"q"] == [WRITE]
 
 
-def test_who_is_who(enabled: AuthStore) -> None:
+def test_anonymous_stale_and_unknown_callers_are_refused(enabled: AuthStore) -> None:
     """Nobody, an old token, an unknown user; and nothing is checked while it is off."""
     with pytest.raises(errors.USER_EMPTY):
         enabled.check_read(NOBODY, b"a")
@@ -198,7 +198,7 @@ def test_who_is_who(enabled: AuthStore) -> None:
     enabled.check_admin(NOBODY)
 
 
-def test_admins_and_the_curious(enabled: AuthStore) -> None:
+def test_non_admins_see_only_themselves_and_their_roles(enabled: AuthStore) -> None:
     """Without role root: only themselves and the roles they hold."""
     u = who(enabled, "u")
     enabled.check_admin(who(enabled, "root"))
@@ -215,7 +215,7 @@ def test_admins_and_the_curious(enabled: AuthStore) -> None:
     assert not allowed(lambda: enabled.check_role_get(u, "root"))
 
 
-def test_tokens_are_told(backend: MemoryBackend) -> None:
+def test_auth_changes_invalidate_tokens(backend: MemoryBackend) -> None:
     """A deleted user, a changed password, authentication turned off, a snapshot that may hold any
     of these."""
     tokens = Tokens()
@@ -233,7 +233,7 @@ def test_tokens_are_told(backend: MemoryBackend) -> None:
     assert tokens.forgotten[3:] == ["*"]
 
 
-def test_everything_comes_back_from_the_buckets(enabled: AuthStore, backend: MemoryBackend) -> None:
+def test_state_is_restored_from_the_buckets(enabled: AuthStore, backend: MemoryBackend) -> None:
     """A restart, or a snapshot."""
     again = AuthStore(backend, Tokens())
     assert (again.enabled, again.revision) == (True, enabled.revision)

@@ -18,7 +18,7 @@ from corum.auth.tokens import TokenOptions, TokenOptionsError
 from corum.values import NS_PER_S as S
 
 
-def test_simple_tokens_live_by_use() -> None:
+def test_using_a_simple_token_renews_it() -> None:
     """300 s after the last use they are gone; a use renews them."""
     tokens = SimpleTokens()
     token = tokens.assign("u", "P" * 16, 42, 0)
@@ -31,7 +31,7 @@ def test_simple_tokens_live_by_use() -> None:
     assert len(tokens) == 0
 
 
-def test_forgetting() -> None:
+def test_tokens_can_be_revoked_for_one_user_or_all() -> None:
     """One user's tokens, or all."""
     tokens = SimpleTokens()
     mine = [tokens.assign("u", f"u{number}", number, 0) for number in range(3)]
@@ -158,7 +158,7 @@ def certificate(private: bytes) -> bytes:
     return builder.sign(key, SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
-def test_one_key_is_enough() -> None:
+def test_the_public_key_is_derived_from_a_private_key_or_certificate() -> None:
     """The public key may be that of a certificate, and is known from the private one."""
     _, private = keys()
     signer = JwtTokens("ES256", b"", private, 300)
@@ -168,7 +168,7 @@ def test_one_key_is_enough() -> None:
     assert JwtTokens("ES256", certificate(private), private, 300).identify(token, 0) is not None
 
 
-def test_keys_that_are_none() -> None:
+def test_invalid_keys_are_refused() -> None:
     """A member does not begin with keys that it could not use later."""
     public, private = keys()
     for method, one, other in (

@@ -115,7 +115,7 @@ def test_an_index_never_goes_back(backend: Backend) -> None:
         backend.seal(4, 1)
 
 
-def test_a_view_is_a_moment(backend: Backend) -> None:
+def test_a_view_is_isolated_from_later_writes(backend: Backend) -> None:
     """Later writes and commits do not reach it; pending ones before it do."""
     backend.put(schema.AUTH, b"a", b"1")
     commit(backend, 1)
@@ -131,7 +131,7 @@ def test_a_view_is_a_moment(backend: Backend) -> None:
     assert backend.range(schema.AUTH) == [(b"b", b"2"), (b"c", b"3")]
 
 
-def test_sizes_look_like_a_database(backend: Backend) -> None:
+def test_the_reported_size_grows_with_the_data(backend: Backend) -> None:
     """A fresh store is some 10 to 30 kB, and grows with what is in it."""
     commit(backend, 1)
     assert 8_000 < backend.size_in_use <= backend.size < 32_000
@@ -165,7 +165,7 @@ def test_defragmenting_gives_space_back(backend: Backend) -> None:
     assert backend.get(schema.AUTH, b"pending") == b"kept"
 
 
-def test_last_sees_through_the_layers(backend: Backend) -> None:
+def test_last_returns_the_greatest_live_key_of_all_layers(backend: Backend) -> None:
     """The greatest live key, whichever layer holds or hides it."""
     bucket = backend.bucket(schema.AUTH)
     assert bucket.last() is None
@@ -224,7 +224,7 @@ def test_ranges_are_those_of_a_dict(
     ]
 
 
-def test_what_was_not_committed_is_gone_after_a_crash(tmp_path: Path) -> None:
+def test_uncommitted_data_is_gone_after_a_crash(tmp_path: Path) -> None:
     """The log brings it back, from the committed index on."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
     backend.put(schema.AUTH, b"a", b"1")
@@ -237,7 +237,7 @@ def test_what_was_not_committed_is_gone_after_a_crash(tmp_path: Path) -> None:
     again.close()
 
 
-def test_a_file_that_counts_when_whole_is_synced_once(tmp_path: Path) -> None:
+def test_a_non_durable_backend_syncs_only_on_close(tmp_path: Path) -> None:
     """Without `durable` no commit waits for the disk; closing does, and all is there."""
     backend = LmdbBackend(tmp_path / "db.lmdb", durable=False)
     assert not backend.env.flags()["sync"]
@@ -385,7 +385,7 @@ def test_a_view_outlives_defragmenting(tmp_path: Path) -> None:
     backend.close()
 
 
-def test_memory_disk_that_refuses() -> None:
+def test_a_full_memory_disk_behaves_like_a_real_one() -> None:
     """The simulator's full disk behaves as the real one."""
     disk = MemoryDisk()
     backend = MemoryBackend(disk)

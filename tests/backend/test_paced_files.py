@@ -13,7 +13,7 @@ def ten_mib(fd):
         pipe.write(b"x" * 10 * MIB)
 
 
-def test_no_sync_has_much_to_write(tmp_path):
+def test_each_sync_writes_a_bounded_amount(tmp_path):
     sizes = []
     with (tmp_path / "copy").open("wb") as file:
         paced_files.write_synced(

@@ -26,7 +26,7 @@ WAY_TO_A_CLUSTER = (
 )
 
 
-def test_every_command_tells_its_version():
+def test_every_command_reports_its_version():
     for words, _ in every_command():
         ran = CliRunner().invoke(program, [*words, "--version"])
         assert (ran.exit_code, ran.output.split()[-1]) == (0, CORUM_VERSION), words
@@ -90,7 +90,7 @@ def test_all_members_that_cannot_be_reached_are_named():
         (["run", "--data-dri=x"], "--data-dir"),
     ],
 )
-def test_what_was_meant_is_named(words, meant, capfd):
+def test_a_typo_gets_a_suggestion(words, meant, capfd):
     ran = CliRunner().invoke(program, words)
     assert ran.exit_code == 2
     told = (ran.output + capfd.readouterr().err).lower()

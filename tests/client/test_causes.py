@@ -43,7 +43,7 @@ NOBODY = "127.0.0.1:1"
         ("etcdserver: no leader", "etcdserver: no leader", False),
     ],
 )
-def test_the_transports_words_are_explained(text: str, cause: str, lasts: bool) -> None:
+def test_transport_errors_are_explained(text: str, cause: str, lasts: bool) -> None:
     """In plain words, with whether it can pass by itself."""
     told, is_lasting = explained(text)
     assert cause in told
@@ -51,7 +51,7 @@ def test_the_transports_words_are_explained(text: str, cause: str, lasts: bool) 
     assert is_lasting is lasts
 
 
-def test_one_endpoint_that_may_come_back_is_waited_for() -> None:
+def test_the_client_waits_while_any_endpoint_may_recover() -> None:
     """All must be hopeless before anybody gives up."""
     causes = Causes()
     causes.add("a:1", 'connection error: desc = "invalid peer certificate: UnknownIssuer"')
@@ -82,7 +82,7 @@ def test_a_watch_on_a_cluster_that_is_not_there_says_so() -> None:
             client.watch("k").receive(0.01)
 
 
-def test_a_missing_file_is_told_at_once(tmp_path: Path) -> None:
+def test_a_missing_file_is_reported_at_once(tmp_path: Path) -> None:
     """The time for the call is not waited out; both classes that it may be caught by fit."""
     tls = Tls(ca_file=str(tmp_path / "none.pem"))
     with Client(f"https://{NOBODY}", tls=tls, timeout_s=None) as client:
@@ -94,7 +94,7 @@ def test_a_missing_file_is_told_at_once(tmp_path: Path) -> None:
             next(client.watch("k"))
 
 
-def test_a_certificate_that_is_not_trusted_is_told_at_once(tmp_path: Path) -> None:
+def test_a_certificate_that_is_not_trusted_is_reported_at_once(tmp_path: Path) -> None:
     """By the client of a server, and by the server of a client."""
     authority, other = Authority(tmp_path, "ca"), Authority(tmp_path, "other")
     cert, key = authority.issue("server", "server")

@@ -176,7 +176,7 @@ def test_lease_is_kept_alive_and_revoked(client: Client) -> None:
     assert client.time_to_live(lease.lease_id).left_s == -1
 
 
-def test_lost_lease_is_told(client: Client) -> None:
+def test_lost_lease_is_reported(client: Client) -> None:
     """Revoked by somebody else: `lost` becomes true at the next renewal."""
     lease = client.lease(2)
     told = threading.Event()
@@ -267,7 +267,7 @@ def test_one_client_for_many_threads(client: Client) -> None:
     assert client.range("t/", prefix=True, count_only=True).count == 160
 
 
-def test_auth_with_token_renewal(client: Client, endpoint: str) -> None:
+def test_a_stale_token_is_renewed_automatically(client: Client, endpoint: str) -> None:
     """A user reads what his role permits; a token that went stale is renewed unseen."""
     auth = client.auth
     for role, user in (("root", "root"), ("reader", "joe")):
@@ -328,7 +328,7 @@ def test_closing_the_client_ends_its_watches_and_renewals(endpoint: str) -> None
     assert ended == ["the client was closed"]
 
 
-def test_users_of_a_scan_may_limit_it(client: Client) -> None:
+def test_a_scan_limit_applies_across_pages(client: Client) -> None:
     """The limit counts over all pages; other orders than the keys' are refused."""
     for n in range(10):
         client.put(f"s{n}", "x")

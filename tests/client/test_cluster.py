@@ -54,7 +54,7 @@ def test_a_leader_that_moved_is_found(
         assert client.status().header.member_id == other
 
 
-def test_endpoints_are_learnt(cluster: LocalCluster) -> None:
+def test_all_endpoints_are_discovered_from_one(cluster: LocalCluster) -> None:
     """One endpoint is enough to know all, each once."""
     with Client(cluster.endpoints[0], timeout_s=30) as client:
         known = client.sync_endpoints()

@@ -29,7 +29,7 @@ def test_stays_with_the_first_endpoint_while_it_answers() -> None:
     assert [endpoints.pick(n)[0] for n in range(5)] == [0] * 5
 
 
-def test_failed_endpoint_rests_and_is_tried_again() -> None:
+def test_a_failed_endpoint_is_retried_after_a_backoff() -> None:
     """The next endpoint serves; when that fails too, the first is back after its rest."""
     endpoints = Balancer(2)
     endpoints.failed(0, 0)
@@ -40,7 +40,7 @@ def test_failed_endpoint_rests_and_is_tried_again() -> None:
     assert endpoints.pick(balancer.REST_MIN_NS) == (0, 0)
 
 
-def test_rest_grows_to_its_limit_and_success_ends_it() -> None:
+def test_backoff_is_capped_and_reset_by_success() -> None:
     """A member that is down for long is asked once a second; when it works, at once."""
     endpoints = Balancer(1)
     for _ in range(20):
@@ -82,7 +82,7 @@ def test_a_retired_endpoint_is_not_used_again() -> None:
         (4, "context deadline exceeded", True, False, retry.FAIL),
     ],
 )
-def test_only_what_is_safe_is_repeated(
+def test_only_safe_requests_are_retried(
     code: int, text: str, repeatable: bool, renewable: bool, decision: int
 ) -> None:
     """A write whose fate is unknown is never sent twice."""
@@ -130,7 +130,7 @@ def _tell(state: WatchState, response: rpc.WatchResponse) -> Response | None:
     return state.received(rpc.WatchResponse.FromString(rest), events)
 
 
-def test_watch_resumes_behind_what_was_handed_out() -> None:
+def test_a_watch_resumes_after_the_last_delivered_event() -> None:
     """From the creation's revision, then from the last event's, never from before."""
     state = WatchState(rpc.WatchCreateRequest(key=b"k", prev_kv=True))
     assert state.request().start_revision == 0
@@ -156,7 +156,7 @@ def test_progress_moves_the_watch_on() -> None:
     assert state.next_revision == 51
 
 
-def test_pieces_are_handed_out_together() -> None:
+def test_fragments_are_delivered_together() -> None:
     """A revision is seen whole or, after a break in its middle, again from its beginning."""
     state = WatchState(rpc.WatchCreateRequest(key=b"k", start_revision=2))
     first, second = _events(2, 2), _events(2)
@@ -170,7 +170,7 @@ def test_pieces_are_handed_out_together() -> None:
     assert state.next_revision == 3
 
 
-def test_end_of_a_watch_tells_why() -> None:
+def test_end_of_a_watch_reports_why() -> None:
     """Compaction is its own error, with the oldest revision left."""
     state = WatchState(rpc.WatchCreateRequest(key=b"k"))
     with pytest.raises(Compacted) as compacted:
@@ -205,7 +205,7 @@ def test_a_response_is_put_together_as_it_was_sent() -> None:
     assert [event.previous and event.previous.text for event in whole.events] == [None, None, "old"]
 
 
-def test_an_event_that_is_none_is_no_event() -> None:
+def test_a_malformed_event_is_an_error() -> None:
     """Nonsense in a watch's answer is told as such, not handed out."""
     state = WatchState(rpc.WatchCreateRequest(key=b"k"))
     with pytest.raises(ValueError, match="protobuf"):
@@ -257,7 +257,7 @@ def test_errors_have_etcds_names_too() -> None:
     )
 
 
-def test_leases_are_renewed_when_due_and_asked_once() -> None:
+def test_a_lease_has_at_most_one_pending_renewal() -> None:
     """Each after a third of its TTL; no second request before the first is answered."""
     plan = RenewalPlan()
     plan.add(1, LeaseClock(9, now_ns=0))
@@ -277,7 +277,7 @@ def test_leases_are_renewed_when_due_and_asked_once() -> None:
     assert plan.wait_ns(100 * S) is None
 
 
-def test_overdue_answers_break_the_stream_and_lost_leases_are_told() -> None:
+def test_overdue_answers_break_the_stream_and_lost_leases_are_reported() -> None:
     """An answer that takes too long is told; on a new stream it is asked for again, until lost."""
     plan = RenewalPlan()
     plan.add(1, LeaseClock(9, now_ns=0))

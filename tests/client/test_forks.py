@@ -59,7 +59,7 @@ def test_an_asynchronous_client_works_in_a_child(member: corum.Member) -> None:
     assert asyncio.run(write()) > 0
 
 
-def test_a_watch_goes_on_in_a_child(client: corum.Client) -> None:
+def test_a_watch_continues_in_a_child(client: corum.Client) -> None:
     """From the revision that the parent's had come to."""
     with client.watch("w/", prefix=True) as watch:
         client.put("w/1", "1")
@@ -69,7 +69,7 @@ def test_a_watch_goes_on_in_a_child(client: corum.Client) -> None:
         assert next(watch).value == b"2"
 
 
-def test_what_a_lease_carries_stays_the_parents(client: corum.Client) -> None:
+def test_a_child_does_not_release_the_parents_leases(client: corum.Client) -> None:
     """A child that leaves the blocks gives nothing back, and knows that it holds nothing."""
     with Session(client, ttl_s=60) as session, Mutex(session, "job") as _, client.lease(60) as own:
         election = Election(session, "leader")
@@ -108,7 +108,7 @@ def test_a_child_that_ends_unwinds_without_hanging(client: corum.Client) -> None
         assert len(client.range("unwound/", prefix=True)) == 1
 
 
-def test_configuration_asks_to_be_opened_again(client: corum.Client) -> None:
+def test_configuration_must_be_reopened_in_a_child(client: corum.Client) -> None:
     """Nobody follows it in a child; opened there it is current."""
     publish(client, "cfg/", {"currency": "EUR"})
     with Config(client, "cfg/") as config:

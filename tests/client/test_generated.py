@@ -7,7 +7,7 @@ from pathlib import Path
 REPOSITORY = Path(__file__).resolve().parents[2]
 
 
-def test_generated_half_is_fresh() -> None:
+def test_generated_sync_code_is_up_to_date() -> None:
     """Nobody has changed one half alone."""
     tool = REPOSITORY / "tools" / "unasync.py"
     ran = subprocess.run(

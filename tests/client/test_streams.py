@@ -189,7 +189,7 @@ def test_leases_share_one_stream_and_survive(own_server: servers.Server) -> None
         assert client.range("l/", prefix=True, count_only=True).count == 29
 
 
-def test_loss_of_a_lease_is_told_once(client: Client) -> None:
+def test_loss_of_a_lease_is_reported_once(client: Client) -> None:
     """Revoked by somebody else; the others on the stream live on."""
     told: list[int] = []
     mine, other = client.lease(3), client.lease(3)

@@ -132,7 +132,9 @@ def test_old_events_are_dropped(client: v2.Client) -> None:
         client.watch("/h", index=first.modifiedIndex)
 
 
-def test_the_cluster(client: v2.Client, server: servers.Server) -> None:
+def test_members_leader_and_statistics_are_readable(
+    client: v2.Client, server: servers.Server
+) -> None:
     """Members, leader, statistics, URLs."""
     assert client.machines == [server.client_url]
     (member,) = client.members.values()
@@ -142,7 +144,7 @@ def test_the_cluster(client: v2.Client, server: servers.Server) -> None:
     assert "followers" in client.leader_stats
 
 
-def test_what_is_no_member(client: v2.Client) -> None:
+def test_bad_addresses_and_unknown_members_are_refused(client: v2.Client) -> None:
     """Wrong addresses and unknown members are refused by name."""
     with pytest.raises(v2.EtcdKeyNotFound):
         client.remove_member("abc")
@@ -205,7 +207,7 @@ def test_access_control(client: v2.Client, root: v2.Client) -> None:
     assert client.write("/open", "2").value == "2"
 
 
-def test_roles_are_what_they_are_written_to_be(root: v2.Client) -> None:
+def test_roles_are_created_updated_and_deleted(root: v2.Client) -> None:
     """Created, changed by their difference, deleted."""
     role = v2.EtcdRole(root, "ops")
     assert role.names == ["guest", "root"]
@@ -232,7 +234,7 @@ def test_roles_are_what_they_are_written_to_be(root: v2.Client) -> None:
         v2.EtcdRole(root, "root").delete()
 
 
-def test_users_are_what_they_are_written_to_be(root: v2.Client) -> None:
+def test_users_are_created_updated_and_deleted(root: v2.Client) -> None:
     """Created with a password, given roles and another password, deleted."""
     for name in ("reader", "writer"):
         v2.EtcdRole(root, name).write()
@@ -326,7 +328,7 @@ def test_lock_is_exclusive_and_fair(client: v2.Client) -> None:
     assert order == ["first", "second"]
 
 
-def test_lock_that_ran_out(client: v2.Client) -> None:
+def test_an_expired_lock_passes_to_the_next_client(client: v2.Client) -> None:
     """The former holder gets an error, and the next client gets the lock."""
     short = v2.Lock(client, "e")
     assert short.acquire(lock_ttl=1)
@@ -346,7 +348,7 @@ def test_reconnecting(server: servers.Server) -> None:
         lone.write("/r", "1")
 
 
-def test_expected_cluster(server: servers.Server) -> None:
+def test_an_unexpected_cluster_id_is_detected(server: servers.Server) -> None:
     """Another cluster behind the same address is noticed."""
     client = v2.Client(port=server.client_port, expected_cluster_id="1234")
     with client, pytest.raises(v2.EtcdClusterIdChanged):

@@ -67,7 +67,7 @@ def on_a_terminal(folder: Path, *words: str) -> Iterator[Terminal]:
         os.close(made.keys)
 
 
-def test_members_are_stopped_parted_and_healed_by_name(tmp_path: Path) -> None:
+def test_members_are_stopped_partitioned_and_healed_by_name(tmp_path: Path) -> None:
     """Typed at the prompt or sent from another terminal; Ctrl-C stops all in good order."""
     folder = tmp_path / "a name that makes the control socket's path too long" / ("x" * 60)
     where = ["--directory", str(folder)]
@@ -123,7 +123,7 @@ def test_options_reach_the_members(tmp_path: Path) -> None:
     assert "Running:" in (tmp_path / "c" / "m1" / "log").read_text()
 
 
-def test_the_prompt_stays_below_what_is_told(capsys):
+def test_the_prompt_stays_below_the_output(capsys):
     screen = Screen([])
     screen.say("before")
     screen.prompt()
@@ -134,7 +134,7 @@ def test_the_prompt_stays_below_what_is_told(capsys):
     assert told == f"before\n{PROMPT}\rm2 stopped\n{PROMPT}"
 
 
-def test_a_member_that_cannot_start_tells_why(tmp_path):
+def test_a_member_that_cannot_start_reports_why(tmp_path):
     with on_a_terminal(
         tmp_path, "-d", str(tmp_path / "c"), "-m", "1", "--free-ports", "--flag=--nosuch"
     ) as terminal:

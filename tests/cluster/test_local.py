@@ -66,7 +66,7 @@ def test_a_member_that_is_cut_off_is_replaced_as_leader(cluster: corum.LocalClus
     assert not cluster.links_cut
 
 
-def test_one_direction_is_enough_to_lose_a_follower(cluster: corum.LocalCluster) -> None:
+def test_a_one_way_cut_disconnects_a_follower(cluster: corum.LocalCluster) -> None:
     """A follower that receives nothing from the leader reports that it has none. All others
     continue."""
     leader = cluster.leader()
@@ -99,7 +99,7 @@ def test_kill_start_pause_resume_restart(cluster: corum.LocalCluster) -> None:
         cluster.members["m1"].spawn()
 
 
-def test_typed_commands_do_the_same(cluster: corum.LocalCluster) -> None:
+def test_prompt_commands_control_the_members(cluster: corum.LocalCluster) -> None:
     """Words of the prompt: names, groups, and nonsense that is told as such."""
     execute(cluster, ["partition", "m1", "m2,m3"])
     assert cluster.links_cut == {("m1", "m2"), ("m1", "m3"), ("m2", "m1"), ("m3", "m1")}
@@ -130,7 +130,7 @@ def test_a_cluster_grows_and_shrinks(cluster: corum.LocalCluster) -> None:
         cluster.add("m1")
 
 
-def test_a_cluster_goes_on_in_its_directory(tmp_path: Path) -> None:
+def test_a_cluster_restarts_from_its_directory(tmp_path: Path) -> None:
     """Data and ports are kept; other members than those that are there are refused."""
     with corum.LocalCluster(["a", "b"], directory=tmp_path, relayed=False) as first:
         put(first, "a", "kept")
@@ -162,7 +162,7 @@ def test_go_etcd_is_a_member(go_program: Program) -> None:
         cluster.wait_ready()
 
 
-def test_what_does_not_start_is_told() -> None:
+def test_startup_failures_are_reported() -> None:
     """A program that is not there, one that ends with its last words, a port in use."""
     with pytest.raises(ClusterError, match="no-such-etcd"):
         corum.LocalCluster(1, binary="./no-such-etcd").start()
@@ -187,7 +187,7 @@ signal.pause()
 """
 
 
-def test_members_end_with_a_process_that_is_killed() -> None:
+def test_members_exit_when_their_parent_is_killed() -> None:
     """SIGKILL leaves it no time to end them, nor to remove its directory."""
     words = [sys.executable, "-c", KILLED]
     with subprocess.Popen(words, stdout=subprocess.PIPE, text=True, process_group=0) as process:
@@ -201,7 +201,7 @@ def test_members_end_with_a_process_that_is_killed() -> None:
             os.killpg(process.pid, signal.SIGKILL)
 
 
-def test_a_forked_child_ends_nothing() -> None:
+def test_a_forked_child_does_not_stop_the_members() -> None:
     """The members are its parent's."""
     with corum.LocalCluster(1) as cluster:
         in_child(cluster.close)

@@ -74,7 +74,7 @@ def is_quiet(connection: socket.socket) -> bool:
         connection.settimeout(ANSWER_S)
 
 
-def test_bytes_pass_both_ways_and_so_does_the_end(wires: Wires) -> None:
+def test_data_and_eof_are_relayed_both_ways(wires: Wires) -> None:
     """A relay is a wire: more than one buffer arrives whole, and hanging up is heard."""
     near = wires.dial()
     far = wires.accept()
@@ -117,7 +117,7 @@ def test_a_dial_needs_both_directions(wires: Wires, link: tuple[str, str]) -> No
     assert wires.accept().recv(100) == b"hello"
 
 
-def test_an_end_behind_a_cut_is_heard_after_healing(wires: Wires) -> None:
+def test_a_close_during_a_cut_arrives_after_healing(wires: Wires) -> None:
     """Hanging up is a message too."""
     near = wires.dial()
     far = wires.accept()
@@ -146,7 +146,7 @@ def test_a_dial_that_was_given_up_meanwhile_is_not_made(wires: Wires) -> None:
         wires.accept()
 
 
-def test_a_stranger_is_always_heard(wires: Wires) -> None:
+def test_cuts_do_not_affect_non_members(wires: Wires) -> None:
     """Only connections between members are cut."""
     wires.names.clear()
     wires.network.cut([("a", "b")])
@@ -165,7 +165,7 @@ def test_a_member_that_does_not_listen_hangs_up(wires: Wires) -> None:
         pass
 
 
-def test_a_cut_that_holds_much_does_not_gather_it(wires: Wires) -> None:
+def test_a_cut_link_buffers_a_bounded_amount(wires: Wires) -> None:
     """A sender behind a cut is stopped by full buffers, as by a dead wire."""
     near = wires.dial()
     wires.accept()
@@ -178,7 +178,7 @@ def test_a_cut_that_holds_much_does_not_gather_it(wires: Wires) -> None:
     assert sent < most
 
 
-def test_the_kernel_tells_whose_connection_it_is() -> None:
+def test_a_connection_is_traced_to_its_process() -> None:
     """The process that has the socket is found among others; nobody, when it is not there."""
     listener = free_listener()
     listener.listen()
@@ -204,7 +204,7 @@ def test_the_kernel_tells_whose_connection_it_is() -> None:
             assert owner(far, near, [os.getpid()]) == GONE
 
 
-def test_a_port_that_is_taken_is_told() -> None:
+def test_a_port_that_is_taken_is_reported() -> None:
     """By number, before anything is started."""
     with free_listener() as taken:
         taken.listen()

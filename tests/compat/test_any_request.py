@@ -73,7 +73,7 @@ def asked(pair: Pair, requests: Requests, request: Message) -> tuple[Any, Any]:
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_any_request(pair: Pair, seed: int) -> None:
+def test_generated_requests_match_go_etcd_across_a_restart(pair: Pair, seed: int) -> None:
     """With a kill and a start in the middle: what was answered before is answered after."""
     requests = Requests(seed)
     asked(pair, requests, rpc.LeaseGrantRequest(ID=7, TTL=600))

@@ -58,7 +58,9 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_last_words(our_program: Program, tmp_path: Path, case: str, long: bool) -> None:
+def test_bootstrap_errors_match_go_etcd(
+    our_program: Program, tmp_path: Path, case: str, long: bool
+) -> None:
     """Against the newest etcd, exit code and text."""
     theirs = go_newest()
     if not long or theirs is None:

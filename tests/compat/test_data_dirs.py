@@ -128,7 +128,7 @@ def export(member: Server, *words: str) -> None:
         pytest.param("newest", 3, signal.SIGTERM, 10_000, marks=pytest.mark.long),
     ],
 )
-def test_a_directory_of_ours_is_handed_back(
+def test_go_etcd_takes_over_a_corum_directory(
     cluster: Cluster,
     our_program: Program,
     go_program: Program,
@@ -156,7 +156,7 @@ def test_a_directory_of_ours_is_handed_back(
 
 
 @pytest.mark.long
-def test_the_newer_of_two_backends_counts(
+def test_the_newer_of_two_backends_is_used(
     cluster: Cluster, our_program: Program, newest: Program
 ) -> None:
     """A Go etcd that was started on our directory after all, and could since the log was whole, has

@@ -292,7 +292,7 @@ def masked_protobuf(words: str, out: str) -> str:
 
 
 @pytest.mark.parametrize("name", SCRIPTS)
-def test_script(pair: Pair, go_tools: Path, name: str) -> None:
+def test_script_output_matches_go_etcd(pair: Pair, go_tools: Path, name: str) -> None:
     """Every line of the script gives the same output, errors and exit status."""
     go, ours = typists(pair, go_tools)
     for line in SCRIPTS[name]:

@@ -16,7 +16,9 @@ TIMEOUT_S = 100
 
 @pytest.mark.parametrize("library", ["etcd3", "aetcd"])
 @pytest.mark.parametrize("kind", ["go-3.5.1", "ours"])
-def test_program(library: str, kind: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
+def test_third_party_client_programs_pass(
+    library: str, kind: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
     """It finds everything as it expects it."""
     python = python_with(library)
     program: servers.Program = request.getfixturevalue(

@@ -152,7 +152,7 @@ def test_same_answers(pair: Pair, name: str) -> None:
 
 
 @pytest.mark.parametrize("body", BAD_BODIES)
-def test_bodies_that_are_no_request(pair: Pair, body: bytes) -> None:
+def test_malformed_bodies_get_the_same_status_as_in_go_etcd(pair: Pair, body: bytes) -> None:
     """Both servers refuse bodies that are not the JSON of a request with the same status."""
     go, ours = (server.http("POST", "/v3/kv/range", body) for server in pair.servers)
     assert ours[0] == go[0], f"ours {ours}, Go {go}"

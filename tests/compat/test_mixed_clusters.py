@@ -50,7 +50,7 @@ def replace_all(cluster: Cluster, load: Load, program: Program, *flags: str) -> 
         settled(cluster, load)
 
 
-def test_go_etcd_is_replaced_by_ours(
+def test_go_etcd_is_replaced_by_corum(
     cluster: Cluster, our_program: Program, go_program: Program
 ) -> None:
     """Three of Go 3.5.1 become three of ours under load; the cluster's version follows at last."""
@@ -63,7 +63,7 @@ def test_go_etcd_is_replaced_by_ours(
     load.check(first)
 
 
-def test_ours_is_replaced_by_the_newest_go_etcd(
+def test_corum_is_replaced_by_the_newest_go_etcd(
     cluster: Cluster, our_program: Program, newest: Program
 ) -> None:
     """And the other way round again: to the newest, back to ours."""
@@ -74,7 +74,7 @@ def test_ours_is_replaced_by_the_newest_go_etcd(
         replace_all(cluster, load, our_program)
 
 
-def test_ours_stands_between_old_and_new(
+def test_corum_bridges_an_upgrade_from_etcd_3_5_to_3_7(
     cluster: Cluster, our_program: Program, go_program: Program, newest: Program
 ) -> None:
     """From 3.5.1, whose log 3.7 cannot read, to 3.7 by way of ours: once a snapshot has taken the
@@ -91,7 +91,7 @@ def test_ours_stands_between_old_and_new(
 
 
 @pytest.mark.parametrize("kind", ["3.5", "newest"])
-def test_ours_among_go_etcd_in_every_role(
+def test_corum_serves_in_every_role_among_go_members(
     cluster: Cluster,
     our_program: Program,
     go_program: Program,

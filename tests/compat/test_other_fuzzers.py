@@ -39,7 +39,9 @@ def folder_of(program: Program) -> Path:
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", SEEDS)
-def test_differ(newest: Program, our_program: Program, seed: int, tmp_path: Path) -> None:
+def test_the_differential_fuzzer_finds_only_known_differences(
+    newest: Program, our_program: Program, seed: int, tmp_path: Path
+) -> None:
     """No difference but those that are left out."""
     left_out = differences.left_out("differ")
     if seed % 4 == 0:
@@ -53,7 +55,7 @@ def test_differ(newest: Program, our_program: Program, seed: int, tmp_path: Path
 
 
 @pytest.mark.timeout(900)
-def test_badinput(our_program: Program, tmp_path: Path) -> None:
+def test_the_member_survives_the_bad_input_fuzzer(our_program: Program, tmp_path: Path) -> None:
     """The member survives every input and answers as etcd does."""
     said = run(tools.need("badinput"), "--bin", folder_of(our_program), "--out", tmp_path)
     assert "CRASH" not in said, said

@@ -249,7 +249,7 @@ CONVERSATIONS: dict[str, Sequence[Any]] = {
 
 
 @pytest.mark.parametrize("name", CONVERSATIONS)
-def test_conversation(pair: Pair, name: str) -> None:
+def test_scripted_requests_match_go_etcd(pair: Pair, name: str) -> None:
     """Ours answers every request of the conversation as Go etcd does."""
     for request in CONVERSATIONS[name]:
         pair.same(method_of(request), request)

@@ -172,7 +172,9 @@ def same(pair: Pair, request: Any) -> None:
 @pytest.mark.parametrize(
     "requests", [REQUESTS, WITH_HISTORY], ids=["requests", "with compactions and hashes"]
 )
-def test_any_conversation(pair: Pair, long: bool, requests: st.SearchStrategy[Resolve]) -> None:
+def test_generated_request_sequences_match_go_etcd(
+    pair: Pair, long: bool, requests: st.SearchStrategy[Resolve]
+) -> None:
     """Answers are equal for conversations nobody wrote."""
 
     @settings(

@@ -141,7 +141,7 @@ def compared(pair: Pair, case: Case) -> None:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_watch(pair: Pair, name: str) -> None:
+def test_watch_responses_match_go_etcd(pair: Pair, name: str) -> None:
     """Ours tells each watcher of the conversation what Go etcd tells it."""
     compared(pair, CASES[name])
 

@@ -213,7 +213,7 @@ def test_mistakes_in_flags_end_with_usage_and_code_2(argv: list[str], text: str)
         (["--config-file=/nonexistent"], "open /nonexistent: no such file or directory"),
     ],
 )
-def test_settings_that_do_not_fit_end_with_code_1(argv: list[str], text: str) -> None:
+def test_inconsistent_settings_exit_with_code_1(argv: list[str], text: str) -> None:
     """etcd's own checks; the process ends with 1."""
     error = refused(*argv)
     assert (error.text, error.usage, error.exit_code) == (text, False, 1)
@@ -358,7 +358,7 @@ def test_bad_config_file(tmp_path: Path, content: str) -> None:
     assert refused(f"--config-file={file}").exit_code == 1
 
 
-def test_help_and_version_are_asked_for() -> None:
+def test_help_and_version_flags_return_no_config() -> None:
     """They are no Config; --version knows which version to print."""
     for word in ("-h", "--help"):
         with pytest.raises(config.HelpWanted):

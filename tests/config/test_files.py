@@ -92,7 +92,7 @@ def test_a_file_means_the_same_however_it_was_saved(file: Path, saved: bytes) ->
         ("a: 1\nname: \x01", "FILE, line 2: special characters are not allowed: '\\x01'"),
     ],
 )
-def test_what_cannot_be_read_is_named_with_its_line(
+def test_a_parse_error_is_reported_with_its_line(
     file: Path, text: str | bytes, complaint: str
 ) -> None:
     assert refused(file, text).startswith(complaint)
@@ -133,7 +133,7 @@ def test_empty_values_leave_the_defaults(file: Path) -> None:
     assert (found.initial_cluster_state, found.log_outputs) == ("new", ("default",))
 
 
-def test_maps_as_go_etcd_has_them(file: Path) -> None:
+def test_nested_sections_match_go_etcd(file: Path) -> None:
     """Common names of clients, which etcd has in files only; the discovery client's own map."""
     found = read(
         file,
@@ -150,7 +150,7 @@ initial-cluster: ''
     assert found.discovery_user == "u"
 
 
-def test_in_its_map_a_flag_counts_by_its_own_name(file: Path) -> None:
+def test_a_flag_name_is_accepted_inside_its_section(file: Path) -> None:
     found = read(file, "peer-transport-security: {peer-cert-file: a, peer-client-cert-auth: true}")
     assert (found.peer_cert_file, found.peer_client_cert_auth) == ("a", True)
     assert warnings(found) == []
@@ -201,13 +201,13 @@ def test_a_security_setting_without_effect_stops_the_start(
     assert refused(file, text) == f"FILE, {complaint}"
 
 
-def test_a_security_setting_that_is_off_or_in_force_anyway_does_not(file: Path) -> None:
+def test_a_redundant_security_setting_does_not_prevent_startup(file: Path) -> None:
     assert len(warnings(read(file, "client-cert-auth: false\ncert-file: ''"))) == 2
     in_force = "client-transport-security:\n  client-cert-auth: true\nclient-cert-auth: true"
     assert read(file, in_force).client_cert_auth
 
 
-def test_a_security_setting_that_is_undone_below_stops_the_start(file: Path) -> None:
+def test_an_overridden_security_setting_prevents_startup(file: Path) -> None:
     """Two maps of one name, as when files were put together."""
     one = "client-transport-security:\n  client-cert-auth: true\n"
     place = "client-cert-auth below client-transport-security"

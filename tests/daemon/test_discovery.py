@@ -55,7 +55,7 @@ def join_v3(member: corum.Member) -> str:
     return discovery_v3.join(Options(member.endpoint), TOKEN, "a", ME, logger)
 
 
-def test_v2_a_token_of_one_place(url: str) -> None:
+def test_v2_discovery_of_a_single_member(url: str) -> None:
     """A member that registers gets the member list, with all its URLs under its name."""
     send("PUT", f"{url}/_config/size", "1")
     mine = f"a={ME[0]},a={ME[1]}"
@@ -80,7 +80,7 @@ def test_v2_a_token_needs_a_size(url: str, size: str, text: str) -> None:
     assert str(caught.value) == f"failed to join discovery cluster (discovery: {text})"
 
 
-def test_v2_two_of_one_name_are_no_cluster(url: str) -> None:
+def test_v2_duplicate_names_are_refused(url: str) -> None:
     """Ids differ, names must as well."""
     send("PUT", f"{url}/_config/size", "2")
     send("PUT", f"{url}/abc", "a=http://127.0.0.1:3")
@@ -92,13 +92,13 @@ def test_v2_two_of_one_name_are_no_cluster(url: str) -> None:
     ("url", "text"),
     [(":x", 'parse ":x": missing protocol scheme'), ("foo://x", 'protocol scheme "foo"')],
 )
-def test_v2_a_url_must_be_one(url: str, text: str) -> None:
+def test_v2_an_invalid_url_is_refused(url: str, text: str) -> None:
     """Nobody is asked."""
     with pytest.raises(BootstrapError, match=text):
         discovery.join(url, "a", ME, "", logger)
 
 
-def test_v3_a_token_of_one_place(member: corum.Member, service: corum.Client) -> None:
+def test_v3_discovery_of_a_single_member(member: corum.Member, service: corum.Client) -> None:
     """Registering a second time changes nothing; who is late is told."""
     service.put(f"/_etcd/registry/{TOKEN}/_config/size", "1")
     mine = f"a={ME[0]},a={ME[1]}"
@@ -109,7 +109,9 @@ def test_v3_a_token_of_one_place(member: corum.Member, service: corum.Client) ->
     assert full.value.cluster == mine
 
 
-def test_v3_the_first_are_in(member: corum.Member, service: corum.Client) -> None:
+def test_v3_members_are_chosen_in_registration_order(
+    member: corum.Member, service: corum.Client
+) -> None:
     """Order is that of registration, not of ids."""
     service.put(f"/_etcd/registry/{TOKEN}/_config/size", "2")
     service.put(f"/_etcd/registry/{TOKEN}/members/ffffffffffffffff", OTHER)
@@ -126,7 +128,7 @@ def test_v3_the_first_are_in(member: corum.Member, service: corum.Client) -> Non
         ("members/1", "a=http://127.0.0.1:3", "found duplicate peer from discovery service"),
     ],
 )
-def test_v3_what_is_found_is_checked(
+def test_v3_registrations_are_validated(
     member: corum.Member, service: corum.Client, key: str, value: str, text: str
 ) -> None:
     """Keys that others left are no members."""

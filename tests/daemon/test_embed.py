@@ -116,7 +116,7 @@ def test_traffic_and_maintenance_are_measured() -> None:
     assert found["disk_backend_snapshot_duration_seconds_count"] == "1"
 
 
-def test_memory_forgets() -> None:
+def test_an_in_memory_member_restarts_empty() -> None:
     """Without a directory each start is a new cluster."""
     member = corum.Member()
     with member:
@@ -134,7 +134,7 @@ def test_two_members_know_nothing_of_each_other() -> None:
         assert value_of(one, "k") == [b"of one"]
 
 
-def test_options_are_the_nodes() -> None:
+def test_options_reach_the_node() -> None:
     """Name and limits are what was asked for."""
     member = corum.Member(name="mine", request_bytes_max=1_000)
     with member, Client(member.endpoint) as client:
@@ -145,7 +145,7 @@ def test_options_are_the_nodes() -> None:
         assert refused.text == "etcdserver: request is too large"
 
 
-def test_what_keeps_it_from_starting_is_raised(tmp_path: Path) -> None:
+def test_startup_errors_are_raised(tmp_path: Path) -> None:
     """A directory that somebody else uses; the port is free again afterwards."""
     with corum.Member(tmp_path / "data") as owner:
         second = corum.Member(tmp_path / "data")
@@ -154,7 +154,7 @@ def test_what_keeps_it_from_starting_is_raised(tmp_path: Path) -> None:
         store(owner, "k", "still well")
 
 
-def test_stopping_twice_is_stopping_once() -> None:
+def test_stop_is_idempotent() -> None:
     """And a member that never started stops as well."""
     corum.Member().stop()
     member = corum.Member().start()
@@ -162,7 +162,7 @@ def test_stopping_twice_is_stopping_once() -> None:
     member.stop()
 
 
-def test_it_says_what_a_daemon_would_log() -> None:
+def test_the_log_callback_receives_log_lines() -> None:
     """`log` gets level, message and fields."""
     lines: list[tuple[str, str]] = []
     with corum.Member(log=lambda level, message, **_: lines.append((level, message))):

@@ -107,7 +107,7 @@ def test_a_failed_sync_stops_the_member_and_leaves_what_was_synced(
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT])
-def test_what_the_disk_had_no_room_for_is_written_once_there_is(tmp_path: Path, code: int) -> None:
+def test_writes_are_retried_when_disk_space_returns(tmp_path: Path, code: int) -> None:
     """A write, then a new segment: each is repeated, and the log holds everything once."""
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
     jobs, writer = HandJobs(), Writer()
@@ -179,7 +179,7 @@ def test_writes_wait_while_a_worker_saves_a_leaders_snapshot(tmp_path: Path) -> 
     log.close()
 
 
-def test_what_comes_during_a_cut_is_written_behind_it(tmp_path: Path) -> None:
+def test_writes_during_a_segment_cut_follow_it_in_order(tmp_path: Path) -> None:
     """Entries, then a received snapshot's record, then what follows it: in this order."""
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
     jobs, writer = HandJobs(), Writer()

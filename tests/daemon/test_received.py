@@ -78,7 +78,7 @@ def received(data: DataDir, image: bytes, piece: int) -> dict[str, list[tuple[by
     return found
 
 
-def test_on_the_way_or_whole_it_is_the_same(tmp_path: Path, image: bytes) -> None:
+def test_streamed_and_buffered_imports_are_equal(tmp_path: Path, image: bytes) -> None:
     """A file in order, read as it comes, and one that says nothing of its order (a Go etcd's)."""
     unmarked = image[:1_024] + bytes(3_072) + image[4_096:]
     ways = [
@@ -179,7 +179,7 @@ def test_a_damaged_copy_is_refused(tmp_path: Path) -> None:
     assert [each.name for each in data.backend.parent.glob("db.lmdb*")] == []
 
 
-def test_what_is_not_whole_leaves_nothing(tmp_path: Path, image: bytes) -> None:
+def test_an_incomplete_transfer_leaves_no_files(tmp_path: Path, image: bytes) -> None:
     """Neither when the sender is gone, nor when the bytes make no sense."""
     data = data_dir(tmp_path)
     keeper = Received(data)
@@ -232,7 +232,7 @@ def test_a_snapshot_that_the_repair_cuts_off_is_not_taken(tmp_path: Path, image:
     backend.close()
 
 
-def test_an_index_of_another_layout_is_made_anew(tmp_path: Path) -> None:
+def test_an_index_of_another_layout_is_rebuilt(tmp_path: Path) -> None:
     """A member starts on what an older version of ours wrote, whose index had other rows."""
     data = data_dir(tmp_path)
     wal = join(data, FirstList(ClusterId(7), MemberId(1), ())).wal
@@ -258,7 +258,7 @@ def test_an_index_of_another_layout_is_made_anew(tmp_path: Path) -> None:
     backend.close()
 
 
-def test_a_crash_before_the_swap_is_made_up_for(tmp_path: Path, image: bytes) -> None:
+def test_a_swap_interrupted_by_a_crash_is_finished_at_startup(tmp_path: Path, image: bytes) -> None:
     """The backend that was made waits under its snapshot's index; what no snapshot names goes."""
     data = data_dir(tmp_path)
     LmdbBackend(data.backend).close()

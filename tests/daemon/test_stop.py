@@ -43,7 +43,7 @@ class Writer:
             self.done.append(key)
 
 
-def test_what_a_stopping_member_has_not_answered_it_has_not_done(tmp_path: Path) -> None:
+def test_requests_refused_during_shutdown_are_not_applied(tmp_path: Path) -> None:
     """So a client may try again whatever it was refused."""
     member = corum.Member(tmp_path / "m", finish_ms=60_000).start()  # however slow the disk is
     with grpc.insecure_channel(member.endpoint) as channel:
@@ -63,7 +63,7 @@ def test_what_a_stopping_member_has_not_answered_it_has_not_done(tmp_path: Path)
     assert found == {key for writer in writers for key in writer.done}
 
 
-def test_a_watch_does_not_hold_a_member_up() -> None:
+def test_a_watch_does_not_delay_shutdown() -> None:
     with (
         corum.Member(finish_ms=60_000) as member,
         corum.Client(member.endpoint) as client,

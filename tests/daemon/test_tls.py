@@ -31,7 +31,7 @@ def prepare(tmp_path: Path, **flags: Any) -> tuple[tls.PortTls | None, tls.PortT
     return tls.prepare(config.of(given), str(tmp_path / "data"), Said())
 
 
-def test_none_is_none(tmp_path: Path) -> None:
+def test_tls_is_off_without_flags(tmp_path: Path) -> None:
     """Without flags both ports are plain."""
     assert prepare(tmp_path) == (None, None)
 
@@ -67,14 +67,18 @@ def test_none_is_none(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_mistakes(tmp_path: Path, flags: dict[str, Any], text: str) -> None:
+def test_incomplete_tls_settings_get_etcds_errors(
+    tmp_path: Path, flags: dict[str, Any], text: str
+) -> None:
     """Etcd's texts for what is missing."""
     with pytest.raises(tls.TlsError) as error:
         prepare(tmp_path, **flags)
     assert str(error.value) == text
 
 
-def test_names_in_certificates_are_held_on_both_ports(tmp_path: Path, authority: Authority) -> None:
+def test_allowed_certificate_names_apply_on_both_ports(
+    tmp_path: Path, authority: Authority
+) -> None:
     """Common names of clients, too, which etcd has in configuration files only."""
     cert, key = authority.issue("one", "one")
     files = {"cert_file": str(cert), "key_file": str(key), "trusted_ca_file": str(authority.file)}
@@ -86,7 +90,7 @@ def test_names_in_certificates_are_held_on_both_ports(tmp_path: Path, authority:
     assert (client.allowed_common_names, peer.allowed_common_names) == (("ann",), ("m1",))
 
 
-def test_files_that_do_not_fit(tmp_path: Path, authority: Authority) -> None:
+def test_unusable_tls_files_fail_at_startup(tmp_path: Path, authority: Authority) -> None:
     """A key of another certificate, a file that is none, a suite we lack: told at the start."""
     cert, key = authority.issue("one", "one")
     _, other = authority.issue("two", "two")
@@ -138,7 +142,7 @@ def test_calls_to_others_may_have_their_own_certificate(
     assert not peer.self_signed
 
 
-def test_self_made_certificates_stay(tmp_path: Path) -> None:
+def test_auto_generated_certificates_are_reused(tmp_path: Path) -> None:
     """Made once, the key for its owner only; the next start finds them."""
     logger = Said()
     folder = tmp_path / "data" / "fixtures" / "peer"

@@ -25,6 +25,6 @@ def script() -> str:
 
 
 @pytest.mark.long
-def test_the_page_works(tmp_path: Path) -> None:
+def test_the_examples_on_the_page_run(tmp_path: Path) -> None:
     """Three members, a fourth, one less."""
     assert printed(script(), tmp_path).count("greeting\nhello\n") == 1

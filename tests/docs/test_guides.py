@@ -38,7 +38,7 @@ def run_page(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["client.md", "client-v2.md", "recipes.md"])
-def test_examples(name: str) -> None:
+def test_every_example_runs(name: str) -> None:
     """Every block of the page."""
     run_page(name)
 
@@ -53,7 +53,7 @@ def test_every_recipe_is_in_the_guide() -> None:
 
 
 @pytest.mark.parametrize("page", sorted(DOCS.rglob("*.md")), ids=lambda page: page.stem)
-def test_links_lead_somewhere(page: Path) -> None:
+def test_links_resolve(page: Path) -> None:
     """Files are there, and so are the headings that links name."""
     text = re.sub(r"```.*?```|`[^`\n]*`", "", page.read_text(), flags=re.DOTALL)
     for link in re.findall(r"\]\(([^)\s]+)\)", text):

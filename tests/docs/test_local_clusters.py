@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "local-clusters.md").read_text()
 
 
-def test_programs() -> None:
+def test_the_example_programs_run() -> None:
     """Each runs as it stands; the first reads after the leader's death what was put before."""
     snippets = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     assert len(snippets) == 2

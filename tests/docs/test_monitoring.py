@@ -54,7 +54,7 @@ def test_promtool_accepts_the_alerts() -> None:
 @pytest.mark.process
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["our_program", "newest"])
-def test_every_metric_that_is_asked_for_is_there(
+def test_every_referenced_metric_exists(
     kind: str, request: pytest.FixtureRequest, cluster: Cluster
 ) -> None:
     """Each has a sample once two members have been written to until they were full."""

@@ -29,7 +29,7 @@ def script() -> str:
     return f"set -eu\nOWN_PORTS='{own}'\ntrap 'kill $(jobs -p) || true; wait' EXIT\n{text}"
 
 
-def test_the_page_works(tmp_path: Path) -> None:
+def test_the_examples_on_the_page_run(tmp_path: Path) -> None:
     """A gateway, and a proxy for a part of the keys."""
     text = printed(script(), tmp_path)
     assert "team-a/greeting\nhello, team\n" in text

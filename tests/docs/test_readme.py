@@ -50,7 +50,7 @@ def test_the_first_session() -> None:
             assert LEASE.sub("<id>", ran.stdout) == LEASE.sub("<id>", output)
 
 
-def test_python() -> None:
+def test_the_python_snippets_run() -> None:
     """Each snippet runs; the first prints the value that it has put."""
     snippets = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
     assert snippets
@@ -61,7 +61,7 @@ def test_python() -> None:
     assert "hello" in printed.getvalue()
 
 
-def test_links_lead_somewhere() -> None:
+def test_links_resolve() -> None:
     """Every file that the README names is there."""
     root = Path(__file__).resolve().parents[2]
     for link in re.findall(r"\]\(([^)#]+)\)", README):

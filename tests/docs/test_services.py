@@ -25,7 +25,7 @@ USUAL = {
 
 
 @pytest.mark.parametrize(("page", "tool"), [("dns", "dig"), ("metadata", "curl")])
-def test_the_page_works(page: str, tool: str, tmp_path: Path) -> None:
+def test_the_examples_on_the_page_run(page: str, tool: str, tmp_path: Path) -> None:
     if not (shutil.which(tool) and shutil.which("curl")):
         pytest.skip(f"no {tool} or curl")
     blocks = "\n".join(re.findall(r"```sh\n(.*?)```", (DOCS / f"{page}.md").read_text(), re.DOTALL))

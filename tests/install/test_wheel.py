@@ -36,7 +36,7 @@ def cargo() -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(600)  # it compiles where nobody has built the wheel before
 @pytest.mark.usefixtures("cargo")
-def test_the_wheel(tmp_path: Path) -> None:
+def test_the_wheel_contains_all_required_files(tmp_path: Path) -> None:
     """It has all files that corum needs; the packages that it needs are those of this Python."""
     maturin("build", "--release", f"--out={tmp_path}")
     (wheel,) = tmp_path.glob("*.whl")

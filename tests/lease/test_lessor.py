@@ -24,7 +24,7 @@ def test_short_ttls_are_raised(asked: int, granted: int) -> None:
     assert lessor.ttl(LeaseId(1)) == granted
 
 
-def test_the_longest_ttl_and_one_second_more() -> None:
+def test_a_ttl_above_the_maximum_is_refused() -> None:
     """9,000,000,000 s is allowed, more is out of range."""
     lessor = Lessor(2)
     assert lessor.grant(LeaseId(1), TTL_MAX_S, 0) == 9_000_000_000
@@ -90,7 +90,7 @@ def test_a_key_has_one_lease() -> None:
     assert len(lessor) == 0
 
 
-def test_expiry_in_order_and_at_most_so_many() -> None:
+def test_leases_expire_in_order_and_in_limited_batches() -> None:
     """Oldest deadline first; due means at the deadline, not before."""
     lessor = leader()
     for number, ttl_s in ((1, 7), (2, 5), (3, 6)):
@@ -163,7 +163,7 @@ def test_a_renewal_after_promotion_does_not_keep_the_extension() -> None:
 
 
 @pytest.mark.parametrize("count", [999, 1_000, 5_000])
-def test_promotion_spreads_a_pile_of_leases(count: int) -> None:
+def test_promotion_spreads_out_mass_expiry(count: int) -> None:
     """With 1,000 leases and more, no second after the first sees more than 750 expire."""
     lessor = Lessor(2)
     for number in range(1, count + 1):
@@ -182,7 +182,7 @@ def test_promotion_spreads_a_pile_of_leases(count: int) -> None:
     assert max(counts[1:], default=0) <= 751
 
 
-def test_checkpoints_tell_the_next_leader() -> None:
+def test_a_new_leader_resumes_from_the_checkpoint() -> None:
     """Every 5 minutes the leader reports what remains; a new leader starts from it."""
     lessor = leader()
     lessor.grant(LeaseId(1), 1_000, 0)
@@ -227,7 +227,7 @@ def test_bucket_entry_bytes() -> None:
 
 
 @pytest.mark.parametrize("data", [b"\x08", b"\x22\x01a", b"\x08" + b"\xff" * 11])
-def test_other_bytes_are_refused(data: bytes) -> None:
+def test_a_malformed_bucket_entry_is_refused(data: bytes) -> None:
     """A bucket entry that is no Lease is not guessed at."""
     with pytest.raises(ValueError, match=r"leasepb|varint"):
         decode_lease(data)

@@ -40,7 +40,7 @@ def refused(cluster: dict[str, list[str]], advertised: list[str]) -> str:
         ),
     ],
 )
-def test_flags_that_make_no_cluster(
+def test_invalid_bootstrap_flags_get_etcds_errors(
     cluster: dict[str, list[str]], advertised: list[str], text: str
 ) -> None:
     """Each with etcd's words."""
@@ -58,7 +58,7 @@ def test_every_member_computes_the_same_list() -> None:
     assert static(cluster, "other", "a", [A]).cluster != first.cluster
 
 
-def test_a_name_and_the_address_behind_it_are_the_same_place() -> None:
+def test_a_host_name_matches_its_resolved_address() -> None:
     """A member may advertise an address and be listed with its name. Names are looked up only if
     the texts differ."""
     asked: list[str] = []
@@ -74,7 +74,7 @@ def test_a_name_and_the_address_behind_it_are_the_same_place() -> None:
     assert asked == [A, named]
 
 
-def test_names_that_stay_unknown_are_told() -> None:
+def test_unresolvable_names_are_reported() -> None:
     """The reason is part of the message."""
 
     def resolve(url: str) -> str:

@@ -77,7 +77,7 @@ def test_counts_are_exact(steps: list[tuple]) -> None:
             assert keys.count(counter, start, end) == len(inside)
 
 
-def test_a_count_walks_little() -> None:
+def test_later_counts_scan_at_most_two_segments() -> None:
     """After the first count any other looks at the rows of two segments only."""
     keys, counts = Keys(*map(name, range(90))), KeyCounts(LIMITS)
     assert not counts
@@ -88,7 +88,7 @@ def test_a_count_walks_little() -> None:
     assert keys.walked <= 2 * 2 * LIMITS.segment_rows
 
 
-def test_a_budget_is_kept() -> None:
+def test_a_count_over_its_row_budget_fails_cleanly() -> None:
     """More rows than the budget: OverBudget, and nothing is half cut."""
     keys, counts = Keys(*map(name, range(90))), KeyCounts(LIMITS)
     with pytest.raises(OverBudget):
@@ -97,7 +97,7 @@ def test_a_budget_is_kept() -> None:
     assert keys.walked <= 2 * LIMITS.segment_rows + 20 + 2 * LIMITS.segment_rows
 
 
-def test_too_many_changes_drop_a_workers_cuts() -> None:
+def test_a_journal_overflow_discards_a_workers_counts() -> None:
     """The journal of what changed since is bounded; without it the worker's numbers are void."""
     keys, counts = Keys(*map(name, range(50))), KeyCounts(LIMITS)
     copy = counts.lend()

@@ -55,7 +55,9 @@ def state_of(lone: Lone) -> tuple[Any, ...]:
 
 
 @given(HISTORIES, COMPARES, BRANCHES, BRANCHES)
-def test_both_ways_are_one(history: Any, compares: Any, success: Any, failure: Any) -> None:
+def test_the_fast_path_matches_the_general_path(
+    history: Any, compares: Any, success: Any, failure: Any
+) -> None:
     """Both ways give the same result for any history of the keys and any comparison."""
     request = request_of(compares, success, failure)
     short = guarded_put(request)
@@ -84,7 +86,7 @@ def with_compare(**fields: Any) -> rpc.TxnRequest:
     return request
 
 
-def test_others_go_the_long_way() -> None:
+def test_other_transactions_take_the_general_path() -> None:
     """Options, ranges, other operations, several of them, and what is not sound at all."""
     assert isinstance(guarded_put(with_put()), GuardedPut)
     for fields in (

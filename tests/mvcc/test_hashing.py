@@ -54,7 +54,7 @@ def test_hashes_after_a_compaction(store: Store) -> None:
         store.hash_kv(2)
 
 
-def test_a_compaction_is_hashed_since_the_one_before(store: Store) -> None:
+def test_a_compaction_hash_starts_at_the_previous_compaction(store: Store) -> None:
     """Members compare these even when some have compacted further meanwhile."""
     assert compacted(store, 3) == HashKv(1827592406, -1, 3)
     assert compacted(store, 5) == HashKv(1468967122, 3, 5)
@@ -65,7 +65,7 @@ def test_a_compaction_is_hashed_since_the_one_before(store: Store) -> None:
         store.hash_compaction(8)
 
 
-def test_a_key_put_again_in_the_revision_of_its_deletion_counts_for_a_compaction_alone() -> None:
+def test_a_key_deleted_and_put_in_one_revision_affects_only_the_compaction_hash() -> None:
     """etcd's index finds its tombstone first; whether anything is kept changes the whole hash."""
     store = Store(MemoryBackend())
     for value in (b"1", b"2"):

@@ -100,7 +100,7 @@ def test_a_recent_revision_is_counted_from_the_changes_since(compacts) -> None:
         assert store.backend.rows < 1_500
 
 
-def test_pages_that_other_members_served_are_walked_over() -> None:
+def test_skipped_pages_are_counted_from_the_nearest_known_key() -> None:
     """From the nearest known key, before or behind; another range or revision tells nothing."""
     pages, walks = PageCounts(3), []
 

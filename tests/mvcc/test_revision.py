@@ -41,7 +41,7 @@ def test_key_value_as_etcd_writes_it() -> None:
     st.binary(max_size=300),
     st.integers(-(1 << 63), (1 << 63) - 1),
 )
-def test_encoding_is_protobufs(
+def test_encoding_matches_protobuf(
     key: bytes, create: int, mod: int, version: int, data: bytes, lease: int
 ) -> None:
     """Byte for byte what the protobuf library makes of the same fields, and back."""

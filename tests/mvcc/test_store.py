@@ -73,7 +73,7 @@ def test_many_keys_are_deleted_in_one_revision() -> None:
         assert [key_of(kv) for _, kv in tombstones] == left
 
 
-def test_changes_are_listed_only_for_those_who_want_them(store: Store) -> None:
+def test_changes_are_listed_only_on_request(store: Store) -> None:
     """The written data is the same with and without the list."""
     write = store.begin(listed=False)
     write.put(b"a", b"v")
@@ -156,7 +156,7 @@ def test_a_big_count_is_kept_up_to_date() -> None:
     assert (page.count, page.more) == (1_999, True)
 
 
-def test_one_worker_counts_for_all() -> None:
+def test_pages_share_one_workers_count() -> None:
     """The loop serves pages once a worker has counted their range."""
     store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=10))
     put(store, *[b"k%04d" % n for n in range(2_000)])
@@ -185,7 +185,7 @@ def test_a_failed_count_is_forgotten() -> None:
     assert not store.buckets.counts
 
 
-def test_changes_end_with_a_revision(store: Store) -> None:
+def test_a_batch_of_changes_ends_at_a_revision_boundary(store: Store) -> None:
     """A limit inside a transaction is stretched to its end."""
     put(store, b"a")
     put(store, b"b", b"c", b"d")
@@ -216,7 +216,7 @@ def test_restart_reads_no_keys() -> None:
     assert (again.revision, again.keys_total, again.backend.rows) == (3, 2_000, 0)
 
 
-def test_index_rows_may_come_later(tmp_path: Path) -> None:
+def test_missing_index_rows_are_rebuilt_on_open(tmp_path: Path) -> None:
     """Revisions that were committed without their index rows are indexed when the store opens."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
     store = Store(backend)
@@ -238,7 +238,7 @@ def test_index_rows_may_come_later(tmp_path: Path) -> None:
     again.close()
 
 
-def test_a_compaction_goes_on_after_a_restart(tmp_path: Path) -> None:
+def test_a_compaction_continues_after_a_restart(tmp_path: Path) -> None:
     """Scheduled and not finished: the new store refuses the same reads and deletes the rest."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
     store = Store(backend)
@@ -337,7 +337,7 @@ def test_keys_without_index_are_refused(store: Store) -> None:
     assert backend.get(schema.META, schema.CONSISTENT_INDEX) == schema.u64(9)
 
 
-def test_hash_leaves_out_what_is_ours(tmp_path: Path) -> None:
+def test_hash_excludes_corum_specific_buckets(tmp_path: Path) -> None:
     """Hash is over etcd's buckets: the same for a member that stores otherwise."""
     on_disk, in_memory = LmdbBackend(tmp_path / "db.lmdb"), MemoryBackend()
     stores = [Store(on_disk), Store(in_memory)]

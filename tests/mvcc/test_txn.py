@@ -57,7 +57,7 @@ def test_the_first_operation_that_fails_names_the_error_and_nothing_is_written(
     assert (store.revision, store.get(b"written")) == (5, None)
 
 
-def test_a_negative_revision_in_a_transaction_is_measured_like_any_other(store: Store) -> None:
+def test_a_negative_revision_is_checked_against_the_compacted_revision(store: Store) -> None:
     """Before the first compaction the oldest readable one is -1."""
     carry_out(store, put("b", "1"), get("a", revision=-1))
     assert store.revision == 6

@@ -77,7 +77,7 @@ def test_texts_keep_the_bytes_that_are_not_utf8() -> None:
 
 
 @pytest.mark.parametrize("broken", [b"\x0a\x05ab", b"\x32\x02\x12\x05", b"\xff"])
-def test_what_is_no_message_is_refused(broken: bytes) -> None:
+def test_malformed_messages_are_refused(broken: bytes) -> None:
     """Also when only a message within it is broken."""
     with pytest.raises(DecodeError, match="no etcdserverpb"):
         lenient.internal_request(broken)

@@ -66,7 +66,7 @@ assert rpc.PutRequest(key=b"k").SerializeToString() == b"\\n\\x01k"
     subprocess.run([sys.executable, "-c", script], check=True, timeout=60)
 
 
-def test_the_public_way_into_protobuf_works_too() -> None:
+def test_messages_also_build_with_the_public_protobuf_api() -> None:
     """Where protobuf's extension hides its classes, the documented (slower) API builds ours."""
     script = """
 import functools
@@ -114,7 +114,7 @@ def test_stub_and_module_declare_the_same(module: str) -> None:
 
 
 @pytest.mark.slow
-def test_generated_files_are_fresh() -> None:
+def test_generated_files_are_up_to_date() -> None:
     """`tools/gen_pb.py` would write exactly what is committed."""
     done = subprocess.run(
         [sys.executable, str(ROOT / "tools/gen_pb.py"), "--check"],

@@ -49,7 +49,7 @@ def test_fields_finds_every_record(key: bytes, lease: int) -> None:
     assert wire.to_int64(wire.read_varint(data, second[2])[0]) == lease
 
 
-def test_groups_are_passed_over() -> None:
+def test_groups_are_skipped() -> None:
     """Protobuf keeps them as unknown fields, so a client's request may hold one."""
     group = b"\x13\x08\x01\x1b\x0a\x01x\x1c\x14"
     assert wire.fields(b"\x08\x01" + group + b"\x10\x02") == [(1, 0, 1, 2), (2, 0, 12, 13)]

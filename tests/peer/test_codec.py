@@ -120,7 +120,7 @@ def app(index: int, *data: bytes, term: int = 5, log_term: int = 5, commit: int 
     )
 
 
-def test_entries_that_go_on_are_sent_without_their_message() -> None:
+def test_consecutive_appends_are_sent_as_entries_only() -> None:
     """The first message is whole (type 2); what follows it in its term is entries only (type 1)."""
     writer = AppWriter()
     first = writer.encode([app(2, b"a", log_term=1, commit=2)])
@@ -170,7 +170,7 @@ def test_a_stream_may_arrive_in_any_pieces(cuts: list[int]) -> None:
         b"\x02" + (3).to_bytes(8, "big") + b"abc",
     ],
 )
-def test_what_no_member_sends_ends_the_connection(data: bytes) -> None:
+def test_invalid_frames_close_the_connection(data: bytes) -> None:
     """Unknown frames, lengths beyond the bounds, bytes that are no message."""
     with pytest.raises(CodecError):
         AppReader(1, 2).feed(data)

@@ -60,7 +60,7 @@ class Peers:
         return answer
 
 
-def test_a_member_that_answers_is_measured_in_silence() -> None:
+def test_a_healthy_peer_is_probed_without_logging() -> None:
     """Every 30 s a round trip for the metric, no line."""
     peers = Peers()
     peers.pass_time(2 * LOG_NS, peers.clock(0))

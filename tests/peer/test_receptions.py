@@ -106,7 +106,7 @@ def peers() -> Peers:
     return Peers()
 
 
-def test_what_a_dead_machine_began_to_send_is_given_up(peers: Peers) -> None:
+def test_a_transfer_from_a_dead_machine_is_abandoned(peers: Peers) -> None:
     """The file is deleted, the next question gets the answer "no", and other members can send
     again."""
     peers.open(7, SENDER)
@@ -125,7 +125,7 @@ def test_what_a_dead_machine_began_to_send_is_given_up(peers: Peers) -> None:
     assert not peers.work
 
 
-def test_connections_that_say_nothing_do_not_keep_others_out_for_ever(peers: Peers) -> None:
+def test_silent_connections_do_not_block_other_transfers(peers: Peers) -> None:
     for call in range(RECEIVED_MAX):
         peers.open(call, 0)
     peers.open(8, SENDER)
@@ -136,7 +136,7 @@ def test_connections_that_say_nothing_do_not_keep_others_out_for_ever(peers: Pee
     assert peers.incoming.is_receiving(SENDER)
 
 
-def test_a_slow_local_disk_is_not_the_senders_fault(peers: Peers) -> None:
+def test_a_slow_local_disk_does_not_time_out_the_sender(peers: Peers) -> None:
     """Nor is what comes a byte at a time; only silence counts, from where all is written."""
     peers.open(7, SENDER)
     peers.head(7, SENDER)
@@ -155,14 +155,14 @@ def test_a_slow_local_disk_is_not_the_senders_fault(peers: Peers) -> None:
     assert not peers.replies
 
 
-def test_a_member_that_stood_still_blames_nobody(peers: Peers) -> None:
+def test_a_paused_member_does_not_time_out_its_senders(peers: Peers) -> None:
     """A turn that took an hour is one turn."""
     peers.open(7, SENDER)
     peers.pass_time(3_600 * NS_PER_S, 3_600 * NS_PER_S)
     assert peers.incoming.is_receiving(SENDER)
 
 
-def test_a_sender_that_begins_anew_replaces_what_it_began(peers: Peers) -> None:
+def test_a_new_transfer_replaces_the_senders_unfinished_one(peers: Peers) -> None:
     """Not another member's, and not what has come whole and is being made into a backend."""
     peers.open(7, SENDER)
     peers.head(7, SENDER)
@@ -203,7 +203,7 @@ def test_durations_are_recorded(peers: Peers) -> None:
     )
 
 
-def test_what_is_no_message_is_counted_by_where_it_came_from(peers: Peers) -> None:
+def test_malformed_messages_are_counted_by_sender(peers: Peers) -> None:
     peers.open(7, SENDER)
     peers.chunk(7, frame(b"\xff"))
     assert peers.replies[7][0] == 400

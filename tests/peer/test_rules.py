@@ -43,12 +43,12 @@ def test_refusals(change: dict[str, str], refusal: tuple[int, str] | None) -> No
     assert US.refusal(lowered(US) | change) == refusal
 
 
-def test_nobody_is_an_etcd_2_0() -> None:
+def test_a_peer_without_version_headers_counts_as_etcd_2_0() -> None:
     """Without headers somebody is taken for version 2.0.0."""
     assert US.refusal({"x-etcd-cluster-id": "abc"}) == (412, "incompatible version")
 
 
-def test_ids_and_urls_that_are_none() -> None:
+def test_invalid_ids_and_urls_do_not_raise() -> None:
     """Text from outside never raises."""
     assert member_id("xyz") == 0
     assert urls("http://a:1,ftp://b,") == ["http://a:1"]

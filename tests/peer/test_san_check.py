@@ -56,7 +56,7 @@ def hub() -> Hub:
     return Hub()
 
 
-def test_addresses_need_no_names_looked_up() -> None:
+def test_ip_addresses_need_no_dns_lookup() -> None:
     """A certificate without either is believed, and so is who comes by a unix socket."""
     assert by_address(HERE, [], []) == ""
     assert by_address("", ["10.0.0.2"], ["a"]) == ""
@@ -85,7 +85,7 @@ def test_an_address_is_the_same_however_it_is_written() -> None:
         (["a", "b"], ["c"], ["c"], False),
     ],
 )
-def test_a_name_fits_in_either_direction(
+def test_a_name_matches_by_forward_or_reverse_lookup(
     names: list[str], told: list[str], leads: list[str], good: bool
 ) -> None:
     """The address may resolve to the name, or the name to the address. Wildcards work only the
@@ -96,7 +96,7 @@ def test_a_name_fits_in_either_direction(
         assert why == 'tls: "10.0.0.1" does not match any of DNSNames ["a" "b"]'
 
 
-def test_requests_wait_for_names_with_all_that_follows(hub: Hub) -> None:
+def test_waiting_requests_share_one_dns_lookup(hub: Hub) -> None:
     """One question for all of them, and none again for a while."""
     assert not hub.event(_transport.HTTP_OPEN, 1, "a")
     assert not hub.event(_transport.HTTP, 2, "a")
@@ -119,7 +119,7 @@ def test_requests_wait_for_names_with_all_that_follows(hub: Hub) -> None:
     assert not hub.replies
 
 
-def test_who_does_not_fit_is_refused_and_told_of_once(hub: Hub) -> None:
+def test_a_mismatched_peer_is_refused_and_logged_once(hub: Hub) -> None:
     hub.event(_transport.HTTP_OPEN, 1, "a")
     hub.event(_transport.HTTP_CHUNK, 1)
     hub.asked[0][2]("wrong")
@@ -138,7 +138,7 @@ def test_who_does_not_fit_is_refused_and_told_of_once(hub: Hub) -> None:
     assert not hub.went_on
 
 
-def test_who_left_meanwhile_is_forgotten_and_not_too_many_wait(hub: Hub) -> None:
+def test_waiting_requests_are_bounded_and_dropped_on_disconnect(hub: Hub) -> None:
     for call in range(HELD_MAX):
         hub.event(_transport.HTTP, call, "a")
     hub.event(_transport.HTTP, HELD_MAX, "a")

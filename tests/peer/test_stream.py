@@ -42,7 +42,7 @@ class Other:
         self.events.append(text)
 
 
-def test_bytes_of_a_stream_given_up_are_nobodys() -> None:
+def test_data_of_an_abandoned_stream_is_discarded() -> None:
     """A process that stood still gives streams up whose bytes it has not read yet: they must
     neither end it nor get into the stream that it opens next."""
     other: Any = Other()

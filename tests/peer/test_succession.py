@@ -84,7 +84,7 @@ def test_nobody_campaigns_against_a_new_leader() -> None:
     [(2, 3, 1, False), (1, 2, 1, False), (4, 1, 1, False), (2, 1, 0, False), (2, 1, 1, True)],
     ids=["a follower", "we lead", "we learn", "no leader", "we stop"],
 )
-def test_nothing_follows_from_other_losses(
+def test_only_losing_the_leader_triggers_a_campaign(
     local: int, gone: int, leader: int, stopping: bool
 ) -> None:
     """Only a voter that follows the lost one does anything."""

@@ -80,7 +80,7 @@ def test_the_next_test_begins_empty_whatever_was_left(pytester: pytest.Pytester)
     pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=4)
 
 
-def test_shared_or_own(pytester: pytest.Pytester) -> None:
+def test_tests_share_a_member_unless_they_request_their_own(pytester: pytest.Pytester) -> None:
     """One member for all tests; an own one where marked, or for each with the option."""
     pytester.makepyfile(
         """
@@ -108,7 +108,7 @@ def test_shared_or_own(pytester: pytest.Pytester) -> None:
     pytester.runpytest_subprocess(*PLUGIN, "--etcd-own-member").assert_outcomes(passed=4)
 
 
-def test_an_etcd_elsewhere(pytester: pytest.Pytester) -> None:
+def test_etcd_endpoint_selects_an_external_server(pytester: pytest.Pytester) -> None:
     """With --etcd-endpoint no member is started; that one is used, and emptied."""
     import corum
 

@@ -37,24 +37,24 @@ def answer(index: int, *, reject: bool = False, term: int = TERM) -> Message:
     return Message(MessageType.APP_RESP, to=1, sender=2, term=term, index=index, reject=reject)
 
 
-def test_a_commit_index_travels_with_the_entries_behind_it() -> None:
+def test_a_commit_update_is_merged_with_an_adjacent_append() -> None:
     """Be it told before them or after them."""
     before = merged([append(5, 0, 5), append(5, 2, 5), append(7, 0, 6)])
     assert [(m.index, len(m.entries), m.commit) for m in before] == [(5, 2, 6)]
 
 
-def test_entries_are_not_joined_with_entries() -> None:
+def test_appends_with_entries_are_not_merged() -> None:
     """Each message may be as long as Raft allows."""
     assert len(merged([append(5, 1, 5), append(6, 1, 5)])) == 2
 
 
-def test_what_does_not_follow_is_not_joined() -> None:
+def test_non_consecutive_messages_are_not_merged() -> None:
     """A probe elsewhere, another term, another member."""
     for other in (append(4, 0, 5), append(5, 0, 5, term=4), append(5, 0, 5, to=3)):
         assert merged([append(5, 0, 5), other]) == [append(5, 0, 5), other]
 
 
-def test_the_last_acknowledgement_speaks_for_all() -> None:
+def test_acknowledgements_merge_into_the_last_one() -> None:
     """They are cumulative; a rejection is an answer of its own, and ends the row."""
     assert merged([answer(4), answer(6)]) == [answer(6)]
     row = [answer(4), answer(6, reject=True), answer(7), answer(8)]
@@ -69,7 +69,7 @@ def follower() -> RawNode:
     return RawNode(Config(id=2, rng=random.Random(1), applied=1), storage)
 
 
-def test_a_follower_ends_where_it_would_have_ended() -> None:
+def test_merging_does_not_change_the_followers_state() -> None:
     """Its log, what it takes for committed, and what it acknowledges last; 300 random rows."""
     rng = random.Random(7)
     for _ in range(300):

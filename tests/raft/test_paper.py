@@ -109,7 +109,7 @@ def test_a_vote_survives_a_crash() -> None:
     ("index", "log_term", "granted"),
     [(3, 1, False), (2, 2, False), (3, 2, True), (4, 2, True), (1, 3, True), (9, 1, False)],
 )
-def test_vote_only_for_a_log_as_complete(index: int, log_term: int, granted: bool) -> None:
+def test_a_vote_requires_an_up_to_date_log(index: int, log_term: int, granted: bool) -> None:
     """Raft §5.4.1: the voter denies its vote if its own log is more up-to-date: later last term,
     or the same last term and longer."""
     network = Network(**PLAIN)
@@ -256,7 +256,7 @@ def test_probing_skips_whole_terms() -> None:
     assert rejections == 1
 
 
-def test_older_terms_are_committed_only_with_the_own_one() -> None:
+def test_old_entries_commit_only_with_an_entry_of_the_current_term() -> None:
     """Raft §5.4.2: Raft never commits log entries from previous terms by counting replicas
     (figure 8)."""
     network = Network(**PLAIN)

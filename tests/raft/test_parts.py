@@ -136,7 +136,7 @@ def test_local_messages_do_not_come_from_the_network() -> None:
             node.step(Message(kind, to=1, sender=2))
 
 
-def test_answers_of_strangers_are_refused() -> None:
+def test_responses_from_non_members_are_refused() -> None:
     """Only members of the configuration can acknowledge or vote."""
     node, _ = leader()
     for kind in (MessageType.APP_RESP, MessageType.VOTE_RESP, MessageType.HEARTBEAT_RESP):
@@ -204,7 +204,9 @@ def test_impossible_change_is_refused_at_apply() -> None:
     limit=st.integers(0, 1500),
     data=st.data(),
 )
-def test_fitting_is_the_longest_prefix(sizes: list[int], limit: int, data: st.DataObject) -> None:
+def test_fitting_returns_the_longest_prefix_within_the_limit(
+    sizes: list[int], limit: int, data: st.DataObject
+) -> None:
     """Within the limit, at least one entry, and one more would not fit."""
     start = data.draw(st.integers(0, len(sizes) - 1))
     stop = data.draw(st.integers(start + 1, len(sizes)))
@@ -323,13 +325,13 @@ changes_v2 = st.builds(
 
 
 @given(change=changes_v1 | changes_v2)
-def test_conf_change_comes_back(change: ConfChange | ConfChangeV2) -> None:
+def test_conf_change_round_trips(change: ConfChange | ConfChangeV2) -> None:
     """decode(encode(x)) is x."""
     kind, data = encode(change)
     assert decode(Entry(type=kind, data=data)) == change
 
 
-def test_conf_change_bytes_are_etcds() -> None:
+def test_conf_change_bytes_match_etcd() -> None:
     """The bytes are those of Go's etcd (raftpb, with every scalar of ConfChange present)."""
     change = ConfChange(ConfChangeType.ADD_LEARNER_NODE, 300, b"ctx", 7)
     assert encode(change) == (EntryType.CONF_CHANGE, bytes.fromhex("08071003 18ac02 2203637478"))
@@ -343,7 +345,7 @@ def test_conf_change_bytes_are_etcds() -> None:
 
 
 @given(data=st.binary(max_size=30), kind=st.sampled_from([1, 2]))
-def test_conf_change_of_any_bytes(data: bytes, kind: int) -> None:
+def test_arbitrary_bytes_decode_or_raise_conf_change_corrupt(data: bytes, kind: int) -> None:
     """Any bytes are a change or raise ConfChangeCorrupt, nothing else."""
     try:
         decode(Entry(type=EntryType(kind), data=data))
@@ -411,7 +413,7 @@ def test_pipelined_leader_may_remove_itself() -> None:
     assert two.conf_state.voters == (2,)
 
 
-def test_a_refused_change_leaves_room_for_proposals() -> None:
+def test_a_refused_change_does_not_use_up_the_proposal_limit() -> None:
     """It goes into the log without its data, which must not count for ever."""
     network = Network((1, 2, 3), uncommitted_bytes_max=30)
     node = network.elect(1).node

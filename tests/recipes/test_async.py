@@ -107,7 +107,7 @@ def test_cancelled_acquire_leaves_nothing_behind(endpoint: str, name: str) -> No
     run(work())
 
 
-def test_cancelled_winner_gives_back(endpoint: str, name: str) -> None:
+def test_a_waiter_cancelled_as_it_acquires_releases_the_lock(endpoint: str, name: str) -> None:
     """Cancelled at about the moment when it is its turn: held, or nothing left."""
 
     async def work() -> None:
@@ -222,7 +222,7 @@ def test_barriers_and_counter(endpoint: str, name: str) -> None:
     run(work())
 
 
-def test_following(endpoint: str, name: str) -> None:
+def test_mirror_configuration_services_and_liveness(endpoint: str, name: str) -> None:
     """Mirror, configuration, services and liveness, awaited."""
 
     async def work() -> None:
@@ -249,7 +249,7 @@ def test_following(endpoint: str, name: str) -> None:
     run(work())
 
 
-def test_signals_tasks_and_memory(endpoint: str, name: str) -> None:
+def test_signals_tasks_and_stm(endpoint: str, name: str) -> None:
     """Notify and wait; a cancelled `take` leaves the task to others; transactions."""
 
     async def work() -> None:

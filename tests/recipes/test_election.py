@@ -104,7 +104,7 @@ def test_observer_sees_every_leader_and_value(client: Client, name: str) -> None
     assert seen in ([b"a", b"b", b"c", b"d"], [b"b", b"c", b"d"])
 
 
-def test_closed_before_it_began(client: Client, name: str) -> None:
+def test_a_closed_observation_is_empty(client: Client, name: str) -> None:
     """An observation that was closed has no elements."""
     leaders = Observer(client, name).observe()
     leaders.close()

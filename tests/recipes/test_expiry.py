@@ -100,7 +100,9 @@ def test_mutual_exclusion_while_holders_die(
 
 @settings(max_examples=10)
 @given(st.lists(st.booleans(), min_size=3, max_size=8), st.integers(1, 3))
-def test_semaphores_are_filled_up_again(stm_client: Client, dying: list[bool], limit: int) -> None:
+def test_permits_of_dead_holders_are_reused(
+    stm_client: Client, dying: list[bool], limit: int
+) -> None:
     """When some who hold or wait die, all others get their turn, never more than the limit."""
     name = f"fill/{time.monotonic_ns()}"
     made = [Session(stm_client).open() for _ in dying]

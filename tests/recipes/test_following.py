@@ -96,7 +96,7 @@ def next_value(kv: KeyValue | None) -> bytes:
     return kv.value
 
 
-def test_a_setting_that_is_no_text_costs_only_itself(
+def test_a_non_text_setting_is_skipped(
     client: Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """It counts as not there, and is logged once; all others go on."""
@@ -181,7 +181,7 @@ def test_balancers() -> None:
         assert found.load == load
 
 
-def test_what_is_no_instance(client: Client, name: str) -> None:
+def test_foreign_keys_under_a_service_are_ignored(client: Client, name: str) -> None:
     """Foreign keys below a service are passed over."""
     for content in (b"text", b"[]", b"{}", b"1"):
         assert instance_of(kv(b"k", content, 1)) is None
@@ -244,7 +244,7 @@ def test_a_later_presence_takes_over(client: Client, name: str) -> None:
     other.close()
 
 
-def test_monitor_sees_who_lives(client: Client, name: str) -> None:
+def test_the_monitor_reports_joins_changes_and_departures(client: Client, name: str) -> None:
     """Joined, changed, left; who is missing; death is the end of the lease."""
     one, other = Session(client).open(), Session(client).open()
     seen = []

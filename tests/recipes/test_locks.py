@@ -40,7 +40,7 @@ def test_orphaned_session_leaves_its_keys(client: Client, name: str) -> None:
     client.revoke(session.lease_id)
 
 
-def test_end_of_a_session_is_told(client: Client) -> None:
+def test_end_of_a_session_is_reported(client: Client) -> None:
     """A lease that vanished (here: revoked by somebody else) ends the session of its owner."""
     session = Session(client, 2).open()
     with pytest.raises(TimeoutError):
@@ -116,7 +116,7 @@ def test_try_acquire_does_not_wait(client: Client, name: str) -> None:
         assert theirs.held
 
 
-def test_timeout_leaves_no_place(client: Client, name: str) -> None:
+def test_a_timed_out_waiter_leaves_the_queue(client: Client, name: str) -> None:
     """A client whose wait has timed out does not block others."""
     with Session(client) as one, Session(client) as other:
         mine = Mutex(one, name)
@@ -129,7 +129,7 @@ def test_timeout_leaves_no_place(client: Client, name: str) -> None:
             pass
 
 
-def test_dead_holder_is_followed(client: Client, name: str) -> None:
+def test_the_next_waiter_acquires_when_the_holder_dies(client: Client, name: str) -> None:
     """When the holder's lease is gone the next one holds; the old one's condition fails."""
     one, other = Session(client, 2).open(), Session(client).open()
     mine, theirs = Mutex(one, name), Mutex(other, name)
@@ -148,7 +148,7 @@ def test_dead_holder_is_followed(client: Client, name: str) -> None:
     one.close()
 
 
-def test_waiter_whose_session_ends_is_told(client: Client, name: str) -> None:
+def test_waiter_whose_session_ends_is_notified(client: Client, name: str) -> None:
     """It does not wait for a turn that cannot come, and does not hold when the holder goes."""
     one, other = Session(client).open(), Session(client, 2).open()
     holder = Mutex(one, name)
@@ -167,7 +167,7 @@ def test_waiter_whose_session_ends_is_told(client: Client, name: str) -> None:
 
 
 @pytest.mark.parametrize("before_the_wait", [False, True])
-def test_interrupted_waiter_leaves_no_place(
+def test_an_interrupted_waiter_leaves_the_queue(
     client: Client, name: str, before_the_wait: bool
 ) -> None:
     """Ctrl-C during the wait raises KeyboardInterrupt, and the interrupted client does not block
@@ -210,7 +210,7 @@ def test_waiter_in_the_middle_gives_up(client: Client, name: str) -> None:
         assert third.held
 
 
-def test_place_that_cannot_be_given_back_is_swept(
+def test_a_release_during_an_outage_is_retried(
     client: Client, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Released while nobody answers: free as soon as somebody does, and not used till then."""
@@ -236,7 +236,7 @@ def test_place_that_cannot_be_given_back_is_swept(
         assert keys(client, name) == [f"{name}/{session.lease_id:x}".encode()]
 
 
-def test_wrong_release(client: Client, name: str) -> None:
+def test_releasing_an_unheld_lock_raises(client: Client, name: str) -> None:
     """Not held: NotHeld, and no condition."""
     with Session(client) as session:
         mutex = Mutex(session, name)
@@ -258,7 +258,7 @@ def test_waiting_over_a_compaction(client: Client, name: str) -> None:
         waiting.result(WAIT_S)
 
 
-def test_semaphore_lets_so_many_in(client: Client, name: str) -> None:
+def test_a_semaphore_enforces_its_limit(client: Client, name: str) -> None:
     """Never more than the limit; any release lets the longest waiting in."""
     with Session(client) as one, Session(client) as other:
         semaphore = Semaphore(one, name, 2)
@@ -316,7 +316,7 @@ def test_each_holder_has_its_own_token(client: Client, name: str) -> None:
         assert len(keys(client, name)) == 1
 
 
-def test_semaphore_of_the_dead(client: Client, name: str) -> None:
+def test_a_dead_holders_permit_is_freed(client: Client, name: str) -> None:
     """A dead holder's place is free again."""
     one = Session(client, 2).open()
     Semaphore(one, name, 2).acquire()
@@ -330,7 +330,7 @@ def test_semaphore_of_the_dead(client: Client, name: str) -> None:
     one.close()
 
 
-def test_readers_together_writers_alone(client: Client, name: str) -> None:
+def test_readers_share_the_lock_and_writers_are_exclusive(client: Client, name: str) -> None:
     """Readers share; a writer waits for all of them, and later readers wait for the writer."""
     with Session(client) as session:
         lock = ReadWriteLock(session, name)

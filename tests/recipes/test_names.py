@@ -11,7 +11,7 @@ def public(thing: object) -> set[str]:
     return {name for name in vars(thing) if not name.startswith("_")}
 
 
-def test_every_name_is_there_in_its_colour() -> None:
+def test_every_recipe_has_a_sync_and_an_async_version() -> None:
     """`Async...` is made of coroutines where its plain twin is made of functions."""
     for name in recipes.__all__:
         found = getattr(recipes, name)

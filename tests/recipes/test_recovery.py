@@ -36,7 +36,7 @@ def expire(session: Session) -> None:
     assert session.lost
 
 
-def test_a_shared_lock_works_again_and_its_old_holder_is_told(
+def test_a_shared_lock_works_again_and_its_old_holder_is_notified(
     client: corum.Client, name: str
 ) -> None:
     with Session(client) as session:

@@ -32,7 +32,7 @@ def test_a_registration_comes_back_after_a_lost_session(client: Client, name: st
         services.wait_for(lambda found: not found, WAIT_S)
 
 
-def test_a_leader_stands_again_after_a_lost_session(client: Client, name: str) -> None:
+def test_a_leader_campaigns_again_after_a_lost_session(client: Client, name: str) -> None:
     """Another candidate leads meanwhile, and both never at once."""
     with campaigning(client, name, "one", ttl_s=9) as one:
         first = one.wait(WAIT_S)
@@ -66,14 +66,14 @@ async def _lead(endpoint: str, name: str) -> None:
         await until_async(is_another)
 
 
-def test_the_same_with_asyncio(endpoint: str, name: str) -> None:
+def test_lost_sessions_are_recovered_with_asyncio(endpoint: str, name: str) -> None:
     """In a task of its own."""
     import asyncio
 
     asyncio.run(_lead(endpoint, name))
 
 
-def test_what_is_not_open_says_so(client: Client, name: str) -> None:
+def test_using_an_unopened_recipe_raises(client: Client, name: str) -> None:
     """Instead of finding nothing, or waiting for ever."""
     with pytest.raises(RecipeError, match=r"call open\(\)"):
         Services(client, name).pick()

@@ -19,7 +19,7 @@ def kv(key: bytes, revision: int) -> KeyValue:
     return KeyValue(key, b"", revision, revision, 1, 0)
 
 
-def test_what_each_isolation_relies_on() -> None:
+def test_each_isolation_level_guards_the_right_keys() -> None:
     """Read keys, also those not there; for snapshots what is only written, too."""
     wanted = {
         Isolation.SERIALIZABLE_SNAPSHOT: [(b"r", 0, 5), (b"n", 0, 0), (b"w", 2, 10)],
@@ -94,7 +94,9 @@ def attempts(client: Client, key: str, other: str, isolation: Isolation) -> int:
 @pytest.mark.parametrize(
     ("isolation", "wanted"), list(zip(ALL, (2, 2, 2, 1), strict=True)), ids=lambda x: str(x)
 )
-def test_changed_reads(client: Client, name: str, isolation: Isolation, wanted: int) -> None:
+def test_read_conflicts_cause_a_retry_except_in_read_committed(
+    client: Client, name: str, isolation: Isolation, wanted: int
+) -> None:
     """All but READ_COMMITTED begin again when what they read was changed."""
     client.put(name, "old")
     assert attempts(client, name, name + "-out", isolation) == wanted
@@ -106,7 +108,9 @@ def test_changed_reads(client: Client, name: str, isolation: Isolation, wanted: 
 @pytest.mark.parametrize(
     ("isolation", "wanted"), list(zip(ALL, (2, 1, 1, 1), strict=True)), ids=lambda x: str(x)
 )
-def test_changed_writes(client: Client, name: str, isolation: Isolation, wanted: int) -> None:
+def test_write_conflicts_cause_a_retry_only_in_serializable_snapshot(
+    client: Client, name: str, isolation: Isolation, wanted: int
+) -> None:
     """Only SERIALIZABLE_SNAPSHOT minds when what it only writes was changed by another one."""
     client.put(name, "old")
     count = 0
@@ -126,7 +130,9 @@ def test_changed_writes(client: Client, name: str, isolation: Isolation, wanted:
 @pytest.mark.parametrize(
     ("isolation", "torn"), list(zip(ALL, (0, 0, 1, 1), strict=True)), ids=lambda x: str(x)
 )
-def test_snapshots(client: Client, name: str, isolation: Isolation, torn: int) -> None:
+def test_serializable_transactions_read_one_revision(
+    client: Client, name: str, isolation: Isolation, torn: int
+) -> None:
     """The serializable ones see both keys of one revision in every attempt, the others need not."""
     client.put(f"{name}/a", "0")
     client.put(f"{name}/b", "0")
@@ -163,7 +169,7 @@ def test_repeated_reads(client: Client, name: str) -> None:
         assert again[0] == wanted
 
 
-def test_snapshot_that_was_compacted_begins_anew(client: Client, name: str) -> None:
+def test_a_transaction_retries_if_its_snapshot_is_compacted(client: Client, name: str) -> None:
     """An attempt that took too long for its snapshot is made again."""
     client.put(name, "old")
     count = 0
@@ -181,7 +187,7 @@ def test_snapshot_that_was_compacted_begins_anew(client: Client, name: str) -> N
     assert count == 2
 
 
-def test_time_limit(client: Client, name: str) -> None:
+def test_endless_conflicts_raise_a_timeout(client: Client, name: str) -> None:
     """Always overtaken: TimeoutError."""
 
     def work(txn: Transaction) -> None:
@@ -193,7 +199,7 @@ def test_time_limit(client: Client, name: str) -> None:
         atomically(client, work, timeout_s=0.05)
 
 
-def test_money_is_not_made(client: Client, name: str) -> None:
+def test_concurrent_transfers_preserve_the_total(client: Client, name: str) -> None:
     """Transfers between accounts by many threads: the sum stays, nobody is below zero."""
     for number in range(4):
         client.put(f"{name}/{number}", "100")

@@ -89,11 +89,13 @@ def offers(request: pytest.FixtureRequest) -> dict[str, Any]:
     return json.loads(Path(__file__).with_name(f"{request.param}-offers.json").read_text())
 
 
-def test_names_and_arguments(offers: dict[str, Any]) -> None:
+def test_released_names_and_arguments_still_exist(offers: dict[str, Any]) -> None:
     assert list(complaints(offers)) == []
 
 
-def test_commands_and_flags(offers: dict[str, Any], capfd: pytest.CaptureFixture[str]) -> None:
+def test_released_commands_and_flags_still_exist(
+    offers: dict[str, Any], capfd: pytest.CaptureFixture[str]
+) -> None:
     def page(words: list[str]) -> str:
         PROGRAMS[words[0]]([*words[1:], "--help"])
         return "".join(capfd.readouterr())

@@ -34,7 +34,7 @@ def test_an_idle_store_is_not_compacted_twice() -> None:
     assert [revision for revision in due if revision] == [7]
 
 
-def test_a_deposed_leader_forgets_its_notes() -> None:
+def test_a_deposed_leader_resets_its_retention_window() -> None:
     """When it leads again, history is kept for the whole retention from then on."""
     policy = Periodic(10 * MINUTE_NS)
     assert compactions(policy, 8) == {}
@@ -48,7 +48,7 @@ def test_by_revision_keeps_the_newest() -> None:
     assert compactions(ByRevision(100), 15) == {}
 
 
-def test_by_revision_needs_something_new() -> None:
+def test_revision_mode_does_not_repeat_a_compaction() -> None:
     """The same target again is no work."""
     policy = ByRevision(3)
     due = [policy.due(turn * REVISION_INTERVAL_NS, 10) for turn in range(5)]

@@ -47,7 +47,7 @@ def bench() -> Bench:
     return Bench()
 
 
-def test_the_interval(bench: Bench) -> None:
+def test_pending_writes_commit_after_the_interval(bench: Bench) -> None:
     """Something pending is due 100 ms after the last commit; nothing pending never is."""
     assert not bench.commits.due(INTERVAL_NS)
     bench.put(b"a")
@@ -55,7 +55,7 @@ def test_the_interval(bench: Bench) -> None:
     assert bench.commits.due(INTERVAL_NS)
 
 
-def test_many_operations_do_not_wait(bench: Bench) -> None:
+def test_reaching_the_batch_limit_triggers_a_commit(bench: Bench) -> None:
     """--backend-batch-limit: the limit itself is enough."""
     bench.put(*(b"%d" % n for n in range(OPERATIONS_MAX - 1)))
     assert not bench.commits.due(0)
@@ -78,7 +78,7 @@ def test_one_batch_in_flight(bench: Bench) -> None:
     assert bench.durable() == [b"a", b"b"]
 
 
-def test_index_rows_go_when_nobody_writes(bench: Bench) -> None:
+def test_index_rows_are_committed_when_idle(bench: Bench) -> None:
     """They may wait for company, but not for ever: reads would look through them."""
     bench.backend.defer_own = True
     bench.backend.put(schema.CURRENT, b"k", b"record")
@@ -90,7 +90,7 @@ def test_index_rows_go_when_nobody_writes(bench: Bench) -> None:
     assert not bench.commits.due(10 * IDLE_NS)
 
 
-def test_a_transaction_carries_its_place_in_the_log(bench: Bench) -> None:
+def test_a_commit_records_its_log_index(bench: Bench) -> None:
     """A restart replays from there."""
     bench.put(b"a")
     bench.commits.run(5, 2, 0)
@@ -100,7 +100,7 @@ def test_a_transaction_carries_its_place_in_the_log(bench: Bench) -> None:
     assert schema.from_u64(found.get(schema.META, schema.TERM)) == 2
 
 
-def test_who_waits_is_called_when_it_is_durable(bench: Bench) -> None:
+def test_waiters_are_called_once_the_commit_is_durable(bench: Bench) -> None:
     """Not before, once, and without anything pending as well."""
     called: list[list[bytes]] = []
     then: Callable[[], None] = lambda: called.append(bench.durable())  # noqa: E731
@@ -117,7 +117,7 @@ def test_who_waits_is_called_when_it_is_durable(bench: Bench) -> None:
     assert called == [[b"a"]] * 2
 
 
-def test_who_comes_during_a_write_waits_for_the_next(bench: Bench) -> None:
+def test_a_waiter_added_during_a_commit_waits_for_the_next(bench: Bench) -> None:
     """The write under way may not hold what it asks about."""
     called: list[list[bytes]] = []
     bench.put(b"a")
@@ -159,7 +159,7 @@ def test_a_full_disk_is_tried_again(bench: Bench) -> None:
     assert bench.backend.get(schema.LEASE, b"b") == b"v"
 
 
-def test_any_other_failure_is_told(bench: Bench) -> None:
+def test_other_commit_failures_stop_the_member(bench: Bench) -> None:
     """The member stops; nobody is told that his write is durable."""
     called: list[None] = []
     bench.put(b"a")

@@ -27,7 +27,7 @@ def theirs(number: int = 77, compacted: int = 5, revision: int = 10) -> PeerHash
     return PeerHash(revision, HashKv(number, compacted, 10))
 
 
-def test_an_answer_reads_as_it_was_written() -> None:
+def test_a_hash_response_round_trips() -> None:
     """Zeros are left out; -1 is a store that was never compacted."""
     assert parse(answer(12, HashKv(7, -1, 10))) == PeerHash(12, HashKv(7, -1, 10))
     assert answer(3, HashKv(535221974, -1, 3)) == (  # as etcd 3.7.3 answers
@@ -41,7 +41,7 @@ def test_an_answer_reads_as_it_was_written() -> None:
     assert parse(b"no") is None
 
 
-def test_equal_hashes_are_nobody_s_fault() -> None:
+def test_equal_hashes_flag_no_member() -> None:
     later = HashKv(99, 5, 12)
     assert suspects(ME, MINE, later, {OTHER: theirs(), THIRD: theirs(88, compacted=4)}) == []
 
@@ -54,19 +54,19 @@ def test_equal_hashes_are_nobody_s_fault() -> None:
         (theirs(compacted=6), "compact revision from follower must be less than or equal to"),
     ],
 )
-def test_a_follower_that_cannot_be_right(peer: PeerHash, text: str) -> None:
+def test_a_follower_with_a_wrong_hash_or_revision_is_flagged(peer: PeerHash, text: str) -> None:
     """Another hash at the same place, or a future that the leader does not know."""
     found = suspects(ME, MINE, HashKv(99, 5, 12), {OTHER: peer, THIRD: theirs()})
     assert [member for member, _ in found] == [OTHER]
     assert text in found[0][1][1]
 
 
-def test_a_leader_that_contradicts_itself() -> None:
+def test_a_leader_with_two_different_hashes_flags_itself() -> None:
     """Two hashes of the same place differ: its own disk is wrong."""
     assert [one for one, _ in suspects(ME, MINE, HashKv(78, 5, 10), {})] == [ME]
 
 
-def test_the_minority_is_wrong() -> None:
+def test_the_member_in_the_minority_is_flagged() -> None:
     """Three members, one differs, be it the leader."""
     settled, wrong, lines = minority(ME, MINE, {OTHER: theirs(88), THIRD: theirs()})
     assert (settled, wrong) == (True, [OTHER])
@@ -74,14 +74,14 @@ def test_the_minority_is_wrong() -> None:
     assert minority(ME, MINE, {OTHER: theirs(88), THIRD: theirs(88)})[1] == [ME]
 
 
-def test_without_a_majority_nobody_in_particular_is_wrong() -> None:
+def test_without_a_majority_no_single_member_is_flagged() -> None:
     settled, wrong, lines = minority(ME, MINE, {OTHER: theirs(88), THIRD: theirs(99)})
     assert (settled, wrong) == (True, [UNKNOWN_MEMBER])
     assert "cannot identify" in lines[0][1]
     assert minority(ME, MINE, {OTHER: theirs(88)})[1] == [UNKNOWN_MEMBER]
 
 
-def test_members_that_do_not_answer_leave_the_question_open() -> None:
+def test_missing_responses_make_the_check_inconclusive() -> None:
     """An older compaction may be known to all."""
     settled, wrong, lines = minority(ME, MINE, {OTHER: None, THIRD: theirs(88, compacted=4)})
     assert (settled, wrong) == (False, [])
@@ -93,7 +93,7 @@ def put(key: bytes = b"k") -> Any:
     return rpc.PutRequest(key=key, value=b"v")
 
 
-def test_the_hash_of_a_compaction_is_what_members_had_before_it() -> None:
+def test_the_compaction_hash_covers_the_state_before_it() -> None:
     """Kept under its revision, with the compaction before; later writes do not change it."""
     member = Lone()
     for key in (b"a", b"b", b"a"):
@@ -108,7 +108,7 @@ def test_the_hash_of_a_compaction_is_what_members_had_before_it() -> None:
     assert "storing new hash" in member.lines
 
 
-def test_who_asks_for_the_hash_of_a_compaction_under_way_waits_for_it() -> None:
+def test_a_hash_request_waits_for_a_running_compaction() -> None:
     """Not for one of the store as it is left."""
     member = Lone()
     member.propose(op.PUT, put(b"a"))

@@ -154,7 +154,7 @@ def kinds(messages: list[Message]) -> set[MessageType]:
     return {message.type for message in messages}
 
 
-def test_a_leader_whose_segment_is_cut_goes_on_with_heartbeats() -> None:
+def test_a_leader_whose_segment_is_cut_continues_with_heartbeats() -> None:
     """Only the log waits: followers must not think that their leader died of a full segment."""
     bench = Bench()
     bench.lead()
@@ -220,7 +220,7 @@ def answered(bench: Bench) -> list[int]:
     return [m.index for m in bench.machine.sent if m.type == MessageType.APP_RESP]
 
 
-def test_what_comes_during_a_write_is_one_write() -> None:
+def test_entries_that_arrive_during_a_write_are_batched() -> None:
     """However many messages a leader sends meanwhile; nothing is acknowledged before its write."""
     bench = Bench()
     bench.turn(bench.append(1, 2))
@@ -257,7 +257,7 @@ def test_a_commit_index_alone_waits_for_no_disk() -> None:
     assert bench.log.commits()[-1] == 3
 
 
-def test_a_lost_acknowledgement_is_made_up_for() -> None:
+def test_a_lost_acknowledgement_is_sent_again() -> None:
     """The leader asks after each heartbeat while it lacks an answer, in the end with a commit index
     that is known here."""
     bench = Bench()
@@ -319,7 +319,7 @@ def test_forwarded_proposals_join_the_next_batch() -> None:
     assert [[e.data for e in m.entries] for m in news] == [[b"d", b"a", b"b", b"c"]]
 
 
-def test_forwarded_proposals_go_on_to_the_next_leader() -> None:
+def test_forwarded_proposals_are_passed_to_the_next_leader() -> None:
     """A leader that is none any more when its log is free passes them on, as a follower does."""
     bench = Bench()
     bench.lead()
@@ -388,7 +388,7 @@ def test_forwarded_proposals_that_find_no_leader_are_given_up() -> None:
     assert queue.forward(big)
 
 
-def test_a_snapshots_state_stands_behind_its_record() -> None:
+def test_a_snapshots_hard_state_is_written_after_its_record() -> None:
     """And what waited for the log before it: a commit index beyond the log's end, or a database in
     place without a record, and the member never starts again (seeds 3/60180 and 3/60053)."""
     bench = Bench()

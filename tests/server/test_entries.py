@@ -24,7 +24,9 @@ def entry(request_id: int, username: str = "", **request: Any) -> bytes:
 @given(
     ids, st.binary(min_size=1, max_size=127), st.binary(min_size=1, max_size=16_000), st.booleans()
 )
-def test_a_put_of_key_and_value(request_id: int, key: bytes, value: bytes, user: bool) -> None:
+def test_a_plain_put_is_parsed_by_the_fast_path(
+    request_id: int, key: bytes, value: bytes, user: bool
+) -> None:
     """Its id, and both without a message around them; a user's too."""
     data = entry(request_id, "alice" if user else "", put=rpc.PutRequest(key=key, value=value))
     assert plain_put(data) == (request_id, (key, value))
@@ -38,7 +40,7 @@ def test_a_put_of_key_and_value(request_id: int, key: bytes, value: bytes, user:
     st.booleans(),
     st.booleans(),
 )
-def test_any_put(
+def test_a_put_with_options_is_not_treated_as_plain(
     request_id: int, key: bytes, value: bytes, lease: int, prev: bool, ignore: bool
 ) -> None:
     """A put with options is never treated as a plain one."""
@@ -69,7 +71,7 @@ def test_other_forms_are_left_to_protobuf(data: bytes) -> None:
 
 
 @given(st.binary(max_size=60), st.integers(0, 2**64 - 1))
-def test_anything_at_all(data: bytes, request_id: int) -> None:
+def test_arbitrary_bytes_never_raise_or_contradict_protobuf(data: bytes, request_id: int) -> None:
     """Bytes of any kind raise nothing, and what is taken means what protobuf takes it for."""
     header = entry(request_id)
     for each in (b"\x22" + data, b"\x22" + bytes((len(data),)) + data + header):

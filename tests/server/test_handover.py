@@ -26,7 +26,7 @@ def asked(*targets: int) -> tuple[Any, Handover, list[list[BaseException | None]
     return state, handover, told
 
 
-def test_another_leader_is_not_the_one_that_was_asked_for() -> None:
+def test_a_transfer_fails_if_another_member_becomes_leader() -> None:
     """A leader that is to be removed hands over to somebody else meanwhile, perhaps."""
     state, handover, told = asked(WANTED, OTHER)
     state.leader = OTHER
@@ -35,7 +35,7 @@ def test_another_leader_is_not_the_one_that_was_asked_for() -> None:
     assert told[1] == [None]
 
 
-def test_no_leader_is_waited_for() -> None:
+def test_a_transfer_waits_one_election_timeout_for_a_leader() -> None:
     """For an election timeout."""
     state, handover, told = asked(WANTED)
     state.leader = 0

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from corum.server.cluster.heartbeats import Heartbeats
 
 
-def test_a_lone_leader_has_nobody_to_tell() -> None:
+def test_a_lone_leader_sends_no_heartbeats() -> None:
     """Nothing is sent when there are no messages; otherwise all of them, once an interval."""
     sent: list[object] = []
     messages: list[str] = []

@@ -19,7 +19,7 @@ def change(revision: int, key: bytes, stored: bytes | None = b"") -> Change:
     return revision, key, stored
 
 
-def test_a_key_is_heard_once(listeners: Listeners) -> None:
+def test_a_key_waiter_fires_once(listeners: Listeners) -> None:
     """And only that key, and nothing that happened before."""
     heard: list[Change] = []
     listeners.listen(b"k", 5, heard.append)
@@ -32,7 +32,9 @@ def test_a_key_is_heard_once(listeners: Listeners) -> None:
     ("key", "reached"),
     [(b"a/", True), (b"a/b", True), (b"a/b/c", True), (b"a", False), (b"b/a/", False)],
 )
-def test_a_folder_is_heard_at_any_depth(listeners: Listeners, key: bytes, reached: bool) -> None:
+def test_a_prefix_waiter_fires_at_any_depth(
+    listeners: Listeners, key: bytes, reached: bool
+) -> None:
     """By whatever begins with it."""
     heard: list[Change] = []
     listeners.listen(b"a/", 0, heard.append, whole=False)
@@ -40,7 +42,7 @@ def test_a_folder_is_heard_at_any_depth(listeners: Listeners, key: bytes, reache
     assert bool(heard) == reached == (not listeners.waiting)
 
 
-def test_who_listens_again_misses_nothing(listeners: Listeners) -> None:
+def test_a_waiter_added_in_a_callback_misses_nothing(listeners: Listeners) -> None:
     """From within, for what follows in the same batch."""
     heard: list[int] = []
 
@@ -54,7 +56,7 @@ def test_who_listens_again_misses_nothing(listeners: Listeners) -> None:
     assert listeners.waiting
 
 
-def test_a_dropped_ear_hears_nothing(listeners: Listeners) -> None:
+def test_a_dropped_waiter_does_not_fire(listeners: Listeners) -> None:
     """Others at the same key still do."""
     heard: list[str] = []
     gone = listeners.listen(b"k", 0, lambda change: heard.append("gone"))

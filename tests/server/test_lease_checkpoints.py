@@ -23,7 +23,7 @@ def remaining_after_a_change(member: Lone, lease: LeaseId) -> int:
 
 
 @pytest.mark.parametrize(("on", "least", "most"), [(True, 690, 702), (False, 1_000, 1_002)])
-def test_what_a_new_leader_knows_of_a_long_lease(on: bool, least: int, most: int) -> None:
+def test_a_new_leader_uses_the_checkpointed_ttl(on: bool, least: int, most: int) -> None:
     """With checkpoints what was left after five minutes (and an election), else all of it."""
     member = Lone(lease_checkpoints=on)
     lease = LeaseId(7)
@@ -48,7 +48,7 @@ def test_a_checkpoint_is_on_the_disk() -> None:
     "flags",
     [["--experimental-enable-lease-checkpoint"], ["--feature-gates=LeaseCheckpoint=true"]],
 )
-def test_the_flags_turn_it_on(flags: list[str]) -> None:
+def test_flags_enable_lease_checkpoints(flags: list[str]) -> None:
     """Both names; it is off by itself."""
     assert settings_of(parse(flags, {})).node.lease_checkpoints
     assert not settings_of(parse([], {})).node.lease_checkpoints

@@ -17,7 +17,7 @@ def spoilt(name: str, request: Any, username: str = "") -> bytes:
     return whole.SerializeToString().replace(b"Q", b"\xff")
 
 
-def test_users_and_roles_of_any_bytes() -> None:
+def test_user_and_role_names_may_be_any_bytes() -> None:
     """They are made, used, found again after a restart and told as they are."""
     lone = Lone()
     node = lone.node
@@ -47,7 +47,7 @@ def test_users_and_roles_of_any_bytes() -> None:
     assert b"u\xff" in answer
 
 
-def test_requests_of_such_a_user() -> None:
+def test_requests_of_a_user_with_a_non_utf8_name_are_applied() -> None:
     """The header of every request tells who asked."""
     node = Lone().node
     put = rpc.PutRequest(key=b"k", value=b"v")

@@ -33,7 +33,7 @@ def events(lone: Lone) -> list[int]:
     return [len(rpc.WatchResponse.FromString(message).events) for _, message in sent]
 
 
-def test_few_are_told_at_once() -> None:
+def test_few_watchers_are_notified_without_a_pause() -> None:
     """No pause, however fast changes come."""
     lone = watched(MANY_MESSAGES - 1)
     for _ in range(3):
@@ -41,7 +41,7 @@ def test_few_are_told_at_once() -> None:
         assert events(lone) == [1] * (MANY_MESSAGES - 1)
 
 
-def test_changes_gather_while_many_read() -> None:
+def test_changes_are_batched_for_many_watchers() -> None:
     """The first is told at once, those of the pause together at its end, the next at once again."""
     lone = watched(MANY_MESSAGES)
     put(lone)

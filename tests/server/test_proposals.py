@@ -46,7 +46,7 @@ def test_ids_ascend_and_name_member_and_start() -> None:
     assert given == list(range(given[0], given[0] + 1_000))
 
 
-def test_a_restart_begins_behind_its_past() -> None:
+def test_ids_do_not_repeat_after_a_restart() -> None:
     """256 ids fit into a millisecond: a start that is later than all proposals repeats none."""
     old = RequestIds(MEMBER, START_MS)
     last = [old.next()[0] for _ in range(2_550)][-1]
@@ -104,7 +104,7 @@ def test_lengths_of_every_width(size: int) -> None:
     assert entry.data == wanted.SerializeToString()
 
 
-def test_user_and_auth_revision_stand_in_the_header() -> None:
+def test_user_and_auth_revision_are_in_the_header() -> None:
     """`prefix` is the rest of RequestHeader, also when it makes its length a byte longer."""
     request = rpc.PutRequest(key=b"k")
     for name in ("root", "u" * 200):
@@ -134,7 +134,7 @@ def test_the_decoded_request_travels_beside_its_entry() -> None:
 # ---- bounds
 
 
-def test_the_largest_entry_and_one_byte_more() -> None:
+def test_an_entry_one_byte_over_the_limit_is_refused() -> None:
     """--max-request-bytes counts the entry as it stands in the log."""
     size_max = 1_000
     accepted = [size for size in range(940, 1_001) if _fits(size, size_max)]
@@ -152,7 +152,7 @@ def _fits(size: int, size_max: int) -> bool:
     return True
 
 
-def test_the_last_waiter_and_one_more() -> None:
+def test_a_proposal_over_the_pending_limit_is_refused() -> None:
     """Nobody waits for what was refused, and nothing of it is proposed."""
     queue = made()
     queue.waiting.update(dict.fromkeys(range(PENDING_MAX - 1)))  # type: ignore[arg-type]
@@ -165,7 +165,7 @@ def test_the_last_waiter_and_one_more() -> None:
     assert len(queue.take()) == 1
 
 
-def test_who_waited_too_long_is_told_once() -> None:
+def test_a_proposal_times_out_once() -> None:
     """At the deadline, not before; younger ones stay."""
     clock = HandClock()
     queue = made(timeout=10, clock=clock)
@@ -179,7 +179,7 @@ def test_who_waited_too_long_is_told_once() -> None:
     assert queue.failed_total == 1
 
 
-def test_a_member_that_stops_names_everybody() -> None:
+def test_stopping_returns_all_waiting_calls() -> None:
     """And proposes nothing more."""
     queue = made()
     for call in (1, 2, 3):
@@ -189,7 +189,7 @@ def test_a_member_that_stops_names_everybody() -> None:
     assert not queue.waiting
 
 
-def test_request_timeout_is_etcds() -> None:
+def test_request_timeout_matches_etcd() -> None:
     """5 s and two election timeouts."""
     assert timeout_ns(1_000) == 7 * NS_PER_S
     assert proposals.APPLY_GAP_MAX == 5_000

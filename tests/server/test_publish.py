@@ -49,7 +49,7 @@ def test_a_leader_publishes_itself_and_the_version() -> None:
     assert lone.lines.count("set initial cluster version") == 1
 
 
-def test_who_is_on_the_way_into_the_cluster_waits_for_the_log() -> None:
+def test_a_joining_member_publishes_only_once_it_is_listed() -> None:
     """It has a leader but no place in the list yet: nothing is due, and the loop may rest."""
     lone = Lone()
     versions, members = lone.node.versions, lone.node.members
@@ -96,7 +96,7 @@ def test_storage_version_is_recorded_where_it_is_reported() -> None:
         ("3.6.1.2", errors.WRONG_DOWNGRADE_VERSION_FORMAT),
     ],
 )
-def test_only_one_minor_version_down(version: str, wanted: Any) -> None:
+def test_a_downgrade_is_limited_to_one_minor_version(version: str, wanted: Any) -> None:
     """Validation changes nothing."""
     lone = Lone()
     assert downgrade(lone, VALIDATE, version) == wanted
@@ -201,7 +201,7 @@ def test_a_lone_member_raises_the_version_it_finds() -> None:
     assert lone.node.members.version == "3.7.0"
 
 
-def test_what_the_backend_has_is_not_undone_by_older_entries() -> None:
+def test_replaying_old_entries_does_not_revert_the_version() -> None:
     """The v2 store replays the whole log; a version of long ago does not come back."""
     lone = Lone()
     old = Request("PUT", "/0/version", "3.5.0")

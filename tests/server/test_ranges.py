@@ -45,7 +45,7 @@ def test_pages_wait_for_one_count(lone: Lone) -> None:
     assert lone.transport.failures[1_010] == (0, "")
 
 
-def test_a_transaction_that_reads_many_keys_is_a_workers(lone: Lone) -> None:
+def test_a_large_read_transaction_runs_on_a_worker(lone: Lone) -> None:
     """Its answer is the one that the loop would have given, at the moment its turn came."""
     request = rpc.TxnRequest()
     compare = request.compare.add(key=b"k", range_end=b"l")
@@ -93,7 +93,7 @@ def test_hashes_and_snapshots_are_refused_when_too_many_read(lone: Lone) -> None
     assert node.backend.open_views == 0
 
 
-def test_chunks_make_the_whole(lone: Lone) -> None:
+def test_stream_chunks_merge_into_the_range_response(lone: Lone) -> None:
     """The chunks of a stream, merged, are the answer of a range; several, and bounded."""
     ranges = lone.node.ranges
     everything = rpc.RangeRequest(key=b"k", range_end=b"l")

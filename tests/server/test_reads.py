@@ -61,7 +61,7 @@ def test_rounds_are_served_in_order() -> None:
     assert calls_of(reads.ready(6)) == [3]
 
 
-def test_an_unknown_confirmation_is_nobodys() -> None:
+def test_an_unknown_confirmation_is_ignored() -> None:
     """A round that is over may be confirmed late, or twice."""
     reads = gathered(1)
     context = reads.begin_round(0)
@@ -97,7 +97,7 @@ def test_a_read_fails_after_the_request_timeout() -> None:
     assert reads.failed_total == 1
 
 
-def test_a_new_leader_is_asked_anew() -> None:
+def test_pending_reads_are_retried_with_a_new_leader() -> None:
     """Rounds of the old one are lost; their reads come first in the next round, those that are
     confirmed already stay so."""
     reads = gathered(1)
@@ -116,7 +116,7 @@ def test_a_new_leader_is_asked_anew() -> None:
     assert calls_of(reads.ready(4)) == [1, 2, 3]
 
 
-def test_the_last_read_and_one_more() -> None:
+def test_a_read_over_the_pending_limit_is_refused() -> None:
     """The limit counts waiting reads. Each answered read makes way for another one."""
     reads = gathered(*range(WAITING_MAX))
     with pytest.raises(errors.TOO_MANY_REQUESTS):

@@ -73,7 +73,7 @@ def test_a_learner_is_added_and_removed() -> None:
         (REMOVE, Member(MemberId(5), []), errors.MEMBER_NOT_FOUND),
     ],
 )
-def test_what_the_list_forbids_changes_nothing(kind: Any, member: Member, wanted: Any) -> None:
+def test_an_invalid_membership_change_is_a_no_op(kind: Any, member: Member, wanted: Any) -> None:
     """The entry becomes a no-op for Raft as well, and the next change goes through."""
     lone = Lone()
     assert change(lone, LEARN, OTHER.id, OTHER.to_json()) is None
@@ -139,7 +139,7 @@ def refusal(check: Any, *args: Any) -> type[BaseException] | None:
     return None
 
 
-def test_who_grows_or_shrinks_a_cluster_must_see_its_members() -> None:
+def test_membership_changes_need_connected_members() -> None:
     """A fourth voter is refused until all three have been connected for five seconds. A member that
     is down may be removed, but no other member while one is down."""
     lone = Lone(name="one")

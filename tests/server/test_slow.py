@@ -15,7 +15,7 @@ from daemon.test_log_files import Saved, Writer, fatal
 from support.lone_node import CALLER, HandJobs, Lone
 
 
-def test_a_leader_whose_loop_stood_still_says_that_its_heartbeats_were_late() -> None:
+def test_a_stalled_leader_reports_late_heartbeats() -> None:
     """Two intervals between two heartbeats are too many; a follower owes none."""
     member = Lone()
     member.turn(100)
@@ -53,7 +53,7 @@ def test_a_batch_that_takes_long_to_apply_is_counted() -> None:
 
 
 @pytest.mark.parametrize("jump_s", [-86_400, 86_400])
-def test_a_wall_clock_that_jumps_is_told_and_counts_for_nothing(jump_s: int) -> None:
+def test_a_wall_clock_jump_is_logged_and_has_no_effect(jump_s: int) -> None:
     """Leases, tokens and durations are on a clock that does not jump."""
     member = Lone()
     applier = member.node.applier
@@ -78,7 +78,7 @@ def test_a_wall_clock_that_jumps_is_told_and_counts_for_nothing(jump_s: int) -> 
     assert tokens.identify(token, 1, member.now_ns) is not None
 
 
-def test_a_long_turn_is_no_jump() -> None:
+def test_a_long_turn_is_not_reported_as_a_clock_jump() -> None:
     """The time of a turn is that of its beginning."""
     member = Lone()
     member.turn(100)
@@ -92,7 +92,7 @@ def test_a_long_turn_is_no_jump() -> None:
     assert "the wall clock jumped" not in member.lines[said:]
 
 
-def test_a_slow_sync_is_told(tmp_path: Any) -> None:
+def test_a_slow_sync_is_reported(tmp_path: Any) -> None:
     """More than a second, as etcd warns."""
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=1 << 20)
     jobs, writer = HandJobs(), Writer()

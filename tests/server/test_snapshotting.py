@@ -78,7 +78,7 @@ def test_a_large_tree_is_saved_less_often(lone: Lone, keeper: Keeper) -> None:
     assert len(keeper.saved) == 2
 
 
-def test_every_count_entries(lone: Lone, keeper: Keeper) -> None:
+def test_a_snapshot_is_taken_after_snapshot_count_entries(lone: Lone, keeper: Keeper) -> None:
     """More than --snapshot-count of them since the last one."""
     fill(lone, COUNT)
     assert keeper.told == []
@@ -104,7 +104,7 @@ def test_large_entries_leave_memory_sooner() -> None:
     assert storage.snapshot().index > 150
 
 
-def test_the_backend_is_first_then_the_file_then_the_record(lone: Lone, keeper: Keeper) -> None:
+def test_a_snapshot_writes_backend_file_and_log_record_in_order(lone: Lone, keeper: Keeper) -> None:
     """A crash between any two of them leaves a log that reaches back far enough."""
     fill(lone, COUNT + 1)
     index = COUNT + 1
@@ -137,7 +137,7 @@ def test_a_snapshot_that_cannot_be_saved_is_tried_again(lone: Lone, keeper: Keep
     assert [snapshot.index for snapshot in keeper.saved] == [COUNT + 1]
 
 
-def test_it_holds_voters_and_the_v2_store(lone: Lone, keeper: Keeper) -> None:
+def test_a_snapshot_holds_the_voters_and_the_v2_store(lone: Lone, keeper: Keeper) -> None:
     """A `.snap` file has the configuration and the JSON of the v2 store, which includes the
     members."""
     fill(lone, COUNT + 1)

@@ -60,7 +60,7 @@ def test_alarms_are_found_by_member_and_kind() -> None:
     assert alarms.get(2, CORRUPT) == []
 
 
-def test_the_quota_is_refused_at_and_beyond_it() -> None:
+def test_writes_that_reach_the_quota_are_refused() -> None:
     """One byte below is fine; who is refused has the alarm raised."""
     backend = MemoryBackend()
     raised: list[int] = []
@@ -73,7 +73,7 @@ def test_the_quota_is_refused_at_and_beyond_it() -> None:
     assert raised == [1]
 
 
-def test_no_quota_and_the_usual_one() -> None:
+def test_zero_selects_the_default_quota_and_negative_disables_it() -> None:
     """--quota-backend-bytes: 0 means 2 GiB, a negative number no limit."""
     backend = MemoryBackend()
     assert Space(backend, 0, lambda: None).quota_bytes == QUOTA_DEFAULT == 2 * GIB
@@ -82,7 +82,7 @@ def test_no_quota_and_the_usual_one() -> None:
     assert unlimited.free_bytes() > 1 << 60
 
 
-def test_what_slipped_through_is_carried_out_and_refused() -> None:
+def test_a_write_over_the_quota_at_apply_is_stored_but_returns_an_error() -> None:
     """A write that was proposed with enough free space, and is applied without, is stored on every
     member. Its client gets NO_SPACE, and the alarm stops the next write (as in etcd)."""
     member = Lone()

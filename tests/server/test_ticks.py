@@ -36,7 +36,7 @@ def test_a_follower_ticks_in_the_turn_of_the_leaders_heartbeat() -> None:
     assert part.count == 7
 
 
-def test_ticks_go_on_without_heartbeats() -> None:
+def test_ticks_continue_without_heartbeats() -> None:
     """One interval each, after a last one that is a quarter longer."""
     ticks, _ = follower()
     ticks.join(INTERVAL_NS)

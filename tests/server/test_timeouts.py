@@ -37,7 +37,7 @@ def told(kind: type[errors.EtcdError]) -> tuple[int, str]:
     return error.code, error.text
 
 
-def test_a_write_for_which_there_was_no_leader() -> None:
+def test_timeout_error_without_a_leader() -> None:
     """It was never proposed; as etcd 3.7.3 says it, which did not come to waiting either."""
     member = Lone(elect=False)
     call = propose(member)
@@ -47,7 +47,7 @@ def test_a_write_for_which_there_was_no_leader() -> None:
     assert member.node.proposals.queued == []
 
 
-def test_a_write_that_was_proposed_and_not_decided() -> None:
+def test_timeout_error_under_a_stable_leader() -> None:
     """By a leader that stands since long."""
     silent = Silent()
     silent.member.turn(10_000)
@@ -55,7 +55,7 @@ def test_a_write_that_was_proposed_and_not_decided() -> None:
     assert silent.times_out(call) == told(errors.TIMEOUT)
 
 
-def test_a_write_whose_leader_was_lost() -> None:
+def test_timeout_error_after_a_leader_change() -> None:
     """A new leader was found after it was proposed, at most two election timeouts later."""
     silent = Silent()
     silent.member.turn(10_000)
@@ -69,7 +69,7 @@ def test_a_write_whose_leader_was_lost() -> None:
     assert silent.member.transport.failures[call] == told(errors.TIMEOUT_DUE_TO_LEADER_FAIL)
 
 
-def test_a_write_whose_leader_is_out_of_reach() -> None:
+def test_timeout_error_after_losing_the_connection_to_the_leader() -> None:
     """It leads since long, but the way to it broke meanwhile."""
     silent = Silent()
     node = silent.member.node

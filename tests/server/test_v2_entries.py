@@ -10,7 +10,7 @@ from support.lone_node import Lone
 IDENTITY = b"\x08\x05"
 
 
-def test_what_is_no_utf8_is_kept() -> None:
+def test_non_utf8_keys_and_values_are_preserved() -> None:
     """Go etcd takes any bytes for keys and values; who cannot read its log dies of it."""
     request = Request("PUT", "/1/kQx", "aQb", prev_value="Q")
     identity, found = decode(encode(request, IDENTITY).replace(b"Q", b"\xff"))

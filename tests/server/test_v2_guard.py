@@ -68,7 +68,9 @@ def forget(lone: Lone) -> None:
 @pytest.mark.parametrize(
     ("version", "corum"), [("3.5.1", False), ("3.7.0", True), ("3.4.45", True)]
 )
-def test_a_request_waits_for_what_a_new_member_runs(lone: Lone, version: str, corum: bool) -> None:
+def test_a_request_waits_until_a_new_members_version_is_known(
+    lone: Lone, version: str, corum: bool
+) -> None:
     """It goes on as soon as the member is known to take it."""
     add(lone)
     client = Client(lone)
@@ -79,7 +81,7 @@ def test_a_request_waits_for_what_a_new_member_runs(lone: Lone, version: str, co
     assert carried_out(Client(lone))
 
 
-def test_it_is_refused_when_the_member_would_die_of_it(lone: Lone) -> None:
+def test_a_request_is_refused_if_it_would_crash_a_member(lone: Lone) -> None:
     """Until that member is gone."""
     add(lone)
     waiting = Client(lone)
@@ -91,7 +93,7 @@ def test_it_is_refused_when_the_member_would_die_of_it(lone: Lone) -> None:
     assert carried_out(Client(lone))
 
 
-def test_it_is_refused_when_nothing_is_heard(lone: Lone) -> None:
+def test_a_request_is_refused_if_the_version_stays_unknown(lone: Lone) -> None:
     """Nobody waits for ever, and who comes later does not wait at all."""
     add(lone)
     client = Client(lone)
@@ -102,7 +104,7 @@ def test_it_is_refused_when_nothing_is_heard(lone: Lone) -> None:
         Client(lone)
 
 
-def test_the_wait_begins_with_the_process(lone: Lone) -> None:
+def test_the_wait_is_timed_from_process_start(lone: Lone) -> None:
     """The list is looked at before the first turn, when the node does not know the time yet."""
     lone.now_ns += HOLD_NS + 1
     lone.node.members.by_id[OTHER] = Member(OTHER, ["http://127.0.0.1:1"])
@@ -143,7 +145,7 @@ def test_the_log_is_searched_once(lone: Lone) -> None:
     assert len(searched) == 1, searched
 
 
-def test_only_so_many_wait(lone: Lone) -> None:
+def test_the_wait_queue_is_bounded(lone: Lone) -> None:
     """The queue has a bound."""
     add(lone)
     clients = [Client(lone) for _ in range(HELD_MAX)]
@@ -153,7 +155,7 @@ def test_only_so_many_wait(lone: Lone) -> None:
     assert all(carried_out(client) for client in clients)
 
 
-def test_who_never_started_is_waited_for_only_where_v2_is_not_in_use(lone: Lone) -> None:
+def test_an_unstarted_member_delays_requests_only_if_v2_is_unused(lone: Lone) -> None:
     """The log that it begins with would be its end already."""
     Client(lone)
     add(lone)
@@ -165,7 +167,7 @@ def test_who_never_started_is_waited_for_only_where_v2_is_not_in_use(lone: Lone)
     assert not Client(lone).told
 
 
-def test_who_lived_through_one_lives_through_the_next(lone: Lone) -> None:
+def test_a_member_that_applied_v2_before_is_assumed_to_support_it(lone: Lone) -> None:
     """A member that is down while we start again does not stop v2 in a cluster that uses it."""
     add(lone)
     publishes(lone)

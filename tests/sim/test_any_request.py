@@ -102,7 +102,7 @@ def settled(scene: ClusterScene) -> None:
 @pytest.mark.parametrize("members", [1, 3])
 @settings(max_examples=examples(3))
 @given(rng(400))
-def test_entries_of_a_foreign_leader(members: int, given: Rng) -> None:
+def test_arbitrary_entries_from_a_foreign_leader_are_handled(members: int, given: Rng) -> None:
     scene = ClusterScene(members=members, bcrypt_cost=4)
     number = 0
     while not given.is_used_up:
@@ -116,7 +116,7 @@ def test_entries_of_a_foreign_leader(members: int, given: Rng) -> None:
 @pytest.mark.parametrize("members", [1, 3])
 @settings(max_examples=examples(3))
 @given(rng(400))
-def test_requests_of_clients(members: int, given: Rng) -> None:
+def test_arbitrary_client_requests_are_handled(members: int, given: Rng) -> None:
     scene = ClusterScene(members=members, bcrypt_cost=4)
     while not given.is_used_up:
         machine = given.choose(scene.cluster.machines)

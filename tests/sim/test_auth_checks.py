@@ -25,7 +25,7 @@ def op(begin: int, end: int, *, text: str = "") -> Operation:
     return Operation("c", "n", None, begin, 0, end, response=None if text else 1, text=text)
 
 
-def test_a_fact_may_hold_from_the_beginning_of_what_makes_it_to_the_end_of_what_ends_it() -> None:
+def test_a_fact_may_hold_from_the_start_of_its_grant_to_the_end_of_its_revocation() -> None:
     facts = Facts()
     facts.makes(FACT, op(10, 20))
     facts.ends(FACT, op(30, 40))
@@ -36,7 +36,7 @@ def test_a_fact_may_hold_from_the_beginning_of_what_makes_it_to_the_end_of_what_
     assert facts.may_hold(FACT, 55, 55)
 
 
-def test_what_has_no_answer_ends_nothing_and_may_begin_at_any_time() -> None:
+def test_an_unanswered_request_may_grant_but_never_surely_revokes() -> None:
     facts = Facts()
     facts.makes(FACT, op(10, 20, text=GAVE_UP))
     facts.ends(FACT, op(30, 40))
@@ -53,7 +53,7 @@ def test_refusals_change_nothing() -> None:
     assert not facts.may_hold(FACT, 30, 40)
 
 
-def test_a_right_to_all_is_one_to_each_and_without_authentication_all_may_everything() -> None:
+def test_a_range_permission_covers_each_key_and_disabled_auth_allows_all() -> None:
     facts = Facts()
     assert facts.may_do("u", "write", ("p0", ""), 1, 2)
     facts.ends(OFF, op(5, 6))
@@ -83,7 +83,7 @@ def _nothing(self: Any, *_: Any) -> None:
         (Auth, "refusal", _nothing),
     ],
 )
-def test_wrong_permissions_are_found_out(
+def test_wrong_permissions_are_detected(
     patch_io: pytest.MonkeyPatch, where: type, name: str, broken: Any
 ) -> None:
     patch_io.setattr(where, name, broken)

@@ -36,7 +36,7 @@ def auditor(*revisions: Event) -> Any:
     return SimpleNamespace(history=history, seen=seen)
 
 
-def test_a_transaction_known_by_its_value_is_not_looked_at_for_a_deletion() -> None:
+def test_a_transaction_matched_by_value_is_not_matched_to_a_deletion() -> None:
     """Another one made that, though the first would have done the same there."""
     txn = written_or_deleted(1, b"v")
     delete = unknown(3, "KV/DeleteRange", rpc.DeleteRangeRequest(key=b"k"))
@@ -44,7 +44,7 @@ def test_a_transaction_known_by_its_value_is_not_looked_at_for_a_deletion() -> N
     assert found.by_revision == {2: txn, 3: delete}
 
 
-def test_a_transaction_carried_out_twice_is_found_out() -> None:
+def test_a_transaction_applied_twice_is_detected() -> None:
     txn = written_or_deleted(1, b"v")
     with pytest.raises(Violation, match="nobody made revision 3"):
         Attribution(auditor(Event(b"k", b"v"), Event(b"k", None)), [txn])

@@ -25,7 +25,7 @@ def test_a_write_acknowledged_by_one_member_is_read_on_every_other() -> None:
 
 
 @pytest.mark.parametrize("power", [False, True])
-def test_what_was_acknowledged_survives_the_leader_and_then_everybody(power: bool) -> None:
+def test_acknowledged_writes_survive_leader_and_cluster_crashes(power: bool) -> None:
     scene = ClusterScene()
     for number in range(5):
         scene.put(b"k", b"%d" % number)
@@ -61,7 +61,7 @@ def test_a_leader_with_a_slow_disk_does_not_deny_a_lease_its_followers_have() ->
     assert asked.response.grantedTTL == 60
 
 
-def test_a_leader_that_stood_still_renews_no_lease_that_its_successor_has_ended() -> None:
+def test_a_leader_that_was_paused_renews_no_lease_that_its_successor_has_ended() -> None:
     scene = ClusterScene()
     scene.grant(7, 3)
     old = scene.leader
@@ -88,7 +88,7 @@ def test_a_lease_is_called_gone_only_when_its_revocation_is_applied() -> None:
     assert LeaseId(7) not in leader.node.lessor
 
 
-def test_a_follower_knows_a_lease_that_is_due_from_one_that_is_gone() -> None:
+def test_a_follower_distinguishes_expired_from_revoked_leases() -> None:
     """The time left is negative in both cases; seed 1302 told of a lease that came back."""
     scene = ClusterScene()
     scene.grant(7, 2)
@@ -118,7 +118,7 @@ def test_a_lease_outlives_the_leader_that_granted_it() -> None:
     scene.converge()
 
 
-def test_a_learner_promoted_by_way_of_a_follower_votes_for_all() -> None:
+def test_all_members_see_a_promotion_sent_through_a_follower() -> None:
     """The follower hears of the promotion from the leader before its log does."""
     scene = ClusterScene()
     learner = scene.add(learner=True)
@@ -199,7 +199,7 @@ def test_a_snapshot_wakes_the_waiters_of_locks_and_elections() -> None:
     assert exists == {b"released": False, b"changed": True, b"election/b": True}
 
 
-def test_a_member_without_room_for_a_database_that_it_has_to_take_over_starts_later() -> None:
+def test_installing_a_received_database_waits_for_disk_space() -> None:
     """Each start fails until there is free space."""
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
     behind = scene.followers[0]
@@ -279,7 +279,7 @@ def test_large_entries_are_kept_for_a_member_that_is_slow_not_for_one_that_is_go
     assert bool(begun) != is_there
 
 
-def test_a_restarted_leader_that_has_nothing_but_a_snapshot_gives_it_away() -> None:
+def test_a_restarted_leader_with_only_a_snapshot_sends_it() -> None:
     """It can commit nothing before the other one has it, so it must count as applied."""
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
     behind, third = scene.followers
@@ -333,7 +333,7 @@ def test_a_killed_leader_is_succeeded_at_once_and_a_silent_one_after_the_timeout
     scene.converge()
 
 
-def test_a_process_that_goes_on_does_what_was_due() -> None:
+def test_a_resumed_process_runs_its_overdue_work() -> None:
     scene = ClusterScene()
     victim = scene.followers[0]
     victim.pause(1_000 * NS_PER_S)
@@ -344,7 +344,7 @@ def test_a_process_that_goes_on_does_what_was_due() -> None:
     scene.converge()
 
 
-def test_clocks_of_different_speeds_elect_and_end_leases() -> None:
+def test_elections_and_lease_expiry_work_with_clock_skew() -> None:
     scene = ClusterScene()
     for machine, pace in zip(scene.cluster.machines, (0.7, 1.0, 1.3), strict=True):
         machine.pace = pace
@@ -428,7 +428,7 @@ def test_a_removed_member_leaves_and_does_not_come_back() -> None:
 
 
 @pytest.mark.parametrize("log", [True, False])
-def test_a_leader_without_room_says_that_it_knows_no_leader(log: bool) -> None:
+def test_a_leader_with_a_full_disk_reports_no_leader(log: bool) -> None:
     """A leader whose disk is full stops sending, so that another member leads. With free space
     again, it learns the new leader and catches up."""
     scene = ClusterScene()
@@ -500,7 +500,7 @@ def test_a_leader_that_is_removed_hands_over_before_it_goes(asked: int) -> None:
 # ---- the judges must be able to find something
 
 
-def test_a_disk_that_only_pretends_to_sync_is_found_out(patch_io: pytest.MonkeyPatch) -> None:
+def test_a_disk_that_only_pretends_to_sync_is_detected(patch_io: pytest.MonkeyPatch) -> None:
     patch_io.setattr("corum.sim.environment.disk.Segment.sync", lambda self: None)
 
     def fail_and_go_on() -> None:
@@ -516,7 +516,7 @@ def test_a_disk_that_only_pretends_to_sync_is_found_out(patch_io: pytest.MonkeyP
         fail_and_go_on()
 
 
-def test_two_members_that_hold_different_things_are_found_out() -> None:
+def test_diverged_members_are_detected() -> None:
     scene = ClusterScene()
     scene.put(b"k", b"v")
     odd = scene.followers[0].node

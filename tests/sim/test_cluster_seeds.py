@@ -44,13 +44,13 @@ FAILED_ONCE = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1001, 1001 + SEEDS))
-def test_whatever_fails_nothing_is_lost_and_all_come_together_again(seed: int) -> None:
+def test_random_faults_lose_no_data_and_members_converge(seed: int) -> None:
     """Links, machines, disks and clocks fail, members come and go; then calm, and the judges."""
     ClusterSimulation(seed, members=1 + seed % 5 if seed % 2 else 3).run()
 
 
 @pytest.mark.slow
-def test_what_failed_once_stays_repaired() -> None:
+def test_regression_seeds_pass() -> None:
     for members, seed, plain in FAILED_ONCE:
         assert run(seed, members, False, 20, plain)[2] == "", f"{members}/{seed}"
 
@@ -81,7 +81,7 @@ def test_the_same_seed_is_exactly_the_same_run(lmdb: bool) -> None:
 
 
 @pytest.mark.slow
-def test_the_runs_reach_what_they_are_for() -> None:
+def test_seeds_cover_the_common_faults() -> None:
     """A few of them have all that half of them have."""
     told, compared = Counter[str](), 0
     for seed in range(FEW):

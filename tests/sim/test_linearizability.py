@@ -47,14 +47,14 @@ def test_an_unknown_transaction_took_one_of_its_branches() -> None:
     assert is_linearizable([unknown, read(2, 3, b"no"), read(4, 5, b"yes")]) is False
 
 
-def test_a_deletion_that_found_nothing_was_no_deletion_of_something() -> None:
+def test_an_empty_deletion_implies_that_the_key_was_absent() -> None:
     delete = OnKey(3, 4, ((Existed(False), Write(None)),))
     assert is_linearizable([write(1, 2, b"a"), delete]) is False
     assert is_linearizable([delete, write(5, 6, b"a")])
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_what_really_happened_one_after_the_other_is_always_accepted(seed: int) -> None:
+def test_sequential_histories_are_always_accepted(seed: int) -> None:
     """Points in time with calls stretched around them; then one answer from the past is not."""
     rng = Random(seed)
     state: bytes | None = None

@@ -46,7 +46,7 @@ def test_keys_transactions_and_refusals() -> None:
     assert etcd.keep_alive(lease) == 0
 
 
-def test_a_first_election_that_hurries() -> None:
+def test_the_first_election_does_not_wait_for_the_timeout() -> None:
     """Members that reach each other wait for no leader of whom they would have heard; and one that
     comes back to a cluster with a leader disturbs nobody."""
     patient = [SimulatedEtcd(seed, members=3).now_s for seed in range(1, 21)]
@@ -61,7 +61,7 @@ def test_a_first_election_that_hurries() -> None:
     assert etcd.put("k", "v").header.raft_term == first
 
 
-def test_what_was_acknowledged_survives_power_failures() -> None:
+def test_acknowledged_writes_survive_power_failures() -> None:
     """Ten crashes; keys and a watch go on where they were."""
     etcd = SimulatedEtcd(seed=7)
     changes = etcd.watch("n")
@@ -147,7 +147,7 @@ def test_a_minority_does_nothing() -> None:
         etcd.kill("m4")
 
 
-def test_a_member_that_stood_still_for_long_comes_back() -> None:
+def test_a_member_that_was_paused_for_long_comes_back() -> None:
     """It gives its streams up as dead while bytes of them wait to be read, and opens new ones."""
     etcd = SimulatedEtcd(members=3)
     follower = etcd.followers()[0]

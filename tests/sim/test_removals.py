@@ -43,7 +43,7 @@ def test_a_removed_leader_stays_until_the_others_know(members: int) -> None:
     scene.converge()
 
 
-def test_a_removed_leader_that_nobody_hears_leaves_after_all() -> None:
+def test_an_isolated_removed_leader_exits_after_a_timeout() -> None:
     """After a minute: nothing comes of waiting for ever, and SIGTERM would end it at any time."""
     scene = ClusterScene(members=2)
     old = _removed_unheard(scene)
@@ -77,7 +77,7 @@ def test_a_leader_that_was_removed_hands_over(members: int) -> None:
     scene.converge()
 
 
-def test_who_leads_with_its_own_removal_in_the_log_hands_over() -> None:
+def test_a_new_leader_with_its_own_removal_in_the_log_hands_over() -> None:
     """Only the old leader and this member had stored the removal when the old leader crashed."""
     scene = ClusterScene(members=4, strict_reconfig=False)  # or it refuses, with two cut off
     old, (victim, *others) = scene.leader, scene.followers
@@ -99,7 +99,7 @@ def test_who_leads_with_its_own_removal_in_the_log_hands_over() -> None:
     scene.until(lambda: victim.is_removed and not victim.is_up, "it stays", 5)
 
 
-def test_who_stays_alone_remembers_it_when_its_process_dies() -> None:
+def test_the_last_member_remembers_the_removal_after_a_crash() -> None:
     """The commit index that made it the last one is in its log, though nobody else was told."""
     scene = ClusterScene(members=2)
     successor, (old,) = scene.leader, scene.followers

@@ -36,7 +36,7 @@ def test_a_write_that_never_reached_the_disk_is_not_there_after_a_crash(effect: 
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_torn_write_is_cut_off_and_the_log_goes_on_behind_it(seed: int) -> None:
+def test_a_torn_write_is_cut_off_and_the_log_continues_behind_it(seed: int) -> None:
     scene = Scene(seed)
     for number in range(3):
         scene.put(b"k", b"%d" % number)
@@ -127,7 +127,7 @@ def test_a_full_backend_refuses_writes_and_loses_nothing() -> None:
     assert scene.get(b"k") == b"after"
 
 
-def test_a_log_without_room_refuses_writes_and_goes_on_when_there_is_room() -> None:
+def test_a_full_log_disk_refuses_writes_until_space_is_freed() -> None:
     scene = Scene()
     scene.put(b"k", b"promised")
     scene.settle()
@@ -213,7 +213,7 @@ def test_a_snapshot_that_ends_while_a_segment_is_cut_waits_for_it(seed: int) -> 
     assert scene.get(b"k") is not None
 
 
-def test_a_watch_goes_on_where_it_was_when_the_member_comes_back() -> None:
+def test_a_watch_continues_where_it_was_when_the_member_comes_back() -> None:
     scene = Scene()
     for number in range(12):
         scene.put(b"k", b"%d" % number)
@@ -257,7 +257,7 @@ def test_a_compaction_under_way_brings_no_deleted_key_back_to_life() -> None:
 # ---- the judges must be able to find something
 
 
-def test_a_disk_that_only_pretends_to_sync_is_found_out(patch_io: pytest.MonkeyPatch) -> None:
+def test_a_disk_that_only_pretends_to_sync_is_detected(patch_io: pytest.MonkeyPatch) -> None:
     patch_io.setattr("corum.sim.environment.disk.Segment.sync", lambda self: None)
     scene = Scene()
     for number in range(30):
@@ -275,7 +275,7 @@ def test_a_disk_that_only_pretends_to_sync_is_found_out(patch_io: pytest.MonkeyP
         fail_and_go_on()
 
 
-def test_a_lease_that_ends_too_early_is_found_out() -> None:
+def test_a_lease_that_ends_too_early_is_detected() -> None:
     scene = Scene()
     scene.grant(7, 60)
     scene.member.node.lessor._leases.clear()
@@ -284,7 +284,7 @@ def test_a_lease_that_ends_too_early_is_found_out() -> None:
         scene.judge()
 
 
-def test_a_read_from_the_past_is_found_out() -> None:
+def test_a_stale_read_is_detected() -> None:
     scene = Scene()
     scene.put(b"k", b"old")
     stale = scene.ask("KV/Range", rpc.RangeRequest(key=b"k"))
@@ -297,7 +297,7 @@ def test_a_read_from_the_past_is_found_out() -> None:
         scene.judge()
 
 
-def test_an_acknowledged_write_that_nobody_can_see_is_found_out() -> None:
+def test_an_acknowledged_write_that_nobody_can_see_is_detected() -> None:
     scene = Scene()
     scene.put(b"k", b"seen")
     scene.settle()
@@ -306,7 +306,7 @@ def test_an_acknowledged_write_that_nobody_can_see_is_found_out() -> None:
         scene.judge()
 
 
-def test_an_event_that_comes_twice_is_found_out() -> None:
+def test_an_event_that_comes_twice_is_detected() -> None:
     scene = Scene()
     scene.put(b"k", b"1")
     scene.settle()

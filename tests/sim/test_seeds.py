@@ -20,7 +20,7 @@ FAILED_ONCE = [int(word) for word in _WORDS if "/" not in word]
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", sorted({*range(1, SEEDS + 1), *FAILED_ONCE}))
-def test_nothing_wrong_happens_and_everything_comes_to_an_end(seed: int) -> None:
+def test_random_faults_preserve_safety_and_liveness(seed: int) -> None:
     """Random clients, crashes, torn writes, full disks; then calm, and the judges."""
     simulate(seed)
 
@@ -37,7 +37,7 @@ def test_the_same_seed_is_exactly_the_same_run_here_and_in_another_process() -> 
 
 
 @pytest.mark.slow
-def test_the_runs_reach_what_they_are_for() -> None:
+def test_seeds_cover_crashes_snapshots_and_repairs() -> None:
     """Crashes of both kinds, snapshots, new segments, repairs, alarms, compactions, expiries."""
     lines: list[str] = []
     for seed in range(1, 25):

@@ -56,7 +56,7 @@ def test_reuse_port(start_server: Start) -> None:
     assert refused.value.errno == errno.EADDRINUSE
 
 
-def test_port_of_one_who_does_not_share(start_server: Start) -> None:
+def test_a_port_bound_without_reuse_port_is_not_shared(start_server: Start) -> None:
     """It is not shared with those who would."""
     one, two = (start_server().transport for _ in range(2))
     address = one.listen("http://127.0.0.1:0").address
@@ -169,7 +169,7 @@ def test_out_of_descriptors() -> None:
 # ---- senders that do not stop
 
 
-def test_overfull_stream(connect: Connect) -> None:
+def test_an_overfull_stream_is_ended(connect: Connect) -> None:
     """A stream that takes nothing ends when more is sent than may wait; others go on."""
     server, wire = connect(queued_max_bytes=MIB, high_water_bytes=MIB // 4, low_water_bytes=1)
     wire.send(HEADERS, END_HEADERS, 1, request_block(b"/test.Echo/Chat"))
@@ -211,7 +211,7 @@ def test_overfull_stream_is_resource_exhausted(start_server: Start) -> None:
         assert ended.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
-def test_overfull_http_answer(start_server: Start) -> None:
+def test_an_overfull_http_answer_is_aborted(start_server: Start) -> None:
     """It breaks off, so that its reader sees that it is not whole."""
     server = start_server(queued_max_bytes=MIB, high_water_bytes=MIB, low_water_bytes=1)
     server.http = lambda event: server.transport.http_start(event[1], 200, [])
@@ -229,7 +229,7 @@ def test_overfull_http_answer(start_server: Start) -> None:
     client.close()
 
 
-def test_overfull_call_of_a_client(connect: Connect) -> None:
+def test_an_overfull_client_call_fails_alone(connect: Connect) -> None:
     """A client that goes on sending what nobody takes is told, and nobody else is."""
     server, _ = connect()
     mute = socket.create_server(("127.0.0.1", 0))  # takes nothing at all
@@ -253,7 +253,7 @@ def test_overfull_call_of_a_client(connect: Connect) -> None:
     assert server.errors == []
 
 
-def test_who_does_not_listen_need_not_talk(connect: Connect) -> None:
+def test_a_client_that_does_not_read_gets_back_pressure(connect: Connect) -> None:
     """If a client does not read a stream's answers, the server reads only one window of its data,
     and more only after the client has read."""
     server, wire = connect(high_water_bytes=MIB // 4, low_water_bytes=MIB // 8)
@@ -307,7 +307,7 @@ def test_others_are_served_while_one_answer_is_compressed(connect: Connect) -> N
     assert wire.next(DATA)[2] == 1  # when it is done, it comes
 
 
-def test_what_nobody_waits_for_is_not_compressed(connect: Connect) -> None:
+def test_cancelled_answers_are_not_compressed(connect: Connect) -> None:
     """A client that gives up, or leaves, frees what was to be compressed for it."""
     server, wire = connect()
     pieces = [os.urandom(MIB)]

@@ -279,7 +279,7 @@ def ask(address: str, **tls: Any) -> bool:
 
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.usefixtures("trusted")
-def test_the_same_as_by_go(server: EchoServer, tmp_path: Path, name: str) -> None:
+def test_certificate_verification_matches_go(server: EchoServer, tmp_path: Path, name: str) -> None:
     """Shown by a client to a server that asks for certificates, and by a server to a client."""
     make, expected = CASES[name]
     roots, chain = make()

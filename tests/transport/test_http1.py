@@ -129,9 +129,7 @@ def test_streamed_answer(server: EchoServer, address: str) -> None:
     assert exchange(address, b"GET / HTTP/1.0\r\n\r\n").endswith(b"\r\n\r\nonethree")
 
 
-def test_pieces_that_the_sender_writes_itself_keep_their_order(
-    server: EchoServer, address: str
-) -> None:
+def test_direct_writes_keep_their_order(server: EchoServer, address: str) -> None:
     """However the socket fills up and empties in between; the connection is good for more."""
     sizes = [1, 300, 70_000, 5, 900_000, 2, 1] * 8
     pieces = [bytes([number + 1]) * size for number, size in enumerate(sizes)]
@@ -342,7 +340,9 @@ http1 = st.lists(
     max_examples=200, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
 @given(data=st.one_of(st.binary(max_size=300), http1, http2, http2.map(lambda b: b[:-1])))
-def test_any_bytes(server: EchoServer, address: str, data: bytes) -> None:
+def test_arbitrary_bytes_do_not_harm_the_server(
+    server: EchoServer, address: str, data: bytes
+) -> None:
     """For any input, the server answers or closes the connection, and continues to serve others."""
     with connect(address) as sock:
         sock.sendall(data)

@@ -133,7 +133,7 @@ def test_too_many_pings(connect: Connect) -> None:
     assert server.transport.stats()["keepalive_goaways"] == 1
 
 
-def test_answers_excuse_pings(connect: Connect) -> None:
+def test_a_ping_after_each_answer_is_allowed(connect: Connect) -> None:
     """A ping after each answer, as clients that measure bandwidth send, is fine."""
     _, wire = connect(keepalive_min_time_ms=60_000)
     for stream in range(1, 21, 2):
@@ -144,7 +144,7 @@ def test_answers_excuse_pings(connect: Connect) -> None:
         wire.next(PING)
 
 
-def test_data_under_way_excuses_pings(connect: Connect) -> None:
+def test_pings_during_a_long_answer_are_allowed(connect: Connect) -> None:
     """One answer excuses as many pings as it has pieces: Go clients ping while they receive."""
     server, wire = connect(keepalive_min_time_ms=60_000)
     size = 500_000
@@ -269,7 +269,7 @@ def test_a_message_that_is_cut_short(connect: Connect, torn: bytes) -> None:
         (GET, b"application/grpc", b"13", b'Received a HEADERS frame with :method "GET"'),
     ],
 )
-def test_http_that_asks_for_a_grpc_method(
+def test_plain_http_to_a_grpc_method_gets_an_error(
     connect: Connect, method: bytes, kind: bytes, status: bytes, text: bytes
 ) -> None:
     """It is told what is wrong, as by grpc-go."""
@@ -281,7 +281,7 @@ def test_http_that_asks_for_a_grpc_method(
     assert text in answer
 
 
-def test_answers_of_lone_calls(connect: Connect) -> None:
+def test_single_calls_are_answered_correctly_on_the_fast_path(connect: Connect) -> None:
     """One call at a time takes a short cut; answers, acknowledgements and figures stay right."""
     server, wire = connect()
     for number in range(50):
@@ -301,7 +301,7 @@ def test_answers_of_lone_calls(connect: Connect) -> None:
     assert (stats["calls"], stats["calls_started"], stats["stale_replies"]) == (0, 50, 0)
 
 
-def test_lone_call_given_up(connect: Connect) -> None:
+def test_the_answer_to_a_cancelled_single_call_is_dropped(connect: Connect) -> None:
     """A lone call that its client has given up is cancelled, and its answer goes nowhere."""
     server, wire = connect()
     wire.call(1)
@@ -316,7 +316,7 @@ def test_lone_call_given_up(connect: Connect) -> None:
     assert server.transport.stats()["stale_replies"] == 1
 
 
-def test_lone_answer_to_a_reader_that_waits(connect: Connect) -> None:
+def test_fast_path_answers_reach_a_slow_reader_intact(connect: Connect) -> None:
     """Answers that do not fit into the socket or the window arrive complete and in order."""
     server, wire = connect()
     body = bytes(range(250)) * 60

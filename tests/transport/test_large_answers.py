@@ -114,7 +114,7 @@ def test_large_messages_of_a_stream(
     assert watched.are_let_go(server)
 
 
-def test_a_window_at_a_time(connect: Connect) -> None:
+def test_large_answers_respect_the_flow_control_window(connect: Connect) -> None:
     """No more than the window is sent; others on the connection are answered meanwhile."""
     server, wire = connect()
     wire.send(WINDOW_UPDATE, 0, 0, struct.pack(">I", 1 << 24))
@@ -145,7 +145,7 @@ def test_a_window_at_a_time(connect: Connect) -> None:
     assert watched.are_let_go(server)
 
 
-def test_given_up_in_the_middle(connect: Connect) -> None:
+def test_an_answer_cancelled_midway_is_freed(connect: Connect) -> None:
     """An answer that the client cancels, or cannot receive, is freed. The client may ask again."""
     server, wire = connect()
     pieces = [pattern(LARGE) for _ in range(8)]
@@ -164,7 +164,7 @@ def test_given_up_in_the_middle(connect: Connect) -> None:
     assert server.transport.stats()["calls"] == 0
 
 
-def test_late_answers_are_let_go(server: EchoServer, channel: grpc.Channel) -> None:
+def test_answers_to_ended_calls_are_freed(server: EchoServer, channel: grpc.Channel) -> None:
     """Answers to calls that have ended are freed."""
     call = channel.unary_unary("/test.Echo/Never").future(b"")
     (unary,) = server.wait_for(_transport.UNARY)
@@ -209,7 +209,7 @@ def test_large_chunks_over_http1(server: EchoServer, address: str) -> None:
     assert watched.are_let_go(server)
 
 
-def test_sender_goes_on_at_once(connect: Connect) -> None:
+def test_sending_a_large_answer_does_not_block(connect: Connect) -> None:
     """Handing over hundreds of megabytes takes no longer than handing over references."""
     server, wire = connect()
     wire.call(1, b"/test.Echo/Never")
@@ -226,7 +226,7 @@ def test_sender_goes_on_at_once(connect: Connect) -> None:
     wire.next(DATA)
 
 
-def test_what_is_no_piece_is_refused(server: EchoServer) -> None:
+def test_pieces_must_be_bytes(server: EchoServer) -> None:
     """Pieces are bytes, in a sequence."""
     bad: list[Any] = [["text"], "text", [b"x", 1], bytearray(b"x"), 1, None, [[b"x"]]]
     for message in bad:

@@ -66,7 +66,7 @@ def test_write_now(writer: _transport.LogWriter, fd: int) -> None:
     assert os.pread(fd, 100, 0) == b"abcdef"
 
 
-def test_failure_cuts_back_and_sticks(
+def test_a_failed_write_is_truncated_and_blocks_later_writes(
     inbox: _transport.Transport, writer: _transport.LogWriter, fd: int
 ) -> None:
     """A partial write is undone, and nothing follows it until the error is cleared."""

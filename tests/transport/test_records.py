@@ -25,7 +25,7 @@ def pairs(draw: st.DrawFn) -> kvpb.KeyValue:
 
 
 @given(st.lists(pairs(), max_size=5), INT, st.booleans())
-def test_as_protobuf(kvs: list[kvpb.KeyValue], count: int, more: bool) -> None:
+def test_decoding_matches_protobuf(kvs: list[kvpb.KeyValue], count: int, more: bool) -> None:
     """Records in their order with all their fields; what is no record is left as it was."""
     message = rpc.RangeResponse(kvs=kvs, count=count, more=more)
     message.header.revision = 7
@@ -38,7 +38,7 @@ def test_as_protobuf(kvs: list[kvpb.KeyValue], count: int, more: bool) -> None:
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes(data: bytes) -> None:
+def test_arbitrary_bytes_decode_or_raise_value_error(data: bytes) -> None:
     """Any bytes are decoded or refused with a ValueError."""
     try:
         PAIRS.decode(data)
@@ -64,7 +64,7 @@ def test_broken_messages(data: bytes) -> None:
         PAIRS.decode(data)
 
 
-def test_rules() -> None:
+def test_invalid_record_definitions_are_refused() -> None:
     """Kinds have names; records are small."""
     with pytest.raises(TypeError):
         Records(1, [(1, "text")])  # type: ignore[list-item]

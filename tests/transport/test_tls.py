@@ -124,7 +124,7 @@ def test_client_certificates(
         )
 
 
-def test_an_authority_that_comes_itself(
+def test_a_trusted_self_signed_certificate_is_accepted(
     server: EchoServer, client: _transport.Transport, authority: Authority, tmp_path: Path
 ) -> None:
     """One self-signed certificate for everything will do, as in Go, if it is the trusted one."""
@@ -165,7 +165,7 @@ def test_revoked_certificates(
         serve(server, authority, **rules)
 
 
-def test_an_authority_that_is_over(
+def test_an_expired_ca_is_refused(
     server: EchoServer, client: _transport.Transport, authority: Authority
 ) -> None:
     """Trusted or not, an expired certificate is refused."""
@@ -276,7 +276,7 @@ def test_plain_text_on_the_tls_port(server: EchoServer, authority: Authority, be
     assert server.transport.stats()["tls_errors"] == 1
 
 
-def test_every_refused_handshake_is_told(
+def test_every_refused_handshake_is_reported(
     server: EchoServer, client: _transport.Transport, authority: Authority, tmp_path: Path
 ) -> None:
     """The client's address and the reason are reported, whichever side refused."""
@@ -314,7 +314,7 @@ def test_every_refused_handshake_is_told(
     assert all(reason in event[3] for reason, event in zip(told, events, strict=True)), events
 
 
-def test_both_on_one_port(
+def test_one_port_serves_tls_and_plaintext(
     server: EchoServer, client: _transport.Transport, authority: Authority
 ) -> None:
     """TLS at a URL without it: by its first byte a connection says what it speaks."""

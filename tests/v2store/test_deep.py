@@ -40,7 +40,7 @@ def refusal(store: Store, path: str) -> tuple[int, str]:
     return outcome.code, outcome.cause
 
 
-def test_the_recursion_limit_is_pythons() -> None:
+def test_the_recursion_limit_is_not_raised() -> None:
     """Nothing here raises it, so that the other tests show what they say."""
     assert sys.getrecursionlimit() < DEPTH
 
@@ -63,7 +63,7 @@ def test_a_recursive_get_shows_all_levels() -> None:
     assert not one_level.nodes[0].nodes
 
 
-def test_a_snapshot_of_it_is_recovered() -> None:
+def test_a_deep_tree_is_recovered_from_a_snapshot() -> None:
     """To the byte, and what follows is the same on both."""
     store, other = deep_store(), Store()
     saved = capture(store).encode()
@@ -76,7 +76,7 @@ def test_a_snapshot_of_it_is_recovered() -> None:
     assert refusal(other, beyond) == refusal(store, beyond) == (104, DEEP)
 
 
-def test_a_snapshot_is_of_its_moment() -> None:
+def test_a_snapshot_excludes_later_changes() -> None:
     """Changes between taking a snapshot and encoding it are not part of it."""
     store = deep_store()
     saved = capture(store).encode()
@@ -89,7 +89,7 @@ def test_a_snapshot_is_of_its_moment() -> None:
 
 @pytest.mark.parametrize("waiters_elsewhere", [0, 2 * DEPTH])
 @pytest.mark.parametrize("how", ["delete", "expire"])
-def test_who_waits_below_hears_that_it_is_gone(how: str, waiters_elsewhere: int) -> None:
+def test_waiters_below_a_deleted_directory_are_notified(how: str, waiters_elsewhere: int) -> None:
     """Whether few wait, or more than there are nodes. Where nothing was, nobody is told."""
     store = deep_store()
     for number in range(waiters_elsewhere):
@@ -111,7 +111,7 @@ def test_who_waits_below_hears_that_it_is_gone(how: str, waiters_elsewhere: int)
 
 
 @pytest.mark.parametrize("waiters_elsewhere", [0, 2 * DEPTH])
-def test_who_waits_above_hears_of_a_deep_change(waiters_elsewhere: int) -> None:
+def test_recursive_waiters_are_notified_of_a_deep_change(waiters_elsewhere: int) -> None:
     """Recursive waiters on its way, none beside it: also where a path only begins alike."""
     store = Store()
     for number in range(waiters_elsewhere):
@@ -131,7 +131,7 @@ def test_who_waits_above_hears_of_a_deep_change(waiters_elsewhere: int) -> None:
     assert [waiter.take() for waiter in deaf] == [[]] * 3
 
 
-def test_what_a_deep_tree_would_fill_the_memory_with(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_output_with_too_many_path_bytes_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its paths are the square of its names, and stand nowhere: what would write them out is
     refused, a snapshot too, until it is deleted. Here beyond 16 MB, of 400."""
     for module in (trees, snapshots):
@@ -148,7 +148,7 @@ def test_what_a_deep_tree_would_fill_the_memory_with(monkeypatch: pytest.MonkeyP
     recover(Store(), capture(store).encode())
 
 
-def test_the_limit_is_that_of_paths(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_path_size_limit_is_exact(monkeypatch: pytest.MonkeyPatch) -> None:
     """At the limit everything is written, one character beyond nothing."""
     store = Store()
     done(store, "PUT", "/1/ab/c", "v")

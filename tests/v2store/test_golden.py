@@ -55,13 +55,13 @@ _, PAIRS = converse()
 
 
 @pytest.mark.parametrize(("said", "our", "go"), PAIRS, ids=[said for said, _, _ in PAIRS])
-def test_same_answer(said: str, our: Answer, go: Answer) -> None:
+def test_responses_match_the_recording(said: str, our: Answer, go: Answer) -> None:
     """Status, body and X-Etcd-Index of every step."""
     assert without_ttl(our).body == without_ttl(go).body
     assert our == go, said
 
 
-def test_same_snapshot() -> None:
+def test_the_snapshot_matches_the_recording() -> None:
     """The saved store: nodes, history, indexes and counters (except of internal reads)."""
     store, _ = converse()
     saved = json.loads(SAVED)

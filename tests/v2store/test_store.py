@@ -45,7 +45,7 @@ def test_a_waiter_gets_one_event_and_is_gone() -> None:
     assert store.hub.count == 0
 
 
-def test_a_future_index_waits_and_the_start_index_is_told() -> None:
+def test_a_future_index_waits_and_the_start_index_is_reported() -> None:
     """Events before it do not count; X-Etcd-Index is the index when the wait began."""
     store = Store()
     put(store, "/1/a")
@@ -82,7 +82,7 @@ def test_a_stream_hears_of_its_own_deletion_twice() -> None:
 
 
 @pytest.mark.parametrize("how", ["delete", "expire"])
-def test_waiters_below_a_vanishing_directory_are_told(how: str) -> None:
+def test_waiters_below_a_vanishing_directory_are_notified(how: str) -> None:
     """They get the directory's event, even though their own key had none."""
     store = Store()
     store.set("/1/d", "", directory=True, expire_ns=NOW + S, now_ns=NOW)
@@ -193,7 +193,7 @@ def test_recovery_drops_the_waiters() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"{}", b"[]", b'{"Root":null}', b'{"Root":{"Path":1}}'])
-def test_other_bytes_are_no_snapshot(data: bytes) -> None:
+def test_a_malformed_snapshot_is_refused(data: bytes) -> None:
     """And the store stays as it was."""
     store = Store()
     put(store, "/1/a")
@@ -202,7 +202,7 @@ def test_other_bytes_are_no_snapshot(data: bytes) -> None:
     assert store.index == 1
 
 
-def test_a_method_that_is_none() -> None:
+def test_an_unknown_method_is_refused() -> None:
     """Apply does not guess."""
     with pytest.raises(ValueError, match="unknown v2 method"):
         apply(Store(), Request("PATCH", "/1/a"), NOW)
@@ -284,7 +284,7 @@ def nodes(store: Store) -> list:
 
 @given(before=STEPS, after=STEPS)
 @settings(max_examples=120, deadline=None, derandomize=True)
-def test_a_recovered_store_goes_on_like_the_original(before: list, after: list) -> None:
+def test_a_recovered_store_continues_like_the_original(before: list, after: list) -> None:
     """Same answers, same snapshot; and nothing outlives its expiry or vanishes before it."""
     store, now_ns = Store(), NOW
     for kind, path, ttl_s in before:

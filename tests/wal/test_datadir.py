@@ -16,7 +16,7 @@ def data(tmp_path: Path) -> DataDir:
     return DataDir(tmp_path / "default.etcd")
 
 
-def test_layout_is_etcds(data: DataDir) -> None:
+def test_layout_matches_etcd(data: DataDir) -> None:
     """member/wal and member/snap, directories 0700."""
     data.create()
     Wal.create(data.wal, METADATA, segment_bytes=4096).close()
@@ -46,7 +46,9 @@ def test_wal_elsewhere(tmp_path: Path) -> None:
         (["lost+found", "member"], Contents.MEMBER),
     ],
 )
-def test_contents(data: DataDir, made: list[str], expected: Contents) -> None:
+def test_member_and_proxy_directories_are_recognized(
+    data: DataDir, made: list[str], expected: Contents
+) -> None:
     """The member recognises whether a directory belongs to a member or a proxy."""
     assert data.contents() is Contents.EMPTY
     for name in made:

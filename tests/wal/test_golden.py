@@ -102,7 +102,7 @@ def test_joint_configuration_round_trip() -> None:
 
 
 @pytest.mark.parametrize("data", [b"\x08", b"\x0a\x05abc", b"\x0b", b"\x08" + b"\xff" * 11])
-def test_bytes_that_are_no_message_are_refused(data: bytes) -> None:
+def test_malformed_messages_are_refused(data: bytes) -> None:
     """Cut-off varints, fields and unknown wire types are errors, not guesses."""
     with pytest.raises(codec.CodecError):
         codec.decode_hard_state(data)

@@ -109,7 +109,7 @@ def play(folder: Path, steps: list[object]) -> Scene:
 
 @settings(max_examples=40)
 @given(STEPS)
-def test_log_is_the_list(steps: list[object]) -> None:
+def test_the_log_matches_a_list_model(steps: list[object]) -> None:
     """Any order of saves, overwrites, cuts and restarts reads back as the list says."""
     with tempfile.TemporaryDirectory() as folder:
         scene = play(Path(folder), steps)

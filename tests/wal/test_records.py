@@ -153,7 +153,7 @@ def whole_log() -> bytes:
 
 @given(st.integers(0, 4095), st.binary(max_size=20), st.integers(0, 4096), st.booleans())
 @example(0, b"", 4096, True)
-def test_the_transport_and_python_find_the_same(
+def test_the_rust_and_python_readers_agree(
     at: int, overwritten: bytes, size: int, is_last: bool
 ) -> None:
     """For any damage and any end of the file, the fast reader of the transport and Python's reader

@@ -70,7 +70,7 @@ def test_interrupted_creation_leaves_no_log(directory: Path) -> None:
     assert names(directory.parent) == ["wal"]
 
 
-def test_what_was_saved_is_read_back(directory: Path) -> None:
+def test_saved_data_is_read_back(directory: Path) -> None:
     """Entries, hard state and metadata survive; the reopened log goes on in the same segment."""
     wal = create(directory)
     save(wal, entries(1, 3), commit=2)
@@ -85,7 +85,7 @@ def test_what_was_saved_is_read_back(directory: Path) -> None:
     assert names(directory) == [FIRST]
 
 
-def test_nothing_to_save_is_nothing_to_write(directory: Path) -> None:
+def test_an_empty_ready_writes_nothing(directory: Path) -> None:
     """An empty Ready costs no write; a commit-only hard state need not be synced."""
     wal = create(directory)
     assert wal.save(None, [], must_sync=False) is None
@@ -511,7 +511,7 @@ def test_damage_names_file_and_offset_and_is_not_repaired(directory: Path) -> No
     assert path.read_bytes() == image
 
 
-def test_space_is_zeroed_ahead_of_the_log_never_under_it(directory: Path) -> None:
+def test_zeroing_ahead_never_overwrites_records(directory: Path) -> None:
     """Housekeeping writes zeros behind what was prepared, whatever the order of the two."""
     size = 4 * preallocation.SLICE_BYTES
     wal = create(directory, size)

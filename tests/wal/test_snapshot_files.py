@@ -34,7 +34,7 @@ def test_saved_snapshot_is_loaded(files: SnapshotFiles) -> None:
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
 
 
-def test_newest_that_the_log_knows(files: SnapshotFiles) -> None:
+def test_the_newest_snapshot_recorded_in_the_log_is_loaded(files: SnapshotFiles) -> None:
     """A file is written before its record: without the record it does not count."""
     for index in (10, 20, 30):
         files.save(snapshot(index))
@@ -77,7 +77,9 @@ def test_broken_file_is_set_aside(files: SnapshotFiles) -> None:
         (b"\x08\x07" + encode_file(snapshot(1))[6:], "crc mismatch"),
     ],
 )
-def test_what_is_no_snapshot(files: SnapshotFiles, content: bytes, text: str) -> None:
+def test_a_malformed_snapshot_error_names_the_file(
+    files: SnapshotFiles, content: bytes, text: str
+) -> None:
     """The error names the file."""
     path = files.path(1, 1)
     path.write_bytes(content)

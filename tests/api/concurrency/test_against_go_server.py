@@ -84,7 +84,7 @@ def observed(talk: Talk) -> list[Any]:
     return found
 
 
-def test_the_same_as_go(
+def test_locks_and_elections_match_go_etcd(
     go_program: servers.Program, our_program: servers.Program, tmp_path: Path
 ) -> None:
     """Keys, revisions, leader keys, codes and texts."""

@@ -63,7 +63,7 @@ def waiting(talk: Talk, path: str, lease: int, known: list[bytes], **fields: Any
     return future
 
 
-def test_a_free_lock_is_had_at_once(talk: Talk) -> None:
+def test_a_free_lock_is_acquired_immediately(talk: Talk) -> None:
     """Its key is the name and the lease in hex, and it lives as long as the lease."""
     answer = talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 0xABC))
     assert answer.key == b"n/abc"
@@ -76,7 +76,7 @@ def test_a_free_lock_is_had_at_once(talk: Talk) -> None:
     assert keys(talk) == []
 
 
-def test_a_lock_without_lease_gets_one_of_a_minute(talk: Talk) -> None:
+def test_a_lock_without_a_lease_gets_a_60_second_lease(talk: Talk) -> None:
     """Which nobody keeps alive."""
     answer = talk.call(LOCK + "Lock", name=b"n")
     lease = int(answer.key.removeprefix(b"n/"), 16)
@@ -84,7 +84,7 @@ def test_a_lock_without_lease_gets_one_of_a_minute(talk: Talk) -> None:
     assert (found.grantedTTL, list(found.keys)) == (60, [answer.key])
 
 
-def test_the_lock_goes_on_in_the_order_of_asking(talk: Talk) -> None:
+def test_waiters_acquire_the_lock_in_request_order(talk: Talk) -> None:
     """Three wait; each release wakes the next one, and it only."""
     order = [b"n/1"]
     talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
@@ -100,7 +100,7 @@ def test_the_lock_goes_on_in_the_order_of_asking(talk: Talk) -> None:
     assert keys(talk) == [b"n/2"]
 
 
-def test_a_waiter_in_the_middle_that_leaves(talk: Talk) -> None:
+def test_a_cancelled_waiter_does_not_unblock_the_next(talk: Talk) -> None:
     """Takes its key with it; who is behind it still waits for the holder."""
     talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
     middle = waiting(talk, LOCK + "Lock", grant(talk, 2), [b"n/1"])
@@ -112,7 +112,7 @@ def test_a_waiter_in_the_middle_that_leaves(talk: Talk) -> None:
     assert last.result(10).key == b"n/3"
 
 
-def test_a_waiter_whose_time_is_up(talk: Talk, member: corum.Member) -> None:
+def test_a_timed_out_waiter_leaves_no_key(talk: Talk, member: corum.Member) -> None:
     """Hears its deadline, leaves no key behind, and no call under way."""
     talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
     late = talk.call(LOCK + "Lock", timeout_s=0.2, name=b"n", lease=grant(talk, 2))
@@ -122,7 +122,7 @@ def test_a_waiter_whose_time_is_up(talk: Talk, member: corum.Member) -> None:
     assert not member._runtime.node.applier.listeners.waiting
 
 
-def test_a_holder_whose_lease_is_revoked(talk: Talk) -> None:
+def test_revoking_the_holders_lease_releases_the_lock(talk: Talk) -> None:
     """Loses the lock to the next; a waiter whose own lease is gone when its turn comes is told."""
     talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
     second = waiting(talk, LOCK + "Lock", grant(talk, 2), [b"n/1"])
@@ -136,7 +136,7 @@ def test_a_holder_whose_lease_is_revoked(talk: Talk) -> None:
     assert error.value.details() == "mutex: session is expired"
 
 
-def test_names_within_names_share_a_lock(talk: Talk) -> None:
+def test_nested_names_share_a_lock(talk: Talk) -> None:
     """All keys below `<name>/` count, as for etcd's clients; other names do not."""
     inner = talk.call(LOCK + "Lock", name=b"n/in", lease=grant(talk, 1))
     assert talk.call(LOCK + "Lock", name=b"m", lease=1).key == b"m/1"
@@ -148,7 +148,7 @@ def test_names_within_names_share_a_lock(talk: Talk) -> None:
     assert outer.result(10).key == b"n/2"
 
 
-def test_elections_go_on_as_locks_do(talk: Talk) -> None:
+def test_the_next_candidate_leads_after_a_resignation(talk: Talk) -> None:
     """The first leads at once, the next when it resigns; the value is what it came with."""
     first = talk.call(ELECTION + "Campaign", name=b"n", lease=grant(talk, 1), value=b"one")
     assert (first.leader.key, first.leader.rev, first.leader.lease) == (b"n/1", 2, 1)
@@ -182,7 +182,7 @@ def test_a_candidate_whose_key_is_gone_is_not_elected(talk: Talk) -> None:
     assert error.value.details() == NOT_LEADER.text
 
 
-def test_observers_hear_every_word(talk: Talk) -> None:
+def test_observers_receive_every_leader_and_proclamation(talk: Talk) -> None:
     """The first leader although there was none yet, what it proclaims, and its successors."""
     heard = talk.stream(ELECTION + "Observe", name=b"n")
     talk.call("KV/Put", key=b"n/-not yet", value=b"")
@@ -202,7 +202,7 @@ def test_observers_hear_every_word(talk: Talk) -> None:
     heard.cancel()
 
 
-def test_an_observer_that_comes_late(talk: Talk) -> None:
+def test_a_late_observer_first_gets_the_current_leader(talk: Talk) -> None:
     """Hears the present leader's last word first."""
     talk.call(ELECTION + "Campaign", name=b"n", lease=grant(talk, 1), value=b"1")
     heard = talk.stream(ELECTION + "Observe", name=b"n")
@@ -213,7 +213,7 @@ def test_an_observer_that_comes_late(talk: Talk) -> None:
     heard.cancel()
 
 
-def test_the_callers_own_rights_count(talk: Talk) -> None:
+def test_recipes_use_the_callers_permissions(talk: Talk) -> None:
     """A recipe does what its caller may do; refusals are Unknown, as etcd's."""
     _, token = talk.with_users()
     assert talk.call(LOCK + "Lock", token, name=b"a").key.startswith(b"a/")
@@ -227,7 +227,7 @@ def test_the_callers_own_rights_count(talk: Talk) -> None:
         )
 
 
-def test_by_the_gateway(member: corum.Member, talk: Talk) -> None:
+def test_locks_and_elections_work_through_the_gateway(member: corum.Member, talk: Talk) -> None:
     """Locks and elections as JSON; an observation is a stream of lines; leaving unlocks."""
     host, _, port = member.endpoint.rpartition(":")
     name = base64.b64encode(b"n").decode()
@@ -251,7 +251,7 @@ def test_by_the_gateway(member: corum.Member, talk: Talk) -> None:
         connection.close()
 
 
-def test_a_member_that_stops_lets_its_waiters_go(member: corum.Member) -> None:
+def test_a_stopping_member_fails_its_waiting_calls(member: corum.Member) -> None:
     """With etcd's word for it."""
     with Talk(member.endpoint) as talk:
         talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))

@@ -124,7 +124,7 @@ def converse(endpoint: str, script: Script = SCRIPT) -> Iterator[tuple[str, int,
         yield name, status, found
 
 
-def test_what_the_page_may_send_is_what_etcd_takes() -> None:
+def test_console_calls_match_the_gateway_schema() -> None:
     """Each call of `calls.mjs` is a path of the gateway, each field one of its request."""
     for name, fields in CALLS.items():
         method = gateway.find(f"/v3/{name}")
@@ -150,7 +150,7 @@ REFUSED = {
 }  # fmt: skip
 
 
-def test_every_call() -> None:
+def test_a_member_serves_every_console_call() -> None:
     """A member does what the page asks, and says no in etcd's words."""
     with corum.Member(bcrypt_cost=4) as member:
         said = list(converse(member.endpoint))
@@ -161,7 +161,7 @@ def test_every_call() -> None:
 @pytest.mark.compat
 @pytest.mark.process
 @pytest.mark.slow
-def test_the_same_of_go_etcd(go_program: servers.Program, tmp_path: Path) -> None:
+def test_go_etcd_serves_every_console_call(go_program: servers.Program, tmp_path: Path) -> None:
     """The page works beside Go etcd: the same questions have answers of the same form."""
     script = [(name, body) for name, body in SCRIPT if not NOT_OF_GO.match(name)]
     with servers.running(go_program, tmp_path / "go", "--bcrypt-cost=4") as server:

@@ -34,7 +34,7 @@ def endpoint() -> Iterator[str]:
         yield member.endpoint
 
 
-def test_every_file(endpoint: str) -> None:
+def test_every_file_is_served_with_its_content_type(endpoint: str) -> None:
     """Each file is served whole, with its type, and compressed for clients that accept that. Every
     file that another one names exists."""
     names = {path.name for path in app.STATIC.iterdir()}
@@ -52,7 +52,7 @@ def test_every_file(endpoint: str) -> None:
         assert {one.decode() for one in named} <= names
 
 
-def test_a_page_that_is_kept_is_not_sent_again(endpoint: str) -> None:
+def test_a_matching_etag_returns_304(endpoint: str) -> None:
     """An ETag that is known gives 304, for HEAD too; HEAD has no body."""
     answer, _ = ask(endpoint, "/console/")
     etag = answer.getheader("ETag")
@@ -75,7 +75,7 @@ def test_other_paths(endpoint: str) -> None:
     assert (answer.status, answer.getheader("Allow")) == (405, "GET,HEAD")
 
 
-def test_the_page_is_closed_to_others(endpoint: str) -> None:
+def test_security_headers_forbid_framing_and_foreign_scripts(endpoint: str) -> None:
     """No frame around it, no script but its own, no cookie; it may speak to members only."""
     answer, _ = ask(endpoint, "/console/")
     policy = answer.getheader("Content-Security-Policy", "")
@@ -87,7 +87,7 @@ def test_the_page_is_closed_to_others(endpoint: str) -> None:
     assert answer.getheader("Set-Cookie") is None
 
 
-def test_addresses_of_members_in_the_policy() -> None:
+def test_member_addresses_cannot_inject_into_the_content_policy() -> None:
     """An address that could say more than where a member is does not get in."""
     urls = [
         "https://b:2379",
@@ -100,7 +100,7 @@ def test_addresses_of_members_in_the_policy() -> None:
     assert app.policy(["http://[::1]:2379"]).endswith("connect-src 'self' http:")
 
 
-def test_the_guide_names_every_page_and_no_flag_that_is_not() -> None:
+def test_the_guide_names_every_page_and_only_existing_flags() -> None:
     """docs/console.md beside the menu and the flags of etcd."""
     guide = (Path(__file__).resolve().parents[3] / "docs/console.md").read_text()
     menu = re.findall(r"^  \w+: \[\"([^\"]+)\"", (app.STATIC / "app.mjs").read_text(), re.M)
@@ -117,7 +117,7 @@ def test_gzip_follows_accept_encoding() -> None:
         assert (("content-encoding", "gzip") in answer.headers) is is_packed
 
 
-def test_names_that_are_not_known_here() -> None:
+def test_the_host_whitelist_applies_to_the_console() -> None:
     """--host-whitelist holds for the console, too: a page whose name was pointed here gets none."""
     member = corum.Member()
     member._settings.http = Rules(host_whitelist=("localhost",))
@@ -126,7 +126,7 @@ def test_names_that_are_not_known_here() -> None:
         assert ask(member.endpoint, "/console/", host="localhost:1")[0].status == 200
 
 
-def test_turned_off() -> None:
+def test_a_disabled_console_is_not_served() -> None:
     """Without it the path is unknown, as in etcd."""
     member = corum.Member()
     member._settings.http = Rules(console=False)

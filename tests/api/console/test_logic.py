@@ -13,7 +13,7 @@ NODE = shutil.which("node")
 @pytest.mark.slow
 @pytest.mark.skipif(NODE is None, reason="node is not installed")
 @pytest.mark.parametrize("file", sorted(path.name for path in HERE.glob("*.test.mjs")))
-def test_javascript(file: str) -> None:
+def test_the_javascript_unit_tests_pass(file: str) -> None:
     """`node --test` passes."""
     assert NODE is not None
     command = [NODE, "--test", str(HERE / file)]

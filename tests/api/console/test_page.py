@@ -46,7 +46,9 @@ def page(tab: Page) -> Iterator[Page]:
     )
 
 
-def test_members_are_seen_from_one_of_them(page: Page, cluster: corum.LocalCluster) -> None:
+def test_the_console_shows_the_status_of_every_member(
+    page: Page, cluster: corum.LocalCluster
+) -> None:
     """The page asks each member itself; one that does not answer is named."""
     page.wait("document.querySelectorAll('tr[data-id]').length === 3")
     page.sees("leader")
@@ -180,7 +182,7 @@ def test_maintenance(page: Page, client: corum.Client) -> None:
     assert sha256(content[:-32]).digest() == content[-32:]
 
 
-def test_v2(page: Page) -> None:
+def test_the_console_creates_and_lists_v2_nodes(page: Page) -> None:
     """A node is made and found in its directory."""
     page.go("#/v2")
     page.click("New key")

@@ -74,7 +74,7 @@ def test_a_member_that_is_alone_may_have_any_peer_urls(port: Port) -> None:
         assert list(answer.members[0].peerURLs) == urls
 
 
-def test_urls_that_are_none_are_refused_where_others_would_dial_them(port: Port) -> None:
+def test_invalid_peer_urls_are_refused_in_a_multi_member_cluster(port: Port) -> None:
     """Go's other members end at such a change, for good."""
     learner = rpc.MemberAddRequest(peerURLs=["http://127.0.0.1:2390"], isLearner=True)
     assert len(port.ask(learner).members) == 2
@@ -84,7 +84,7 @@ def test_urls_that_are_none_are_refused_where_others_would_dial_them(port: Port)
         assert refused is errors.MEMBER_BAD_URLS
 
 
-def test_the_hash_at_a_compacted_revision_is_the_compaction_s_own(port: Port) -> None:
+def test_the_hash_at_the_compacted_revision_is_the_compaction_hash(port: Port) -> None:
     """Members compare these; the numbers are Go etcd 3.7.3's."""
     for request in (put("a", "1"), put("b", "2"), put("a", "3"), delete("b"), put("c", "4")):
         port.ask(request)
@@ -112,7 +112,7 @@ def test_downgrades(port: Port) -> None:
     )
 
 
-def test_alarms_of_all_members_are_listed_whoever_is_asked_for(port: Port) -> None:
+def test_alarm_list_ignores_the_member_id(port: Port) -> None:
     """And a full store refuses a lease before it looks at its TTL."""
     port.ask(rpc.AlarmRequest(action=1, memberID=7, alarm=rpc.NOSPACE))
     assert len(port.ask(rpc.AlarmRequest(memberID=99)).alarms) == 1
@@ -121,7 +121,7 @@ def test_alarms_of_all_members_are_listed_whoever_is_asked_for(port: Port) -> No
     assert port.ask(rpc.LeaseGrantRequest(ID=1, TTL=2**40)) is errors.NO_SPACE
 
 
-def test_rights_are_asked_for_last(port: Port) -> None:
+def test_permissions_are_checked_last(port: Port) -> None:
     """etcd checks them when a request is applied: form, token, size and alarms come before."""
     token = auth(port)
     large = put("a", bytes(1_600_000))

@@ -32,7 +32,7 @@ def test_services_are_listed() -> None:
     "symbol",
     ["etcdserverpb.KV", "etcdserverpb.KV.Put", "etcdserverpb.PutRequest", "mvccpb.Event.EventType"],
 )
-def test_files_of_a_symbol_make_a_pool(symbol: str) -> None:
+def test_the_files_of_a_symbol_include_all_imports(symbol: str) -> None:
     """The files given for a symbol are complete: a client can build them, imports included."""
     response = ask(file_containing_symbol=symbol)
     pool = descriptor_pool.DescriptorPool()
@@ -57,7 +57,7 @@ def test_garbage_is_refused() -> None:
         assert caught.value.code == errors.INVALID_ARGUMENT
 
 
-def test_both_versions_speak_the_same_bytes() -> None:
+def test_v1_and_v1alpha_have_the_same_wire_format() -> None:
     """One implementation serves v1 and v1alpha."""
     old = reflection_v1alpha.ServerReflectionRequest(file_by_filename="kv.proto")
     found = reflection_v1alpha.ServerReflectionResponse.FromString(answer(old.SerializeToString()))

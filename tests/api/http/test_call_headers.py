@@ -57,14 +57,14 @@ def test_a_call_ends_at_its_deadline(member: corum.Member) -> None:
     assert (status, created["result"]["created"], last) == (200, True, {"error": LATE})
 
 
-def test_a_deadline_that_is_over_at_once(member: corum.Member) -> None:
+def test_a_zero_deadline_is_unlimited_and_a_negative_one_has_expired(member: corum.Member) -> None:
     """0 is no deadline, as in etcd; a negative one is over."""
     assert post(member, "/v3/kv/range", KEY, Grpc_Timeout="0S")[0] == 200
     assert post(member, "/v3/kv/put", KEY, Grpc_Timeout="-1S") == (504, [LATE])
     assert "count" not in post(member, "/v3/kv/range", KEY)[1][0]
 
 
-def test_tokens_come_in_many_ways(member: corum.Member) -> None:
+def test_tokens_are_accepted_with_and_without_bearer(member: corum.Member) -> None:
     """By the gateway and by gRPC, with and without "Bearer"."""
     with Talk(member.endpoint) as talk:
         root, _ = talk.with_users()

@@ -111,7 +111,7 @@ def test_bad_json_is_an_invalid_argument(body: bytes) -> None:
     assert caught.value.text.encode()
 
 
-def test_one_member_of_a_union() -> None:
+def test_a_oneof_accepts_at_most_one_member() -> None:
     """Two are refused, null is none."""
     op = '{"requestPut":{"key":"YQ=="},"requestRange":%s}'
     txn = method("/v3/kv/txn")
@@ -189,7 +189,7 @@ def test_streams_are_lines() -> None:
     assert line == b'{"result":{"created":true}}\n'
 
 
-def test_errors_since_36() -> None:
+def test_error_format_since_etcd_3_6() -> None:
     """code and message; in a stream under "error"."""
     answer = gateway.failure(errors.OUT_OF_RANGE, "etcdserver: x", NEW)
     assert (answer.status, json.loads(answer.body)) == (
@@ -200,7 +200,7 @@ def test_errors_since_36() -> None:
     assert gateway.failure(errors.CANCELLED, "x", NEW).status == 499
 
 
-def test_errors_up_to_35() -> None:
+def test_error_format_up_to_etcd_3_5() -> None:
     """The text stands there twice; streams spell out the HTTP status; Canceled is 408."""
     answer = gateway.failure(errors.OUT_OF_RANGE, "etcdserver: x", OLD)
     assert json.loads(answer.body) == {

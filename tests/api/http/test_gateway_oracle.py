@@ -113,7 +113,9 @@ def over_grpc(server: servers.Server, path: str, body: bytes) -> tuple[int, Any]
 
 
 @pytest.mark.parametrize(("path", "request_json"), CALLS)
-def test_json_is_gos(go_server: servers.Server, path: str, request_json: dict[str, Any]) -> None:
+def test_json_matches_go(
+    go_server: servers.Server, path: str, request_json: dict[str, Any]
+) -> None:
     """Status and JSON are those of Go's gateway, volatile numbers apart."""
     body = json.dumps(request_json).encode()
     status, answer = go_server.http("POST", path, body)

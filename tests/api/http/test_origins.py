@@ -58,7 +58,7 @@ def ask(
 
 
 @pytest.mark.parametrize(("verb", "path", "body", "headers", "status"), ROUTES)
-def test_only_pages_of_others_are_refused(
+def test_only_cross_origin_pages_are_refused(
     member: corum.Member,
     verb: str,
     path: str,
@@ -93,7 +93,7 @@ def test_the_consoles_of_one_cluster_may_ask_each_other(member: corum.Member) ->
     ("cors", "allowed"),
     [(("*",), True), (("http://evil.example:80",), True), (("http://a:1",), False)],
 )
-def test_cors_names_the_pages_that_may_ask(cors: tuple[str, ...], allowed: bool) -> None:
+def test_cors_lists_the_allowed_origins(cors: tuple[str, ...], allowed: bool) -> None:
     """With `*` all may, as in etcd; an origin on the list is told so."""
     member = corum.Member()
     member._settings.http = Rules(cors=cors)
@@ -103,7 +103,7 @@ def test_cors_names_the_pages_that_may_ask(cors: tuple[str, ...], allowed: bool)
         assert bool(told) == allowed
 
 
-def test_the_v2_proxy_is_no_way_around(
+def test_the_v2_proxy_enforces_the_origin_policy(
     our_server: servers.Server, our_program: servers.Program, tmp_path: Path
 ) -> None:
     """Members see only the proxy's address; its own console goes on working."""

@@ -142,7 +142,7 @@ def test_version() -> None:
     assert status.version("POST", EMULATED["3.5"], None, None).status == 405
 
 
-def test_pages() -> None:
+def test_metrics_and_debug_vars_are_served() -> None:
     """/metrics is Prometheus text, /debug/vars a JSON object of several lines."""
     page = status.metrics_page(Metrics(), lambda: ["up 1"])
     assert page.body.endswith(b"\nup 1\n")

@@ -41,7 +41,7 @@ def test_handshake_of_the_rfc() -> None:
 
 
 @pytest.mark.parametrize("name", ["connection", "upgrade"])
-def test_what_is_no_upgrade(name: str) -> None:
+def test_an_upgrade_needs_both_headers(name: str) -> None:
     """Both headers must ask for it."""
     assert not websocket.is_upgrade({k: v for k, v in HANDSHAKE.items() if k != name})
     assert not websocket.is_upgrade(HANDSHAKE | {name: "h2c"})

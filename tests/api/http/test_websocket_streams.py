@@ -61,7 +61,7 @@ def heard(wire: ClientConnection) -> dict[str, Any]:
     return found
 
 
-def test_a_watch_that_is_added_to_while_it_is_read(member: corum.Member) -> None:
+def test_watchers_can_be_added_while_events_are_read(member: corum.Member) -> None:
     """A client can add watchers and cancel them while it reads events, which plain requests cannot
     do."""
     with open_socket(member.endpoint) as wire:
@@ -88,7 +88,7 @@ def test_renewals(member: corum.Member) -> None:
             assert heard(wire)["result"]["TTL"] == "60"
 
 
-def test_the_end_is_told_to_the_handler(member: corum.Member) -> None:
+def test_closing_the_socket_ends_the_watch(member: corum.Member) -> None:
     """A watch whose socket is closed, in good order or not, is no more."""
     endpoint = member.endpoint.removeprefix("http://")
 
@@ -114,7 +114,7 @@ def test_the_end_is_told_to_the_handler(member: corum.Member) -> None:
         time.sleep(0.02)
 
 
-def test_what_cannot_be_read_ends_the_stream(member: corum.Member) -> None:
+def test_a_malformed_message_ends_the_stream(member: corum.Member) -> None:
     """With a line that says why, and a close."""
     with open_socket(member.endpoint) as wire:
         wire.send("nonsense")
@@ -126,7 +126,7 @@ def test_what_cannot_be_read_ends_the_stream(member: corum.Member) -> None:
         assert wire.close_code == 1000
 
 
-def test_who_asks_for_something_else(member: corum.Member) -> None:
+def test_unary_and_unknown_paths_refuse_websockets(member: corum.Member) -> None:
     """Calls that are no streams have no sockets; neither have paths that nobody serves."""
     for path, status in (("/v3/kv/range", 501), ("/v3/nope", 404), ("/nope", 404)):
         with pytest.raises(InvalidStatus) as refused:
@@ -168,7 +168,7 @@ class Raw:
         return first, self.receive(size)
 
 
-def test_frames_by_hand(member: corum.Member) -> None:
+def test_early_frames_are_read_and_broken_ones_reported(member: corum.Member) -> None:
     """Frames that arrive with the handshake are read. A broken frame is named in the error that
     ends the connection."""
     wire = Raw(member.endpoint, sent(1, CREATE.encode()))
@@ -196,7 +196,7 @@ def taken(wire: socket.socket, data: bytes) -> int:
     return at
 
 
-def test_a_client_that_does_not_read(member: corum.Member) -> None:
+def test_a_client_that_does_not_read_gets_back_pressure(member: corum.Member) -> None:
     """It is read no further than a little, and nobody else waits; when it reads, all is there."""
     wire = Raw(member.endpoint, sent(1, CREATE.encode()))
     wire.frame()
@@ -267,13 +267,15 @@ def shown(frame: tuple[int, bytes]) -> Any:
 
 @pytest.mark.process
 @pytest.mark.compat
-def test_as_go_etcd(member: corum.Member, go_program: servers.Program, tmp_path: Path) -> None:
+def test_frames_match_go_etcd(
+    member: corum.Member, go_program: servers.Program, tmp_path: Path
+) -> None:
     """The same frames get the same frames."""
     with servers.running(go_program, tmp_path / "go") as go:
         assert answers(member.endpoint) == answers(go.endpoint)
 
 
-def test_unfinished_messages_have_a_bound_together(member: corum.Member) -> None:
+def test_unfinished_messages_share_a_size_limit(member: corum.Member) -> None:
     """A client that exceeds the common limit is disconnected. Clients with small or complete
     messages continue."""
     size = websocket_streams.MESSAGE_BYTES_MAX

@@ -148,14 +148,14 @@ def test_a_caller_gets_what_the_table_says(asked: Asked, who: str) -> None:
             assert allowed or verb == "HEAD" or b"Insufficient credentials" in told
 
 
-def test_guests_have_no_rights_while_v3_authentication_is_on(asked: Asked) -> None:
+def test_guests_have_no_permissions_while_v3_authentication_is_on(asked: Asked) -> None:
     """Although the role that v2 gives them when it is enabled may read and write everything."""
     status, told = asked.ask("GET", "/v2/auth/roles/guest", None, "Basic root:v2-root")
     assert (status, json.loads(told)["permissions"]["kv"]["write"]) == (200, ["/*"])
     assert asked.ask("PUT", "/v2/keys/pub/a", "value=3")[0] == 401
 
 
-def test_without_authentication_the_v2_api_asks_nobody() -> None:
+def test_without_authentication_v2_needs_no_login() -> None:
     """Clusters that live without users notice nothing."""
     with corum.Member() as member:
         asked = Asked.__new__(Asked)

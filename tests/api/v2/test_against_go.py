@@ -200,7 +200,7 @@ REFUSED: list[Ask] = [
 
 
 @pytest.mark.parametrize("ask", REFUSED, ids=lambda ask: f"{ask[0]} {ask[1]} {ask[2] or ''}")
-def test_a_refusal_is_gos(two: Two, ask: Ask) -> None:
+def test_a_refusal_matches_go(two: Two, ask: Ask) -> None:
     """Status, headers, code, message, cause and index."""
     said = two.same(*ask)
     assert said[0] >= 300
@@ -239,7 +239,7 @@ ACCEPTED: list[list[Ask]] = [
 
 
 @pytest.mark.parametrize("talk", ACCEPTED, ids=lambda talk: f"{talk[0][0]} {talk[0][1][:40]}")
-def test_a_conversation_is_gos(two: Two, talk: list[Ask]) -> None:
+def test_a_conversation_matches_go(two: Two, talk: list[Ask]) -> None:
     """Every answer of it."""
     for ask in talk:
         two.same(*ask)
@@ -248,7 +248,7 @@ def test_a_conversation_is_gos(two: Two, talk: list[Ask]) -> None:
 @pytest.mark.parametrize(
     "kind", [FORM + "; charset=utf-8", "text/plain", "multipart/form-data", ""]
 )
-def test_what_a_body_is_taken_for(two: Two, kind: str) -> None:
+def test_only_form_bodies_supply_parameters(two: Two, kind: str) -> None:
     """Only a form's fields count, whatever stands behind its type."""
     two.same("PUT", "/v2/keys/k", "value=1", kind)
 
@@ -294,7 +294,7 @@ def filled(ask: Ask, index: int) -> Ask:
     return ask[0], put(ask[1]), None if ask[2] is None else put(ask[2])
 
 
-def test_generated_conversations_are_gos(two: Two, long: bool) -> None:
+def test_generated_conversations_match_go(two: Two, long: bool) -> None:
     """A small tree under thousands of requests, sensible and not: never another answer."""
     examples = 400 if long else 15
 

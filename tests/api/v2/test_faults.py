@@ -97,7 +97,7 @@ def test_a_wait_outlives_the_leader(cluster: Cluster, our_program: Program) -> N
     assert json.loads(resumed.read())["node"]["value"] == "after"
 
 
-def test_clients_that_leave_leave_nothing(our_server: Server) -> None:
+def test_disconnected_waiters_are_removed(our_server: Server) -> None:
     """Waiters whose connections are gone are forgotten."""
     connections = [waiting(our_server, f"/w{number}") for number in range(200)]
     assert watchers(our_server) == 200
@@ -108,7 +108,7 @@ def test_clients_that_leave_leave_nothing(our_server: Server) -> None:
 
 
 @pytest.mark.compat
-def test_no_v2_request_reaches_a_member_that_would_die_of_it(
+def test_v2_writes_are_refused_if_they_would_crash_a_go_member(
     cluster: Cluster, our_program: Program
 ) -> None:
     """With a Go etcd from 3.6 on among the members, v2 writes are refused and say why: from the
@@ -142,7 +142,7 @@ def test_no_v2_request_reaches_a_member_that_would_die_of_it(
 
 @pytest.mark.compat
 @pytest.mark.long
-def test_a_path_of_thousands_of_parts_that_go_lets_in(
+def test_a_very_deep_path_accepted_by_go_etcd_is_applied_and_saved(
     cluster: Cluster, our_program: Program, go_program: Program
 ) -> None:
     """Ours carry it out, show all of it as Go does, save it and start again with it."""

@@ -58,12 +58,14 @@ WRONG = [
 
 
 @pytest.mark.parametrize(("verb", "query", "code", "cause"), WRONG)
-def test_what_is_wrong_is_named(verb: str, query: str, code: int, cause: str) -> None:
+def test_invalid_parameters_get_etcds_code_and_cause(
+    verb: str, query: str, code: int, cause: str
+) -> None:
     """Code and cause are etcd's; the index is 0, for the store was not asked."""
     assert refusal(query, verb) == (code, cause, 0)
 
 
-def test_the_first_thing_wrong_is_told() -> None:
+def test_parameters_are_validated_in_etcds_order() -> None:
     """etcd's order: numbers, flags, prevValue, ttl."""
     everything = "ttl=x&prevValue=&wait=maybe&prevIndex=x"
     order: list[int] = []
@@ -87,7 +89,7 @@ def test_a_plain_read() -> None:
         assert found.request.prev_exist is None
 
 
-def test_everything_at_once() -> None:
+def test_all_parameters_are_parsed() -> None:
     """Each parameter arrives where it belongs."""
     found = wanted("wait=true&waitIndex=7&recursive=1&sorted=T&quorum=true&stream=TRUE&dir=t")
     assert (found.wait, found.since, found.quorum, found.stream) == (True, 7, True, True)
@@ -108,7 +110,7 @@ def test_prev_exist_has_three_states(text: str, value: bool) -> None:
     assert wanted("", "PUT").request.prev_exist is None
 
 
-def test_the_body_counts_before_the_query() -> None:
+def test_body_parameters_override_the_query() -> None:
     """The first of repeated parameters counts; only PUT and POST of a form have a body."""
     assert wanted("value=query", "PUT", body=b"value=body").request.val == "body"
     assert wanted("value=one&value=two", "PUT").request.val == "one"

@@ -65,7 +65,7 @@ def test_set_get_delete(v2: Http) -> None:
     assert (status, event["action"], event["prevNode"]["value"]) == (200, "delete", "2")
 
 
-def test_headers_tell_where_the_cluster_is(v2: Http) -> None:
+def test_headers_carry_the_cluster_id_and_indexes(v2: Http) -> None:
     """X-Etcd-Index is the store's, the others are the cluster's and Raft's."""
     answer = v2.send("PUT", "/k", value="1")
     event = json.loads(answer.read())
@@ -183,7 +183,7 @@ def test_refusals(
     assert answer.getheader("X-Etcd-Index") == str(body["index"])
 
 
-def test_history_that_is_gone(v2: Http) -> None:
+def test_waiting_for_a_cleared_index_returns_error_401(v2: Http) -> None:
     """A thousand events are kept; who asks for older ones is told so (401)."""
     _, event = v2.ask("PUT", "/k", value="0")
     index = event["node"]["modifiedIndex"]
@@ -194,7 +194,7 @@ def test_history_that_is_gone(v2: Http) -> None:
     assert body["cause"].startswith("the requested history has been cleared [")
 
 
-def test_other_verbs_are_named(v2: Http) -> None:
+def test_unsupported_verbs_get_405_with_the_allowed_ones(v2: Http) -> None:
     """405 with what would do."""
     answer = v2.send("PATCH", "/k")
     answer.read()
@@ -226,7 +226,7 @@ def test_the_host_in_a_target_is_not_part_of_the_path(v2: Http) -> None:
         ("DELETE", "/v2/members/0x1", 404, None),
     ],
 )
-def test_what_a_path_is_good_for(
+def test_status_and_redirect_of_each_path_match_etcd(
     v2: Http, verb: str, path: str, status: int, where: str | None
 ) -> None:
     """Measured on etcd 3.5.1."""

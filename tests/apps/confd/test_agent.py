@@ -90,7 +90,9 @@ def client(endpoint: str) -> Iterator[corum.Client]:
         yield client
 
 
-def test_files_follow_their_keys_only(files: Files, endpoint: str, client: corum.Client) -> None:
+def test_a_change_renders_only_the_files_that_read_the_key(
+    files: Files, endpoint: str, client: corum.Client
+) -> None:
     """Each change reaches those that read the key, and the others rest."""
     client.put("/a/x", "1")
     with files.watched(V3Source(corum.Client(endpoint))):
@@ -144,7 +146,9 @@ class Scripted:
     def close(self) -> None: ...
 
 
-def test_a_lost_history_is_made_up_for(files: Files, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_are_reread_after_a_compaction_or_outage(
+    files: Files, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Compacted, or etcd away: everything is read again, and watched from there."""
     monkeypatch.setattr(schedule, "RETRY_MIN_NS", 1_000_000)
     source = Scripted(
@@ -163,7 +167,7 @@ def test_a_lost_history_is_made_up_for(files: Files, monkeypatch: pytest.MonkeyP
     assert source.watched_from == [5, 99]
 
 
-def test_without_a_watch_it_looks_now_and_then(files: Files) -> None:
+def test_without_a_watch_the_agent_polls(files: Files) -> None:
     """And conf.d is to be read again in between."""
     one, two = Snapshot(5, {"/a/x": "1"}), Snapshot(6, {"/a/x": "2"})
     source = Scripted(one, SourceError("away"), two, two)
@@ -174,7 +178,9 @@ def test_without_a_watch_it_looks_now_and_then(files: Files) -> None:
     assert agent.poll(DEADLINE_S) == "end"
 
 
-def test_a_compacted_revision_ends_a_watch_in_words(endpoint: str, client: corum.Client) -> None:
+def test_a_compacted_revision_ends_a_watch_with_an_error(
+    endpoint: str, client: corum.Client
+) -> None:
     """Which is what the agent begins anew for."""
     for number in range(3):
         revision = client.put("/a/x", str(number)).header.revision
@@ -187,7 +193,7 @@ def test_a_compacted_revision_ends_a_watch_in_words(endpoint: str, client: corum
     assert "compacted" in told[0].error
 
 
-def test_who_may_not_read_one_key_gets_the_others(files: Files) -> None:
+def test_a_denied_resource_does_not_block_the_others(files: Files) -> None:
     """One resource is refused and says what it needs; when it is allowed, it follows, too."""
     with corum.Member() as member, corum.Client(member.endpoint) as client:
         client.auth.add_user("root", "r")
@@ -214,7 +220,7 @@ def test_who_may_not_read_one_key_gets_the_others(files: Files) -> None:
 @pytest.mark.process
 @pytest.mark.compat
 @pytest.mark.parametrize(("whose", "api"), [("go", "v2"), ("ours", "v3")])
-def test_an_etcd_that_dies_and_comes_back(
+def test_changes_are_noticed_after_etcd_restarts(
     files: Files, tmp_path: Path, api: str, whose: str, request: pytest.FixtureRequest
 ) -> None:
     """Changes made directly after etcd is back are noticed, with Go's v2 API and with corum's v3

@@ -63,7 +63,7 @@ def etc(tmp_path: Path, endpoint: str) -> Iterator[Etc]:
     logging.basicConfig(force=True)  # the command's own handler writes to a stream that is gone
 
 
-def test_once_for_scripts(etc: Etc) -> None:
+def test_onetime_mode_reports_its_result_in_the_exit_status(etc: Etc) -> None:
     """The exit status says whether it went well and, if asked, whether anything changed."""
     first = etc.run("-onetime")
     assert first.exit_code == 0, first.output
@@ -135,7 +135,7 @@ def test_json_fractions_print_as_in_go(etc: Etc) -> None:
     assert etc.dest.read_text() == "[1 1.5 1000 1e-05]"
 
 
-def test_the_v2_api(etc: Etc) -> None:
+def test_backend_etcd_reads_the_v2_api(etc: Etc) -> None:
     """`-backend etcd`, as confd called it."""
     assert etc.run("-onetime", "-backend", "etcd").exit_code == 0
     assert etc.dest.read_text() == "name = old shop\n"
@@ -153,7 +153,7 @@ def test_the_v2_api(etc: Etc) -> None:
         (("-watch=perhaps",), "'perhaps' is not a valid boolean"),
     ],
 )
-def test_mistakes_end_in_words(etc: Etc, words: tuple[str, ...], said: str) -> None:
+def test_bad_input_exits_with_an_error_message(etc: Etc, words: tuple[str, ...], said: str) -> None:
     """With what was given, and a status that scripts see."""
     found = etc.run("-onetime", *words)
     assert found.exit_code in (1, 2)
@@ -169,7 +169,9 @@ def test_one_bad_resource_leaves_the_others(etc: Etc) -> None:
     assert etc.dest.read_text() == "name = shop\n"
 
 
-def test_an_etcd_out_of_reach(etc: Etc, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_onetime_mode_does_not_wait_for_an_unreachable_etcd(
+    etc: Etc, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Once means once."""
     monkeypatch.setitem(corum.Client.__init__.__kwdefaults__, "timeout_s", 0.2)
     etc.endpoint = f"127.0.0.1:{free_port()}"
@@ -249,7 +251,7 @@ def test_certificates_for_both_apis(etc: Etc, go_program: servers.Program) -> No
 
 @pytest.mark.process
 @pytest.mark.slow
-def test_as_a_service(etc: Etc, endpoint: str) -> None:
+def test_the_daemon_follows_changes_and_handles_signals(etc: Etc, endpoint: str) -> None:
     """Follows changes, reads conf.d again at SIGHUP, ends at SIGTERM."""
 
     def until(holds: Callable[[], object]) -> None:

@@ -90,7 +90,7 @@ def read(name: str) -> list[dict[str, Any]]:
     return [json.loads(line) for line in (GOLDEN / name).read_text("utf-8").splitlines()]
 
 
-def test_the_language_is_gos() -> None:
+def test_the_language_matches_go() -> None:
     """Texts, actions, built-in functions, `printf`, times and error messages."""
     data, *lines = read("templates.jsonl")
     known = {f.__name__: f for f in (add, half, split, join, pair, fail, word, then)}
@@ -99,7 +99,7 @@ def test_the_language_is_gos() -> None:
     assert wrong(lines, known, of_python(floats)) == []
 
 
-def test_the_functions_are_confds() -> None:
+def test_template_functions_match_confd() -> None:
     """The store's functions and all others, with confd's own results."""
     found, *lines = read("confd.jsonl")
     known = {**functions.FUNCTIONS, **host_functions.FUNCTIONS, **Keys(found).functions()}
@@ -109,7 +109,7 @@ def test_the_functions_are_confds() -> None:
 
 @pytest.mark.compat
 @pytest.mark.long
-def test_go_still_says_so() -> None:
+def test_the_golden_file_matches_go() -> None:
     """The golden file is what the Go beside us makes of its templates."""
     if shutil.which("go") is None:
         pytest.skip("Go is not installed")

@@ -61,7 +61,7 @@ def place(tmp_path: Path) -> Place:
     return Place(tmp_path)
 
 
-def test_a_file_is_written_and_told_of_once(place: Place) -> None:
+def test_unchanged_keys_cause_no_second_write_or_reload(place: Place) -> None:
     """The same keys again change nothing and reload nothing."""
     assert place.keep({"/a/name": "x"}) is True
     assert place.dest.read_text() == "name = x\n"
@@ -106,7 +106,7 @@ def test_a_failed_check_leaves_the_old_file(place: Place, caplog: pytest.LogCapt
     assert place.keep({"/a/name": "better"}, check_cmd=check)
 
 
-def test_a_failed_reload_is_owed(place: Place) -> None:
+def test_a_failed_reload_is_retried(place: Place) -> None:
     """The file is in its place by then; the next time the command runs again, and then no more."""
     command = f"test -e {place.folder}/ready && echo >> {place.reloads}"
     assert place.keep({"/a/name": "x"}, reload_cmd=command) is None
@@ -154,7 +154,7 @@ def test_a_daemon_started_by_a_reload_is_not_waited_for(place: Place) -> None:
     assert place.keep({"/a/name": "x"}, reload_cmd="sleep 3 & echo $!") is True
 
 
-def test_reload_commands_belong_to_the_shell(place: Place) -> None:
+def test_reload_commands_keep_their_shell_braces(place: Place) -> None:
     """Braces of its own stay; only the two names are filled in."""
     command = f"echo '{{{{.Name}}}}' {{{{ .dest }}}} > {place.reloads}"
     assert place.keep({"/a/name": "x"}, reload_cmd=command)
@@ -171,7 +171,7 @@ def test_noop_shows_and_changes_nothing(tmp_path: Path, caplog: pytest.LogCaptur
     assert (place.dest.read_text(), place.reloaded()) == ("name = old\n", 0)
 
 
-def test_without_commands_and_with_the_staged_file(tmp_path: Path) -> None:
+def test_sync_only_and_keep_stage_file_flags(tmp_path: Path) -> None:
     """`-sync-only -keep-stage-file`."""
     place = Place(tmp_path, sync_only=True, keep_stage_file=True)
     assert place.keep({"/a/name": "x"}, check_cmd="false") is True
@@ -233,7 +233,7 @@ def test_one_template_makes_a_file_for_each_name(place: Place) -> None:
     assert (place.files(), place.reloaded()) == (["other.txt", "two.conf"], 2)
 
 
-def test_names_that_a_shell_would_obey_make_no_files(
+def test_names_with_shell_metacharacters_make_no_files(
     place: Place, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Otherwise any client that may write a key could run a command."""
@@ -266,7 +266,7 @@ def test_templates_include_others(place: Place, caplog: pytest.LogCaptureFixture
         ("xml", "<a/>", "<a>"),
     ],
 )
-def test_only_what_can_be_read_goes_out(
+def test_output_is_validated_against_output_format(
     place: Place, caplog: pytest.LogCaptureFixture, kind: str, good: str, bad: str
 ) -> None:
     """With `output_format`."""
@@ -323,7 +323,7 @@ def test_templates_come_out_byte_for_byte(place: Place, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["a.tmpl", "a.j2"])
-def test_templates_of_other_editors(
+def test_template_encodings_are_handled(
     place: Place, caplog: pytest.LogCaptureFixture, name: str
 ) -> None:
     """Files marked as UTF-8 or UTF-16 are written as plain UTF-8. Files in a code page are written

@@ -7,7 +7,7 @@ from corum.apps.confd.resources import ResourceError, parse_resource, roots
 LEAST = '[template]\nsrc = "a.tmpl"\ndest = "/etc/a"\nkeys = ["/a"]\n'
 
 
-def test_everything_of_confds_is_read() -> None:
+def test_all_confd_resource_fields_are_read() -> None:
     """Its own example, with names in any case and the prefix of the resource."""
     text = """
 [Template]
@@ -29,13 +29,13 @@ reload_cmd_timeout = "1m30s"
     assert found.reload_timeout_ns == 90 * 10**9
 
 
-def test_a_prefix_from_outside_takes_the_place_of_the_resources_own() -> None:
+def test_the_global_prefix_overrides_the_resource_prefix() -> None:
     """The prefix replaces the resource's own one, as confd's `-prefix` does."""
     found, _ = parse_resource("a.toml", LEAST + 'prefix = "/mine"\n', "/test")
     assert found.keys == ("/test/a",)
 
 
-def test_what_a_resource_leaves_open_is_none() -> None:
+def test_omitted_fields_default_to_none() -> None:
     """Mode and owner are then those that the file has; unknown names are told."""
     found, unknown = parse_resource("a.toml", LEAST + 'uid = -1\nbackend = "x"\n')
     assert (found.mode, found.uid, found.gid) == (None, None, None)
@@ -101,12 +101,12 @@ def test_blanks_within_quotes_stay() -> None:
         ("[template]\nsrc = “a”".encode(), "line 2, column 7: .*“ is LEFT DOUBLE QUOTATION MARK"),
     ],
 )
-def test_what_cannot_be_read_is_named_with_its_line(saved: bytes, why: str) -> None:
+def test_a_parse_error_is_reported_with_its_line(saved: bytes, why: str) -> None:
     with pytest.raises(ResourceError, match=rf"a\.toml: .*{why}"):
         parse_resource("a.toml", saved)
 
 
-def test_roots_are_the_fewest_that_have_all() -> None:
+def test_roots_are_the_smallest_covering_set_of_prefixes() -> None:
     """/a-b is not below /a; everything is below /."""
     assert roots({"/a", "/a/b", "/a-b", "/c/d/e", "/c/d"}) == ["/a", "/a-b", "/c/d"]
     assert roots({"/a", "/"}) == ["/"]

@@ -28,7 +28,7 @@ def started(spacing_ns: int = 0, debounce_ns: int = 0) -> Schedule:
     return schedule
 
 
-def test_a_change_makes_those_due_that_read_its_key() -> None:
+def test_a_change_schedules_the_resources_that_read_its_key() -> None:
     """After a moment in which more may come."""
     schedule = started()
     schedule.changed(["/a/x"], 6, LATER)
@@ -72,7 +72,7 @@ def test_a_change_that_was_rendered_already_asks_for_nothing() -> None:
     assert schedule.next_ns() is None
 
 
-def test_keys_that_never_rest_cost_a_few_renderings_a_second() -> None:
+def test_rendering_is_rate_limited_under_constant_changes() -> None:
     """A change every millisecond for a second."""
     schedule = started()
     renderings = 0
@@ -84,7 +84,7 @@ def test_keys_that_never_rest_cost_a_few_renderings_a_second() -> None:
     assert renderings == 4
 
 
-def test_a_resource_may_want_more_time() -> None:
+def test_a_resource_can_set_longer_delays() -> None:
     """Between renderings, or until its keys have rested."""
     schedule = started(spacing_ns=LATER)
     schedule.changed(["/a"], 6, SPACING_NS)
@@ -95,7 +95,7 @@ def test_a_resource_may_want_more_time() -> None:
     assert schedule.next_ns() == 2 * LATER + LATER // 2
 
 
-def test_failures_are_retried_later_each_time_and_changes_at_once() -> None:
+def test_failures_back_off_but_changes_render_immediately() -> None:
     """The pause doubles up to its limit; a success begins anew."""
     schedule, rng, now, pauses = started(), Random(1), LATER, list[int]()
     for _ in range(12):
@@ -112,7 +112,7 @@ def test_failures_are_retried_later_each_time_and_changes_at_once() -> None:
     assert schedule.failed("a", 7, now, rng) < 1.5 * RETRY_MIN_NS
 
 
-def test_many_machines_do_not_come_back_at_once() -> None:
+def test_retries_are_jittered() -> None:
     """After the same number of failures their pauses are spread."""
     pauses = {retry_ns(4, Random(seed)) for seed in range(100)}
     assert len(pauses) == 100

@@ -24,7 +24,7 @@ def test_mistakes_name_the_file_and_the_line(tmp_path: Path) -> None:
         settled({}, file)
 
 
-def test_names_without_effect_are_told_with_the_nearest(
+def test_unknown_settings_get_a_suggestion(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """`mod = "0600"` would leave a secret for all to read."""
@@ -36,7 +36,7 @@ def test_names_without_effect_are_told_with_the_nearest(
     assert "A.TOML: quux means nothing here\n" in caplog.text
 
 
-def test_etcdctls_variables_count_where_nothing_names_members(tmp_path):
+def test_etcdctl_variables_apply_when_no_members_are_configured(tmp_path):
     """All of them or none: a CA from there would turn a node of the file to TLS."""
     there = {"ETCDCTL_ENDPOINTS": "h:1,i:2", "ETCDCTL_USER": "a:b", "ETCDCTL_CACERT": "/ca"}
     found = settled({}, tmp_path / "none", there)

@@ -19,7 +19,7 @@ from corum.apps.dns.records import RecordSet
 SOA = "skydns.local. 30 SOA ns.dns.skydns.local. hostmaster.skydns.local. 7 7200 1800 86400 30"
 
 
-def test_a_name_has_all_that_lies_below_it() -> None:
+def test_a_name_includes_the_records_of_its_subdomains() -> None:
     record_set = record_set_of(
         {
             "a.web.skydns.local": {"host": "10.0.0.1"},
@@ -37,7 +37,7 @@ def test_a_name_has_all_that_lies_below_it() -> None:
     ]
 
 
-def test_nothing_there_is_not_the_same_as_nothing_of_that_type() -> None:
+def test_nxdomain_differs_from_nodata() -> None:
     record_set = record_set_of({"a.web.skydns.local": {"host": "10.0.0.1"}})
     for name, rdtype, rcode in (
         ("web.skydns.local", "AAAA", NOERROR),
@@ -72,7 +72,7 @@ def test_an_alias_is_followed_inside_the_zones() -> None:
     assert (dead.rcode, dead.answer) == (NOERROR, ())
 
 
-def test_aliases_in_a_circle_end() -> None:
+def test_alias_loops_terminate() -> None:
     circle = {f"n{n}.skydns.local": {"host": f"n{(n + 1) % 3}.skydns.local"} for n in range(3)}
     assert ask(record_set_of(circle), "n0.skydns.local", "A").answer == ()
 
@@ -87,7 +87,7 @@ def test_aliases_that_fan_out_are_given_up_in_time() -> None:
     assert ask(record_set_of(web), "n0.skydns.local", "A").answer == ()
 
 
-def test_names_outside_are_wanted_once_and_then_used() -> None:
+def test_external_names_are_resolved_once_and_reused() -> None:
     record_set = record_set_of(
         {
             "a.web.skydns.local": {"host": "web.example", "port": 80},
@@ -116,7 +116,7 @@ def test_an_alias_that_nobody_can_follow_is_a_failure() -> None:
     assert ask(record_set, "web.skydns.local", "A", gone).rcode == NOERROR
 
 
-def test_stored_wildcards_have_the_names_that_do_not_exist() -> None:
+def test_stored_wildcards_match_nonexistent_names() -> None:
     """external-dns writes such records. The nearest existing name above decides."""
     record_set = record_set_of(
         {
@@ -147,14 +147,14 @@ def test_stored_wildcards_have_the_names_that_do_not_exist() -> None:
     assert addresses("any.alias") == ["new.apps.skydns.local.", "10.0.0.1"]
 
 
-def test_a_wildcard_of_the_zone_is_not_the_zones_own() -> None:
+def test_a_wildcard_does_not_match_the_zone_apex() -> None:
     """Neither its addresses nor its name servers."""
     record_set = record_set_of({"*.skydns.local": {"host": "10.0.0.1"}})
     assert ask(record_set, "skydns.local", "NS").answer == ()
     assert len(ask(record_set, "a.b.skydns.local", "A").answer) == 1
 
 
-def test_srv_shares_weights_and_names_what_is_an_address() -> None:
+def test_srv_scales_weights_and_generates_names_for_addresses() -> None:
     """A hundred for each priority, in the ratio of the weights, 100 where there is none."""
     record_set = record_set_of(
         {

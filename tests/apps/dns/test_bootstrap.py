@@ -40,7 +40,7 @@ do :; done
 """
 
 
-def test_go_etcd_begins_with_our_records(tmp_path: Path, go_tools: Path) -> None:
+def test_go_etcd_bootstraps_from_the_srv_records(tmp_path: Path, go_tools: Path) -> None:
     """`--discovery-srv` of unmodified etcd and etcdctl, both with Go's own resolver."""
     own = ["unshare", "--user", "--map-root-user", "--net", "--mount"]
     if not (shutil.which("unshare") and shutil.which("ip")):

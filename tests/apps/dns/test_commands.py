@@ -63,7 +63,7 @@ def test_services_are_written_shown_and_deleted(client: corum.Client) -> None:
         (("--zone", "a", "--listen", "192.0.2.1:53"), 1, "cannot listen at 192.0.2.1:53"),
     ],
 )
-def test_what_is_wrong_is_told(
+def test_bad_input_is_reported(
     client: corum.Client, words: tuple[str, ...], status: int, says: str
 ) -> None:
     assert says in run(client, *words, status=status)
@@ -72,7 +72,9 @@ def test_what_is_wrong_is_told(
 @pytest.mark.process
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_service_goes_with_its_command(client: corum.Client, number: signal.Signals) -> None:
+def test_a_service_is_unregistered_when_its_command_exits(
+    client: corum.Client, number: signal.Signals
+) -> None:
     words = ["register", "web.skydns.local", "10.0.0.1", "--endpoints", client.endpoints[0]]
     holder = subprocess.Popen(
         [sys.executable, "-m", "corum.cli.corum", "dns", *words], env=plain_environment()

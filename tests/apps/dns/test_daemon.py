@@ -74,7 +74,7 @@ def member() -> Iterator[corum.Member]:
         yield member
 
 
-def test_services_as_they_come_and_go(member: corum.Member) -> None:
+def test_answers_follow_added_and_removed_services(member: corum.Member) -> None:
     with corum.Client(member.endpoint) as client:
         put(client, "web/a", host="10.0.0.1", port=80)
         with serving(member.endpoint, "skydns.local") as served:
@@ -108,7 +108,7 @@ def test_instances_of_the_discovery_recipe(member: corum.Member) -> None:
         assert (str(found.target), found.port) == ("10-0-0-1-25.mail.skydns.local.", 25)
 
 
-def test_what_others_know_is_asked_for(member: corum.Member) -> None:
+def test_queries_for_other_zones_are_forwarded(member: corum.Member) -> None:
     """A second server has the zones that the first one lacks."""
     with corum.Client(member.endpoint) as client:
         client.put("/skydns/org/example/web", '{"host": "192.0.2.1"}')
@@ -132,7 +132,7 @@ def test_what_others_know_is_asked_for(member: corum.Member) -> None:
                 other.ask("skydns.local")
 
 
-def test_it_goes_on_while_etcd_is_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_queries_are_answered_during_an_etcd_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     """And it follows the next etcd at that address, though its revisions begin anew."""
     monkeypatch.setattr(following, "PROBE_S", 0.1)
     monkeypatch.setattr(following, "RETRY_S", 0.01)
@@ -169,7 +169,7 @@ def test_until_etcd_has_been_read_questions_fail() -> None:
     assert "corum_dns_services 0" in text
 
 
-def test_too_many_are_refused_and_the_others_stay(
+def test_excess_connections_and_queries_are_refused(
     member: corum.Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Connections by TCP, and questions that wait for other servers."""

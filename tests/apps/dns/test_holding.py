@@ -55,7 +55,7 @@ def test_a_key_is_held_through_deletions_outages_and_lost_data(
         second.stop()
 
 
-def test_what_no_waiting_heals_is_raised() -> None:
+def test_permanent_errors_are_raised() -> None:
     with (
         corum.Member() as member,
         corum.Client(member.endpoint) as client,

@@ -13,7 +13,7 @@ WORLDS = json.loads(RECORDED.read_text())
 
 
 @pytest.mark.parametrize("world", WORLDS, ids=range(len(WORLDS)))
-def test_the_same_answers(world: dict[str, Any]) -> None:
+def test_answers_match_coredns(world: dict[str, Any]) -> None:
     """Each name and type: rcode, records with their TTLs, additional addresses."""
     record_set = record_set_of(world["services"])
     for question, (rcode, answer, additional) in world["answers"].items():

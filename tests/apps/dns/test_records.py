@@ -32,7 +32,7 @@ from corum.apps.dns.records import (
         (b"[" * 100_000, "the value is no JSON"),
     ],
 )
-def test_what_is_no_service_says_why(told: bytes, why: str) -> None:
+def test_an_invalid_service_is_refused_with_a_reason(told: bytes, why: str) -> None:
     with pytest.raises(BadService, match=why.replace(".", r"\.")):
         read_service("/skydns/local/x", told, 0, ROOT)
 
@@ -42,7 +42,7 @@ def test_a_key_that_is_no_name_is_refused() -> None:
         read_service(f"/skydns/local/{'x' * 64}", b"{}", 0, ROOT)
 
 
-def test_a_bad_value_is_told_and_the_rest_taken() -> None:
+def test_a_bad_value_is_reported_and_other_values_are_loaded() -> None:
     """A bad value also removes the key's earlier service, because the key no longer contains
     that."""
     record_set = RecordSet(ROOT)

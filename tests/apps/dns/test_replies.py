@@ -45,7 +45,7 @@ def test_the_case_of_a_question_is_kept(replies: Replies) -> None:
         assert (answer.id, len(answer.answer[0])) == (int.from_bytes(asked[:2]), 2)
 
 
-def test_a_kept_answer_is_the_one_that_would_be_made(replies: Replies) -> None:
+def test_a_cached_answer_equals_a_fresh_one(replies: Replies) -> None:
     """With and without EDNS, with options, of any size: the second time as the first."""
     for options in ({}, {"use_edns": 0, "payload": 600}, {"use_edns": 0, "payload": 4096}):
         for rdtype in ("A", "SRV", "TXT"):
@@ -55,7 +55,7 @@ def test_a_kept_answer_is_the_one_that_would_be_made(replies: Replies) -> None:
             assert first.edns == (0 if options else -1)
 
 
-def test_options_that_always_differ_do_not_matter(replies: Replies) -> None:
+def test_edns_cookies_do_not_affect_the_cache(replies: Replies) -> None:
     """Cookies are new in each query; they are not answered with (RFC 7873 §5.2.1)."""
     plain = query("web.skydns.local", use_edns=0)
     for number in range(KEPT_MAX // 100):
@@ -65,14 +65,14 @@ def test_options_that_always_differ_do_not_matter(replies: Replies) -> None:
     assert len(replies._kept) == 1
 
 
-def test_not_every_answer_is_kept(replies: Replies, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_not_every_answer_is_cached(replies: Replies, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replies_module, "KEPT_MAX", 5)
     for number in range(11):
         told(replies, query(f"i{number}.many.skydns.local"))
         assert len(replies._kept) == number % 5 + 1
 
 
-def test_neighbours_take_turns(replies: Replies) -> None:
+def test_records_rotate_round_robin(replies: Replies) -> None:
     asked = query("web.skydns.local")
     first = {str(told(replies, asked).answer[0][0]) for _ in range(40)}
     assert first == {"10.0.0.1", "10.0.0.2"}
@@ -91,7 +91,7 @@ def test_changes_are_answered_at_once() -> None:
     assert len(told(replies, asked).answer[0]) == 1
 
 
-def test_long_answers_are_cut(replies: Replies) -> None:
+def test_long_answers_are_truncated(replies: Replies) -> None:
     """To what the client takes, with what fits; by TCP all comes."""
     for options, limit in (({}, 512), ({"use_edns": 0, "payload": 65_000}, EDNS_BYTES)):
         asked = query("many.skydns.local", **options)
@@ -104,7 +104,7 @@ def test_long_answers_are_cut(replies: Replies) -> None:
     assert (len(whole.answer[0]), whole.flags & dns.flags.TC) == (300, 0)
 
 
-def test_queries_that_are_none(replies: Replies) -> None:
+def test_invalid_queries_are_refused(replies: Replies) -> None:
     """Refused with the code that says why; what might be an answer gets none."""
     good = query("web.skydns.local", use_edns=0)
     update = dns.message.make_query("web.skydns.local", "A")
@@ -126,7 +126,7 @@ def test_queries_that_are_none(replies: Replies) -> None:
     assert replies.at_once(good[:2] + b"\x80" + good[3:], tcp=False) == b""
 
 
-def test_no_noise_breaks_it(replies: Replies) -> None:
+def test_corrupted_queries_cause_no_crash(replies: Replies) -> None:
     """Queries with bytes changed, cut and added, by either transport."""
     rng = random.Random(5)
     good = query("web.skydns.local", use_edns=0)
@@ -152,7 +152,7 @@ def test_only_an_answer_to_the_question_counts() -> None:
         assert not is_answer_to(other, asked)
 
 
-def test_without_an_answer_from_others_there_is_a_failure() -> None:
+def test_a_query_fails_when_no_upstream_answers() -> None:
     replies = Replies(record_set_of({}), zones(), Upstream([("127.0.0.1", 1)]))
     asked = query("example.org")
     assert replies.at_once(asked, tcp=False) is None

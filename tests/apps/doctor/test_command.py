@@ -26,7 +26,7 @@ def look(endpoints: str, *words: str) -> tuple[int, dict[str, dict[str, Any]]]:
 
 
 @pytest.mark.compat
-def test_members_of_both_kinds_are_examined_and_a_dead_one_is_missed(
+def test_corum_and_go_members_are_examined_and_a_dead_one_is_reported(
     cluster: Cluster, our_program: servers.Program, newest: servers.Program
 ) -> None:
     for name, program in (("a", our_program), ("b", newest), ("c", our_program)):

@@ -81,7 +81,7 @@ def served(member: corum.Member) -> Iterator[Served]:
         yield served
 
 
-def test_hosts_are_told_what_metad_tells_them(client: corum.Client) -> None:
+def test_responses_match_metad(client: corum.Client) -> None:
     """Recorded (`names/record_metad.py`): six hosts, what they may see, in three forms."""
     recorded = json.loads(METAD.read_text())
     with serving(client.endpoints[0], prefix="/data", xff=True) as served:
@@ -95,7 +95,7 @@ def test_hosts_are_told_what_metad_tells_them(client: corum.Client) -> None:
             assert read(found[question][1]) == read(text), question
 
 
-def test_who_asks_is_not_whom_they_name(client: corum.Client) -> None:
+def test_x_forwarded_for_is_used_only_when_enabled(client: corum.Client) -> None:
     """X-Forwarded-For counts only when it may; then it is the address that the proxy saw."""
     with serving(client.endpoints[0]) as plain, serving(client.endpoints[0], xff=True) as behind:
         mapping = {"10.0.0.1": {"me": "/a"}, "10.0.0.2": {"me": "/b"}}
@@ -126,7 +126,7 @@ def test_waiting_for_a_change(client: corum.Client) -> None:
             assert served.get(asked) == found
 
 
-def test_who_leaves_does_not_wait_any_longer(client: corum.Client) -> None:
+def test_a_disconnect_ends_the_wait(client: corum.Client) -> None:
     with serving(client.endpoints[0]) as served:
         served.manage("PUT", "/v1/mapping", {HOST: {"node": "/nodes/1"}})
         link = http.client.HTTPConnection(HOST, served.port, timeout=20)
@@ -136,7 +136,7 @@ def test_who_leaves_does_not_wait_any_longer(client: corum.Client) -> None:
         until(lambda: served.waiting() == 0)
 
 
-def test_everything_can_be_taken_away_again(client: corum.Client) -> None:
+def test_all_data_can_be_deleted(client: corum.Client) -> None:
     """Also names that others begin with stay; Metad's own keys are no data."""
     with serving(client.endpoints[0]) as served:
         data = {"a": {"b": "1", "c": "2"}, "ab": "3"}
@@ -170,7 +170,7 @@ def test_rules_are_shown_in_every_form(client: corum.Client) -> None:
         assert (found[0], yaml.safe_load(found[1])) == (200, rules)
 
 
-def test_more_than_one_transaction_takes(client: corum.Client) -> None:
+def test_writes_may_exceed_one_transaction(client: corum.Client) -> None:
     with serving(client.endpoints[0]) as served:
         many = {str(n): str(n) for n in range(300)}
         for found in (many, {"1": "x"}):
@@ -191,7 +191,7 @@ def test_more_than_one_transaction_takes(client: corum.Client) -> None:
         ("GET", "/", None, 404, "there are /v1/data"),
     ],
 )
-def test_what_cannot_be_done_is_told(
+def test_invalid_requests_are_reported(
     served: Served, verb: str, path: str, body: Any, status: int, says: str
 ) -> None:
     found = served.manage(verb, path, body)
@@ -199,7 +199,7 @@ def test_what_cannot_be_done_is_told(
     assert says in found[1]["message"]
 
 
-def test_it_goes_on_while_etcd_is_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reads_work_during_an_etcd_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reading; who writes is told."""
     monkeypatch.setattr(following, "PROBE_S", 0.1)
     url = f"http://{HOST}:{free_port()}"
@@ -240,7 +240,7 @@ def test_no_web_page_changes_the_metadata(
     port.close()
 
 
-def test_a_page_of_another_name_reads_nothing(served: Served) -> None:
+def test_dns_rebinding_is_refused(served: Served) -> None:
     """Its name was pointed here, so that for the browser it is of our origin."""
     port = http.client.HTTPConnection(HOST, served.port, timeout=20)
     for headers, status in (({"Accept-Language": "en"}, 421), ({}, 404)):

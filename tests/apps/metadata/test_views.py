@@ -25,7 +25,7 @@ def world_of(data: dict[str, str], rules: list[tuple[str, int]]) -> Trees:
 
 @settings(max_examples=60)
 @given(st.lists(st.tuples(PATHS, st.booleans()), max_size=20))
-def test_the_tree_is_what_was_written(steps: list[tuple[str, bool]]) -> None:
+def test_the_tree_matches_a_dict_model(steps: list[tuple[str, bool]]) -> None:
     """Compared with a dict; a value below which others lie does not show until they go."""
     tree, model = Node(), dict[str, str]()
     for number, (path, is_put) in enumerate(steps):
@@ -51,7 +51,7 @@ def test_the_rules_of_the_guide() -> None:
     assert found == {"clusters": {"cl-1": {"env": {"a": "x"}, "size": "x"}, "cl-2": {"size": "x"}}}
 
 
-def test_a_way_to_what_is_allowed_is_not_allowed_itself() -> None:
+def test_parents_of_an_allowed_path_stay_hidden() -> None:
     """Metad shows the value of /a here, because of the rule for what might lie below it."""
     trees = world_of({"/a": "secret", "/b": "x"}, [("/", 0), ("/a/b", 1)])
     assert trees.root("host", ()) == {}
@@ -118,7 +118,7 @@ def test_mappings(told: Any, path: str, why: str | None) -> None:
         ("application/json;q=x", "text/plain"),
     ],
 )
-def test_the_type_that_a_client_likes_best(accept: str, best: str) -> None:
+def test_the_accept_header_selects_the_format(accept: str, best: str) -> None:
     assert best_type(accept) == best
 
 

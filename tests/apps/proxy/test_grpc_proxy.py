@@ -53,7 +53,7 @@ def watch(stream: Stream, key: bytes, **options: Any) -> Any:
     return created
 
 
-def test_many_watchers_are_one_at_etcd(etcd: Server, proxy: Proxy, client: Client) -> None:
+def test_many_watchers_share_one_upstream_watch(etcd: Server, proxy: Proxy, client: Client) -> None:
     before = metric(etcd, "etcd_debugging_mvcc_watcher_total")
     with client.watch() as one, client.watch() as other:
         for stream in (one, other):
@@ -68,7 +68,7 @@ def test_many_watchers_are_one_at_etcd(etcd: Server, proxy: Proxy, client: Clien
         assert metric(proxy, name, "/proxy/metrics") == 99
 
 
-def test_progress_is_told_when_asked_for(client: Client) -> None:
+def test_progress_is_reported_when_asked_for(client: Client) -> None:
     with client.watch() as stream:
         watch(stream, b"progress")
         revision = client.call("KV/Put", rpc.PutRequest(key=b"other")).header.revision
@@ -150,7 +150,7 @@ def test_clients_notice_nothing_when_the_member_restarts(
         assert stream.receive().events[0].kv.value == b"2"
 
 
-def test_a_namespace_is_all_there_is(
+def test_clients_see_only_their_namespace(
     etcd: Server, our_program: Program, tmp_path: Path, go_tools: Path
 ) -> None:
     """Go's etcdctl sees its keys, events and leases without the prefix, and nobody else's."""
@@ -176,7 +176,9 @@ def test_a_namespace_is_all_there_is(
         assert proxy.endpoint in etcdctl(tool, proxy, "member", "list").stdout
 
 
-def test_a_snapshot_waits_for_who_takes_it(proxy: Proxy, tmp_path: Path, go_tools: Path) -> None:
+def test_a_snapshot_saved_through_the_proxy_is_complete(
+    proxy: Proxy, tmp_path: Path, go_tools: Path
+) -> None:
     """The file that Go's etcdctl saves through the proxy is whole."""
     saved = tmp_path / "db"
     done = etcdctl(go_tools / "etcdctl", proxy, "snapshot", "save", str(saved))

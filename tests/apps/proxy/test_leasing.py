@@ -67,7 +67,7 @@ def wanted_back(leasing: Leasing) -> list[bytes]:
     return leasing.received([marked], 0)
 
 
-def test_a_key_of_ours_is_known_until_we_write(leasing: Leasing) -> None:
+def test_an_owned_key_is_cached_until_it_is_written(leasing: Leasing) -> None:
     own(leasing, b"old", 10)
     assert known(leasing) == b"old"
     plan = write(leasing)
@@ -81,7 +81,7 @@ def test_a_key_of_ours_is_known_until_we_write(leasing: Leasing) -> None:
         assert known(leasing) == text
 
 
-def test_who_wants_a_key_gets_it(leasing: Leasing) -> None:
+def test_ownership_is_released_on_request(leasing: Leasing) -> None:
     own(leasing, b"old", 10)
     (order,) = wanted_back(leasing)
     (done,) = rpc.TxnRequest.FromString(order).success
@@ -90,7 +90,7 @@ def test_who_wants_a_key_gets_it(leasing: Leasing) -> None:
     assert leasing.plan_read(ASKED, KEY, 0).kind == ""  # the other one may have more to write
 
 
-def test_what_was_given_back_is_not_owned_by_a_late_answer(leasing: Leasing) -> None:
+def test_a_late_response_does_not_restore_released_ownership(leasing: Leasing) -> None:
     """We asked before we heard that somebody wants it, and are answered before it is deleted."""
     late = leasing.plan_read(ASKED, KEY, 0)
     own(leasing, b"old", 10)
@@ -103,14 +103,14 @@ def test_what_was_given_back_is_not_owned_by_a_late_answer(leasing: Leasing) -> 
     assert known(leasing) is None
 
 
-def test_what_lives_with_a_lease_is_asked_for(leasing: Leasing) -> None:
+def test_keys_with_leases_are_not_cached(leasing: Leasing) -> None:
     """It would vanish without a write."""
     plan = leasing.plan_read(ASKED, KEY, 0)
     answer(leasing, plan, 10, rpc.ResponseOp(response_range=value(b"x", lease=5)))
     assert known(leasing) is None
 
 
-def test_a_write_of_somebody_elses_key_waits_for_him(leasing: Leasing) -> None:
+def test_a_write_waits_for_the_owner_to_release_the_key(leasing: Leasing) -> None:
     plan = write(leasing)
     theirs = rpc.ResponseOp(response_range=entry(THEIRS))
     found, (order,) = answer(leasing, plan, 10, theirs, good=False)
@@ -121,7 +121,7 @@ def test_a_write_of_somebody_elses_key_waits_for_him(leasing: Leasing) -> None:
     assert answer(leasing, write(leasing), 11, marked, good=False) == (None, [])
 
 
-def test_after_a_write_of_unknown_fate_nothing_is_known(leasing: Leasing) -> None:
+def test_a_write_with_an_unknown_outcome_invalidates_the_cache(leasing: Leasing) -> None:
     own(leasing, b"old", 10)
     leasing.failed(write(leasing), 0)
     assert leasing.plan_read(ASKED, KEY, 0).kind == ""

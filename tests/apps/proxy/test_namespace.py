@@ -27,11 +27,11 @@ def test_ranges_stay_inside(key: bytes, end: bytes, sent: tuple[bytes, bytes]) -
     assert (found.key, found.range_end) == sent
 
 
-def test_a_prefix_without_a_next_one_is_open() -> None:
+def test_a_prefix_without_a_successor_has_an_open_range_end() -> None:
     assert Namespace(b"\xff").interval(b"a", b"\0") == (b"\xffa", b"\0")
 
 
-def test_transactions_are_translated_to_the_last_corner() -> None:
+def test_every_key_of_a_transaction_is_prefixed() -> None:
     inner = rpc.TxnRequest(
         compare=[rpc.Compare(key=b"c", range_end=b"d")],
         failure=[rpc.RequestOp(request_range=rpc.RangeRequest(key=b"r"))],
@@ -70,7 +70,7 @@ def test_answers_lose_the_prefix() -> None:
     assert nested.response_txn.responses[0].response_range.kvs[0].key == b"k"
 
 
-def test_a_lease_shows_only_our_keys() -> None:
+def test_a_lease_lists_only_keys_in_the_namespace() -> None:
     answer = rpc.LeaseTimeToLiveResponse(keys=[b"ns/a", b"other", b"n"]).SerializeToString()
     seen = ours.answers["/etcdserverpb.Lease/LeaseTimeToLive"](answer)
     assert list(rpc.LeaseTimeToLiveResponse.FromString(seen).keys) == [b"a"]

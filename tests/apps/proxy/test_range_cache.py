@@ -35,7 +35,7 @@ ranges = st.tuples(st.sampled_from(KEYS), st.sampled_from(ENDS)).filter(
 
 @settings(max_examples=100, suppress_health_check=list(HealthCheck))
 @given(asked=st.lists(ranges, max_size=12), changed=st.lists(ranges, max_size=4))
-def test_writes_find_all_answers_they_concern(asked: list, changed: list) -> None:
+def test_writes_invalidate_all_overlapping_ranges(asked: list, changed: list) -> None:
     """Against the definition: two ranges concern each other when they share a key."""
     cache = RangeCache()
     for key, end in asked:
@@ -51,14 +51,14 @@ def test_writes_find_all_answers_they_concern(asked: list, changed: list) -> Non
         assert (cache.get(ask(key, end)) is None) == touched
 
 
-def test_an_answer_that_a_write_overtook_is_not_kept(cache: RangeCache) -> None:
+def test_a_response_older_than_a_write_is_not_cached(cache: RangeCache) -> None:
     cache.wrote(5)
     cache.add(ask(b"a"), b"old", 4)
     cache.add(ask(b"b"), b"new", 5)
     assert (cache.get(ask(b"a")), cache.get(ask(b"b"))) == (None, b"new")
 
 
-def test_named_revisions_stay_true_until_they_are_compacted(cache: RangeCache) -> None:
+def test_reads_at_a_fixed_revision_are_cached_until_compaction(cache: RangeCache) -> None:
     cache.add(ask(b"a", revision=3), b"then", 9)
     cache.invalidate(b"a")
     assert cache.get(ask(b"a", revision=3)) == b"then"
@@ -68,12 +68,12 @@ def test_named_revisions_stay_true_until_they_are_compacted(cache: RangeCache) -
     assert not cache.is_compacted(ask(b"a"))
 
 
-def test_answers_belong_to_who_asked(cache: RangeCache) -> None:
+def test_cache_entries_are_per_caller(cache: RangeCache) -> None:
     cache.add(ask(b"a", who="root"), b"secret", 1)
     assert cache.get(ask(b"a", who="guest")) is None
 
 
-def test_the_least_recently_asked_for_leaves(
+def test_the_least_recently_used_entry_is_evicted(
     cache: RangeCache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for n in range(range_cache.ENTRIES_MAX):

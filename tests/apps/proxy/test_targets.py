@@ -18,13 +18,13 @@ def test_members_without_weight_take_turns() -> None:
     assert chosen(Target("a", 1), Target("b", 1), times=10) == {"a": 5, "b": 5}
 
 
-def test_weights_are_shares() -> None:
+def test_traffic_is_proportional_to_weights() -> None:
     """Also the last one's, which Go's gateway never asks."""
     found = chosen(Target("a", 1, weight=1), Target("b", 1, weight=3))
     assert 0.22 < found["a"] / 4_000 < 0.28
 
 
-def test_beside_weights_who_has_none_gets_little() -> None:
+def test_an_unweighted_target_gets_little_traffic_among_weighted_ones() -> None:
     found = chosen(Target("a", 1, weight=1), Target("b", 1))
     assert 10 < found["b"] < 100
 
@@ -38,5 +38,5 @@ def test_worse_priorities_wait_until_the_best_are_gone() -> None:
     assert chosen(worse, best, times=10) == {}
 
 
-def test_addresses_as_people_write_them() -> None:
+def test_common_address_forms_are_parsed() -> None:
     assert [Target(host, 1).address for host in ("h", "::1")] == ["h:1", "[::1]:1"]

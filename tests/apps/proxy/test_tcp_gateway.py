@@ -78,7 +78,7 @@ def world() -> World:
     return World()
 
 
-def test_an_end_that_has_said_all_still_hears(world: World) -> None:
+def test_a_half_closed_connection_still_receives(world: World) -> None:
     member = world.member()
     with world.running() as port, dial(port) as client:
         client.sendall(b"question")
@@ -90,7 +90,7 @@ def test_an_end_that_has_said_all_still_hears(world: World) -> None:
         assert read_all(client) == b"answer"
 
 
-def test_who_does_not_read_stops_who_writes(world: World) -> None:
+def test_a_slow_reader_blocks_the_writer(world: World) -> None:
     """And all arrives in the end."""
     member = world.member()
     with world.running() as port, dial(port) as client:

@@ -131,7 +131,7 @@ def test_equal_answers_are_one_object(world: World) -> None:
     assert len({id(data) for _, data in world.sharing.responses}) == 1
 
 
-def test_who_begins_in_the_past_gets_a_line_until_it_has_arrived(world: World) -> None:
+def test_a_watcher_from_the_past_has_its_own_upstream_until_it_catches_up(world: World) -> None:
     world.create(10, b"a")
     for n in range(3):
         world.write((b"a", b"%d" % n))
@@ -142,7 +142,7 @@ def test_who_begins_in_the_past_gets_a_line_until_it_has_arrived(world: World) -
     assert world.events(11) == [(3, b"a"), (4, b"a"), (5, b"a")]
 
 
-def test_who_begins_in_the_future_hears_nothing_before(world: World) -> None:
+def test_a_future_watcher_gets_no_earlier_events(world: World) -> None:
     world.create(10, b"a")
     world.create(11, b"a", start_revision=4)
     for n in range(4):
@@ -151,7 +151,7 @@ def test_who_begins_in_the_future_hears_nothing_before(world: World) -> None:
     assert world.events(11) == [(4, b"a"), (5, b"a")]
 
 
-def test_a_revision_is_not_cut_for_who_is_ahead(world: World) -> None:
+def test_each_watcher_gets_whole_revisions_from_its_own_start(world: World) -> None:
     """Messages may hold several revisions; each watcher gets its own part."""
     world.create(10, b"a", b"c")
     world.is_slow = True
@@ -165,7 +165,7 @@ def test_a_revision_is_not_cut_for_who_is_ahead(world: World) -> None:
     assert world.events(11) == [(3, b"b")]
 
 
-def test_much_history_comes_in_pieces_between_revisions(
+def test_long_history_is_split_between_revisions(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watch_sharing, "RESPONSE_BYTES", 60)
@@ -189,7 +189,7 @@ def test_a_slow_client_holds_nothing_and_misses_nothing(world: World) -> None:
     assert world.events(11) == world.events(10) == [(n, b"a") for n in range(2, 7)]
 
 
-def test_compacted_history_ends_only_who_needs_it(world: World) -> None:
+def test_compaction_cancels_only_watchers_that_need_the_history(world: World) -> None:
     for n in range(5):
         world.write((b"a", b"%d" % n))
     world.store.compacted = 4
@@ -201,7 +201,7 @@ def test_compacted_history_ends_only_who_needs_it(world: World) -> None:
     assert world.events(11) == [(5, b"a"), (6, b"a")]
 
 
-def test_refusals_are_etcds(world: World) -> None:
+def test_refusals_match_etcd(world: World) -> None:
     world.create(10, b"b", b"a")
     world.create(10, b"a", start_revision=-1)
     world.create(10, b"a", watch_id=5)
@@ -301,6 +301,6 @@ class Sharers(RuleBasedStateMachine):
                 assert len(got) == len(due), f"{call}/{number} from {begins} misses some"
 
 
-def test_sharing_changes_nothing() -> None:
+def test_shared_watches_behave_like_separate_ones() -> None:
     how = settings(max_examples=40, stateful_step_count=30, suppress_health_check=list(HealthCheck))
     run_state_machine_as_test(Sharers, settings=how)

@@ -79,7 +79,7 @@ def put(key: bytes, value: bytes = b"v", **more: Any) -> rpc.RequestOp:
     return rpc.RequestOp(request_put=rpc.PutRequest(key=key, value=value, **more))
 
 
-def test_keys(both: Both) -> None:
+def test_key_requests_match_the_go_proxy(both: Both) -> None:
     """Twice each range: the second may come from the cache."""
     for n in range(4):
         both.same("KV/Put", rpc.PutRequest(key=b"k%d" % n, value=b"v", prev_kv=True))
@@ -109,7 +109,7 @@ def test_keys(both: Both) -> None:
     both.same("KV/Range", rpc.RangeRequest(key=b"k1", revision=3))
 
 
-def test_leases(both: Both) -> None:
+def test_leases_match_the_go_proxy(both: Both) -> None:
     both.same("Lease/LeaseGrant", rpc.LeaseGrantRequest(ID=7, TTL=600))
     both.same("Lease/LeaseGrant", rpc.LeaseGrantRequest(ID=7, TTL=600))
     both.same("KV/Put", rpc.PutRequest(key=b"leased", lease=7))
@@ -126,7 +126,7 @@ def test_leases(both: Both) -> None:
     both.same("Lease/LeaseRevoke", rpc.LeaseRevokeRequest(ID=7))
 
 
-def test_watches(both: Both) -> None:
+def test_watches_match_the_go_proxy(both: Both) -> None:
     """From now, from a revision, filtered, with what was before; until it is cancelled."""
     base = both.same("KV/Put", rpc.PutRequest(key=b"w", value=b"0"))["header"]["revision"]
     found = []
@@ -160,7 +160,7 @@ def _newest(events: list[Any]) -> int:
     return events[-1]["kv"]["mod_revision"] if events else 0
 
 
-def test_words_of_etcdctl(both: Both) -> None:
+def test_etcdctl_output_matches_the_go_proxy(both: Both) -> None:
     """The output and exit codes of etcdctl are the same with both proxies."""
     for words in (
         ("put", "ctl", "1"),
@@ -173,7 +173,7 @@ def test_words_of_etcdctl(both: Both) -> None:
         both.same_words(*words)
 
 
-def test_a_snapshot(both: Both) -> None:
+def test_a_snapshot_arrives_complete_through_both_proxies(both: Both) -> None:
     """The database arrives whole. Its size differs between servers with the timing of commits."""
     for client in both.clients:
         data = b"".join(part.blob for part in client.snapshot())
@@ -181,7 +181,7 @@ def test_a_snapshot(both: Both) -> None:
         assert hashlib.sha256(data[:-32]).digest() == data[-32:]
 
 
-def test_pages(both: Both) -> None:
+def test_http_pages_match_the_go_proxy(both: Both) -> None:
     for path in ("/health", "/proxy/health", "/foo"):
         go, ours = (proxy.http("GET", path) for proxy in both.proxies)
         assert ours == go, path
@@ -194,7 +194,7 @@ def test_pages(both: Both) -> None:
         assert names[0] <= names[1], path
 
 
-def test_who_may_read_what(both: Both) -> None:
+def test_permissions_match_the_go_proxy(both: Both) -> None:
     """Users are the servers'; tokens pass. Watching asks for permission, too."""
     for client in both.clients:
         for name, request in (

@@ -145,7 +145,7 @@ HEADER = struct.Struct("<QHHI")
         ((None, 2, 1, 60000), "runs over the end of the file"),
     ],
 )
-def test_damaged_page_headers_are_told(
+def test_damaged_page_headers_are_reported(
     tmp_path: Path, header: tuple[int | None, int, int, int], text: str
 ) -> None:
     """Pages have no checksum: what makes no sense is refused with the page's number."""
@@ -167,7 +167,7 @@ def test_element_outside_its_page(tmp_path: Path) -> None:
         read_all(path)
 
 
-def test_branch_that_leads_back_is_not_followed_forever(tmp_path: Path) -> None:
+def test_a_page_cycle_is_an_error(tmp_path: Path) -> None:
     """A cycle of pages ends in an error."""
     content = golden("go-3.5.1-small.db")
     at = root_page(content)

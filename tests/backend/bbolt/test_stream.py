@@ -65,7 +65,7 @@ def test_all_rows_come_in_order(piece: int) -> None:
     assert taken(image(buckets()), piece) == buckets()
 
 
-def test_the_file_is_still_a_database(tmp_path: Path) -> None:
+def test_a_marked_file_is_still_a_valid_database(tmp_path: Path) -> None:
     """The mark is where bbolt does not look."""
     write_database(tmp_path / "db", Image([source(*one) for one in buckets().items()]))
     with Database(tmp_path / "db") as database:
@@ -88,7 +88,7 @@ def test_other_files_have_no_mark() -> None:
     assert spans_of(image(many)[:HEAD_BYTES]) is None
 
 
-def test_what_is_missing_is_missed() -> None:
+def test_a_truncated_or_extended_stream_is_refused() -> None:
     """Cut anywhere, by a page or by a byte, or continued."""
     data = image(buckets())
     for end in (PAGE_BYTES, len(data) // 2, len(data) - PAGE_BYTES, len(data) - 1):
@@ -119,7 +119,7 @@ def test_pages_in_the_wrong_place_are_refused() -> None:
             pass
 
 
-def test_names_are_etcds() -> None:
+def test_all_bucket_names_fit_into_the_mark() -> None:
     """The buckets that a member sends fit into the mark."""
     data = image({name.encode(): Rows() for name in schema.ETCD_BUCKETS})
     spans = spans_of(data[:HEAD_BYTES])

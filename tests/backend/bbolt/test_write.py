@@ -46,7 +46,7 @@ def written(path: Path, *sources: Source) -> dict[bytes, list[Row]]:
     return read_all(path)
 
 
-def test_rows_come_back(tmp_path: Path) -> None:
+def test_rows_round_trip(tmp_path: Path) -> None:
     """Buckets by name, rows in order; an empty bucket stays a bucket."""
     rows = revisions(30_000)
     meta = [(b"consistent_index", bytes(8))]
@@ -75,7 +75,7 @@ VALUES = st.one_of(st.binary(max_size=50), st.integers(0, 20_000).map(bytes))
 @settings(max_examples=50)
 @given(st.dictionaries(KEYS, VALUES, max_size=60), st.dictionaries(KEYS, VALUES, max_size=5))
 @pytest.mark.slow
-def test_any_rows_come_back(
+def test_arbitrary_rows_round_trip(
     tmp_path_factory: pytest.TempPathFactory, one: dict[bytes, bytes], two: dict[bytes, bytes]
 ) -> None:
     """Long keys, large and empty values, one row or many."""
@@ -120,7 +120,7 @@ def test_rows_out_of_order_are_refused(tmp_path: Path) -> None:
         written(tmp_path / "db", source(b"key", [(b"b", b""), (b"a", b"")]))
 
 
-def test_source_that_changes_between_the_passes(tmp_path: Path) -> None:
+def test_a_source_that_changes_between_passes_fails_the_stream(tmp_path: Path) -> None:
     """The meta pages are already sent then; the stream must fail, not end as a wrong file."""
     passes: list[Iterable[Sequence[Row]]] = [[revisions(100)], [revisions(500)]]
     image = Image([Source(b"key", lambda: passes.pop(0))])

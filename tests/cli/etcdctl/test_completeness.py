@@ -25,7 +25,7 @@ def _help(tool: Path, *words: str) -> str:
     return ran.stdout
 
 
-def test_commands_and_flags_of_go(go_tools: Path) -> None:
+def test_all_commands_and_flags_of_go_etcdctl_exist(go_tools: Path) -> None:
     """From the help of etcdctl 3.5.1, its commands and theirs."""
     tool = go_tools / "etcdctl"
     listed = _help(tool).partition("COMMANDS:")[2].partition("OPTIONS:")[0]

@@ -388,7 +388,7 @@ COMPLAINTS = [
         pytest.param(COMPLAINTS, id="complaints"),
     ],
 )
-def test_same_as_go(steps: list[Step], tmp_path: Path, go_tools: Path) -> None:
+def test_output_matches_go_etcdctl(steps: list[Step], tmp_path: Path, go_tools: Path) -> None:
     """Every line gets the same output, complaint and exit status from both."""
     go, ours = both(tmp_path, go_tools, steps)
     differing = [

@@ -160,7 +160,7 @@ USERS = [
         pytest.param(USERS, id="users"),
     ],
 )
-def test_same_as_go(steps: list[Step], tmp_path: Path, go_tools: Path) -> None:
+def test_output_matches_go_etcdctl(steps: list[Step], tmp_path: Path, go_tools: Path) -> None:
     """Every line gets the same output, complaint and exit status from both."""
     go, ours = both(tmp_path, go_tools, steps, api="2")
     differing = [
@@ -198,7 +198,7 @@ def asked_both(go_tools: Path, endpoints: str, words: list[str]) -> tuple[object
     return go, our
 
 
-def test_health_is_asked_for_ever(
+def test_each_health_round_gets_the_full_timeout(
     tmp_path: Path,
     our_program: servers.Program,
     monkeypatch: pytest.MonkeyPatch,
@@ -220,7 +220,7 @@ def test_health_is_asked_for_ever(
     assert capsys.readouterr().out.count("cluster is healthy") == 3
 
 
-def test_no_v2_and_no_server_are_told_alike(
+def test_errors_for_missing_v2_or_servers_match_go(
     tmp_path: Path, go_tools: Path, our_program: servers.Program
 ) -> None:
     """A member that does not serve v2, and two that are not there (Go takes them in any order)."""

@@ -84,14 +84,14 @@ def test_flags_between_arguments_and_the_separator() -> None:
         ),
     ],
 )
-def test_complaints(words: list[str], complaint: str) -> None:
+def test_flag_errors_match_pflag(words: list[str], complaint: str) -> None:
     """pflag's words."""
     with pytest.raises(FlagError) as told:
         parse(FLAGS, words)
     assert str(told.value) == complaint
 
 
-def test_commands_are_found_past_flags_and_by_their_beginning() -> None:
+def test_commands_are_found_after_flags_and_by_prefix() -> None:
     """Global flags and their values may stand anywhere; unambiguous beginnings are enough."""
     path, rest = resolve(PROGRAM, ["--endpoints", "lease", "-w", "json", "lease", "revok", "12"])
     assert [c.name for c in path] == ["etcdctl", "lease", "revoke"]
@@ -113,7 +113,7 @@ def test_suggestions_for_a_typing_error() -> None:
         (["gte", "a"], ['unknown command "gte" for "etcdctl"', "\tget\n"]),
     ],
 )
-def test_an_unknown_command_is_told_with_the_nearest(words, told, capfdbinary):
+def test_an_unknown_command_gets_a_suggestion(words, told, capfdbinary):
     assert run(PROGRAM, words) == 1
     shown = capfdbinary.readouterr().err.decode()
     assert all(part in shown for part in told)
@@ -191,7 +191,7 @@ def test_bad_durations_are_refused(bad: str) -> None:
         ("\u200b".encode(), '"\\u200b"'),
     ],
 )
-def test_quotes_are_gos(data: bytes, quoted: str) -> None:
+def test_quotes_match_go(data: bytes, quoted: str) -> None:
     """strconv.Quote and its reverse."""
     assert gotext.quote(data) == quoted
     assert gotext.unquote(quoted) == data

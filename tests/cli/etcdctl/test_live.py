@@ -103,7 +103,7 @@ def start(tmp_path: Path, server: servers.Server) -> Iterator[Callable[..., Runn
 
 
 @pytest.mark.parametrize("words", [("watch", "k"), ("lease", "keep-alive", "1234")])
-def test_who_waits_for_a_dead_member_says_so(tmp_path: Path, words: tuple[str, ...]) -> None:
+def test_waiting_for_a_dead_member_prints_a_notice(tmp_path: Path, words: tuple[str, ...]) -> None:
     """And goes on waiting, as the member may be starting."""
     nobody = SimpleNamespace(endpoint="127.0.0.1:1")
     waiting = Running(tmp_path, cast("servers.Server", nobody), *words)
@@ -307,7 +307,7 @@ def test_snapshot_is_private_and_whole(
     subprocess.run([str(go_tools / "etcdutl"), "snapshot", "status", str(target)], check=True)
 
 
-def test_a_thousand_writers(
+def test_check_load_is_written_concurrently_and_cleaned_up(
     server: servers.Server,
     client: Client,
     monkeypatch: pytest.MonkeyPatch,

@@ -93,7 +93,7 @@ def check_keys(go_tools: Path, server: servers.Server, more: int = 0) -> None:
     assert servers.etcdctl(tool, server, "get", "after5").stdout == "after5\nv\n"
 
 
-def test_v2_part_of_a_restored_snap_is_gos(go_tools: Path, tmp_path: Path) -> None:
+def test_v2_part_of_a_restored_snap_matches_go(go_tools: Path, tmp_path: Path) -> None:
     """The v2 store in our `.snap` file is byte for byte what Go's restore writes."""
     source = tmp_path / "source.db"
     source.write_bytes(golden("go-3.5.1-small.db"))

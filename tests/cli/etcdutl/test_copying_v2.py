@@ -37,7 +37,7 @@ def store() -> Store:
     return made
 
 
-def test_files_of_a_tree_end_with_the_first_of_their_directories() -> None:
+def test_copied_keys_inherit_the_earliest_directory_expiry() -> None:
     """In the order of their last changes, each with the earliest of all ends above it."""
     found = of_tree(store().tree.find(KEYS_PREFIX, 0), KEYS_PREFIX)
     assert found == [
@@ -51,7 +51,7 @@ def test_files_of_a_tree_end_with_the_first_of_their_directories() -> None:
     assert end_s(found[1]) == NOW // S + 6
 
 
-def test_the_apis_answer_tells_the_same_but_for_hidden_files() -> None:
+def test_copies_from_the_api_and_the_store_differ_only_in_hidden_keys() -> None:
     """Both ways give equal copies."""
     made = store()
     event = made.get("/1", recursive=True, ordered=False, now_ns=NOW)
@@ -119,7 +119,7 @@ def check(server: Server) -> None:
 
 @pytest.mark.process
 @pytest.mark.slow
-def test_online(our_server: Server) -> None:
+def test_copy_v2_works_on_a_running_cluster(our_server: Server) -> None:
     """`corum copy-v2` says what it did; a second run changes nothing, --overwrite does."""
     fill(our_server)
     words = ["copy-v2", "--endpoint", our_server.client_url]
@@ -145,7 +145,7 @@ def test_online(our_server: Server) -> None:
 @pytest.mark.process
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["our_program", "go_program"])
-def test_offline(
+def test_copy_v2_works_on_a_data_directory(
     kind: str, request: pytest.FixtureRequest, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """`etcdutl copy-v2` writes into the backend of either kind, and the member goes on with it."""
@@ -222,7 +222,7 @@ def listed(server: Server) -> list[str]:
     return sorted(member["peerURLs"][0] for member in json.loads(body)["members"])
 
 
-def test_a_size_that_makes_no_cluster_is_refused() -> None:
+def test_an_invalid_cluster_size_is_refused() -> None:
     """Before anything is asked."""
     run: Callable[..., Any] = CliRunner().invoke
     assert run(program, ["discovery", "new", "--size", "0"]).exit_code == 2

@@ -124,7 +124,7 @@ def named_members(server: Server) -> list[dict[str, object]]:
 
 
 @pytest.mark.parametrize("v3", [True, False])
-def test_a_new_cluster_goes_on_from_a_backup(
+def test_a_new_cluster_continues_from_a_backup(
     run: Run, filled: Server, v3: bool, long: bool
 ) -> None:
     """Its only member is the new one, and all keys are there; v3 keys unless they were left out."""
@@ -186,9 +186,7 @@ def test_gos_backup_is_taken_over(
         server.kill()
 
 
-def test_a_running_member_of_ours_is_backed_up(
-    run: Run, our_server: Server, tmp_path: Path
-) -> None:
+def test_a_running_corum_member_is_backed_up(run: Run, our_server: Server, tmp_path: Path) -> None:
     """The backup of a running member contains all writes acknowledged before, as with `etcdctl
     backup`."""
     fill(our_server)
@@ -214,7 +212,7 @@ def test_a_backup_into_a_used_directory_is_refused(run: Run, filled: Server) -> 
     assert sorted(filled.data_dir.rglob("*")) == before
 
 
-def test_a_backup_of_nothing_leaves_nothing(run: Run, tmp_path: Path) -> None:
+def test_a_failed_backup_leaves_no_directory(run: Run, tmp_path: Path) -> None:
     """No half directory that a member might start from."""
     ran = run("backup", "--data-dir", tmp_path / "none", "--backup-dir", tmp_path / "copy")
     assert ran.code == 1
@@ -255,7 +253,7 @@ def test_storage_versions_up_and_down(run: Run, filled: Server) -> None:
 
 
 @pytest.mark.compat
-def test_migrate_refuses_what_gos_refuses(run: Run, go_newest: Path) -> None:
+def test_migrate_refusals_match_go_etcdutl(run: Run, go_newest: Path) -> None:
     """The same refusals with the same status, from Go's newest etcdutl and ours."""
     for words in (
         [], ["--data-dir", "x"], ["--data-dir", "x", "--target-version", "3"],
@@ -297,7 +295,9 @@ def test_a_member_without_v2_keys_passes_the_check(
     ), ran.err
 
 
-def test_upkeep_of_either_kind_of_file(run: Run, filled: Server, tmp_path: Path) -> None:
+def test_maintenance_commands_accept_lmdb_and_bbolt_files(
+    run: Run, filled: Server, tmp_path: Path
+) -> None:
     """status, hashkv, defrag and restore take our backend file as they take bbolt's."""
     path = database(filled)
     status = run("snapshot", "status", path)

@@ -100,7 +100,7 @@ def test_status_names_the_storage_version(run, tmp_path: Path) -> None:
         (["snapshot", "status", "x", "--nosuch"], 1, "unknown flag: --nosuch"),
     ],
 )
-def test_misuse_is_told_as_etcd_tells_it(run, words: list[str], code: int, text: str) -> None:
+def test_usage_errors_match_go_etcdutl(run, words: list[str], code: int, text: str) -> None:
     """Exit status and first words of the complaint, from etcdutl 3.7.3."""
     ran = run(*words)
     assert ran.code == code
@@ -123,7 +123,7 @@ def test_status_of_a_damaged_file(run, tmp_path: Path) -> None:
 # --- hashkv, version ----------------------------------------------------------------------------
 
 
-def test_hashkv_is_gos(run, deep: Path) -> None:
+def test_hashkv_matches_go(run, deep: Path) -> None:
     """The same three numbers as etcdutl 3.7.3, now and at an older revision."""
     before = deep.read_bytes()
     assert run("hashkv", deep).out == "2302726236, 464, 449\n"
@@ -159,7 +159,7 @@ def test_version(run) -> None:
 # --- snapshot restore ---------------------------------------------------------------------------
 
 
-def test_restored_store_is_the_snapshots(run, deep: Path, tmp_path: Path) -> None:
+def test_the_restored_store_equals_the_snapshot(run, deep: Path, tmp_path: Path) -> None:
     """All buckets but the members' are the snapshot's; the index is made; the history is equal."""
     ran = run("snapshot", "restore", deep, "--data-dir", tmp_path / "new")
     assert (ran.code, ran.out) == (0, "")
@@ -215,7 +215,7 @@ def test_restored_log_begins_the_new_cluster(run, deep: Path, tmp_path: Path) ->
     assert codec.decode_metadata(found.metadata)[0] == GO_MEMBER
 
 
-def test_restored_ids_are_gos(run, deep: Path, tmp_path: Path) -> None:
+def test_restored_ids_match_go(run, deep: Path, tmp_path: Path) -> None:
     """Member and cluster id of the default flags, as Go's restore logs them."""
     run("snapshot", "restore", deep, "--data-dir", tmp_path / "n")
     wal = Wal.open(DataDir(tmp_path / "n").wal, WalSnapshot())
@@ -224,7 +224,9 @@ def test_restored_ids_are_gos(run, deep: Path, tmp_path: Path) -> None:
     wal.close()
 
 
-def test_restored_files_are_private_and_nothing_else(run, deep: Path, tmp_path: Path) -> None:
+def test_restore_leaves_private_files_and_no_temporary_ones(
+    run, deep: Path, tmp_path: Path
+) -> None:
     """etcd's layout and modes; no temporary files stay."""
     run("snapshot", "restore", deep, "--data-dir", tmp_path / "n", "--wal-dir", tmp_path / "w")
     files = sorted(p.relative_to(tmp_path) for p in (tmp_path / "n").rglob("*") if p.is_file())
@@ -343,7 +345,7 @@ def test_defrag_of_a_go_members_directory(run, deep: Path, tmp_path: Path) -> No
     assert [path.name for path in data.snap.iterdir()] == ["db"]
 
 
-def test_defrag_waits_for_nobody_forever(run, tmp_path: Path) -> None:
+def test_defrag_gives_up_on_a_locked_directory(run, tmp_path: Path) -> None:
     """A member that runs keeps its directory."""
     data = DataDir(tmp_path / "n")
     data.create()
@@ -368,7 +370,7 @@ def test_defrag_respects_bbolts_lock(run, tmp_path: Path) -> None:
     assert "is used by another process" in ran.err
 
 
-def test_defrag_of_nothing(run, tmp_path: Path) -> None:
+def test_defrag_reports_a_missing_backend(run, tmp_path: Path) -> None:
     """No backend there: told, and none is made."""
     ran = run("defrag", "--data-dir", tmp_path / "n")
     assert ran.code == 1

@@ -54,7 +54,7 @@ def suite() -> Path:
     return program
 
 
-def test_its_storage_tests(suite: Path, our_program: Program) -> None:
+def test_the_kubernetes_storage_tests_pass(suite: Path, our_program: Program) -> None:
     """Objects, lists by pages, watches with progress, leases and compaction: all as with Go's."""
     done = subprocess.run(
         [str(suite), "-test.v"],

@@ -60,7 +60,7 @@ Helper.run, Helper.add_one = patient_run, patient_add
 }
 
 
-def test_its_own_tests(foreign: Foreign, tmp_path: Path) -> None:
+def test_the_python_etcd_test_suite_passes(foreign: Foreign, tmp_path: Path) -> None:
     """All pass but those that expect etcd 2.1's lists of users and roles."""
     for port in PORTS:
         with socket.socket() as probe:
@@ -181,7 +181,7 @@ print([child.value for child in client.read("/queue", sorted=True).children])
 """
 
 
-def test_its_locks_and_queues(foreign: Foreign, our_server: Server) -> None:
+def test_python_etcd_locks_and_queues_work(foreign: Foreign, our_server: Server) -> None:
     """Four holders, one at a time; in-order keys in order."""
     out = foreign.run("-c", LOCKS, str(our_server.client_port), timeout_s=120)
     assert out.splitlines() == ["locks 8", "['1', '2']"]

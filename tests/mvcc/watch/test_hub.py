@@ -191,7 +191,7 @@ def test_progress_request_of_a_blocked_stream_waits(hub: WatchHub) -> None:
     assert not hub.has_work
 
 
-def test_progress_notify_comes_when_nothing_else_did(hub: WatchHub, store: FakeStore) -> None:
+def test_progress_is_sent_only_in_intervals_without_events(hub: WatchHub, store: FakeStore) -> None:
     """Every interval, to those who asked, unless events were sent in it."""
     hub.create(1, b"a", progress_notify=True)
     hub.create(1, b"a")
@@ -233,7 +233,7 @@ def test_prev_kv_of_a_compacted_revision_is_left_out(hub: WatchHub, store: FakeS
     assert [(event.mod, event.prev) for event in answer.events] == [(3, None)]
 
 
-def test_fragments_only_for_those_who_asked(store: FakeStore) -> None:
+def test_responses_are_fragmented_only_on_request(store: FakeStore) -> None:
     """Split between events below the limit; all but the last piece are marked."""
     hub = WatchHub(store, header, fragment_bytes=1_000)
     hub.open(1, 0, MINUTE)
@@ -332,7 +332,7 @@ def test_garbage_of_canceled_watchers_is_swept(hub: WatchHub) -> None:
     assert len(hub._timers) < 100
 
 
-def test_an_idle_hub_need_not_be_told(hub: WatchHub, store: FakeStore) -> None:
+def test_an_idle_hub_needs_no_notification(hub: WatchHub, store: FakeStore) -> None:
     """Without watchers that wait, `notify` may be left out; who comes then sees the right time."""
     assert hub.idle
     for _ in range(3):

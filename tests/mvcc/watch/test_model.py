@@ -253,7 +253,7 @@ class Watching(RuleBasedStateMachine):
 
 
 @pytest.mark.parametrize("limits", [SMALL, DEFAULT], ids=["small", "real"])
-def test_every_watcher_sees_its_events_once_in_order_whole_and_all(limits: Thresholds) -> None:
+def test_watches_are_ordered_unique_atomic_and_reliable(limits: Thresholds) -> None:
     """Ordered, unique, reliable, atomic per revision, with limits that bite and with real ones."""
     run_state_machine_as_test(
         lambda: Watching(limits),

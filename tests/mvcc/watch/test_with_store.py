@@ -15,7 +15,7 @@ def events_of(output: list[tuple[int, bytes]]) -> list[tuple[int, bytes, bool, b
     return [(e.mod, e.key, e.deleted, e.prev) for each in decoded for e in each.events]
 
 
-def test_catch_up_tells_what_live_watchers_heard() -> None:
+def test_catch_up_events_equal_live_events() -> None:
     """Transactions of several keys, deletions and previous values included."""
     rng = random.Random(7)
     store = Store(MemoryBackend())

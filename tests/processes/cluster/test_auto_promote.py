@@ -34,7 +34,7 @@ def test_a_learner_becomes_a_voter_by_itself(
 
 
 @pytest.mark.parametrize("kind", ["our_program", "newest"])
-def test_a_learner_becomes_a_voter_where_users_are_on(
+def test_auto_promotion_works_with_authentication(
     kind: str, request: pytest.FixtureRequest, cluster: Cluster, our_program: Program
 ) -> None:
     """It has no login, and needs none to ask for itself."""

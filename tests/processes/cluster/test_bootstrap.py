@@ -47,7 +47,7 @@ def three(cluster: Cluster, program: Program) -> list[Server]:
     return list(cluster.members.values())
 
 
-def test_a_member_without_its_data_does_not_begin_anew(
+def test_a_member_that_lost_its_data_does_not_bootstrap_again(
     cluster: Cluster, our_program: Program
 ) -> None:
     """Others know that it ran; with an empty log it could undo what was acknowledged."""
@@ -71,7 +71,7 @@ def test_a_member_without_its_data_does_not_begin_anew(
     assert "Traceback" not in wiped.log()
 
 
-def test_a_restart_ignores_what_flags_say_of_the_beginning(
+def test_a_restart_ignores_the_initial_cluster_flags(
     cluster: Cluster, our_program: Program
 ) -> None:
     """Ids, members and token come from the log; even a list that is none does not matter."""
@@ -91,7 +91,7 @@ def test_a_restart_ignores_what_flags_say_of_the_beginning(
         assert (id_of(one), get(one, "key")) == (identity, "value")
 
 
-def test_joining_needs_a_list_that_fits(cluster: Cluster, our_program: Program) -> None:
+def test_joining_needs_a_matching_member_list(cluster: Cluster, our_program: Program) -> None:
     """A member that was not added, or that lists other members, gets an error. The attempt leaves
     no files."""
     first = cluster.add(our_program, "a")
@@ -124,7 +124,7 @@ def test_members_of_different_clusters_do_not_mix(cluster: Cluster, our_program:
         assert not server.healthy()
 
 
-def test_a_proxy_stays_one(cluster: Cluster, our_program: Program) -> None:
+def test_a_proxy_restarts_as_a_proxy(cluster: Cluster, our_program: Program) -> None:
     """Its directory says what it is and whom it forwards to; flags, and services that are gone by
     now, do not matter. A directory of both kinds is refused."""
     one = cluster.add(our_program, "a")
@@ -294,7 +294,9 @@ def test_v3_discovery(cluster: Cluster, our_program: Program, host: Server) -> N
         assert get(host, f"/_etcd/registry/{TOKEN}/members/{identity}") == value
 
 
-def test_v3_discovery_proves_itself(cluster: Cluster, our_program: Program, tmp_path: Path) -> None:
+def test_v3_discovery_authenticates_to_the_service(
+    cluster: Cluster, our_program: Program, tmp_path: Path
+) -> None:
     """By certificates, to a service that asks for them and for a password."""
     authority = Authority(tmp_path, "ca")
     cert, key = authority.issue("both", "member", "localhost")
@@ -326,7 +328,7 @@ def test_v3_discovery_proves_itself(cluster: Cluster, our_program: Program, tmp_
 
 
 @pytest.mark.parametrize("protocol", ["v2", "v3"])
-def test_go_etcd_meets_ours_by_discovery(
+def test_go_etcd_and_corum_find_each_other_by_discovery(
     cluster: Cluster,
     our_program: Program,
     go_program: Program,

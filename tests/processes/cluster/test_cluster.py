@@ -56,7 +56,7 @@ def test_a_leader_that_is_asked_to_stop_hands_over(cluster: Cluster, our_program
     assert "lost leader" not in rest[0].log()
 
 
-def test_the_majority_goes_on_without_a_killed_leader(
+def test_the_majority_continues_without_a_killed_leader(
     cluster: Cluster, our_program: Program
 ) -> None:
     """Nothing acknowledged is lost, and the killed one catches up when it comes back."""
@@ -90,7 +90,7 @@ def test_a_member_that_fell_behind_gets_a_snapshot(cluster: Cluster, our_program
 
 
 @pytest.mark.parametrize("first", ["ours", "go"])
-def test_members_of_ours_and_of_go_make_one_cluster(
+def test_corum_and_go_members_form_one_cluster(
     cluster: Cluster, our_program: Program, go_program: Program, first: str
 ) -> None:
     """Members of both kinds share one log: a write to one can be read from the other, whichever

@@ -73,7 +73,7 @@ def test_kill_under_load(stage: Stage, long: bool) -> None:
     stage.check()
 
 
-def test_all_die_at_once(stage: Stage, long: bool) -> None:
+def test_acknowledged_writes_survive_killing_all_members(stage: Stage, long: bool) -> None:
     """A power cut: every acknowledged write was synced by a majority."""
     cluster = stage.cluster
     with stage.writers() as writers:
@@ -85,7 +85,7 @@ def test_all_die_at_once(stage: Stage, long: bool) -> None:
     stage.check()
 
 
-def test_a_frozen_leader(stage: Stage, long: bool) -> None:
+def test_a_paused_leader_is_replaced_and_then_follows(stage: Stage, long: bool) -> None:
     """SIGSTOP: another one leads; the old one wakes up, believes nothing of the past, follows."""
     cluster = stage.cluster
     with stage.writers() as writers:
@@ -101,7 +101,7 @@ def test_a_frozen_leader(stage: Stage, long: bool) -> None:
     stage.check()
 
 
-def test_a_leader_that_is_cut_off(stage: Stage) -> None:
+def test_the_majority_serves_while_the_leader_is_partitioned(stage: Stage) -> None:
     """The majority serves on; the minority refuses reads and writes, but for serializable reads."""
     cluster = stage.cluster
     with stage.writers() as writers:
@@ -130,7 +130,7 @@ def test_a_leader_that_is_cut_off(stage: Stage) -> None:
     stage.check()
 
 
-def test_a_leader_that_speaks_but_does_not_hear(stage: Stage) -> None:
+def test_a_leader_that_receives_nothing_steps_down(stage: Stage) -> None:
     """It steps down by itself (check quorum); somebody who can do both leads."""
     cluster = stage.cluster
     with stage.writers() as writers:

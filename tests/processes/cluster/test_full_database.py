@@ -44,7 +44,7 @@ class Writer(threading.Thread):
                     self.stopped.wait(0.05)
 
 
-def test_writes_go_on_by_themselves_after_each_compaction(
+def test_writes_continue_by_themselves_after_each_compaction(
     cluster: Cluster, our_program: Program
 ) -> None:
     members = [cluster.add(our_program, n, f"--quota-backend-bytes={QUOTA}") for n in "ab"]

@@ -29,7 +29,7 @@ def hash_of(server: Server, revision: int) -> int:
 
 
 @pytest.mark.long
-def test_a_leader_without_room_is_replaced(
+def test_a_leader_without_disk_space_is_replaced(
     cluster: Cluster, our_program: Program, small_disk: SmallDisk
 ) -> None:
     """No acknowledged write is lost, no alarm stops the others, and the cluster accepts writes

@@ -85,7 +85,7 @@ def test_rolling_kills(go_load: Path) -> None:
 
 
 @pytest.mark.long
-def test_parted_and_paused(go_load: Path) -> None:
+def test_partitions_and_pauses_cause_no_stale_reads(go_load: Path) -> None:
     """Members are cut off and frozen in turn, and the client never reads from the past."""
     with corum.LocalCluster(3) as cluster:
         client = load(cluster, LONG_S)

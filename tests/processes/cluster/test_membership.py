@@ -82,7 +82,7 @@ def test_a_learner_becomes_a_voter(cluster: Cluster, our_program: Program) -> No
     assert again.endswith("can only promote a learner member")
 
 
-def test_more_learners_when_told(cluster: Cluster, our_program: Program) -> None:
+def test_max_learners_allows_more_learners(cluster: Cluster, our_program: Program) -> None:
     """--max-learners, on every member."""
     first, *_ = start(cluster, our_program, "a", "--max-learners=2")
     for port in (1, 2):
@@ -109,7 +109,9 @@ def test_a_dead_member_is_replaced(cluster: Cluster, our_program: Program) -> No
         assert voters(late) == {"a", "b", "c2"}
 
 
-def test_the_last_one_goes_on_alone(cluster: Cluster, our_program: Program, long: bool) -> None:
+def test_force_new_cluster_recovers_from_one_survivor(
+    cluster: Cluster, our_program: Program, long: bool
+) -> None:
     """--force-new-cluster after a majority is lost: the same cluster, one member, which grows
     again."""
     first, second, third = start(cluster, our_program, "abc")

@@ -14,7 +14,7 @@ from support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 
-def test_strangers_cannot_use_a_member_that_joins(
+def test_a_joining_member_refuses_unauthenticated_clients(
     cluster: Cluster, our_program: servers.Program
 ) -> None:
     """Its first callers wait until it has caught up, and are then asked who they are."""

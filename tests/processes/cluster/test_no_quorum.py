@@ -109,7 +109,7 @@ def test_clients_that_demand_a_leader_are_told_that_there_is_none(
         streams.close()
 
 
-def test_a_learner_serves_what_it_has_and_nothing_else(
+def test_a_learner_serves_only_serializable_reads_and_status(
     cluster: Cluster, our_program: Program
 ) -> None:
     """Serializable ranges and its status; whatever needs a voter is refused with etcd's text."""

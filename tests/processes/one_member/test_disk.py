@@ -132,7 +132,7 @@ def test_directory_permissions(stopped: servers.Server) -> None:
         assert path.stat().st_mode & 0o777 == wanted, f"{path} {path.stat().st_mode:o}"
 
 
-def test_a_restart_goes_on(stopped: servers.Server) -> None:
+def test_a_restart_preserves_all_state(stopped: servers.Server) -> None:
     """Keys, revision, leases, ids and alarms are what they were; the term grows."""
     stopped.start()
     with Client(stopped.endpoint) as client:

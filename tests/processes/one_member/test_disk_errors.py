@@ -270,7 +270,7 @@ def test_a_start_that_fails_says_why_and_changes_nothing(
     writes.check()
 
 
-def test_a_write_that_ends_halfway_is_repeated_whole_when_there_is_room(
+def test_a_write_that_ends_halfway_is_repeated_whole_when_there_is_disk_space(
     our_program: servers.Program, tmp_path: Path
 ) -> None:
     """Without a restart. No file may grow beyond a size that lies within an entry."""

@@ -106,7 +106,7 @@ def still_well(server: servers.Server) -> None:
 
 
 @pytest.mark.parametrize("name", TALKS)
-def test_wrong_bytes(server: servers.Server, name: str) -> None:
+def test_malformed_input_does_not_harm_the_server(server: servers.Server, name: str) -> None:
     """The server goes on, with no trace of an exception and no more memory."""
     before = resident_kib(server.pid)
     talk(server, TALKS[name])
@@ -203,7 +203,7 @@ def test_random_messages(server: servers.Server) -> None:
     still_well(server)
 
 
-def test_enums_nobody_defined(server: servers.Server) -> None:
+def test_undefined_enum_values_cause_no_crash(server: servers.Server) -> None:
     """Go etcd 3.5.1 dies of an unknown sort target; ours answers or refuses."""
     with Client(server.endpoint) as client:
         client.call("KV/Put", put("a", "1"))

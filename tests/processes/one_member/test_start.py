@@ -242,7 +242,7 @@ def test_log_lines_reach_a_pipe_at_once(server: servers.Server) -> None:
     server.process.wait(10)
 
 
-def test_a_terminal(server: servers.Server) -> None:
+def test_ctrl_c_stops_a_member_on_a_terminal(server: servers.Server) -> None:
     """It starts on a terminal, and ^C ends it there."""
     ours, theirs = pty.openpty()
     bare(
@@ -272,7 +272,9 @@ def test_a_terminal(server: servers.Server) -> None:
         os.close(ours)
 
 
-def test_systemd_is_told(server: servers.Server, tmp_path: Path) -> None:
+def test_systemd_is_notified_when_the_member_is_ready(
+    server: servers.Server, tmp_path: Path
+) -> None:
     """NOTIFY_SOCKET gets READY=1, not before it serves."""
     place = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:

@@ -19,7 +19,9 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 REQUEST = b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n"
 
 
-def test_idle_connections_make_room(our_program: servers.Program, tmp_path: Path) -> None:
+def test_idle_connections_are_evicted_for_new_clients(
+    our_program: servers.Program, tmp_path: Path
+) -> None:
     """All places are taken by connections that ask nothing: new clients are served all the same."""
     with servers.running(limited(our_program, LIMIT), tmp_path / "ours") as server:
         address = ("127.0.0.1", server.client_port)
@@ -36,7 +38,7 @@ def test_idle_connections_make_room(our_program: servers.Program, tmp_path: Path
                 one.close()
 
 
-def test_the_peer_port_asks_who_promotes(our_server: servers.Server) -> None:
+def test_promotion_on_the_peer_port_is_authenticated(our_server: servers.Server) -> None:
     """Members pass the token of their client on, as etcd's do."""
 
     def promote(who: str = "1", **headers: str) -> tuple[int, bytes]:

@@ -75,7 +75,7 @@ def go_get(
     )  # fmt: skip
 
 
-def test_clients_prove_themselves(server: SecureServer, authority: Authority) -> None:
+def test_clients_need_a_valid_certificate(server: SecureServer, authority: Authority) -> None:
     """Our client and Go's etcdctl with a good certificate; none, or one of a wrong name: no."""
     cert, key = authority.issue("good", "someone", "good.local")
     bad_cert, bad_key = authority.issue("bad", "someone", "bad.local")
@@ -138,7 +138,7 @@ def _says(server: servers.Server, text: str) -> bool:
     return text in server.log()
 
 
-def test_a_peer_comes_from_where_its_certificate_says(
+def test_a_peers_address_must_match_its_certificate(
     our_program: servers.Program,
     go_program: servers.Program,
     tmp_path: Path,

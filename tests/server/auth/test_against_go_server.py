@@ -167,7 +167,7 @@ def compare(ours: list[Any], theirs: list[Any]) -> None:
     assert [pair for pair in zip(ours, theirs, strict=True) if pair[0] != pair[1]] == []
 
 
-def test_the_same_as_go(
+def test_auth_matches_etcd_3_5(
     go_program: servers.Program, our_program: servers.Program, tmp_path: Path
 ) -> None:
     """Etcd 3.5.1, wherever newer etcd did not change it."""
@@ -175,7 +175,7 @@ def test_the_same_as_go(
     compare(said(our_program, tmp_path / "ours", AFTER), theirs)
 
 
-def test_the_same_as_the_newest_go(our_program: servers.Program, tmp_path: Path) -> None:
+def test_auth_matches_the_newest_etcd(our_program: servers.Program, tmp_path: Path) -> None:
     """The comparison also covers requests that only newer versions of etcd refuse."""
     newest = servers.go_newest()
     if newest is None:

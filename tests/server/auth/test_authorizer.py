@@ -103,7 +103,9 @@ FIELDS = {"put": "put", "delete": "delete_range", "txn": "txn"}
 
 
 @pytest.mark.parametrize(("question", "request_"), MAY)
-def test_what_is_covered_passes(users: Users, question: str, request_: Any) -> None:
+def test_permitted_requests_pass_admission_and_apply(
+    users: Users, question: str, request_: Any
+) -> None:
     """A user's requests within their ranges carry their name, and pass again at apply."""
     marked = getattr(users.authorizer, question)(meta("u"), request_)
     header = raft_internal.RequestHeader.FromString(marked)
@@ -113,7 +115,9 @@ def test_what_is_covered_passes(users: Users, question: str, request_: Any) -> N
 
 
 @pytest.mark.parametrize(("question", "request_"), MAY_NOT)
-def test_what_is_not_covered_is_denied_twice(users: Users, question: str, request_: Any) -> None:
+def test_forbidden_requests_are_denied_at_admission_and_apply(
+    users: Users, question: str, request_: Any
+) -> None:
     """Before it is proposed, and at apply, should another member have let it pass."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
         getattr(users.authorizer, question)(meta("u"), request_)
@@ -123,14 +127,16 @@ def test_what_is_not_covered_is_denied_twice(users: Users, question: str, reques
 
 
 @pytest.mark.parametrize(("question", "request_"), [*MAY[:-1], *MAY_NOT])
-def test_root_may_everything_nobody_nothing(users: Users, question: str, request_: Any) -> None:
+def test_root_has_all_permissions_and_anonymous_callers_none(
+    users: Users, question: str, request_: Any
+) -> None:
     """Role root needs no permissions; a call without token has none."""
     getattr(users.authorizer, question)(meta("root"), request_)
     with pytest.raises(errors.USER_EMPTY):
         getattr(users.authorizer, question)(meta(None), request_)
 
 
-def test_permissions_that_moved_meanwhile(users: Users) -> None:
+def test_an_entry_with_an_old_auth_revision_is_refused(users: Users) -> None:
     """An entry proposed under an older auth revision is refused."""
     request = rpc.PutRequest(key=b"s")
     entry = users.entry("put", request, "u", users.store.revision - 1)
@@ -138,7 +144,7 @@ def test_permissions_that_moved_meanwhile(users: Users) -> None:
         users.authorizer.check_committed(op.PUT, entry)
 
 
-def test_an_unsigned_entry_is_nobodys(users: Users) -> None:
+def test_an_entry_without_a_user_is_anonymous(users: Users) -> None:
     """An entry that was proposed before authentication was on, and is applied afterwards, is
     refused."""
     with pytest.raises(errors.USER_EMPTY):
@@ -155,7 +161,7 @@ def test_an_unsigned_entry_is_nobodys(users: Users) -> None:
         (op.LEASE_REVOKE, "lease_revoke", rpc.LeaseRevokeRequest(ID=99)),
     ],
 )
-def test_members_ask_no_more_than_etcd_at_apply(
+def test_apply_checks_no_more_permissions_than_etcd(
     users: Users, operation: int, field: str, request_: Any
 ) -> None:
     """Go members carry these out unasked; one that refused them would differ from the others."""
@@ -175,7 +181,7 @@ def test_revoking_needs_write_on_every_key(users: Users) -> None:
     assert header.username == "root"
 
 
-def test_an_empty_lease_is_its_owners(users: Users) -> None:
+def test_only_the_owner_or_root_revokes_an_empty_lease(users: Users) -> None:
     """Only who granted it and root may end it; apply asks nothing of it, as in etcd."""
     grant, revoke = rpc.LeaseGrantRequest(ID=9, TTL=60), rpc.LeaseRevokeRequest(ID=9)
     users.authorizer.check_committed(op.LEASE_GRANT, users.entry("lease_grant", grant, "u"))
@@ -222,7 +228,9 @@ def test_seeing_leases_needs_read_on_their_keys(users: Users) -> None:
         (op.AUTH_ROLE_GET, "auth_role_get", rpc.AuthRoleGetRequest(role="root"), "u"),
     ],
 )
-def test_admins_only(users: Users, operation: int, field: str, request_: Any, who: str) -> None:
+def test_managing_users_and_roles_needs_an_admin(
+    users: Users, operation: int, field: str, request_: Any, who: str
+) -> None:
     """Changes of users and roles, and looking at those of others."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
         users.authorizer.check_committed(operation, users.entry(field, request_, who))
@@ -237,7 +245,7 @@ def test_everybody_may_look_at_themselves(users: Users) -> None:
     users.authorizer.check_committed(op.AUTH_ROLE_GET, role)
 
 
-def test_reads_are_asked_about_when_they_are_served(users: Users) -> None:
+def test_reads_are_authorized_when_they_are_served(users: Users) -> None:
     """A right that was taken away while the read waited for its index is gone."""
     served: list[int] = []
     read = (lambda call, *_: served.append(call), 1, rpc.RangeRequest(key=b"r"), meta("u"))
@@ -263,6 +271,6 @@ def test_a_refused_read_does_not_stop_the_next(users: Users) -> None:
     assert [call for call, _ in users.refused] == [1]
 
 
-def test_the_mark_is_empty_for_nobody() -> None:
+def test_entries_name_no_user_while_authentication_is_off() -> None:
     """While authentication is off nothing is said of the user."""
     assert mark(NOBODY) == b""

@@ -42,7 +42,7 @@ class Guesses:
             self.lone.turn(10_000)
 
 
-def test_a_guesser_holds_up_nobody_else() -> None:
+def test_password_guessing_does_not_delay_other_users() -> None:
     """The first check of each user goes before the second of any."""
     guesses = Guesses()
     for _ in range(10):
@@ -54,7 +54,7 @@ def test_a_guesser_holds_up_nobody_else() -> None:
     assert {"u", "root from elsewhere"} <= set(first)
 
 
-def test_wrong_passwords_are_answered_ever_later() -> None:
+def test_wrong_passwords_get_increasing_delays() -> None:
     """Delays grow for each user and address. A correct password is answered at once and resets
     them."""
     guesses = Guesses()
@@ -90,7 +90,7 @@ def test_an_address_that_tries_many_users_is_slowed_down_too() -> None:
         guesses.start(LoginAttempt("u", "10.0.0.2"), right=True)
 
 
-def test_only_so_many_are_checked_at_once() -> None:
+def test_concurrent_password_checks_are_limited() -> None:
     """The limit counts the logins of all users. Each answer makes way for another login."""
     guesses = Guesses()
     for _ in range(logins.CHECKS_MAX):
@@ -101,7 +101,7 @@ def test_only_so_many_are_checked_at_once() -> None:
     guesses.start(ROOT)
 
 
-def test_the_log_names_them_and_is_not_flooded() -> None:
+def test_failed_logins_are_logged_at_a_limited_rate() -> None:
     """Ten lines in ten seconds, then how many there were beside them."""
     guesses = Guesses()
     for _ in range(3 * logins.LINES_MAX):
@@ -114,7 +114,7 @@ def test_the_log_names_them_and_is_not_flooded() -> None:
 
 
 @pytest.mark.process
-def test_a_member_tells_of_failed_logins() -> None:
+def test_a_member_reports_failed_logins() -> None:
     """Unknown users and wrong passwords look alike, cost the same work, and leave a trace."""
     said: list[tuple[str, Any]] = []
     with (

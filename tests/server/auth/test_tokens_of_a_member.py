@@ -128,7 +128,7 @@ def test_unused_tokens_expire_on_ticks() -> None:
         member.who(token)
 
 
-def test_disabling_opens_the_gate_and_forgets_tokens() -> None:
+def test_disabling_authentication_allows_all_calls_and_drops_tokens() -> None:
     """Enabling it again does not bring old tokens back."""
     member = Member()
     assert member.auth.authorizer.enabled
@@ -140,7 +140,7 @@ def test_disabling_opens_the_gate_and_forgets_tokens() -> None:
         member.who(token)
 
 
-def test_a_web_token_carries_the_revision_it_was_made_at() -> None:
+def test_a_jwt_carries_the_revision_it_was_made_at() -> None:
     """So that changed rights make its user come again; it ends by the wall clock."""
     member = Member(tokens=lambda: JwtTokens("HS256", b"", SECRET, 300))
     token = member.token()
@@ -154,7 +154,7 @@ def test_a_web_token_carries_the_revision_it_was_made_at() -> None:
         member.who(token)
 
 
-def test_a_web_token_of_a_revision_to_come_is_looked_into() -> None:
+def test_a_jwt_with_a_future_revision_waits_for_catch_up() -> None:
     """Another member is ahead: the call goes on when this one has caught up. Or the cluster was
     restored from a backup, and the token is of rights that it never had: it is refused."""
     member = Member(tokens=lambda: JwtTokens("HS256", b"", SECRET, 300))
@@ -175,7 +175,7 @@ def test_a_web_token_of_a_revision_to_come_is_looked_into() -> None:
     assert not isinstance(refused.value, EarlyToken)
 
 
-def test_a_certificate_names_the_user_when_it_is_to() -> None:
+def test_a_certificate_names_the_user_only_with_client_cert_auth() -> None:
     """Only with client certificate authentication, only without token, only with a name."""
     member = Member(client_cert_auth=True)
     you = Identity("u", member.auth.store.revision)
@@ -187,7 +187,7 @@ def test_a_certificate_names_the_user_when_it_is_to() -> None:
     assert Member().who(peer=certified("u")) == NOBODY
 
 
-def test_a_token_of_an_entry_to_come_is_waited_for() -> None:
+def test_a_token_of_an_unapplied_entry_waits_for_it() -> None:
     """Another member answered with it before this one applied it: the call is done again then."""
     member = Member()
     with pytest.raises(EarlyToken) as early:
@@ -203,7 +203,7 @@ def test_a_token_of_an_entry_to_come_is_waited_for() -> None:
     assert not member.auth.early
 
 
-def test_nobody_waits_for_ever() -> None:
+def test_waiting_for_a_token_times_out() -> None:
     """After the request timeout the token is invalid after all."""
     member = Member(timeout_ns=7)
     heard: list[Any] = []
@@ -214,7 +214,7 @@ def test_nobody_waits_for_ever() -> None:
     assert [error.text for error in heard] == ["etcdserver: invalid auth token"]
 
 
-def test_who_cannot_be_early() -> None:
+def test_unknown_tokens_do_not_wait_at_a_leader_or_in_a_full_queue() -> None:
     """A leader knows every token that there is; and only so many may wait."""
     leader = Member()
     leader.is_leader = True
@@ -230,7 +230,7 @@ def test_who_cannot_be_early() -> None:
         full.who("abc.13")
 
 
-def test_an_early_token_is_an_invalid_one_to_who_does_not_wait() -> None:
+def test_an_early_token_is_invalid_for_calls_that_do_not_wait() -> None:
     """Reads are served later anyway; code and text are those of the kind."""
     error = EarlyToken(5)
     kind = errors.INVALID_AUTH_TOKEN

@@ -40,14 +40,16 @@ def role(name: str, *patterns: str) -> permissions.Document:
         ("", "", False, True),
     ],
 )
-def test_patterns(pattern: str, key: str, recursive: bool, covered: bool) -> None:
+def test_a_trailing_star_matches_by_prefix(
+    pattern: str, key: str, recursive: bool, covered: bool
+) -> None:
     """A star at the end covers whatever begins so; only such a one covers recursion."""
     made = role("r", pattern)
     assert permissions.allows(made, key, write=False, recursive=recursive) == covered
     assert not permissions.allows(made, key, write=True, recursive=recursive)
 
 
-def test_any_role_of_a_user_will_do_and_guests_have_theirs() -> None:
+def test_permissions_come_from_any_role_or_the_guest_role() -> None:
     """Roles that are gone count for nothing; user root has role root without being given it."""
     users = {
         "root": {"user": "root", "roles": None},
@@ -70,7 +72,7 @@ def test_any_role_of_a_user_will_do_and_guests_have_theirs() -> None:
         *(b"\xff", b'{"x":' * 100_000),
     ],
 )
-def test_bodies_that_are_no_users(body: bytes) -> None:
+def test_malformed_user_bodies_are_refused(body: bytes) -> None:
     """Are refused in etcd's words."""
     with pytest.raises(Refused, match=re.escape("Invalid JSON in request body.")):
         permissions.parse_user(body)
@@ -251,7 +253,7 @@ def said(program: servers.Program, folder: Path, *flags: str) -> list[Any]:
 @pytest.mark.compat
 @pytest.mark.process
 @pytest.mark.slow
-def test_the_same_as_go(
+def test_v2_auth_matches_go_etcd(
     go_program: servers.Program, our_program: servers.Program, tmp_path: Path
 ) -> None:
     """Statuses, bodies, indexes: the store behind it changes alike, too."""
@@ -261,7 +263,7 @@ def test_the_same_as_go(
 
 
 @pytest.mark.process
-def test_a_password_is_checked_once_and_forgotten_with_its_hash(tmp_path: Path) -> None:
+def test_a_password_check_is_cached_until_the_hash_changes(tmp_path: Path) -> None:
     """bcrypt costs 50 ms: the second request of a user does without; a new password does not."""
     with corum.Member(tmp_path, bcrypt_cost=4) as member:
         do = Talk(int(member.endpoint.rpartition(":")[2]))

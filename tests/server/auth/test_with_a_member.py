@@ -124,7 +124,7 @@ def test_watches_are_refused_on_the_stream(talk: Talk, who: str | None, reason: 
     assert (answer.created, answer.canceled, answer.cancel_reason) == (True, True, reason)
 
 
-def test_keep_alive_of_others_leases(talk: Talk) -> None:
+def test_renewing_another_users_lease_is_denied(talk: Talk) -> None:
     """Ends the stream with the refusal."""
     root, token = talk.with_users()
     lease = talk.call("Lease/LeaseGrant", root, TTL=60).ID
@@ -141,7 +141,7 @@ def test_keep_alive_of_others_leases(talk: Talk) -> None:
     assert len(list(invoke(iter(asked), metadata=[("token", root)], timeout=20))) == 1
 
 
-def test_web_tokens_of_older_rights_are_refused() -> None:
+def test_jwts_with_an_old_auth_revision_are_refused() -> None:
     """Any change of users or roles makes a client with a web token come again."""
 
     def tokens() -> JwtTokens:
@@ -159,7 +159,7 @@ def test_web_tokens_of_older_rights_are_refused() -> None:
 
 
 @pytest.mark.slow
-def test_rights_survive_a_restart_and_passwords_never_reach_the_disk(tmp_path: Path) -> None:
+def test_permissions_survive_a_restart_and_passwords_never_reach_the_disk(tmp_path: Path) -> None:
     """Users, roles and the switch are in the backend; simple tokens are not; hashes are."""
     member = corum.Member(tmp_path, bcrypt_cost=4)
     with member, Talk(member.endpoint) as talk:
@@ -206,7 +206,7 @@ def test_switching_off_lets_everybody_in_again(talk: Talk) -> None:
     assert [each.key for each in talk.call("Auth/RoleGet", role="r").perm] == [PERM["key"]]
 
 
-def test_tokens_die_unused() -> None:
+def test_unused_tokens_expire() -> None:
     """A simple token lives as long as it is used (`--auth-token-ttl`)."""
     ttl_ns = NS_PER_S // 20
     with (
@@ -222,7 +222,7 @@ def test_tokens_die_unused() -> None:
         assert talk.call("Auth/UserList", root) == BAD_TOKEN
 
 
-def test_watches_end_with_the_right_behind_them(talk: Talk) -> None:
+def test_watches_end_when_their_permission_is_revoked(talk: Talk) -> None:
     """And with the user; those that began without one are told to log in, others go on."""
     invoke = talk._channel.stream_stream(
         "/etcdserverpb.Watch/Watch",

@@ -75,7 +75,7 @@ def test_levels(tmp_path: Path) -> None:
     ]
 
 
-def test_a_bug_has_its_stack(tmp_path: Path) -> None:
+def test_an_unexpected_exception_is_logged_with_its_stack(tmp_path: Path) -> None:
     """An unexpected exception is logged at error with a stack trace, on one line."""
     logs.configure(outputs=(str(tmp_path / "log"),))
     try:
@@ -95,7 +95,7 @@ def test_several_outputs(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> N
     assert out == err == (tmp_path / "log").read_text()
 
 
-def test_a_file_that_cannot_be_opened_is_told(tmp_path: Path) -> None:
+def test_a_file_that_cannot_be_opened_is_reported(tmp_path: Path) -> None:
     """The caller hears of it, and the log stays what it was."""
     with pytest.raises(OSError, match="No such file"):
         logs.configure(outputs=(str(tmp_path / "missing" / "log"),))

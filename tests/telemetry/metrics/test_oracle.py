@@ -28,7 +28,7 @@ def kinds(text: str) -> dict[str, str]:
     return dict(re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE))
 
 
-def test_every_go_metric_is_ours_with_its_kind(go_text: str) -> None:
+def test_every_go_metric_exists_with_the_same_type(go_text: str) -> None:
     """Dashboards and alerts made for etcd find what they ask for."""
     metrics = Metrics()
     metrics.serve_grpc([("/etcdserverpb.KV/Put", "unary")])
@@ -40,7 +40,7 @@ def test_every_go_metric_is_ours_with_its_kind(go_text: str) -> None:
     assert {name: ours.get(name) for name in wanted} == wanted
 
 
-def test_buckets_are_gos(go_text: str) -> None:
+def test_buckets_match_go(go_text: str) -> None:
     """The `le` labels are the same texts, so that histograms of a mixed cluster add up."""
     metrics = Metrics()
     metrics.server.apply_duration_seconds.labels("v3", "Put", "true")
@@ -56,7 +56,7 @@ def test_buckets_are_gos(go_text: str) -> None:
     assert compared >= 19
 
 
-def test_labels_are_gos(go_text: str) -> None:
+def test_labels_match_go(go_text: str) -> None:
     """Label names, in Go's order."""
     metrics = Metrics()
     metrics.server.apply_duration_seconds.labels("v3", "Put", "true")

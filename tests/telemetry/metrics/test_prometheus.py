@@ -72,7 +72,7 @@ def test_a_name_is_declared_once() -> None:
         registry.gauge("a", "A.")
 
 
-def test_a_source_is_asked_at_exposition() -> None:
+def test_external_values_are_read_at_scrape_time() -> None:
     """Values that are counted elsewhere are read when the metrics are requested."""
     metrics = Metrics()
     metrics.mvcc.db_total_size_in_bytes.source = lambda: 4096.0
@@ -125,7 +125,7 @@ def test_process_metrics_are_there() -> None:
     assert float(samples["go_goroutines"]) >= 1
 
 
-def test_what_is_declared_is_fed_somewhere() -> None:
+def test_every_declared_metric_is_updated_or_marked_unmeasured() -> None:
     """A metric without a figure says so in its help (`unmeasured`), not by standing at 0."""
     source = Path(metrics.__file__).parents[1]
     others = (path for path in source.rglob("*.py") if path != Path(metrics.__file__))
