@@ -97,7 +97,7 @@ class Phases(Generic[W]):
         notification."""
         streams = [self.workload.auditor, *self.workload.watchers]
         for stream in streams:
-            spawn(self._hurry(stream, revision))
+            spawn(self._request_progress(stream, revision))
         self.run_phase(
             lambda: all(
                 watch.next > revision for each in streams for watch in each.watches.values()
@@ -114,7 +114,7 @@ class Phases(Generic[W]):
         check_watches(history, [workload.auditor, *workload.watchers])
         check_hashes(history, workload.operations)
 
-    def _hurry(self, stream: WatchStream, revision: int) -> Process:
+    def _request_progress(self, stream: WatchStream, revision: int) -> Process:
         """Request progress on a stream, to distinguish silence from lost events."""
         stream.timeout_ns = 0
         while True:

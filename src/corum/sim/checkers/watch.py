@@ -72,7 +72,7 @@ def check_hashes(history: History, operations: Sequence[Operation]) -> None:
             continue
         response = operation.response
         at = (response.hash_revision, response.compact_revision)
-        if at[0] > history.revision or not is_inhabited(history, at[0]):
+        if at[0] > history.revision or not has_live_keys(history, at[0]):
             continue
         if at not in known:
             known[at] = hash_of(history, *at)
@@ -80,7 +80,7 @@ def check_hashes(history: History, operations: Sequence[Operation]) -> None:
             raise Violation(f"HashKV at {at} is {response.hash}, should be {known[at]}")
 
 
-def is_inhabited(history: History, revision: int) -> bool:
+def has_live_keys(history: History, revision: int) -> bool:
     """Whether any key exists. If none does, the hash depends on the compaction's progress."""
     return any(history.at(key, revision) is not None for key in history.every_key())
 

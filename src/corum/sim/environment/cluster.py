@@ -13,7 +13,7 @@ from corum.server.callers import Meta
 from corum.server.ports import NodeConfig
 from corum.sim.checkers.kv_model import History
 from corum.sim.checkers.raft import Invariants
-from corum.sim.checkers.watch import is_inhabited
+from corum.sim.checkers.watch import has_live_keys
 from corum.sim.environment.calls import META, NETWORK_NS, Call, OnEnd, OnMessage
 from corum.sim.environment.machines import Machine
 from corum.sim.environment.member import NO_FAULTS, RESTART_NS, WAKE_NS, Faults
@@ -174,7 +174,7 @@ class Cluster:
         compacted = {store.compacted for store in stores}
         if len(compacted) > 1 or not max(2, *compacted) <= revision <= history.revision:
             return 0
-        if not is_inhabited(history, revision):
+        if not has_live_keys(history, revision):
             return 0
         found: dict[str, int] = {}
         for each, store in zip(ready, stores, strict=True):

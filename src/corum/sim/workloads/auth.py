@@ -78,7 +78,12 @@ class AuthWorkload:
         self.running += 1
         yield from self.found(client)
         changes = (
-            *(self._grant_right, self._grant_right, self._grant_right, self._revoke_right),
+            *(
+                self._grant_permission,
+                self._grant_permission,
+                self._grant_permission,
+                self._revoke_right,
+            ),
             *(self._grant_role, self._grant_role, self._grant_role, self._revoke_role),
             *(self.change_password, self._delete_user, self._delete_role),
             *(self._switch,) * self._switches,
@@ -93,7 +98,7 @@ class AuthWorkload:
         for user, role in zip(USERS, ROLES, strict=True):
             yield from self._ask(client, "Auth/RoleAdd", rpc.AuthRoleAddRequest(name=role))
             for _ in range(3):
-                yield from self._grant_right(client, role)
+                yield from self._grant_permission(client, role)
             yield from self._add_user(client, user)
             yield from self._grant_role(client, user, role)
         yield from self.enable(client)
@@ -115,12 +120,12 @@ class AuthWorkload:
             for fact in ends:
                 self.facts.ends(fact, done)
             if done.succeeded and ends:
-                self._pounce()
+                self._use_tokens_at_once()
             if not done.is_unknown and done.code != errors.UNAVAILABLE:
                 return
             yield client.sleep(self.world.delay(30 * NS_PER_MS))
 
-    def _pounce(self) -> None:
+    def _use_tokens_at_once(self) -> None:
         """Use each user's token at once, before all members have applied the change."""
         for user, token in self._tokens.items():
             client = self._client(f"{user}3")
@@ -154,7 +159,7 @@ class AuthWorkload:
     def _bounds(self) -> tuple[str, str]:
         return self.world.rng.choice([ALL, *[(key, "") for key in KEYS]])
 
-    def _grant_right(self, client: Client, role: str = "") -> Process:
+    def _grant_permission(self, client: Client, role: str = "") -> Process:
         """Grant a permission, replacing any other for the same range."""
         rng = self.world.rng
         role, (key, end) = role or rng.choice(ROLES), self._bounds()
@@ -223,7 +228,7 @@ class AuthWorkload:
         request = rpc.AuthRoleDeleteRequest(role=role)
         yield from self._ask(client, "Auth/RoleDelete", request, ends=ends)
         yield from self._ask(client, "Auth/RoleAdd", rpc.AuthRoleAddRequest(name=role))
-        yield from self._grant_right(client, role)
+        yield from self._grant_permission(client, role)
 
     # ---- users
 

@@ -87,14 +87,14 @@ class ClusterWorkload(Workload):
     def processes(self) -> list[Process]:
         """Return the processes of a single member's run, plus those for clusters."""
         found = super().processes()
-        found.append(self._tenant(self.client("tenant2")))
-        found.append(self._mover(self.client("mover")))
-        found.append(self._architect(self.client("architect")))
-        found.append(self._guard(self.client("guard")))
+        found.append(self._use_leases(self.client("tenant2")))
+        found.append(self._move_leader(self.client("mover")))
+        found.append(self._change_membership(self.client("architect")))
+        found.append(self._edit_users(self.client("guard")))
         if self.features.promotions:
-            found.append(self._patron(self.client("patron")))
+            found.append(self._promote_learners(self.client("patron")))
         if self.features.downgrades:
-            found.append(self._reverter(self.client("reverter")))
+            found.append(self._toggle_downgrades(self.client("reverter")))
         if self.v2 is not None:
             found += self.v2.processes(self.is_over)
         if self.auth is not None:
@@ -144,7 +144,7 @@ class ClusterWorkload(Workload):
             yield here.ask("Maintenance/Defragment", rpc.DefragmentRequest(), 3 * NS_PER_S)
         self.world.counts["space freed"] += 1
 
-    def _reverter(self, client: Client) -> Process:
+    def _toggle_downgrades(self, client: Client) -> Process:
         """Repeatedly start a downgrade and cancel it."""
         while not self.is_over():
             yield client.sleep(self.world.delay(600 * NS_PER_MS))
@@ -160,13 +160,13 @@ class ClusterWorkload(Workload):
         ended: Operation = yield client.ask("Maintenance/Downgrade", end, 10 * NS_PER_S)
         return ended.succeeded or ended.text == errors.NO_INFLIGHT_DOWNGRADE.text
 
-    def _patron(self, client: Client) -> Process:
+    def _promote_learners(self, client: Client) -> Process:
         """Ask for the promotion of every learner."""
         while not self.is_over():
             yield client.sleep(self.world.delay(100 * NS_PER_MS))
             yield from self._promote(client)
 
-    def _mover(self, client: Client) -> Process:
+    def _move_leader(self, client: Client) -> Process:
         """Ask the leader to hand over."""
         self.running += 1
         for _ in range(self._moves):
@@ -182,7 +182,7 @@ class ClusterWorkload(Workload):
             yield at_leader.ask("Maintenance/MoveLeader", request, 3 * NS_PER_S)
         self.running -= 1
 
-    def _guard(self, client: Client) -> Process:
+    def _edit_users(self, client: Client) -> Process:
         """Add and delete users and roles while authentication is off."""
         rng = self.world.rng
         for _ in range(self._guarded):
@@ -208,7 +208,7 @@ class ClusterWorkload(Workload):
 
     # ---- membership
 
-    def _architect(self, client: Client) -> Process:
+    def _change_membership(self, client: Client) -> Process:
         """Make random membership changes."""
         self.running += 1
         kinds = (self._add, self._add, self._remove, self._promote, self._promote, self._rename)

@@ -61,7 +61,7 @@ class Chaos:
             self._many_crashes,
             self._crash_to_come,
             self._torn_write,
-            self._farewell,
+            self._stop_gracefully,
             self._standstill,
             self._clock,
             self._slow_disk,
@@ -120,7 +120,7 @@ class Chaos:
     # ---- links
 
     def _partition(self) -> Iterator[Later]:
-        yield from self._cut(self._division(), self.world.rng.choice((300, 1_500, 4_000)))
+        yield from self._cut(self._random_partition(), self.world.rng.choice((300, 1_500, 4_000)))
 
     def _cut(self, links: list[Link], typical_ms: int) -> Iterator[Later]:
         fabric = self.cluster.fabric
@@ -136,7 +136,7 @@ class Chaos:
                 fabric.break_between(one, other)
         fabric.heal()
 
-    def _division(self) -> list[Link]:
+    def _random_partition(self) -> list[Link]:
         """Choose a partition: two halves, one isolated member, a one-way cut or a chain."""
         rng = self.world.rng
         names = [each.name for each in self.cluster.machines]
@@ -183,7 +183,7 @@ class Chaos:
         if everywhere:
             fabric.delay_ns = 60 * NS_PER_MS
         else:
-            fabric.slow.update(self._division())
+            fabric.slow.update(self._random_partition())
         yield self._sleep(2 * NS_PER_S)
         fabric.delay_ns = NETWORK_NS
         fabric.slow.clear()
@@ -225,7 +225,7 @@ class Chaos:
         self.world.trace(f"{machine.name}: will die at '{effect}'")
         machine.crash_at[effect] = 1
 
-    def _farewell(self) -> Iterator[Later]:
+    def _stop_gracefully(self) -> Iterator[Later]:
         """Stop a random member gracefully, as SIGTERM does."""
         self._any().stop()
         yield self._sleep(NS_PER_S)

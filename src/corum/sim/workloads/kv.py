@@ -60,7 +60,7 @@ class Workload:
         """Return all client processes."""
         found = [self.auditor.run(), self._operator(self.client("operator"))]
         found += [self._user(self.client(f"client{n}")) for n in range(self._clients)]
-        found.append(self._tenant(self.client("tenant")))
+        found.append(self._use_leases(self.client("tenant")))
         found.append(self._compactor(self.client("compactor")))
         for number in range(self.world.between(1, 4)):
             self.watchers.append(self._watch_stream(f"watcher{number}"))
@@ -76,7 +76,7 @@ class Workload:
         kinds, weights = zip(*self._kinds, strict=True)
         for _ in range(self._operations_each):
             if self.world.chance(0.1):
-                self._volley(client)
+                self._send_burst(client)
             make = self.world.rng.choices(kinds, weights)[0]
             name, request = make()
             operation = yield client.ask(name, request, self.timeout_ns())
@@ -89,13 +89,13 @@ class Workload:
         """Whether the background processes should end too."""
         return False
 
-    def _volley(self, client: Client) -> None:
+    def _send_burst(self, client: Client) -> None:
         """Send several requests without waiting, so that they share a log write."""
         for _ in range(self.world.between(2, 8)):
             name, request = self.world.rng.choice((self.put, self.delete, self.txn))()
             client.ask(name, request)(lambda _: None)
 
-    def _tenant(self, client: Client) -> Process:
+    def _use_leases(self, client: Client) -> Process:
         """Leases: granted, used, kept alive for a while, then revoked or left to expire."""
         self.running += 1
         world = self.world
