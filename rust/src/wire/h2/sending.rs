@@ -256,6 +256,11 @@ impl<T, F> Connection<T, F> {
     pub fn pump(&mut self, out: &mut Vec<u8>) {
         let mut blocked = 0; // streams in a row that could not send: after a full round, stop
         while out.len() < OUTPUT_BYTES_MAX && blocked < self.ready.len() {
+            // Every stream in `ready` has data before its trailers, so none can send without a
+            // window. A round is then useful only to drop the ids of streams that were reset.
+            if self.send_window <= 0 && self.ready.len() <= 2 * self.streams.len() {
+                return;
+            }
             let Some(id) = self.ready.pop_front() else { return };
             let Some(stream) = self.streams.get_mut(&id) else { continue };
             let window = stream.send_window.min(self.send_window).max(0) as usize;
@@ -308,5 +313,46 @@ impl<T, F> Connection<T, F> {
 impl<T> Stream<T> {
     pub(super) fn has_something_to_send(&self) -> bool {
         self.queue.ready() > 0 && self.send_window > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A connection without a window, on which `count` streams wait to send one byte each.
+    fn waiting(count: usize, out: &mut Vec<u8>) -> (Connection<(), ()>, Vec<u32>) {
+        let mut connection = Connection::new(Role::Client, 0, 1 << 10, out);
+        connection.send_window = 0;
+        let ids: Vec<u32> = (0..count).filter_map(|_| connection.open(()).ok()).collect();
+        for id in &ids {
+            connection.data(*id, &[], b"x", out);
+        }
+        (connection, ids)
+    }
+
+    #[test]
+    fn a_shut_window_causes_no_scan_until_most_streams_are_gone() {
+        let out = &mut Vec::new();
+        let (mut connection, ids) = waiting(10, out);
+        connection.reset(ids[9], code::CANCEL, out);
+        connection.pump(out);
+        assert_eq!(connection.ready, ids);
+        for id in &ids[1..] {
+            connection.reset(*id, code::CANCEL, out);
+        }
+        connection.pump(out);
+        assert!(connection.ready.len() <= 2);
+    }
+
+    #[test]
+    fn trailers_need_no_window() {
+        let out = &mut Vec::new();
+        let (mut connection, ids) = waiting(3, out);
+        connection.finish(ids[0], Some(Trailers::default()), out);
+        connection.send_window = 2;
+        connection.pump(out);
+        connection.finish(ids[1], Some(Trailers::default()), out);
+        assert!(ids[..2].iter().all(|id| connection.streams[id].local_closed));
     }
 }
