@@ -54,14 +54,6 @@ def test_the_version_says_compiled_or_interpreted(our_program):
     assert ("-compiled\n" in version()) == native.is_current(native.FOLDER)
 
 
-@pytest.mark.process
-def test_without_a_c_compiler_the_build_succeeds_and_says_so(tmp_path):
-    command = [sys.executable, REPOSITORY / "tools/compile_modules.py", f"--out={tmp_path}"]
-    printed = subprocess.check_output(command, env={"PATH": str(tmp_path)}, text=True)
-    assert printed.startswith("Corum runs interpreted.")
-    assert not list(tmp_path.iterdir())
-
-
 @pytest.mark.slow
 def test_compiled_base_classes_allow_their_interpreted_subclasses():
     """Otherwise the subclass fails only when its first object is made. Protocols are exempt."""

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import time
 
@@ -470,3 +471,18 @@ def test_backup_and_force_new_cluster(t):
     n = t.etcd("-force-new-cluster", name="infra0", peer=peer, data_dir=t.dir + "/backup")
     wait_until("the data", lambda: n.get("/v2/keys/a").json["node"]["value"] == "1")
     t.check(len(n.members()) == 1, "members")
+
+
+@pytest.mark.isolated
+def test_get_json_exact(t):
+    """On the example's own ports, so the ids are the example's too."""
+    Goreman(t, PROCFILE_TABLE).start()
+    t.run("./etcdctl put key hello", "OK")
+    t.run("./etcdctl put foo bar", "OK")
+    r = t.run("./etcdctl get foo -w=json")
+    t.check(
+        re.sub(r'"raft_term":\d+', '"raft_term":6', r.out)
+        == '{"header":{"cluster_id":17237436991929493444,"member_id":9372538179322589801,"revision":3,"raft_term":6},'
+        '"kvs":[{"key":"Zm9v","create_revision":3,"mod_revision":3,"version":1,"value":"YmFy"}],"count":1}\n',
+        r.out,
+    )

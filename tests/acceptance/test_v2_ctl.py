@@ -347,7 +347,7 @@ def test_updatedir(t):
 
 def test_v2_auth(t):
     """user, role, auth (from the help's command list): v2 authentication."""
-    t.etcd()
+    t.etcd("--bcrypt-cost=4")
     t.run("etcdctl user add root:123456", "User root created", api=2)
     t.run("etcdctl auth enable", "Authentication Enabled", api=2)
     t.run("etcdctl role add reader", rc="fail", api=2)

@@ -140,25 +140,6 @@ def test_get_variants(t):
     t.run("etcdctl get foo foo3", "foo\nbar\nfoo1\nbar1\nfoo2\nbar2")
 
 
-@pytest.mark.isolated
-def test_get_json_exact(t):
-    """On the example's own ports, so the ids are the example's too."""
-    from cases.cluster import PROCFILE_TABLE
-
-    from support.acceptance.shell import Goreman
-
-    Goreman(t, PROCFILE_TABLE).start()
-    t.run("./etcdctl put key hello", "OK")
-    t.run("./etcdctl put foo bar", "OK")
-    r = t.run("./etcdctl get foo -w=json")
-    t.check(
-        re.sub(r'"raft_term":\d+', '"raft_term":6', r.out)
-        == '{"header":{"cluster_id":17237436991929493444,"member_id":9372538179322589801,"revision":3,"raft_term":6},'
-        '"kvs":[{"key":"Zm9v","create_revision":3,"mod_revision":3,"version":1,"value":"YmFy"}],"count":1}\n',
-        r.out,
-    )
-
-
 def test_get_json(t):
     """get foo -w=json on one member."""
     s = t.etcd()

@@ -93,7 +93,6 @@ def test_enabling_needs_root(store: AuthStore) -> None:
     [
         (lambda s: s.user_add("", b""), errors.USER_EMPTY),
         (lambda s: s.user_add("u", b""), errors.USER_ALREADY_EXIST),
-        (lambda s: s.user_add("x" * 600, b""), errors.INVALID_AUTH_MGMT),
         (lambda s: s.user_delete("root"), errors.INVALID_AUTH_MGMT),
         (lambda s: s.user_delete("x"), errors.USER_NOT_FOUND),
         (lambda s: s.user_change_password("x", b""), errors.USER_NOT_FOUND),

@@ -75,6 +75,7 @@ class Calls:
     def dispatch(self, events: list[TransportEvent], others: Mapping[int, Handler]) -> None:
         """Take unary calls, and give every other event to the handler of its kind, in order."""
         unary_kind, started, versions = _transport.UNARY, self.grpc.started, self.versions
+        method: int
         for event in events:
             if event[0] == unary_kind:
                 _, call, method, message, meta = event
