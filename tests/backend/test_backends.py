@@ -208,6 +208,7 @@ def test_ranges_are_those_of_a_dict(
     inside = sorted((k, v) for k, v in model.items() if start <= k and (end is None or k < end))
     bucket = backend.bucket(schema.AUTH)
     assert bucket.range(start, end, limit) == (inside[:limit] if limit else inside)
+    assert bucket.first(start, end or b"z") == (inside[0] if inside else None)
     assert [row for rows in bucket.scan(start, end, 3) for row in rows] == inside
     number, rest = 0, start
     while rest is not None:

@@ -20,3 +20,5 @@ def test_arbitrary_numbers_are_encoded_correctly(number: int) -> None:
     encoded = varints.varint(number)
     assert encoded == wire.varint(number)
     assert wire.read_varint(encoded, 0) == (number % (1 << 64), len(encoded))
+    for data in (encoded, encoded + b"\0", encoded + b"\xff"):
+        assert varints.read_varint(data, 0) == wire.read_varint(data, 0)

@@ -50,6 +50,10 @@ class Reader(Protocol):
         """Rows with start <= key < end, ascending; `end` None = to the last, `limit` 0 = all."""
         ...
 
+    def first(self, start: bytes, end: bytes, /) -> Row | None:
+        """The first row of a range."""
+        ...
+
     def values(
         self, start: bytes, end: bytes | None, limit: int
     ) -> tuple[list[bytes], bytes | None]:

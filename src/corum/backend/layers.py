@@ -205,6 +205,23 @@ class LayeredReader:
                 return out[:limit]
         return out
 
+    def first(self, start: bytes, end: bytes) -> Row | None:
+        rows = self._base.range(start, end, 1)
+        found = rows[0] if rows else None
+        for data, ordered in (
+            (self._sealed, self._sealed_keys),
+            (self.pending, self._pending_keys),
+        ):
+            keys = ordered.refreshed()
+            at = bisect_left(keys, start)
+            if at < len(keys) and keys[at] < end and (found is None or keys[at] <= found[0]):
+                value = data[keys[at]]
+                if value is None:  # only a merge can tell what follows a deleted row
+                    rows = self.range(start, end, 1)
+                    return rows[0] if rows else None
+                found = keys[at], value
+        return found
+
     def values(
         self, start: bytes, end: bytes | None, limit: int
     ) -> tuple[list[bytes], bytes | None]:

@@ -75,7 +75,7 @@ class Thresholds:
     """How long a compaction keeps its rows for watchers that have just fallen behind."""
 
     # ---- the log
-    log_bytes_max: int = 64 * MIB
+    log_bytes_max: int = 16 * MIB
     """Entries between two snapshots, unless a snapshot is larger."""
     catch_up_bytes_max: int = 128 * MIB
     """Entries kept before a snapshot for disconnected followers. Connected ones are waited for up

@@ -66,14 +66,16 @@ def guarded_put(request: TxnLike) -> GuardedPut | None:
     compares, then, otherwise = request.compare, request.success, request.failure
     if len(then) > 1 or len(otherwise) > 1 or len(compares) > COMPARES_MAX:
         return None
-    success = _plain(then[0]) if then else None
     failure = _plain(otherwise[0]) if otherwise else None
-    if bool(then) != (success is not None) or bool(otherwise) != (failure is not None):
-        return None  # an operation other than a plain put
+    if otherwise and failure is None:
+        return None  # checked first, so that Kubernetes' updates leave before their value is copied
+    success = _plain(then[0]) if then else None
+    if then and success is None:
+        return None
     if success is None and failure is None:
         return None  # nothing to write
     checks: list[Check] = []
-    for compare in compares:
+    for compare in compares[:]:
         check = _check(compare)
         if check is None:
             return None

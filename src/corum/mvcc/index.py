@@ -101,12 +101,12 @@ class Index:
         if birth[MOD] > bound:
             return None
         start = birth + MAIN.pack(INVERT - revision)
-        rows = self.history.range(start, birth + _BIRTH_END, 1)
+        found = self.history.first(start, birth + _BIRTH_END)
         # If the row found ended at or before `revision`, the key was deleted then. The row of that
         # deletion is missing because a running compaction has removed it.
-        if not rows or rows[0][1][NEXT] <= bound:
+        if found is None or found[1][NEXT] <= bound:
             return None
-        row = rows[0][1]
+        row = found[1]
         stone = row[ENDED_BY]
         return stone if stone and stone[MOD] <= bound else row[STORED]
 

@@ -171,7 +171,21 @@ NOTHING: Final = 4
 """An operation without a request; `check_txn` refuses it, and nothing is done for it."""
 
 Step = tuple[int, Any]
-"""Kind and request of one operation; a nested transaction is a Plan."""
+"""Kind and request of one operation; a put is a Put, and a nested transaction a Plan."""
+
+
+class Put:
+    """A PutRequest's fields, read once: protobuf copies key and value at each access."""
+
+    __slots__ = ("ignore_lease", "ignore_value", "key", "lease", "prev_kv", "value")
+
+    def __init__(self, request: PutLike) -> None:
+        self.key = request.key
+        self.value = request.value
+        self.lease = request.lease
+        self.prev_kv = request.prev_kv
+        self.ignore_value = request.ignore_value
+        self.ignore_lease = request.ignore_lease
 
 
 @value
@@ -185,7 +199,8 @@ class Plan:
 
 def plan_of(request: TxnLike) -> Plan:
     """Convert `request` to a Plan without validating it."""
-    return Plan(request.compare, _steps(request.success), _steps(request.failure))
+    # Slices are lists. A loop over protobuf's own container ends by raising an IndexError.
+    return Plan(request.compare[:], _steps(request.success[:]), _steps(request.failure[:]))
 
 
 def _steps(ops: Sequence[OpLike]) -> list[Step]:
@@ -193,7 +208,7 @@ def _steps(ops: Sequence[OpLike]) -> list[Step]:
     for op in ops:
         name = op.WhichOneof("request")
         if name == "request_put":
-            steps.append((PUT, op.request_put))
+            steps.append((PUT, Put(op.request_put)))
         elif name == "request_range":
             steps.append((RANGE, op.request_range))
         elif name == "request_delete_range":
@@ -434,16 +449,20 @@ def _check_steps(
 ) -> None:
     for kind, asked in plan.success if next(path) else plan.failure:
         if kind == PUT:
-            if not asked.key:  # such an entry is never proposed, and the index cannot store it
-                raise errors.EMPTY_KEY()
-            if asked.lease and not lease_exists(asked.lease):
-                raise errors.LEASE_NOT_FOUND()
-            if (asked.ignore_value or asked.ignore_lease) and reads.get(asked.key) is None:
-                raise errors.KEY_NOT_FOUND()
+            _check_put_applies(reads, asked, lease_exists)
         elif kind == RANGE:
             _check_revision(reads, asked.revision)
         elif kind == TXN:
             _check_steps(reads, asked, path, lease_exists)
+
+
+def _check_put_applies(reads: ReadView, put: Put, lease_exists: Callable[[int], bool]) -> None:
+    if not put.key:  # such an entry is never proposed, and the index cannot store it
+        raise errors.EMPTY_KEY()
+    if put.lease and not lease_exists(put.lease):
+        raise errors.LEASE_NOT_FOUND()
+    if (put.ignore_value or put.ignore_lease) and reads.get(put.key) is None:
+        raise errors.KEY_NOT_FOUND()
 
 
 def _check_revision(reads: ReadView, revision: int) -> None:
@@ -510,16 +529,12 @@ def execute(write: Write, plan: Plan, path: Iterator[bool]) -> TxnResult:
 
 def apply_put(write: Write, request: PutLike, lease_exists: Callable[[int], bool]) -> PutResult:
     """A put alone; raises EMPTY_KEY, LEASE_NOT_FOUND, KEY_NOT_FOUND before anything is written."""
-    if not request.key:
-        raise errors.EMPTY_KEY()
-    if request.lease and not lease_exists(request.lease):
-        raise errors.LEASE_NOT_FOUND()
-    if (request.ignore_value or request.ignore_lease) and write.get(request.key) is None:
-        raise errors.KEY_NOT_FOUND()
-    return execute_put(write, request)
+    put = Put(request)
+    _check_put_applies(write.reads, put, lease_exists)
+    return execute_put(write, put)
 
 
-def execute_put(write: Write, request: PutLike) -> PutResult:
+def execute_put(write: Write, request: Put) -> PutResult:
     """A put that was checked."""
     key, data, lease = request.key, request.value, request.lease
     if request.ignore_value or request.ignore_lease:

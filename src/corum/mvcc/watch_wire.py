@@ -61,12 +61,12 @@ def encode_event(change: Change, previous: bytes | None = None) -> bytes:
     main, key, stored = change
     if stored is None:
         kv = b"\x0a" + varint(len(key)) + key + b"\x18" + varint(main)
-        event = b"\x08\x01\x12" + varint(len(kv)) + kv
+        head = b"\x08\x01\x12" + varint(len(kv))
     else:
-        event = b"\x12" + varint(len(stored)) + stored
-    if previous is not None:
-        event += b"\x1a" + varint(len(previous)) + previous
-    return b"\x5a" + varint(len(event)) + event
+        kv, head = stored, b"\x12" + varint(len(stored))
+    old, old_head = (b"", b"") if previous is None else (previous, b"\x1a" + varint(len(previous)))
+    size = len(head) + len(kv) + len(old_head) + len(old)
+    return b"".join((b"\x5a", varint(size), head, kv, old_head, old))
 
 
 def is_creation(change: Change) -> bool:

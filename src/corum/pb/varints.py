@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from corum.pb import wire
+
 _CONTINUED: Final = [bytes((n | 128,)) for n in range(128)]
 _ONE: Final = [bytes((n,)) for n in range(128)]
 VARINTS: Final = _ONE + [low + high for high in _ONE[1:] for low in _CONTINUED]
@@ -26,3 +28,14 @@ def varint(number: int) -> bytes:
         return PAIRS[number & 16383] + VARINTS[number >> 14]
     number &= _MASK64
     return PAIRS[number & 16383] + varint(number >> 14)
+
+
+def read_varint(data: bytes, at: int) -> tuple[int, int]:
+    """Like `wire.read_varint`, but faster for tags and lengths of one or two bytes."""
+    if at + 1 < len(data):
+        low, high = data[at], data[at + 1]
+        if low < 128:
+            return low, at + 1
+        if high < 128:
+            return low & 127 | high << 7, at + 2
+    return wire.read_varint(data, at)

@@ -35,6 +35,7 @@ _NO_SNAPSHOT: Final = b"\x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
 _UNREADABLE: Final = (DecodeError, ValueError, LookupError)
 """Raised for bytes that are no message, and for a number that its enumeration does not have."""
 _ENTRY_TYPES: Final[tuple[EntryType, ...]] = tuple(EntryType)
+_MESSAGE_TYPES: Final[dict[int, MessageType]] = {int(kind): kind for kind in MessageType}
 
 _member_varint: Final = lru_cache(64)(varint)  # ids have 64 bits, which take long to encode
 
@@ -43,11 +44,10 @@ class CodecError(Exception):
     """Bytes that neither corum nor etcd sends; the connection ends."""
 
 
-def encode_entry(entry: Entry) -> bytes:
-    """raftpb.Entry; its data is left out when empty, as etcd's no-op has none."""
+def _entry_head(entry: Entry) -> bytes:
+    """Return the bytes of a raftpb.Entry before its data. Empty data is left out, as in etcd."""
     head = b"\x08%b\x10%b\x18%b" % (varint(entry.type), varint(entry.term), varint(entry.index))
-    data = entry.data
-    return head + b'"' + varint(len(data)) + data if data else head
+    return head + b'"' + varint(len(entry.data)) if entry.data else head
 
 
 def encode(message: Message) -> bytes:
@@ -64,8 +64,8 @@ def encode(message: Message) -> bytes:
         )
     ]
     for entry in message.entries:
-        body = encode_entry(entry)
-        parts += (b":", varint(len(body)), body)
+        head = _entry_head(entry)
+        parts += (b":", varint(len(head) + len(entry.data)), head, entry.data)
     parts += (b"\x40", varint(message.commit))
     snapshot = message.snapshot
     if snapshot is None:
@@ -104,13 +104,13 @@ def decode(data: bytes) -> Message:
     try:
         found = raftpb.Message.FromString(data)
         return Message(
-            MessageType(found.type),
+            _MESSAGE_TYPES[found.type],
             to=found.to,
             sender=getattr(found, "from"),
             term=found.term,
             log_term=found.logTerm,
             index=found.index,
-            entries=[_entry(one) for one in found.entries],
+            entries=[_entry(one) for one in found.entries[:]],
             commit=found.commit,
             snapshot=_snapshot(found),
             reject=found.reject,
@@ -182,8 +182,8 @@ class AppWriter:
             if message.index == self._index and message.log_term == self._term == message.term:
                 parts.append(b"\x01" + U64.pack(len(entries)))
                 for entry in entries:
-                    body = encode_entry(entry)
-                    parts += (U64.pack(len(body)), body)
+                    head = _entry_head(entry)
+                    parts += (U64.pack(len(head) + len(entry.data)), head, entry.data)
                 parts.append(U64.pack(message.commit))
                 self._index += len(entries)
             else:

@@ -10,7 +10,8 @@ from __future__ import annotations
 from typing import Final
 
 from corum import errors
-from corum.pb.wire import BYTES, FIXED32, FIXED64, VARINT, read_varint
+from corum.pb.varints import read_varint
+from corum.pb.wire import BYTES, FIXED32, FIXED64, VARINT
 from corum.server.admission import LIGHT_BYTES
 
 NESTED_SHARE: Final = 16

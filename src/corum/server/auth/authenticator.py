@@ -332,11 +332,11 @@ class Auth:
 
     # ---- applied
 
-    def refusal(self, entry: Entry, operation: int) -> errors.EtcdError | None:
+    def refusal(self, entry: Entry, operation: int, request: object) -> errors.EtcdError | None:
         """Return the error of a committed request that lacks permission, or None."""
         self._index = entry.index
         try:
-            self._closed.check_committed(operation, entry.data)
+            self._closed.check_committed(operation, entry.data, request)
         except errors.EtcdError as error:
             return error
         return None

@@ -115,15 +115,18 @@ class Authorizer:
 
     # ---- at apply
 
-    def check_committed(self, operation: int, data: bytes) -> None:
+    def check_committed(self, operation: int, data: bytes, request: object = None) -> None:
         """Check an entry when it is applied, by its own bytes only; raises. etcd makes the same
-        checks there, because members must not differ."""
+        checks there, because members must not differ.
+
+        If `request` is the entry's Plan, the transaction is not taken apart again.
+        """
         check = self._committed.get(operation)
         if check is not None:
             whole = internal_request(data)
             header = whole.header
             who = Identity(header.username, header.auth_revision)
-            check(who, getattr(whole, _FIELDS[operation]))
+            check(who, request if isinstance(request, Plan) else getattr(whole, _FIELDS[operation]))
 
     # ---- of calls
 

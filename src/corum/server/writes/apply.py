@@ -377,7 +377,7 @@ def put_response(revision: int) -> bytes:
     """The field of a TxnResponse that answers a put: two messages around `revision_only`."""
     header = revision_only(revision)
     size = len(header)
-    return b"\x1a%c\x12%c%b" % (size + 2, size, header)
+    return b"\x1a%b\x12%b%b" % (varint(size + 2), varint(size), header)
 
 
 def txn_body(result: TxnResult) -> bytes:

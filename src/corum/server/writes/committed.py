@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from corum.backend import BackendError
+from corum.mvcc.txn import plan_of
 from corum.raft import Entry, EntryType
 from corum.server.auth.authenticator import Auth
 from corum.server.cluster.reconfiguration import Reconfiguration
@@ -18,6 +19,7 @@ from corum.server.v2 import V2
 from corum.server.writes.apply import Applier
 from corum.server.writes.durations import ApplyDurations
 from corum.server.writes.entries import decode
+from corum.server.writes.operations import TXN
 from corum.server.writes.proposals import Proposals, Waiter
 from corum.server.writes.skipped_entries import SkippedEntries, failure_fields
 from corum.telemetry.logger import Logger
@@ -76,11 +78,13 @@ class CommittedEntries:
                     continue
                 else:
                     request_id, operation, request = decode(entry)
+                    if operation == TXN:
+                        request = plan_of(request)
                     waiter = waiting.pop(request_id, None)
                 if entry.index <= consistent:
                     self.v2.replay(operation, request)
                     continue
-                refusal = self.auth.refusal(entry, operation) if rights.enabled else None
+                refusal = self.auth.refusal(entry, operation, request) if rights.enabled else None
                 result = operations[operation](request) if refusal is None else refusal
                 if operation in counts:
                     counts[operation] += 1
