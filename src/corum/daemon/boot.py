@@ -18,7 +18,7 @@ from corum.membership import bootstrap
 from corum.membership.members import Member, Members
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.pb import etcdserver, raftpb
-from corum.raft import Entry, EntryType, HardState, MemoryStorage, Snapshot
+from corum.raft import Entry, EntryType, HardState, LogLost, MemoryStorage, Snapshot
 from corum.values import ClusterId, MemberId, value
 from corum.wal import (
     SEGMENT_BYTES,
@@ -101,11 +101,12 @@ def restart(
     segment_bytes: int = SEGMENT_BYTES,
     *,
     force_new_cluster: bool = False,
+    sync: bool = True,
 ) -> Booted:
     """Load an existing member from its newest snapshot and the log after it.
 
-    `force_new_cluster` removes all other members. Raises WalError (damaged, missing or locked
-    files), BackendError.
+    `force_new_cluster` removes all other members. `sync` is False for `--unsafe-no-fsync`.
+    Raises WalError (damaged, missing or locked files), BackendError, LogLost.
     """
     files = SnapshotFiles(data.snap)
     try:
@@ -127,7 +128,28 @@ def restart(
     if force_new_cluster:
         stored = [Member.from_json(row) for _, row in backend.range(schema.MEMBERS)]
         make_sole_member(wal, snapshot, received_databases.consistent_index(backend), stored)
-    return resumed(wal, snapshot, backend)
+    booted = resumed(wal, snapshot, backend)
+    if sync and not force_new_cluster:
+        try:
+            _check_log(data, booted, received_databases.consistent_index(backend))
+        except BaseException:
+            wal.close()
+            raise
+    return booted
+
+
+def _check_log(data: DataDir, booted: Booted, applied: int) -> None:
+    """Raise LogLost if this member could elect another that lacks acknowledged writes.
+
+    corum applies only synced entries, so a log that ends before `applied` has lost some.
+    Go etcd may apply an entry while writing it, so its database proves nothing.
+    """
+    last, members = booted.storage.last_index(), booted.members
+    is_alone = all(voter.id == members.local for voter in members.voters)
+    if applied > last and not is_alone and applied > received_databases.taken_over_index(data):
+        raise LogLost(
+            f"the log in {data.wal} ends at entry {last}, but the database holds entry {applied}"
+        )
 
 
 def _open_newest(

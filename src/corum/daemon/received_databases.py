@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 SUFFIX: Final = ".received"
 TAKEN_OVER: Final = "db.taken-over"
-"""A Go etcd's backend that was imported; nothing reads it any more."""
+"""A Go etcd's backend that was imported; only its index is still read."""
 
 
 class Received:
@@ -241,6 +241,12 @@ def _bbolt_locked(path: Path) -> Generator[None]:
         except BlockingIOError:
             raise DataDirLocked(f"{path} is used by another process") from None
         yield
+
+
+def taken_over_index(data: DataDir) -> int:
+    """Return the consistent index of the database imported from Go etcd, or 0 without one."""
+    path = data.bbolt.with_name(TAKEN_OVER)
+    return _index_in(path) if path.exists() else 0
 
 
 def _index_in(database: Path) -> int:

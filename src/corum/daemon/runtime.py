@@ -222,7 +222,9 @@ class Runtime(LifeCycle[_transport.Transport]):
         self.backend = LmdbBackend(data.backend, thresholds=settings.node.thresholds)
         self._cleanup.append(self.backend.close)
         if first is None:
-            booted = boot.restart(data, self.backend, force_new_cluster=settings.force_new_cluster)
+            booted = boot.restart(
+                data, self.backend, force_new_cluster=settings.force_new_cluster, sync=settings.sync
+            )
             self._received.forget()  # delete received backends that are unrecorded or installed
             if settings.defragment_bytes:
                 self._defragment(settings.defragment_bytes)

@@ -1,0 +1,84 @@
+"""Starting on a log that ends before the database's last entry."""
+
+from pathlib import Path
+
+import pytest
+
+from corum.backend import schema
+from corum.backend.bbolt import commit, image_of
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.daemon import boot
+from corum.wal import DataDir
+from support.servers import Program, Server, free_port
+from support.waiting import until
+
+pytestmark = pytest.mark.process
+
+
+def shortened(program: Program, folder: Path, *, is_alone: bool = False) -> tuple[Server, bytes]:
+    """Return a member whose database is one entry ahead, and that database in Go's format."""
+    server = Server(program, folder)
+    urls = {"default": [server.peer_url]}
+    if not is_alone:
+        urls["other"] = [f"http://127.0.0.1:{free_port()}"]
+    first = boot.new_members(urls, "token", "default", [server.peer_url])
+    data = DataDir(server.data_dir)
+    data.create()
+    wal = boot.create(data, first).wal
+    assert wal is not None
+    wal.close()
+    backend = LmdbBackend(data.backend)
+    for member in first.members:
+        backend.put(schema.MEMBERS, b"%x" % member.id, member.to_json())
+    commit(backend, len(urls) + 1, 1)
+    view = backend.view()
+    image = b"".join(image_of(view).chunks())
+    view.close()
+    backend.close()
+    return server, image
+
+
+def starts(server: Server) -> bool:
+    def answers() -> bool:
+        try:
+            return server.http("GET", "/version")[0] == 200
+        except OSError:
+            return False
+
+    server.spawn()
+    try:
+        until(lambda: answers() or not server.alive(), complaint=server.tail)
+        return server.alive()
+    finally:
+        server.kill()
+
+
+def test_one_of_several_members_refuses_to_start(our_program: Program, tmp_path: Path) -> None:
+    server, _ = shortened(our_program, tmp_path)
+    assert not starts(server)
+    assert "ends at entry 2, but the database holds entry 3" in server.log()
+    assert "etcdctl member remove" in server.log()
+
+
+def test_a_lone_member_starts(our_program: Program, tmp_path: Path) -> None:
+    assert starts(shortened(our_program, tmp_path, is_alone=True)[0])
+
+
+@pytest.mark.parametrize("flag", ["--force-new-cluster", "--unsafe-no-fsync"])
+def test_a_flag_that_accepts_lost_writes_allows_the_start(
+    our_program: Program, tmp_path: Path, flag: str
+) -> None:
+    server, _ = shortened(our_program, tmp_path)
+    server.flags = [flag]
+    assert starts(server)
+
+
+def test_a_database_of_go_etcd_may_be_ahead_at_every_start(
+    our_program: Program, tmp_path: Path
+) -> None:
+    server, image = shortened(our_program, tmp_path)
+    data = DataDir(server.data_dir)
+    data.backend.unlink()
+    data.bbolt.write_bytes(image)
+    assert starts(server)
+    assert starts(server)
