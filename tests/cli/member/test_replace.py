@@ -164,3 +164,26 @@ def test_a_leader_moves_and_keeps_its_name_with_the_printed_command(
             listed = {m.peer_urls[0]: m.name for m in root.members() if not m.is_learner}
         assert sorted(listed.values()) == ["m1", "m2", "m3"]
         assert listed[new.peer_url] == old.name
+
+
+def test_an_old_member_that_rejoined_is_not_reported_as_replaced(
+    cluster: Cluster, our_program: Program
+) -> None:
+    old = cluster.add(our_program, "a")
+    cluster.start(["a"])
+    new = cluster.add(our_program, "b")
+    run(old, "a", new.peer_url, "--timeout=0", status=1)
+    cluster.start(["b"], "existing")
+    run(old, "a", new.peer_url)
+    cluster.members.pop("a").kill()
+    with Client(new.endpoint) as client:
+        rejoined = client.add_member([old.peer_url], learner=True)
+    assert f"member remove {rejoined.member_id:x}" in run(new, "a", new.peer_url, status=1)
+
+
+def test_a_dry_run_needs_the_role_root(tmp_path: Path, our_program: Program) -> None:
+    with running(tmp_path) as cluster:
+        via = [cluster.follower()]
+        words = ("member", "replace", "m1", cluster.add(our_program, "new").peer_url, "--dry-run")
+        assert "permission denied" in cluster.run("corum", *words, via=via, user="app").stderr
+        assert cluster.run("corum", *words, via=via).returncode == 0

@@ -90,6 +90,8 @@ def replace(
         raise click.UsageError(str(error)) from None
     try:
         replacement = Replacement(admin, old, urls, name, timeout_s)
+        if dry_run:
+            admin.check_root(admin.view())
     except (Blocked, ClientError, ValueError) as error:
         raise click.ClickException(f"{error}. Nothing was changed.") from None
     replacement.print_plan()

@@ -107,6 +107,11 @@ class Admin:
         self._learned = [endpoints[m.member_id] for m in view.voters if view.serves(m)]
         return view
 
+    def check_root(self, view: View) -> None:
+        """Make a read that needs the role root, as changes of the member list do."""
+        with self._leader(view) as client:
+            client.auth.roles()
+
     def add_learner(self, view: View, peer_urls: Sequence[str]) -> Member:
         with self._leader(view) as client:
             return client.add_member(peer_urls, learner=True)

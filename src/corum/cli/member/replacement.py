@@ -56,13 +56,15 @@ class Replacement:
         self._old_text = old
         self._view = view = admin.view()
         self._record = _record_path(view.cluster_id, old, urls)
-        recorded_id, recorded_name = _read_record(self._record)
+        recorded_id, recorded_name, recorded_urls = _read_record(self._record)
         new = view.at(urls)
         named = [m for m in view.members if old in (m.name, f"{m.member_id:x}")]
         old_ids = {member.member_id for member in named if member != new}
         # The record outlives the replacement, and a later member may have the old name.
         is_resumed = (recorded_id in old_ids and new is not None) if old_ids else recorded_id != 0
         self._old_id = recorded_id if is_resumed else self._identify(named, new, name)
+        listed = view.by_id(self._old_id)
+        self._old_urls = list(listed.peer_urls) if listed else recorded_urls
         self._name = name or (new and new.name) or recorded_name or f"{old}-new"
         self._check_new(view, new)
         self._steps = [step for step in self._plan(view, timeout_s) if not step.is_done(view)]
@@ -77,7 +79,8 @@ class Replacement:
         """Take the remaining steps. Raises Blocked, ClientError."""
         with suppress(OSError):  # without the record, a later run refuses and says what to type
             self._record.parent.mkdir(parents=True, exist_ok=True)
-            self._record.write_text(json.dumps({"old": self._old_id, "name": self._name}))
+            record = {"old": self._old_id, "name": self._name, "old_urls": self._old_urls}
+            self._record.write_text(json.dumps(record))
         view = self._view
         for step in self._steps:
             new = view.at(self._urls)
@@ -85,6 +88,11 @@ class Replacement:
                 click.echo(start_command(view.members, new, self._name))
             view = self._take(step)
             click.echo(step.result)
+        if (rejoined := view.at(self._old_urls)) is not None:
+            raise Blocked(
+                f"{label(rejoined)} has joined at the peer URL of {self._old_text}. If it is the "
+                f"old member, stop it and run `etcdctl member remove {rejoined.member_id:x}`"
+            )
         click.echo(f"{self._old_text} is replaced by {label(self._serving_new(view))}")
 
     def _take(self, step: Step) -> View:
@@ -260,10 +268,10 @@ def _record_path(cluster_id: int, old: str, urls: Sequence[str]) -> Path:
     return Path(home, "corum", f"replace-{digest[:16]}.json")
 
 
-def _read_record(path: Path) -> tuple[int, str]:
-    """Return the old member's id and the new member's name, or 0 and ""."""
+def _read_record(path: Path) -> tuple[int, str, list[str]]:
+    """Return the old member's id (0 without a record), the new name and the old peer URLs."""
     try:
         record = json.loads(path.read_text())
-        return int(record["old"]), str(record["name"])
+        return int(record["old"]), str(record["name"]), list(record["old_urls"])
     except (OSError, ValueError, KeyError, TypeError):
-        return 0, ""
+        return 0, "", []
