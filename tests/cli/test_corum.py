@@ -100,3 +100,15 @@ def test_a_typo_gets_a_suggestion(words, meant, capfd):
 def test_an_unknown_command_of_a_cluster_names_the_nearest():
     with pytest.raises(ClusterError, match="did you mean status"):
         execute(None, ["stauts"])
+
+
+@pytest.mark.parametrize(
+    ("user", "is_terminal", "password"),
+    [("root", True, "typed"), ("root", False, None), ("root:", True, None), ("", True, None)],
+)
+def test_a_missing_password_is_asked_for_on_a_terminal(monkeypatch, user, is_terminal, password):
+    monkeypatch.setattr("sys.stdin.isatty", lambda: is_terminal)
+    monkeypatch.setattr("getpass.getpass", lambda _: "typed")
+    options = dict.fromkeys(("password", "cacert", "cert", "key", "insecure_skip_tls_verify"))
+    arguments = connection.client_arguments({**options, "endpoints": "", "user": user})
+    assert arguments["password"] == password

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
+import sys
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 from urllib.parse import urlsplit
 
 import click
 
+from corum.cli.secret import secret
 from corum.client.options import DEFAULT_ENDPOINT, Tls
 
 if TYPE_CHECKING:
@@ -71,7 +73,9 @@ def client_arguments(options: dict[str, Any]) -> dict[str, Any]:
     files = [options.pop(name) for name in ("cacert", "cert", "key")]
     skip = options.pop("insecure_skip_tls_verify")
     if password is None:
-        user, _, password = user.partition(":")
+        user, colon, password = user.partition(":")
+        if user and not colon and sys.stdin and sys.stdin.isatty():
+            password = secret("Password: ")
     tls = None
     if any(files) or skip or "https://" in endpoints.lower():
         try:

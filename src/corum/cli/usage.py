@@ -51,15 +51,16 @@ def usage(snapshot: Path | None, no_history: bool, as_json: bool, **options: Any
     if snapshot and no_history:
         raise click.UsageError("--no-history applies to a cluster, not to --snapshot")
     query = Query(prefix, options["depth"], options["limit"], separator)
+    arguments = {} if snapshot else client_arguments(options)  # may prompt, so before the bar
     try:
         with progress_bar() as progress:
             if snapshot:
                 report = sources.of_file(snapshot, query, progress)
             elif no_history:
-                with Client(**client_arguments(options)) as client:
+                with Client(**arguments) as client:
                     report = sources.of_current_keys(client, query, progress)
             else:
-                report = sources.of_cluster(client_arguments(options), query, progress)
+                report = sources.of_cluster(arguments, query, progress)
     except AUTH_PERMISSION_DENIED as error:
         advice = "Name a PREFIX that this user may read, or use a user with the role root"
         raise click.ClickException(f"{error}. {advice}") from None
