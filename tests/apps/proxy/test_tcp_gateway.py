@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import socket
 import threading
 from collections.abc import Iterator
@@ -158,3 +159,14 @@ def test_a_reset_reaches_the_other_end(world: World) -> None:
             client.close()
             served.settimeout(WAIT_S)
             assert served.recv(1) == b""
+
+
+def test_a_connect_that_fails_at_once_deactivates_the_member(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(socket.socket, "connect_ex", lambda *_: errno.ENETUNREACH)
+    world = World()
+    world.member()
+    with world.running() as port, dial(port) as client:
+        world.wait_for("deactivated endpoint")
+        assert client.recv(1) == b""

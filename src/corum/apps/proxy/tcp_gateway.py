@@ -158,6 +158,9 @@ class Dial:
                 self.due_ns = time.monotonic_ns() + DIAL_NS
                 self.gateway.watch(self._sock, 0, WRITE, self.ready)
                 return True
+            if self._sock is not None:  # not registered with the selector
+                self._sock.close()
+                self._sock = None
             self._failed(code)
         return False
 
