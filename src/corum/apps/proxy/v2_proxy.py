@@ -19,6 +19,7 @@ from typing import Any, Final
 from corum import _transport, browsers
 from corum.api.http.origins import OriginPolicy
 from corum.api.http.rules import canonical
+from corum.client.retry import never_sent
 from corum.config import Config
 from corum.config.urls import parse_cluster
 from corum.telemetry import handshakes, process_metrics
@@ -32,6 +33,7 @@ UNKNOWN_NS: Final = 1_000 * NS_PER_MS
 HOP_BY_HOP: Final = frozenset(
     ("connection", "keep-alive", "proxy-authenticate", "proxy-authorization", "te", "trailers")
 ) | {"transfer-encoding", "upgrade", "host", "content-length"}
+READS: Final = ("GET", "HEAD", "OPTIONS")
 JSON: Final = ("Content-Type", "application/json")
 METRICS: Final = ("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 TEXT: Final = ("Content-Type", "text/plain; charset=utf-8")
@@ -251,7 +253,7 @@ class ProxyRuntime:
             self._transport.consume(call, owed)
 
     def _end(self, event: TransportEvent) -> None:
-        _, call, code, *_ = event
+        _, call, code, text, _ = event
         asked = self._asking.pop(call, None)
         if asked is not None:
             if code == 0:
@@ -270,6 +272,8 @@ class ProxyRuntime:
             wait_ns = self._config.proxy_failure_wait * NS_PER_MS
             self._failed_until[failed] = time.monotonic_ns() + wait_ns
             self._logger("warn", "marked endpoint unavailable", endpoint=failed)
+            if request.verb not in READS and not never_sent(code, text):
+                request.left.clear()  # the member may have applied the write
             self._forward(request)
 
     def _gone(self, event: TransportEvent) -> None:
