@@ -367,3 +367,9 @@ def test_task_of_a_dead_worker_is_taken_over(client: Client, name: str) -> None:
         tasks.take(one)
     one.close()
     other.close()
+
+
+def test_the_monitor_escapes_a_name_that_is_not_utf8(client: Client, name: str) -> None:
+    client.put(name.encode() + b"/\xff", "info")
+    with Monitor(client, name) as monitor:
+        assert monitor.alive() == {r"\xff": b"info"}

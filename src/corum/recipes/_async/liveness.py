@@ -102,4 +102,4 @@ class AsyncMonitor:
         return Sighting(name, "changed" if change.old else "joined", change.new.value)
 
     def _name(self, key: bytes) -> str:
-        return key.removeprefix(self._prefix).decode()
+        return key.removeprefix(self._prefix).decode(errors="backslashreplace")

@@ -103,4 +103,4 @@ class Monitor:
         return Sighting(name, "changed" if change.old else "joined", change.new.value)
 
     def _name(self, key: bytes) -> str:
-        return key.removeprefix(self._prefix).decode()
+        return key.removeprefix(self._prefix).decode(errors="backslashreplace")
