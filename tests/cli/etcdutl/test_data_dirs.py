@@ -4,6 +4,7 @@ import base64
 import json
 import shutil
 import subprocess
+import sys
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -331,3 +332,14 @@ def test_completion_names_every_command(run: Run) -> None:
         assert "etcdutl" in text
         assert "migrate" in text
     assert run("completion", "tcl").code == 1
+
+
+def test_the_v2_backup_explains_that_it_cannot_keep_ids(our_server: Server, tmp_path: Path) -> None:
+    words = [Path(sys.executable).with_name("etcdctl"), "backup", "--data-dir", our_server.data_dir]
+    words += ["--backup-dir", tmp_path / "copy"]
+    environment = servers.plain_environment({"ETCDCTL_API": "2"})
+    for flag in ("--keep-cluster-id", "--node-id=1"):
+        ran = subprocess.run([*words, flag], env=environment, capture_output=True, check=False)
+        assert ran.returncode == 128
+        assert b"always gets new ids" in ran.stderr
+    subprocess.run([*words, "--keep-cluster-id=false"], env=environment, check=True)

@@ -9,6 +9,7 @@ if TYPE_CHECKING:
 
     from corum.cli.flags import Values
 
+BACKUP_FLAGS = ("backup-dir", "backup-wal-dir", "data-dir", "wal-dir", "with-v3")
 RESTORE_FLAGS = (
     "data-dir", "initial-advertise-peer-urls", "initial-cluster", "initial-cluster-token", "name",
     "skip-hash-check", "wal-dir",
@@ -35,7 +36,8 @@ def defragment(data_dir: str) -> int:
 def backup(values: Values) -> int:
     """The v2 backup of a data directory."""
     shown = dict(values.shown())
-    return _etcdutl(["backup", *(f"--{name}={shown[name]}" for name in sorted(values.changed))])
+    given = [f"--{name}={shown[name]}" for name in BACKUP_FLAGS if name in values.changed]
+    return _etcdutl(["backup", *given])
 
 
 def _etcdutl(words: Sequence[str]) -> int:

@@ -232,4 +232,7 @@ def backup(run: Run) -> int:
     """Offline: etcdutl's command of the same name."""
     from corum.cli.etcdctl.offline import backup as offline_backup
 
+    if run.values.boolean("keep-cluster-id") or run.values.string("node-id"):
+        text = "a backup always gets new ids: leave out --keep-cluster-id and --node-id"
+        raise error(EXIT_MISSING_ARGUMENT, text)
     return offline_backup(run.values)
