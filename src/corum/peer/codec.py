@@ -1,11 +1,11 @@
-"""Raft messages as etcd writes them, and the frames of the two streams (peer-wire §2). Pure.
+"""Encodes and decodes Raft messages and stream frames (peer-wire §2). Pure.
 
-etcd's messages are proto2 whose scalars are always written, zero or not. These are exactly
-those of etcd 3.5. Append messages are spliced by hand, since they carry the load.
+The encoding matches etcd 3.5 byte for byte: proto2, with scalars written even when zero. Messages
+are encoded by hand for speed.
 
-`msgapp` streams have three frames: a heartbeat of the link, entries that go on where the last
-message ended (without repeating its terms), and a whole message. `message` streams hold whole
-messages only; a heartbeat of the link is one that says nothing.
+`msgapp` streams have three frame types: a link heartbeat, entries that continue the previous
+message (without repeating its terms), and a full message. `message` streams carry only full
+messages, and use an empty one as the link heartbeat.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from corum.values import MIB
 FRAME_BYTES_MAX: Final = 512 * MIB
 """The longest message of a stream (as etcd)."""
 ENTRIES_MAX: Final = 1 << 20
-"""The most entries of one frame that are believed; etcd sends at most a message of 1 MiB."""
+"""Sanity limit on entries per frame. etcd sends at most 1 MiB per message."""
 
 U64: Final = Struct(">Q")
 _LINK_HEARTBEAT: Final = 0
@@ -33,7 +33,7 @@ _APP_ENTRIES: Final = 1
 _APP: Final = 2
 _NO_SNAPSHOT: Final = b"\x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
 _UNREADABLE: Final = (DecodeError, ValueError, LookupError)
-"""Raised for bytes that are no message, and for a number that its enumeration does not have."""
+"""Exceptions caused by malformed bytes or an unknown enum value."""
 _ENTRY_TYPES: Final[tuple[EntryType, ...]] = tuple(EntryType)
 _MESSAGE_TYPES: Final[dict[int, MessageType]] = {int(kind): kind for kind in MessageType}
 
@@ -157,7 +157,7 @@ class MessageWriter:
         self.heartbeat = frame(encode(Message(MessageType.HEARTBEAT)))
 
     def encode(self, messages: Sequence[Message]) -> bytes:
-        """All of them, to be sent at once."""
+        """Encode the messages into one buffer."""
         return b"".join([frame(encode(message)) for message in messages])
 
 
@@ -175,7 +175,7 @@ class AppWriter:
         self._index: int = 0
 
     def encode(self, messages: Sequence[Message]) -> bytes:
-        """Append messages, to be sent at once."""
+        """Encode append messages into one buffer."""
         parts: list[bytes] = []
         for message in messages:
             entries = message.entries
@@ -198,8 +198,10 @@ class AppWriter:
 
 
 class _Gathered:
-    """Pieces of a frame that is not complete. Joined once it may be: a frame of 100 MB comes in
-    thousands of pieces, and copying all of them for each would cost minutes."""
+    """Buffers a partial frame, and joins it only when it may be complete.
+
+    A 100 MB frame arrives in thousands of chunks. Joining after each would take minutes.
+    """
 
     __slots__ = ("_missing", "_parts")
 
@@ -208,7 +210,7 @@ class _Gathered:
         self._missing = 0
 
     def add(self, data: bytes) -> bytes:
-        """Everything that waits, with `data`; nothing while it cannot be a whole frame."""
+        """Add `data`. Return the whole buffer, or no bytes while the frame is still incomplete."""
         if not self._parts:
             return data
         self._parts.append(data)
@@ -220,7 +222,7 @@ class _Gathered:
         return whole
 
     def keep(self, rest: bytes, missing: int) -> None:
-        """The beginning of a frame that lacks at least this many bytes."""
+        """Buffer the start of a frame that needs at least `missing` more bytes."""
         if rest:
             self._parts.append(rest)
             self._missing = missing
@@ -285,7 +287,7 @@ class AppReader:
         return messages
 
     def _entries(self, data: bytes, at: int, messages: list[Message]) -> int:
-        """The end of the frame; while it is incomplete, minus the bytes that it lacks at least."""
+        """Parse an entries frame and return its end, or -n if at least n bytes are missing."""
         end = len(data)
         if end - at < 8:
             return end - at - 8

@@ -46,7 +46,7 @@ class _Count:
         self._ops_max = ops_max
         self.depth = 0
         self._left = 2 * NESTED_SHARE * max(ops_max, 1)
-        """Fields: an operation is one of its list, and has one."""
+        """Remaining field budget. Each operation uses two: its list item and its request."""
 
     def transaction(self, at: int, end: int, depth: int) -> None:
         """The fields of a TxnRequest: compares (1), success (2), failure (3)."""

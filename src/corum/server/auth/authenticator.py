@@ -145,7 +145,7 @@ class Auth:
         self.logins = Logins(state, jobs, logger, cache)
         self._readers = readers
         self._rejected: dict[str, None] = {}
-        """Tokens that have had their read index."""
+        """Tokens already checked with a read index. They are invalid if they are still ahead."""
         self._index = 0
         self.early: list[tuple[int, int, Again]] = []
         """(index to wait for, deadline, again)."""
@@ -230,7 +230,7 @@ class Auth:
         raise NewerToken(token)
 
     def wait(self, early: EarlyToken, again: Again) -> None:
-        """Do a call again when its token is known, or refuse it when that takes too long."""
+        """Retry a call once its token is known, or refuse it after the request timeout."""
         if isinstance(early, NewerToken):
             self._confirm_revision(early.token, again)
             return
@@ -278,7 +278,7 @@ class Auth:
     # ---- passwords
 
     def hash_password(self, call: int, password: str, then: Callable[[str], None]) -> None:
-        """`then(hashedPassword)`, by a worker. Raises PASSWORD_TOO_LONG, TOO_MANY_REQUESTS."""
+        """Hash in a worker, then call `then(hash)`. Raises PASSWORD_TOO_LONG, TOO_MANY_REQUESTS."""
         check_length(password)
 
         def hashed(result: Any) -> None:
@@ -290,7 +290,7 @@ class Auth:
         self.logins.start(LoginAttempt(), HashPassword(password, self._cost).run, hashed)
 
     def authenticate(self, call: int, request: Any, address: str, refuse: Refuse) -> None:
-        """Answer an AuthenticateRequest: check the password, then have a token assigned by all.
+        """Check the password, then propose an entry that assigns the token on every member.
 
         If the permissions change meanwhile, the password is checked anew.
         """
@@ -342,7 +342,7 @@ class Auth:
         return None
 
     def _applied(self, change: Callable[[Any], bytes], revokes: bool) -> Callable[[Any], object]:
-        """`change` as an operation of the applier: response bytes, or the error."""
+        """Wrap `change` as an apply operation that returns response bytes or an error."""
         header = self._header
 
         def apply(request: Any) -> Any:

@@ -38,7 +38,7 @@ class OpenAuthorizer:
     enabled = False
 
     def serve(self, reads: list[Read]) -> None:
-        """Answer reads whose turn it is."""
+        """Serve reads whose read index has been applied."""
         for serve, call, request, meta in reads:
             serve(call, request, meta)
 
@@ -128,7 +128,7 @@ class Authorizer:
             who = Identity(header.username, header.auth_revision)
             check(who, request if isinstance(request, Plan) else getattr(whole, _FIELDS[operation]))
 
-    # ---- of calls
+    # ---- when a request arrives
 
     def serve(self, reads: list[Read]) -> None:
         """See `OpenAuthorizer`; reads of ranges and transactions need their permissions now."""
@@ -230,7 +230,7 @@ class Authorizer:
         self._store.check_write(who, request.key, request.range_end, prev_kv=request.prev_kv)
 
     def _may_txn(self, who: Identity, request: Any) -> None:
-        """Both branches count, whichever will be taken, and transactions inside them."""
+        """Check the comparisons and both branches, including nested transactions."""
         plan = request if isinstance(request, Plan) else plan_of(request)
         for compare in plan.compares:
             self._store.check_read(who, compare.key, compare.range_end)
@@ -239,7 +239,7 @@ class Authorizer:
                 _OF_KIND[kind](self, who, asked)
 
     def _note_owner(self, who: Identity, request: Any) -> None:
-        """Never refuses: members must not differ."""
+        """Record who granted a lease. Never raises, so that all members apply the grant."""
         lease = LeaseId(request.ID)
         if lease not in self._lessor:
             self._owners.pop(lease, None)
@@ -305,5 +305,5 @@ def mark(who: Identity) -> bytes:
 
 
 def own_mark(store: AuthStore) -> bytes:
-    """`mark` of this member's own proposals: they come from root, as etcd's own do."""
+    """Return the header fields for internal proposals, which run as root, as in etcd."""
     return mark(Identity("root", store.revision)) if store.enabled else b""

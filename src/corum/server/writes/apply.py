@@ -1,4 +1,4 @@
-"""A committed entry becomes a change of state: deterministic and total.
+"""Applies committed entries to the state, deterministically and without raising.
 
 Every member applies every entry alike; the result of one is response bytes or an EtcdError, and
 only the member where a client waits sends it. Nothing here reads a clock that matters to state.
@@ -135,7 +135,7 @@ class Applier:
     def _put_alone(
         self, key: bytes, value: bytes, known: Mapping[bytes, bytes | None] = NOTHING_KNOWN
     ) -> int:
-        """A put without options; its revision."""
+        """Apply a put without options and return its revision."""
         change, lease = put_alone(self.store, key, value, known)
         if lease:
             self.lessor.detach(key)
@@ -165,7 +165,7 @@ class Applier:
         return self.read_txn(plan)
 
     def _guarded_put(self, txn: GuardedPut) -> Result:
-        """The same for a compare-and-put."""
+        """Apply a compare-and-put transaction on the fast path."""
         if self.alarms.refuses_growth:
             return self.alarms.refusal()
         seen: dict[bytes, bytes | None] = {}
@@ -178,7 +178,7 @@ class Applier:
         return self.headers.at(revision) + flag + put_response(revision)
 
     def read_txn(self, request: Any) -> Result:
-        """The same for one without writes, which is served like a read."""
+        """Run a transaction without checking alarms."""
         write = self._begin()
         try:
             result = apply_txn(write, request, self._lease_exists)
@@ -241,11 +241,11 @@ class Applier:
         return bool(self._changes) and self._clock.now_ns >= self.notify_at_ns
 
     def notify_watchers(self) -> None:
-        """One round for all changes: it costs little more than one for the first of them.
+        """Send all pending changes to watchers in one pass, which is cheaper than one each.
 
-        After a round of many messages there is a pause of about the time that their readers need:
-        each then gets the changes of the pause in one message, or they would never keep up. Call
-        this before adding or removing a watcher.
+        After many messages, the next pass waits about as long as clients need to read them. Each
+        then gets the accumulated changes in one message and can keep up. Call this before adding or
+        removing a watcher.
         """
         if self._changes:
             self._unreported += self._changes[self._reported :]
@@ -258,7 +258,7 @@ class Applier:
                 )
 
     def compaction(self, request: Any) -> Result:
-        """Reads below the revision are refused from now on; rows go in slices."""
+        """Refuse reads below the revision at once. The rows are deleted incrementally."""
         if self.alarms.corrupt:
             return errors.CORRUPT()
         self.notify_watchers()
@@ -338,9 +338,11 @@ class Applier:
 def kv_fields(
     kvs: Sequence[bytes], before: bytes = b"", behind: bytes = b"", *, nested: int = 0
 ) -> bytes:
-    """`before`, the KeyValues as field 2 of a RangeResponse, `behind`; all of it a message in field
-    `nested` of another, if not 0. Joined at once, since each copy of an answer of megabytes costs
-    as much as finding its keys."""
+    """Encode KeyValues as field 2 of a RangeResponse, between `before` and `behind`.
+
+    A nonzero `nested` wraps the result in that field. There is only one join, because copying a
+    large answer costs as much as finding its keys.
+    """
     if len(kvs) == 1 and not nested:
         kv = kvs[0]
         return before + b"\x12" + varint(len(kv)) + kv + behind

@@ -27,8 +27,6 @@ from corum.telemetry.logger import Logger
 
 @dataclass(eq=False, repr=False, kw_only=True)
 class CommittedEntries:
-    """Applies entries."""
-
     state: NodeState
     operations: dict[int, Callable[[Any], object]]
     """Applies a request of each operation: the result is response bytes or an error."""
