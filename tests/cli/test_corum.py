@@ -34,6 +34,7 @@ def test_every_command_reports_its_version():
 
 def test_every_command_that_talks_to_a_cluster_takes_the_flags_of_etcdctl():
     without = {("cluster",), ("version",), ("run",)}
+    without |= {("backup", offline) for offline in ("list", "restore", "verify")}
     for words, command in every_command():
         if isinstance(command, click.Group) and not command.invoke_without_command:
             continue  # only its commands do anything
