@@ -1,5 +1,5 @@
-"""Programs beside a cluster: `proxy`, `confd`, `dns`, `metadata`, `doctor`, `backup` and `edits`.
+"""Programs that run alongside a cluster: proxies, confd, DNS, metadata, doctor, backup and edits.
 
-They reach etcd through the client and belong to no cluster. `key_follower` and `http_server` are
-what `dns` and `metadata` share. `reports` collects the data of `corum usage` and `corum top`.
+They reach etcd as clients and are not cluster members. `dns` and `metadata` share `key_follower`
+and `http_server`. `reports` collects the data for `corum usage` and `corum top`.
 """

@@ -56,7 +56,7 @@ class Reply:
 
 
 class HttpPort:
-    """Addresses where requests are answered. Made and used on the running event loop."""
+    """A set of HTTP listeners. Create and use it on the running event loop."""
 
     def __init__(self) -> None:
         self._transport = Transport(

@@ -29,7 +29,7 @@ _log = logs.get()
 
 
 class Follower:
-    """Calls `notify` with every change below `prefix`, all keys at first. `run` it as a task."""
+    """Passes all keys below `prefix` to `notify`, then every change. Start `run` as a task."""
 
     def __init__(
         self, client: AsyncClient, prefix: str, notify: Callable[[Sequence[Change]], None]
@@ -46,7 +46,7 @@ class Follower:
 
     @property
     def silent_s(self) -> float:
-        """How long the cluster has not answered; 0 while it does."""
+        """Seconds since the cluster stopped responding, or 0 if it is responding."""
         return 0.0 if self._lost_at is None else monotonic() - self._lost_at
 
     async def run(self) -> None:

@@ -40,7 +40,7 @@ PHASE_NS: Final = 900 * NS_PER_S
 CONVERGED_NS: Final = 60 * NS_PER_S
 """Time without faults after which all members must hold the same state."""
 LATE_ANSWERS_NS: Final = 10 * NS_PER_S
-"""Time for the writes that their clients sent without waiting."""
+"""Time allowed to finish the writes whose clients did not wait for a response."""
 FORWARDED_NS: Final = NS_PER_S
 """Time for a proposal that a follower has sent to reach the leader's log."""
 COMPARE_NS: Final = 700 * NS_PER_MS
@@ -210,7 +210,10 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         return after.revision
 
     def _survive_minority(self) -> None:
-        """Test the availability in every seed: phase one seldom spares a majority for long."""
+        """Check availability while a minority fails.
+
+        Every seed does this, because phase one seldom leaves a majority healthy for long.
+        """
         strike_minority(self.cluster)
         self.world.run_for(FAULT_NS)
         self.chaos.stop()
@@ -335,7 +338,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         )
 
     def _listed(self) -> list[Machine]:
-        """The machines of all members, as the leader knows them."""
+        """Return the machines of all members, as the leader knows them."""
         leader = self.cluster.leader
         if leader is None:
             return []
@@ -364,7 +367,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
 
 
 def content_of(machine: Machine) -> dict[str, list[tuple[bytes, bytes]]]:
-    """Everything replicated that a member holds; keys still to be compacted are left out."""
+    """Return a member's replicated buckets, omitting `key` while a compaction is running."""
     backend = machine.node.backend
     skipped = schema.KEY if machine.node.store.compaction is not None else ""
     return {name: backend.range(name) for name in REPLICATED if name != skipped}

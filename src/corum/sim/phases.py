@@ -1,5 +1,4 @@
-"""The parts that runs of one and of several members share: phases with an end, and the final
-checks."""
+"""Time-limited phases and final checks, shared by single-member and cluster simulations."""
 
 from __future__ import annotations
 
@@ -35,7 +34,7 @@ class Phases(Generic[W]):
     answer_ns: int
     """Time limit for the final checks' requests."""
     timeout_ns: int = 0
-    """Time after which the final checks repeat a request; 0: only after an answer."""
+    """Timeout after which the final checks retry a request. With 0, they retry only on errors."""
 
     def run_phase(self, done: Callable[[], bool], complaint: str, limit_ns: int = 0) -> None:
         """Let the world run until `done`. Raises Violation."""
@@ -43,12 +42,12 @@ class Phases(Generic[W]):
             raise Violation(complaint)
 
     def ask(self, name: str, request: Any) -> Operation:
-        """Ask until there is an answer."""
+        """Retry a request until it succeeds."""
         found: list[Operation] = []
 
         def process() -> Process:
             while not found:
-                # Choose anew: a member that was removed before it got any entry never answers.
+                # Use a new client each time: a member removed before its first entry never answers.
                 client = self.workload.client("judge")
                 operation: Operation = yield client.ask(name, request, self.timeout_ns)
                 if operation.succeeded:
@@ -65,7 +64,7 @@ class Phases(Generic[W]):
         return self.ask("KV/Range", rpc.RangeRequest(key=b"\0", range_end=b"\0"))
 
     def fastest(self) -> float:
-        """How fast the fastest of all clocks may run."""
+        """Return the highest possible clock rate of any member."""
         return 1.0
 
     def leases_left(self) -> bool:

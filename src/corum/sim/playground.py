@@ -46,8 +46,8 @@ if TYPE_CHECKING:
 
     T = TypeVar("T", bound=Message)
 
-ANSWER_S = 30  # of simulated time, for one call
-AWAKE_NS = 2 * NS_PER_S  # the end of `advance`, in which members run their due timers
+ANSWER_S = 30  # timeout of one call, in simulated seconds
+AWAKE_NS = 2 * NS_PER_S  # members run their timers for this long at the end of `advance`
 AWAKE_TOGETHER_NS = 6 * NS_PER_S  # the same for a cluster, which may need an election
 FOR_EVER_NS = 1 << 60
 SEGMENT_BYTES = 64 * 1024
@@ -91,11 +91,14 @@ class SimulatedEtcd:
         return [machine.name for machine in self.cluster.machines]
 
     def leader(self) -> str:
-        """The member that leads a majority, waiting for one. Raises DeadlineExceeded."""
+        """Wait for a leader that reaches a majority, and return its name.
+
+        Raises DeadlineExceeded.
+        """
         return self._lead().name
 
     def followers(self) -> list[str]:
-        """All members but the leader, running or not."""
+        """Return the names of all members except the leader, including stopped ones."""
         leader = self.leader()
         return [name for name in self.members if name != leader]
 
@@ -173,7 +176,7 @@ class SimulatedEtcd:
         return machine
 
     def leading(self) -> Machine | None:
-        """The member that leads a majority now."""
+        """Return the leader that currently reaches a majority, or None."""
         running = [m for m in self.cluster.machines if m.is_up and m.name not in self._paused]
         cut = self.cluster.fabric.cut
 
@@ -255,7 +258,7 @@ class SimulatedEtcd:
     # Calls -----------------------------------------------------------------------------------
 
     def _call(self, name: str, request: Message, response: T) -> T:
-        """The answer, read into `response`. Raises ClientError as the client does."""
+        """Call the leader and parse its answer into `response`. Raises ClientError."""
         ended: list[tuple[int, str]] = []
         index = _INDEX[f"/etcdserverpb.{name}"]
 
@@ -299,7 +302,10 @@ class SimulatedWatch:
         etcd.wait_for(lambda: self._state.created or self._failure is not None, "the watch")
 
     def take(self) -> list[results.Event]:
-        """The events that have arrived by now. Raises what ended the watch."""
+        """Return the events that have arrived since the last call.
+
+        If the watch has failed and no events are left, raises its error.
+        """
         if self._failure is not None and not self._events:
             raise self._failure
         events, self._events = self._events, []

@@ -40,7 +40,7 @@ _SNAPSHOT_PAUSE_MAX_S: Final = 60.0
 
 
 class Agent:
-    """`arguments` are those of `corum.Client`: endpoints, user, password and tls."""
+    """Runs the backup. `arguments` are for `corum.Client`: endpoints, user, password and tls."""
 
     def __init__(self, log: Log, arguments: Mapping[str, Any], settings: Settings) -> None:
         self.metrics = Metrics()
@@ -79,7 +79,7 @@ class Agent:
             saved = self._begin_timeline(member, saved, end + 1, reason)
         if not self._has_recorded:
             self._log.check_exclusive_creation(saved)
-        # Go's etcd takes quadratic time to cut fragments, so they are the exception.
+        # Request fragments only when needed: Go etcd takes quadratic time to split a response.
         fragments, self._needs_fragments = self._needs_fragments, False
         try:
             recorder = Recorder(
@@ -130,7 +130,7 @@ class Agent:
                 f"{position.cluster_id}. Use another store, or add --new-cluster if this cluster "
                 "replaces the old one"
             )
-        # A full store must not make the member send one snapshot after the other.
+        # Back off, so that a full store does not make the member send snapshots continuously.
         pause_s = 2 * self._snapshot_pause_s or self._settings.retry_s
         self._snapshot_pause_s = min(pause_s, _SNAPSHOT_PAUSE_MAX_S)
         snapshot, last_change = save_snapshot(self._log, member, sequence)
@@ -165,7 +165,7 @@ class Agent:
         self.metrics.errors.add()
         logs.get().warn("the backup is interrupted; retrying", endpoint=endpoint, error=str(error))
         if isinstance(error, StoreUnavailable) and self._has_recorded:
-            # A full store cannot take the header that normally announces a deletion.
+            # Delete expired files without recording that in a header first: the store may be full.
             with suppress(StoreUnavailable, Damaged):
                 cutoff_ns = time.time_ns() - int(self._settings.retention_s * NS_PER_S)
                 if kept := retention.oldest_needed(self._log, self._log.head(), cutoff_ns):

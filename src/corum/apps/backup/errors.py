@@ -26,7 +26,7 @@ class MemberFailed(BackupError):
 
 
 class HistoryBroken(BackupError):
-    """The cluster's history does not provably continue the saved one."""
+    """The agent cannot prove that the cluster's history continues the saved history."""
 
 
 class WatchStalled(MemberFailed):

@@ -39,7 +39,7 @@ _RAW, _ZLIB = b"\0", b"\1"
 def read_key(path: Path) -> bytes:
     """Return the secret in a key file. Raises BackupError, OSError."""
     data = path.read_bytes()
-    key = data.strip() if data.isascii() else data  # editors change the line end of a text
+    key = data.strip() if data.isascii() else data  # editors may change the final newline
     if len(key) < KEY_BYTES_MIN:
         raise BackupError(
             f"{path} has fewer than {KEY_BYTES_MIN} bytes: make a key with `openssl rand -hex 32`"
@@ -59,7 +59,10 @@ def encode(name: str, key: bytes | None, blocks: Iterable[bytes]) -> Iterator[by
 
 
 def decode(name: str, key: bytes | None, file: IO[bytes]) -> Generator[bytes]:
-    """Yield the checked blocks of a file. Raises Damaged, or BackupError for key and format."""
+    """Verify and yield the blocks of a file.
+
+    Raises Damaged, or BackupError for a wrong key or an unknown format.
+    """
 
     def read(size: int) -> bytes:
         data = file.read(min(size, _FRAME_BYTES_MAX))
@@ -88,7 +91,7 @@ def decode(name: str, key: bytes | None, file: IO[bytes]) -> Generator[bytes]:
 
 
 class _Seal:
-    """Protects the frames of one file."""
+    """Encrypts or checksums the frames of one file."""
 
     def __init__(self, name: str, key: bytes | None, salt: bytes) -> None:
         self._name = name
@@ -125,7 +128,7 @@ def _key_id(key: bytes | None) -> bytes:
 
 
 def _compressed(block: bytes) -> bytes:
-    """Try a sample first: zlib is slowest on data that it cannot shrink."""
+    """Compress a block if a sample of it compresses well: zlib is slow on incompressible data."""
     sample = block[-_SAMPLE_BYTES:]
     if 2 * len(zlib.compress(sample, 1)) > len(sample):
         return _RAW + block

@@ -48,7 +48,7 @@ class KeyTable:
         self._db.close()
 
     def add(self, stored: bytes, kv: bytes) -> None:
-        """Take the next row of etcd's bucket `key`. All rows come before the first query."""
+        """Add the next row of etcd's `key` bucket. Must not be called after the first query."""
         pair = KeyValue.FromString(kv)
         if not (key := pair.key):  # Go's `etcdutl --bump-revision` writes an empty row
             return
@@ -66,7 +66,7 @@ class KeyTable:
         return kv if is_live else None
 
     def with_prefix(self, prefix: bytes) -> Iterator[bytes]:
-        """Yield the encoded KeyValues below a prefix, by key."""
+        """Yield the encoded KeyValues below a prefix, sorted by key."""
         query = f"SELECT key, kv FROM keys WHERE key >= ? AND {_IS_LIVE} ORDER BY key"
         for key, kv in self._query(query, prefix):
             if not key.startswith(prefix):
@@ -74,7 +74,7 @@ class KeyTable:
             yield kv
 
     def rows(self, revision: int) -> Iterator[list[Row]]:
-        """Yield the bucket `key` as a compaction at `revision` leaves it."""
+        """Yield the rows of the `key` bucket that would survive a compaction at `revision`."""
         query = f"SELECT stored, kv FROM keys WHERE {_IS_LIVE} OR stored >= ? ORDER BY position"
         cursor = self._query(query, stored_key(revision, 0))
         while rows := cursor.fetchmany(_SCAN_ROWS):
@@ -93,7 +93,7 @@ class KeyTable:
         self._db.execute("REPLACE INTO leases VALUES (?, ?, 1)", (lease, ttl_s))
 
     def end(self, lease: int) -> None:
-        """Keep the TTL: the deletion of the lease's keys may come later in the log."""
+        """Mark a lease as ended, but keep its TTL: its keys may be deleted later in the log."""
         self._db.execute("UPDATE leases SET alive = 0 WHERE id = ?", (lease,))
 
     def end_all_but(self, leases: Iterable[tuple[int]]) -> None:
@@ -101,7 +101,7 @@ class KeyTable:
         self._db.executemany("UPDATE leases SET alive = 1 WHERE id = ?", leases)
 
     def revive_used_leases(self) -> set[int]:
-        """Keep every lease that a key has, and return those whose TTL is unknown."""
+        """Mark all leases with attached keys as alive, and return those whose TTL is unknown."""
         used = "SELECT lease FROM keys WHERE lease != 0"
         self._query(f"UPDATE leases SET alive = 1 WHERE id IN ({used})")
         return {lease for (lease,) in self._query(f"{used} EXCEPT SELECT id FROM leases")}
@@ -119,7 +119,9 @@ class KeyTable:
         return self._db.execute(query, arguments)
 
     def _flush(self) -> None:
-        """Insert many rows per statement, as bytearrays, for which sqlite3 seeks no adapter.
+        """Insert the pending rows, many per statement.
+
+        Values are passed as bytearrays, for which sqlite3 skips its adapter lookup.
 
         This takes 40% less time than `executemany` with bytes.
         """

@@ -34,7 +34,7 @@ class Timeline:
     number: int
     id: str  # random
     cluster_id: str
-    sequence: int  # of its first log file
+    sequence: int  # number of the timeline's first log file
     reason: str  # why the previous timeline ended
 
 
@@ -57,7 +57,7 @@ class Header:
     """The state of the backup at the end of a log file."""
 
     sequence: int
-    oldest: int  # the first log file whose state retention has kept
+    oldest: int  # the oldest log file that can still be restored to
     timeline: Timeline
     snapshot: Snapshot
     revision: int
@@ -108,7 +108,7 @@ class Log:
         if header.sequence != header.timeline.sequence and not self.store.exists(previous):
             raise StoreUnavailable(f"{previous} has disappeared from the store")
         is_new = self.store.create(name, frames.encode(name, self._key, chain([encoded], blocks)))
-        # A request that is repeated after a lost answer finds its own file.
+        # If a request was retried after a lost response, the existing file is this agent's own.
         if not is_new and self.header(header.sequence) != header:
             raise Superseded(f"another agent has written {name}")
         self.write(HEAD, [encoded])
@@ -159,7 +159,7 @@ class Log:
         return self.at_or_after(sequence, sequence) or self.search(first, sequence, lambda _: True)
 
     def search(self, first: int, last: int, holds: Callable[[Header], bool]) -> Header | None:
-        """Bisect for the last readable header of which `holds` is true."""
+        """Find the last readable header that satisfies `holds`, by binary search."""
         found = None
         while first <= last:
             middle = (first + last) // 2

@@ -30,11 +30,11 @@ _EVENT_TAG: Final = 11 << 3 | BYTES
 
 @value
 class Position:
-    """How far the cluster is.
+    """The cluster's revision and Raft progress, used to detect a restore.
 
-    A Raft entry makes at most one revision, so the lead of the Raft index over the revision never
-    shrinks within one history. A restore keeps the revision and starts the index anew. The two
-    numbers cannot be read at the same instant, hence the bounds.
+    A Raft entry creates at most one revision, so the index lead (Raft index minus revision) never
+    shrinks within one history. A restore keeps the revision but resets the index. Index and
+    revision cannot be read atomically, so only a lower and an upper bound of the lead are known.
     """
 
     cluster_id: str
@@ -43,7 +43,7 @@ class Position:
     index_lead_min: int
     index_lead_max: int
     drops_deletions: bool
-    """Whether a watch can miss the deletions of the very revision that was compacted."""
+    """Whether a watch can miss deletions made at exactly the compacted revision."""
 
     def check_continues(self, saved: Header) -> None:
         """Raise HistoryBroken if this position cannot come after the saved one."""
@@ -103,7 +103,7 @@ class Member:
         return {lease.ID for lease in found.leases}
 
     def granted_ttl_s(self, lease: int) -> int:
-        """Return 0 if the lease has ended."""
+        """Return the TTL that a lease was granted with, or 0 if the lease has ended."""
         request = rpc.LeaseTimeToLiveRequest(ID=lease)
         return self.session.call(methods.LEASE_TIME_TO_LIVE, request).grantedTTL
 
@@ -146,7 +146,7 @@ class ChangeStream:
         return message
 
     def events(self, message: bytes) -> Iterator[kv.Event]:
-        """Decode one event at a time: a decoded large deletion takes many times its size."""
+        """Yield a response's events one by one: decoding all at once can take a lot of memory."""
         other, field_start = b"", 0
         while field_start < len(message):  # a WatchResponse has only varints and byte strings
             tag, start = read_varint(message, field_start)

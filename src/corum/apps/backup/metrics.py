@@ -13,7 +13,7 @@ class Metrics:
         self._registry = registry = Registry()
         self._started_s = time.time()
         self.complete_at_s = 0.0
-        """The last time at which the cluster had no change that is not saved by now."""
+        """The time up to which all changes of the cluster are known to be saved."""
         age = registry.gauge(
             "corum_backup_age_seconds", "Age of the newest state of the cluster that is saved."
         )

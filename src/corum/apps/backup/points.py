@@ -16,7 +16,7 @@ _QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file 
 
 @value
 class Span:
-    """The kept part of a timeline."""
+    """The part of a timeline that retention has not deleted."""
 
     first: Header
     last: Header
@@ -110,7 +110,7 @@ def _at_time(log: Log, chosen: list[Span], time_ns: int) -> Point:
 
 
 def _check_end(log: Log, span: Span) -> None:
-    """Raise Damaged if the timeline may be longer than its readable files say."""
+    """Raise Damaged if unreadable files may hide the true end of the timeline."""
     log.head()
     if span.last.sequence < log.end():
         log.header(span.last.sequence + 1)
@@ -168,11 +168,14 @@ def _last_intact(log: Log, span: Span, snapshot: Snapshot) -> Header | None:
 
 
 def first_to_replay(span: Span, snapshot: Snapshot) -> int:
-    """The first file of a timeline has no records, so a restore does not depend on it."""
+    """Return the number of the first log file to replay on top of `snapshot`.
+
+    The first file of a timeline is skipped, because it has no records.
+    """
     return max(snapshot.replay_from, span.first.timeline.sequence + 1)
 
 
 def format_time(time_ns: int) -> str:
-    """Round up to milliseconds, so that `--time` with the result includes the moment."""
+    """Format a time, rounded up to milliseconds so that `--time` with the result includes it."""
     seconds, milliseconds = divmod(-(-time_ns // 1_000_000), 1000)
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{milliseconds:03}Z"

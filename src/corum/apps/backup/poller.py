@@ -1,4 +1,4 @@
-"""Polls what no watch reports: leases, changes of users, and the cluster's position.
+"""Polls the state that watches do not report: leases, users and the cluster's position.
 
 It has its own thread, so that changes are saved on time while the cluster has no leader.
 """
@@ -26,17 +26,17 @@ class Poller:
     def __init__(self, member: Member, interval_s: float) -> None:
         self.records: deque[Record] = deque()
         self.positions: deque[tuple[float, Position]] = deque(maxlen=_POSITIONS_MAX)
-        self.auth_state: tuple[int, str] = (0, "")  # with the time before it was asked for
+        self.auth_state: tuple[int, str] = (0, "")  # (time of the request in ns, state)
         self.stopped = Event()
         self._member = member
         self._interval_s = interval_s
-        self._used: deque[int] = deque(maxlen=QUEUE_MAX)  # the next list makes up for an overflow
+        self._used: deque[int] = deque(maxlen=QUEUE_MAX)  # the next listing finds dropped ids
         self._ttls_s: dict[int, int] = {}  # 0: listed, but not looked up yet
-        self._listed: list[int] = []  # to look up
+        self._listed: list[int] = []  # listed leases whose TTL is still unknown
         self._list_at_s = 0.0
 
     def note_lease(self, lease: int) -> None:
-        """Look up a lease that a key was attached to, before the others."""
+        """Queue a priority TTL lookup for a lease that a key was attached to."""
         self._used.append(lease)
 
     def run(self) -> None:
@@ -67,7 +67,11 @@ class Poller:
         self._list_at_s = time.monotonic() + pause_s
 
     def _look_up_leases(self) -> None:
-        """A known lease is asked for again when it is used: clients may reuse an id."""
+        """Fetch the TTLs of a batch of queued leases.
+
+        A known lease is fetched again whenever a key is attached to it, because clients may reuse
+        ids.
+        """
         leases = {self._used.popleft() for _ in range(min(len(self._used), _LOOKUPS_PER_ROUND))}
         leases.update(self._listed[-_LOOKUPS_PER_ROUND:])
         del self._listed[-_LOOKUPS_PER_ROUND:]

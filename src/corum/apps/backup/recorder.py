@@ -24,11 +24,12 @@ _WAIT_S: Final = 0.05
 
 
 class Recorder:
-    """Continues the log after `saved` for as long as the stream lasts.
+    """Appends changes to the log after the header `saved`, until the stream ends.
 
-    Unless `saved` was just taken from this member (`is_proven`), the watch begins one revision
-    early, and that revision must be the saved one. A revision without a change, as a restore with
-    --bump-revision leaves it, must still be the one at which the cluster's history begins.
+    The recorder first verifies that the cluster continues the saved history, unless `saved` was
+    just taken from this member (`is_proven`). It starts the watch one revision early and compares
+    that revision with the saved fingerprint. If the saved revision has no change, as after a
+    restore with --bump-revision, it must still be the cluster's oldest revision.
     """
 
     def __init__(
@@ -84,7 +85,7 @@ class Recorder:
                 if polling.done():
                     polling.result()
         except (ClientError, MemberFailed, HistoryBroken):
-            self._save()  # these may be the last changes of a cluster that is lost
+            self._save()  # the cluster may be lost, so save what has arrived
             raise
         else:
             self._drain()
@@ -94,13 +95,13 @@ class Recorder:
             self._batch.close()
 
     def _drain(self) -> None:
-        """Take the changes that are on their way, for at most one interval."""
+        """Receive the changes that are still in transit, for at most one interval."""
         end_s = time.monotonic() + self._settings.interval_s
         try:
             while self._receive() and time.monotonic() < end_s:
                 pass
         except (ClientError, MemberFailed, HistoryBroken):
-            pass  # the next start meets the same problem
+            pass  # the next run detects and handles the problem
 
     def _receive(self) -> bool:
         """Add the next message and the poller's records to the batch; False without a message."""
@@ -152,13 +153,17 @@ class Recorder:
         return self._position.drops_deletions and self._member.is_compacted(revision - 1)
 
     def _check_deletions(self) -> None:
-        """Called soon after changes arrive, so that a later compaction casts no doubt on them."""
+        """Raise HistoryBroken if a compaction may have hidden deletions from the watch.
+
+        This runs soon after changes arrive, so that a later compaction does not cause a false
+        alarm.
+        """
         if self._revision > self._checked and self._may_lack(self._checked + 1):
             raise HistoryBroken(COMPACTED)
         self._checked, self._check_at_s = self._revision, time.monotonic() + _WAIT_S
 
     def _save(self) -> bool:
-        """Write a log file if there is news. Returns False if that is not possible yet."""
+        """Write a log file if there is anything to record. Returns False if it is too early."""
         if not (self._is_proven and self._stream.is_between_revisions):
             return False
         saved, batch = self._saved, self._batch
@@ -205,6 +210,6 @@ class Recorder:
             raise WatchStalled(f"no change after revision {self._revision} arrives")
 
     def _now_ns(self) -> int:
-        """Times in the log never decrease, even if the clock does."""
+        """Return the current time, but never less than before, even if the clock steps back."""
         self._time_ns = max(self._time_ns, time.time_ns())
         return self._time_ns

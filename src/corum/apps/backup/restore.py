@@ -26,7 +26,7 @@ from corum.values import LeaseId
 from corum.wal.snapshot_files import sync_directory
 
 UNKNOWN_TTL_S: Final = 60
-"""For a lease that ended before the agent could ask for its TTL."""
+"""The TTL given to a lease that ended before the agent could look it up."""
 _LOOK_AHEAD_FILES: Final = 120
 _RELEASE_PAGES: Final = 64
 
@@ -45,7 +45,7 @@ def restored(log: Log, point: Point, progress: Progress = no_progress) -> Genera
 
 
 def write_file(path: Path, chunks: Iterable[bytes]) -> None:
-    """Write a file that only its owner can read, whole or not at all."""
+    """Atomically write a file that only its owner can read."""
     with NamedTemporaryFile(dir=path.parent, prefix=f"{path.name}.part", delete=False) as file:
         try:
             file.writelines(chunks)
@@ -58,7 +58,7 @@ def write_file(path: Path, chunks: Iterable[bytes]) -> None:
 
 
 class State:
-    """The database on its way to a point."""
+    """The database that a restore builds from a snapshot and the log."""
 
     def __init__(self, log: Log, point: Point, table: KeyTable, progress: Progress) -> None:
         self.table = table
@@ -185,7 +185,7 @@ class State:
             yield [(INT.pack(lease), encode_lease(LeaseId(lease), ttl_s, 0))]
 
     def _complete_leases(self) -> None:
-        """Find the TTLs that the agent learned only after the point."""
+        """Fill in missing lease TTLs from later log files, or else use `UNKNOWN_TTL_S`."""
         unknown, point = self.table.revive_used_leases(), self._point
         for lease in unknown:
             self.table.grant(lease, UNKNOWN_TTL_S)

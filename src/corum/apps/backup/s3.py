@@ -108,7 +108,7 @@ class S3:
 
 
 class _Download(io.RawIOBase):
-    """A file over the parts of an object. The first part is fetched at once."""
+    """A readable file backed by the parts of an S3 object. The first part is fetched eagerly."""
 
     def __init__(self, parts: Iterator[bytes]) -> None:
         self._parts = parts

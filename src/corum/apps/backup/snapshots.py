@@ -51,13 +51,16 @@ def save_snapshot(log: Log, member: Member, sequence: int) -> tuple[Snapshot, st
 
 
 def open_database(file: IO[bytes]) -> Database:
-    """Open a temporary file. It has no name, so that a crash leaves no secrets behind."""
+    """Open a temporary file as a database.
+
+    The file is unnamed, so that a crash leaves no secrets behind.
+    """
     file.flush()
     return Database(Path(f"/proc/self/fd/{file.fileno()}"))
 
 
 def _download(member: Member, file: IO[bytes]) -> int:
-    """Return the time at which the first bytes arrived."""
+    """Download and verify a snapshot. Returns the time at which its first bytes arrived."""
     digest, tail, time_ns = hashlib.sha256(), b"", 0
     for blob in member.snapshot():
         time_ns = time_ns or time.time_ns()

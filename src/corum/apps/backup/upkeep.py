@@ -1,4 +1,4 @@
-"""The slow work beside the recording of changes: further snapshots and retention."""
+"""Background jobs of the backup agent: periodic snapshots and retention."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def in_thread(work: Callable[[], T]) -> Future[T]:
 
 
 class Upkeep:
-    """Runs one job at a time, and hands its result to the next header."""
+    """Runs one background job at a time, and records its result in the next header."""
 
     def __init__(self, log: Log, member: Member, settings: Settings, metrics: Metrics) -> None:
         self._log = log
@@ -108,7 +108,7 @@ class Upkeep:
             snapshot, _ = save_snapshot(self._log, self._member, saved.sequence + 1)
         finally:
             self._snapshot_at_s = began_s + _REST_FACTOR * (time.monotonic() - began_s)
-        # The snapshot came over another connection than the watch.
+        # Check the history again: the snapshot used a different connection than the watch.
         self._member.position().check_continues(saved)
         if snapshot.revision < saved.revision:
             raise MemberFailed("the snapshot came from a member that lags behind")

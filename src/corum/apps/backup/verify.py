@@ -16,7 +16,7 @@ from corum.apps.progress import Progress, no_progress
 
 
 def missing_files(log: Log, spans: list[Span]) -> Iterator[Damaged]:
-    """Yield what can be found without reading the contents of all files."""
+    """Yield an error for each missing file, without reading the contents of all files."""
     end = log.end()
     for read in (log.head, lambda: log.header(end)):
         try:
@@ -66,7 +66,7 @@ def _snapshot_files(log: Log, spans: list[Span]) -> Iterator[str]:
 
 
 def _compare(log: Log, span: Span, older: Snapshot, newer: Snapshot, progress: Progress) -> None:
-    """A snapshot with the changes after it must give the keys of the next snapshot."""
+    """Check that replaying the log on top of `older` produces the keys of `newer`."""
     digests: set[bytes] = set()
     for start in (older, newer):
         with restored(log, Point(span, start, newer.sequence, newer.revision), progress) as state:
@@ -76,7 +76,7 @@ def _compare(log: Log, span: Span, older: Snapshot, newer: Snapshot, progress: P
 
 
 def _restore_end(log: Log, span: Span, progress: Progress) -> None:
-    """Write the newest snapshot of a timeline, and read all its pages back."""
+    """Restore the newest point of a timeline to a temporary file, and read all its pages back."""
     point = Point(span, span.last.snapshot, span.last.sequence)
     with restored(log, point, progress) as state, TemporaryFile() as file:
         file.writelines(state.etcd_snapshot())

@@ -1,10 +1,9 @@
-"""Configuration files from etcd's keys, with confd's directories, templates and functions.
+"""`corum confd`: renders configuration files from etcd's keys, compatibly with confd.
 
-This package is behind `corum confd`. Keys come in as snapshots of one revision and as changes after
-it, files go out whole. It uses etcd's clients and nothing of the server.
+It reads all keys at one revision, watches for later changes, and replaces files atomically. It uses
+only the etcd clients, not the server.
 
-Pure: `gotemplate` (Go's text/template), `functions` and `keys` (what templates may ask),
-`resources` (conf.d), `schedule` (when to render what). Their shell: `settings`, `sources` (etcd),
-`rendering`, `files`, `commands`, `reconciler` (one resource), and `agent`, the loop; read that
-first.
+Start with `agent`, the main loop. The pure modules are `gotemplate` (Go's text/template),
+`functions` and `keys` (template functions), `resources` (conf.d) and `schedule`. I/O happens in
+`settings`, `sources` (etcd), `rendering`, `files`, `commands` and `reconciler`.
 """

@@ -101,7 +101,7 @@ class Agent:
         except SourceError as error:
             self._schedule_resync(schedule, str(error))
             return
-        if self._unwatched.intersection(names) - refused.keys():  # readable by now
+        if self._unwatched.intersection(names) - refused.keys():  # access has been granted
             self._stop()
             schedule.all_due(_now())
             return

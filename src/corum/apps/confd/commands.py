@@ -1,4 +1,4 @@
-"""check_cmd and reload_cmd: run by the shell, with a time limit."""
+"""Runs check_cmd and reload_cmd in a shell, with a timeout."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class CommandError(Exception):
 
 
 def check_text(command: str, src: Path, dest: Path) -> str:
-    """A check_cmd is a small template, with `{{.src}}` for the new file."""
+    """Render a check_cmd as a template, in which `{{.src}}` is the staged file."""
     return Template("check_cmd", command, {}).render(Map(src=str(src), dest=str(dest)))
 
 

@@ -10,7 +10,7 @@ from corum.apps.confd.sources import Notify, Refused, Snapshot, Source, SourceEr
 
 
 class FallbackSource:
-    """Reads a root from v2 once it has existed there, and from v3 otherwise.
+    """Reads each root from v3, unless that root has ever been seen in v2.
 
     The two stores count changes separately. Snapshots therefore have revision 0, and `watch`
     continues from the last `read`.

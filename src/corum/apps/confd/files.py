@@ -39,8 +39,11 @@ class Attributes(NamedTuple):
 
 
 def attributes(resource: Resource, dest: Path) -> Attributes:
-    """Mode and owner of the file: those of the resource, else those of the existing file, else 0644
-    and the current user."""
+    """Return the mode and owner that the file should have.
+
+    Values that the resource does not set come from the existing file, or default to 0644 and the
+    current user.
+    """
     try:
         found = dest.stat()
         old = Attributes(stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid)
@@ -62,7 +65,7 @@ def attributes(resource: Resource, dest: Path) -> Attributes:
 
 
 def differences(dest: Path, data: bytes, wanted: Attributes) -> Iterator[str]:
-    """The differences in words; empty if the file is as it should be."""
+    """Yield a description of each way in which the file differs from the wanted state."""
     try:
         found = dest.stat()
         old = dest.read_bytes()
@@ -90,7 +93,7 @@ def stale(resource: Resource, kept: Collection[Path]) -> list[Path]:
 
 
 def diff(dest: Path, data: bytes) -> str:
-    """The change as a unified diff."""
+    """Return the change as a unified diff."""
     old = dest.read_bytes() if dest.exists() else b""
     before, after = (part.decode(errors="replace").splitlines() for part in (old, data))
     return "\n".join(difflib.unified_diff(before, after, str(dest), f"{dest} (new)", lineterm=""))
@@ -103,7 +106,7 @@ def stage(dest: Path, data: bytes, wanted: Attributes) -> Path:
     try:
         handle, name = tempfile.mkstemp(prefix=f".{dest.name}", dir=dest.parent)
     except OSError:
-        if not os.access(dest, os.W_OK):  # else a mount in a directory that is read-only
+        if not os.access(dest, os.W_OK):  # a writable file can still be updated in place
             raise
         handle, name = tempfile.mkstemp(prefix=f".{dest.name}")
     try:

@@ -108,7 +108,7 @@ def _mul(a: int, b: int) -> int:
 
 
 def _div(a: int, b: int) -> int:
-    """Towards zero, as Go."""
+    """Divide, rounding towards zero as Go does."""
     if not b:
         raise CallError("division by zero")
     quotient = abs(a) // abs(b)
@@ -265,7 +265,7 @@ def _regex_find(expression: str, text: str) -> str:
 
 
 def _regex_replace_all(expression: str, text: str, replacement: str) -> str:
-    """`$1` and `${name}` in the replacement stand for groups, `$$` for a dollar."""
+    """Replace all matches. In `replacement`, `$1` and `${name}` are groups, and `$$` is `$`."""
 
     def replaced(found: re.Match[str]) -> str:
         def group(mark: re.Match[str]) -> str:
@@ -293,7 +293,7 @@ def _nospace(text: str) -> str:
 
 
 def _words(text: str) -> list[str]:
-    """`HTTPServer-one_two` is http, server, one, two."""
+    """Split text into lowercase words: `HTTPServer-one_two` gives http, server, one, two."""
     marked = ""
     for place, char in enumerate(text):
         begins = not text[place - 1 : place].isupper() or text[place + 1 : place + 2].islower()

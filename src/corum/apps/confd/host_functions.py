@@ -1,4 +1,4 @@
-"""confd's functions for templates that ask the machine: environment, names, files, the clock."""
+"""confd's template functions that query the host: environment, DNS, files and clock."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def _lookup_ip(name: str) -> Strings:
     """Resolve a name; empty if unknown. Sorted, so that DNS order never changes a file."""
     try:
         found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-    except (OSError, ValueError):  # unknown, or no name at all
+    except (OSError, ValueError):  # unknown or malformed name
         return Strings()
     return Strings(sorted({str(address[0]).partition("%")[0] for *_, address in found}))
 

@@ -15,7 +15,7 @@ _MARK: Final = "\x1d"
 
 
 class LineEnds(Extension):
-    """Keeps the line ends of a template, which Jinja2 would make all the same."""
+    """Preserves a template's line endings, which Jinja2 would otherwise normalize."""
 
     _is_marked = False
 

@@ -1,4 +1,4 @@
-"""The keys that a template may see: a snapshot of one revision, asked by confd's functions."""
+"""confd's template functions that read keys from a snapshot of one revision."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Pairs(Slice):
 
 
 class Keys:
-    """Keys without their common prefix, as paths; names and results are confd's."""
+    """Implements confd's key functions. Keys appear as paths, with the prefix removed."""
 
     def __init__(
         self, found: Mapping[str, str], prefix: str = "/", asked: Sequence[str] = ("/",)
@@ -70,7 +70,7 @@ class Keys:
         return (key for key in self._order if found.fullmatch(key))
 
     def ls(self, path: str) -> Strings:
-        """The names below `path`; with `path` itself a key, its own name, too."""
+        """List the names directly below `path`, plus its own name if `path` is a key."""
         names: set[str] = set()
         above = _terms(path)
         for key in self._order:

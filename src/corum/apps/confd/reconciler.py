@@ -1,4 +1,4 @@
-"""One resource at a time: render, compare, check, put into place, reload."""
+"""Updates a resource's files: renders, compares, checks and installs them, then reloads."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ class Reconciler:
         self._renderer = renderer
         self._behaviour = behaviour
         self._pending_reloads: dict[str, str] = {}
-        """Resource -> the reload command that its last change asks for."""
+        """The reload command that still has to run, by resource name."""
 
     def keep(self, resource: Resource, snapshot: Snapshot) -> bool | None:
-        """`reconcile_all` of one resource."""
+        """Reconcile a single resource; see `reconcile_all`."""
         return self.reconcile_all([resource], snapshot)[resource.name]
 
     def reconcile_all(

@@ -29,21 +29,21 @@ _Functions = Mapping[str, Callable[..., Value]]
 
 
 class Output(NamedTuple):
-    """A file as it should be."""
+    """The path and rendered content of a target file."""
 
     dest: Path
     data: bytes
 
 
 class Renderer:
-    """Templates of one directory. Raises TemplateError, with the file and the line."""
+    """Renders the templates of one directory. Methods raise TemplateError with file and line."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._complained: set[Path] = set()
 
     def render(self, resource: Resource, found: Mapping[str, str]) -> list[Output]:
-        """All files of a resource from the keys that it may see."""
+        """Render all files of a resource, using the keys in `found`."""
         keys = Keys(found, resource.prefix, resource.keys)
         known = {**functions.FUNCTIONS, **host_functions.FUNCTIONS, **keys.functions()}
         render = self._jinja if resource.src.endswith(JINJA) else self._go
@@ -57,7 +57,11 @@ class Renderer:
         return outputs
 
     def _dest(self, resource: Resource, known: _Functions, dot: Value) -> str:
-        """Names come from keys and go into paths and commands, so only plain ones are taken."""
+        """Return the target path for one item of `each`.
+
+        Item names come from keys and end up in paths and shell commands, so special characters are
+        rejected.
+        """
         if not resource.each:
             return resource.dest
         if not re.fullmatch(r"[\w.@%+:,=-]+", str(dot)):
@@ -122,7 +126,7 @@ class Renderer:
             autoescape=False,
         )
         known_there = cast("dict[str, object]", environment.globals)
-        known_there.update({**known, **known_there})  # its own `dict` stays
+        known_there.update({**known, **known_there})  # Jinja2's own `dict` takes precedence
 
         def render(dot: Value) -> str:
             try:
@@ -134,7 +138,7 @@ class Renderer:
 
 
 def _jinja_place(src: str, error: Any) -> str:
-    """Jinja2's message with the template's line, which it keeps in the traceback."""
+    """Format a Jinja2 error with the template's line number, taken from the traceback."""
     line = getattr(error, "lineno", None)
     trace = error.__traceback__
     while trace is not None:

@@ -12,7 +12,7 @@ from corum.apps.confd.tomlfile import as_kind, parse_toml, read_toml
 from corum.gotext import GoSyntaxError, parse_duration
 
 COMMAND_TIMEOUT_NS: Final = 600_000_000_000
-"""A check or reload that takes longer has failed, unless the resource says otherwise."""
+"""The default timeout of check_cmd and reload_cmd."""
 NAMES: Final = (
     *("src", "dest", "keys", "prefix", "mode", "uid", "gid", "owner", "group", "each", "prune"),
     *("check_cmd", "check_cmd_timeout", "reload_cmd", "reload_cmd_timeout", "output_format"),
@@ -29,13 +29,17 @@ class ResourceError(Exception):
 
 @dataclass(slots=True, frozen=True)
 class Resource:
-    """One `[template]`: which keys go through which template into which file.
+    """One `[template]` table, which maps keys through a template to a file.
 
-    keys: absolute, with the prefix. prefix: the part of the keys that is hidden from templates.
-    mode, uid, gid: None leaves what the file has. each: a directory of keys; one file for each name
-    in it, which is the template's dot, also in `dest`. prune: files of that pattern without a name
-    are deleted.
-    spacing_ns: the shortest time between two renderings. debounce_ns: keys must rest before one.
+    `keys` are absolute and include `prefix`, which is hidden from templates. If `mode`, `uid` or
+    `gid` is None, the file keeps its current value.
+
+    `each` names a directory of keys. One file is rendered per child, whose name is the dot in both
+    the template and `dest`. With `prune`, files that match `dest` but have no such child are
+    deleted.
+
+    `spacing_ns` is the minimum time between renders. `debounce_ns` is how long the keys must stay
+    unchanged before a render.
     """
 
     name: str
@@ -60,7 +64,7 @@ class Resource:
 
 
 class _Table:
-    """The `[template]` of a file; names count in any case, as confd reads them."""
+    """The `[template]` table of a file. Setting names are case-insensitive, as in confd."""
 
     def __init__(self, name: str, found: Mapping[str, object]) -> None:
         self._name = name
@@ -70,7 +74,7 @@ class _Table:
         return ResourceError(f"{self._name}: {why}")
 
     def take(self, key: str, kind: type[_T], default: _T) -> _T:
-        """The value of a key. A number or a boolean may stand in quotes, or be left empty."""
+        """Remove and return a setting. Numbers and booleans may be quoted; "" means `default`."""
         value = self._found.pop(key, default)
         value = default if value == "" else as_kind(value, kind)
         if type(value) is not kind:
@@ -167,7 +171,7 @@ def parse_resource(name: str, text: str | bytes, prefix: str = "") -> tuple[Reso
 
 
 def roots(keys: set[str]) -> list[str]:
-    """The fewest keys that have all of `keys` at or below them."""
+    """Return the keys that are not below any other key in the set."""
     return sorted(
         key for key in keys if not any(key != other and is_below(key, other) for other in keys)
     )

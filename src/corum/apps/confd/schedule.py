@@ -14,7 +14,7 @@ from corum.apps.confd.gotemplate.paths import is_below
 from corum.apps.confd.resources import Resource
 
 GATHER_NS: Final = 10_000_000
-"""Changes this close together are rendered at once."""
+"""Changes within this time are combined into one render."""
 SPACING_NS: Final = 250_000_000
 """Minimum time between renders of a resource, which limits it to four reads a second."""
 RETRY_MIN_NS: Final = 1_000_000_000
@@ -66,7 +66,7 @@ class _ResourceState:
 
 
 class Schedule:
-    """All resources by name; begins with all of them due."""
+    """Tracks when each resource must be rendered. Initially all are due."""
 
     def __init__(self, resources: Iterable[Resource], now_ns: int) -> None:
         self._states = {resource.name: _ResourceState(resource) for resource in resources}
@@ -77,7 +77,7 @@ class Schedule:
             state.due_ns, state.revision = now_ns, 0  # a restore may have lowered the revision
 
     def changed(self, keys: Iterable[str], revision: int, now_ns: int) -> None:
-        """These keys changed, the last of them at `revision`."""
+        """Schedule the resources that use these keys. `revision` is that of the latest change."""
         keys = list(keys)
         for state in self._states.values():
             if revision <= state.revision:
@@ -125,5 +125,5 @@ class Schedule:
         return pause
 
     def next_ns(self) -> int | None:
-        """When something is due; None: only after a change."""
+        """Return the time of the next render, or None if none is scheduled."""
         return min((t.due_ns for t in self._states.values() if t.due_ns is not None), default=None)

@@ -39,7 +39,7 @@ class SettingsError(Exception):
 
 @dataclass(slots=True)
 class Settings:
-    """The names are those of confd.toml; flags have `-` for `_`."""
+    """confd's settings, named as in confd.toml. The flags use `-` instead of `_`."""
 
     backend: str = V3
     basic_auth: bool = False
@@ -66,10 +66,10 @@ class Settings:
 def settled(
     given: Mapping[str, Any], file: Path, environment: Mapping[str, str] | None = None
 ) -> Settings:
-    """Flags (and CONFD_*) where they are not None, else the file, else the defaults.
+    """Merge the settings: flags and CONFD_* override the file, which overrides the defaults.
 
-    Where nothing names members, etcdctl's variables in `environment` say how to reach them.
-    Raises SettingsError.
+    If none of them names any members, the connection settings come from etcdctl's variables in
+    `environment`. Raises SettingsError.
     """
     settings = Settings()
     kinds: dict[str, type] = {f.name: type(getattr(settings, f.name)) for f in fields(settings)}
@@ -131,9 +131,9 @@ def _read(file: Path) -> dict[str, object]:
 
 
 def load_resources(settings: Settings) -> tuple[list[Resource], int]:
-    """All of `conf.d`, also in folders below it, and how many could not be used (they are logged).
+    """Load `conf.d` recursively. Returns the resources and the number of unusable files.
 
-    Raises SettingsError when there is nothing at all.
+    Unusable files are logged. Raises SettingsError if there are no resource files.
     """
     directory = Path(settings.confdir) / "conf.d"
     found: list[Resource] = []
@@ -239,7 +239,7 @@ def _v2_source(settings: Settings, nodes: Sequence[str]) -> V2Source:
 
 
 def nodes_of(settings: Settings) -> list[str]:
-    """The members' addresses, from DNS if so asked. Raises SettingsError."""
+    """Return the members' addresses, from SRV records if configured. Raises SettingsError."""
     if settings.srv_domain or settings.srv_record:
         return _from_dns(settings)
     return split(map(str, settings.nodes)) or ["127.0.0.1:2379"]

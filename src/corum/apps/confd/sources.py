@@ -1,4 +1,4 @@
-"""Where keys come from: etcd's v3 store, or its v2 tree.
+"""Reads and watches keys in etcd's v3 or v2 store.
 
 Both read all keys of one revision at once, and report changes from the next one on, so that nothing
 is missed between reading and watching.
@@ -60,7 +60,7 @@ class Snapshot(NamedTuple):
 
 
 class Change(NamedTuple):
-    """Keys that changed, the last one at `revision`; or why a watch has ended."""
+    """A watch notification: the keys that changed up to `revision`, or a final error."""
 
     keys: Sequence[str]
     revision: int
@@ -71,7 +71,11 @@ Notify = Callable[[Change], None]
 
 
 class Source(Protocol):
-    """`watch` reports changes from other threads, until `stop`; after an error begin anew."""
+    """A store of keys that can be read and watched.
+
+    `watch` reports changes from other threads until `stop`. After an error, the caller must read
+    and watch again.
+    """
 
     def read(self, roots: Sequence[str]) -> Snapshot: ...
     def watch(self, roots: Sequence[str], revision: int, notify: Notify) -> None: ...
@@ -80,7 +84,7 @@ class Source(Protocol):
 
 
 class V3Source:
-    """The v3 API. A root is read as the range from the key itself to behind `key/`."""
+    """A source that uses the v3 API. One range request covers a root and all keys below it."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -104,7 +108,7 @@ class V3Source:
         return Snapshot(revision, values)
 
     def watch(self, roots: Sequence[str], revision: int, notify: Notify) -> None:
-        """One watcher for each root, all in one stream."""
+        """Watch each root, all on one stream."""
         for root in roots:
             watch = self._client.watch(*_range(root), revision=revision + 1)
             # The cluster may have been restored while the watch was interrupted.
@@ -145,7 +149,7 @@ def _advice(error: ClientError, roots: Sequence[str]) -> str:
 
 
 class V2Source:
-    """The v2 API. Its index counts changes as a revision does."""
+    """A source that uses the v2 API. The store's index serves as the revision."""
 
     def __init__(self, client: V2Client) -> None:
         self._client = client
@@ -154,7 +158,7 @@ class V2Source:
         """The roots that have existed at some read, even as empty directories."""
 
     def is_served(self) -> bool:
-        """False if a member says that it knows no such API."""
+        """Whether the v2 API may be enabled. Only an HTTP 404 from a member rules that out."""
         try:
             self._client.read("/")
         except EtcdException as error:

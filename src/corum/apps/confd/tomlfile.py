@@ -18,7 +18,7 @@ _PLACE: Final = re.compile(r"(.*) \(at (?:line (\d+), column (\d+)|end of docume
 
 
 def read_toml(data: bytes) -> dict[str, object]:
-    """The document in a file. Raises ValueError, whose text begins with the line where it can."""
+    """Parse a TOML file's bytes. Raises ValueError, with the line number if it is known."""
     return textfiles.read_settings(data, parse_toml)
 
 

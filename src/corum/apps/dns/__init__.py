@@ -1,1 +1,1 @@
-"""A name server for services in etcd; `answers` decides, `daemon` puts it together."""
+"""A DNS server for services in etcd. `answers` has the logic, `daemon` assembles the server."""

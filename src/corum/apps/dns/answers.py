@@ -38,18 +38,18 @@ if TYPE_CHECKING:
     from dns.rdatatype import RdataType
 
 CHAIN_MAX: Final = 10
-"""CNAMEs that are followed one after the other."""
+"""Maximum length of a CNAME chain."""
 ALIASES_MAX: Final = 300
-"""CNAMEs that are followed for one answer: they may fan out at each step."""
+"""Maximum CNAMEs followed for one answer, since a chain may branch at each step."""
 WEIGHT: Final = 100
 WILDCARDS: Final = frozenset(("*", "any"))
 STORED: Final = "*"
-"""The wildcard that a key may have."""
+"""The wildcard label in stored keys."""
 SOA_TTL_S: Final = 30
 
 
 class Question(NamedTuple):
-    """The question of a query. Names are equal whatever the case of their letters."""
+    """The question of a query. Names are compared case-insensitively."""
 
     name: dns.name.Name
     rdtype: RdataType
@@ -64,7 +64,7 @@ class Record(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """The sections of a reply; not final as long as something is `wanted` from outside."""
+    """The sections of a reply. It is incomplete while `wanted` lists upstream lookups."""
 
     rcode: Rcode
     answer: Sequence[Record]
@@ -74,7 +74,7 @@ class Answer(NamedTuple):
 
 
 def zone_of(name: dns.name.Name, zones: Iterable[dns.name.Name]) -> dns.name.Name | None:
-    """The longest of the zones that contain a name."""
+    """Return the longest of the zones that contain a name."""
     found = [zone for zone in zones if name.is_subdomain(zone)]
     return max(found, key=len, default=None)
 
@@ -86,7 +86,7 @@ def answer(
     serial: int,
     elsewhere: Mapping[Question, Sequence[Record] | None],
 ) -> Answer:
-    """The reply to a question whose name is in one of the zones.
+    """Return the reply to a question whose name is in one of the zones.
 
     elsewhere: results of upstream lookups, None for failed ones. If the answer depends on a failed
     lookup, its code is SERVFAIL.
@@ -123,7 +123,7 @@ def _soa(zone: dns.name.Name, serial: int) -> Record:
 
 
 class _Lookup:
-    """The lookup of one question; `additional` are addresses of hosts that it named."""
+    """Resolves one question. `additional` collects the addresses of the hosts in the answer."""
 
     def __init__(
         self,
@@ -152,10 +152,10 @@ class _Lookup:
         )
 
     def _above_wildcard(self, name: dns.name.Name) -> dns.name.Name | None:
-        """The parent of the wildcard that covers a name; None if the name exists, or if no wildcard
-        covers it.
+        """Return the parent of the wildcard that covers a name.
 
-        Only the nearest existing name above may have it.
+        Returns None if the name exists or no wildcard covers it. Only a wildcard directly below the
+        closest existing ancestor applies.
         """
         zone = zone_of(name, self._zones)
         above = name
@@ -206,7 +206,7 @@ class _Lookup:
     def follow(
         self, name: dns.name.Name, rdtype: RdataType, chain: tuple[Question, ...]
     ) -> list[Record]:
-        """Addresses or texts of a name, with the CNAMEs that lead to them."""
+        """Return a name's A, AAAA or TXT records, with the CNAMEs that lead to them."""
         records: list[Record] = []
         for service in self._services(name, rdtype):
             ttl_s = self._record_set.ttl_s(service)
@@ -255,7 +255,7 @@ class _Lookup:
         return [Record(name, self._record_set.ttl_s(service), data)]
 
     def services(self, name: dns.name.Name, rdtype: RdataType) -> list[Record]:
-        """SRV or MX records."""
+        """Return a name's SRV or MX records."""
         found = self._services(name, rdtype)
         if rdtype == MX:
             found = [service for service in found if service.mail]
@@ -283,7 +283,10 @@ class _Lookup:
         ]
 
     def _target(self, service: Service) -> dns.name.Name:
-        """The name of a service's host, which is the key's when the host is an address."""
+        """Return a service's host name, and add its addresses to `additional`.
+
+        If the host is an IP address, the name is derived from the key.
+        """
         target = service.target
         if 0 < service.target_strip < len(target) - 1:
             target = dns.name.Name(target.labels[service.target_strip :])
@@ -355,6 +358,6 @@ def _address(address: str) -> Ipv4 | Ipv6:
 
 
 def _strings(text: str) -> list[bytes]:
-    """A text in pieces of at most 255 bytes."""
+    """Split text into the strings of a TXT record, each at most 255 bytes."""
     content = text.encode("utf-8", "replace")
     return [content[at : at + 255] for at in range(0, len(content), 255)]

@@ -48,7 +48,7 @@ class DnsDaemon:
 
     def __init__(self, client: AsyncClient, settings: DnsSettings) -> None:
         self.http_address = ""
-        """The bound address, with the port that was free if 0 was asked for."""
+        """The bound HTTP address. If port 0 was requested, it shows the assigned port."""
         self._client = client
         self._settings = settings
         self._record_set = RecordSet(settings.path)

@@ -1,7 +1,7 @@
-"""Instances registered with `corum.recipes.Registration`, or Go's clientv3/naming, as services.
+"""Converts instances of `corum.recipes.Registration` or Go's clientv3/naming to DNS services.
 
-`services/mail/10.0.0.1:25` is an instance of `mail.<zone>`, `services/eu/mail/...` one of
-`mail.eu.<zone>`. Pure.
+`services/mail/10.0.0.1:25` is an instance of `mail.<zone>`, and `services/eu/mail/...` is an
+instance of `mail.eu.<zone>`. Pure.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def as_services(changes: Iterable[Change], prefix: str, root: str, zone: Name) -> list[Change]:
-    """The same changes as if the instances below `prefix` had been written for SkyDNS."""
+    """Translate changes of the instances below `prefix` to SkyDNS keys and values."""
     return [
         Change(_key(change.key, prefix, root, zone), None, change.new and _translated(change.new))
         for change in changes
@@ -34,8 +34,10 @@ def _key(key: bytes, prefix: str, root: str, zone: Name) -> bytes:
 
 
 def _translated(kv: KeyValue) -> KeyValue:
-    """The record with its names translated. Unreadable records are left as they are, and reported
-    where services are read."""
+    """Convert an instance's value to the SkyDNS format.
+
+    An invalid value is returned unchanged, and reported later when it is parsed as a service.
+    """
     instance = instance_of(kv)
     if instance is None:
         return kv

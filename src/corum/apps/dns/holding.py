@@ -22,17 +22,17 @@ if TYPE_CHECKING:
     from corum.client._sync.leases import Lease
 
 LOOK_S: Final = 5.0
-"""Longest time between two looks at the key."""
+"""Maximum time between two checks of the key."""
 LOOKS_PER_TTL: Final = 3
 CALL_S: Final = 5.0
-"""How long one call may take, before the next one is tried."""
+"""Timeout of one call to etcd."""
 _log = logs.get()
 
 
 class Holder:
-    """Writes a key with a lease, and writes it again when either is gone.
+    """Writes a key with a lease, and writes it again if the key or the lease disappears.
 
-    A key that another one has written since then is left alone.
+    While the lease lives, a value that another client has written to the key is left alone.
     """
 
     def __init__(self, client: Client, key: str, value: str, ttl_s: int) -> None:
@@ -44,7 +44,9 @@ class Holder:
         self._last_error = ""
 
     def hold(self, pause: Callable[[float], bool], held: Callable[[], None]) -> None:
-        """Runs until `pause(seconds)` returns True. `held` is called after the first registration.
+        """Keep the key registered until `pause(seconds)` returns True.
+
+        `held` is called after the first registration.
 
         Raises ClientError for a permanent error before the first registration.
         """
@@ -67,7 +69,7 @@ class Holder:
                     return
         finally:
             if self._lease is not None:
-                with contextlib.suppress(ClientError):  # then it runs out by itself
+                with contextlib.suppress(ClientError):  # the lease expires anyway
                     self._lease.revoke(timeout_s=CALL_S)
 
     def _look(self) -> None:

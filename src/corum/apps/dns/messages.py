@@ -1,4 +1,4 @@
-"""DNS messages in and out of their wire form, with dnspython. Pure."""
+"""Encodes and decodes DNS messages with dnspython. Pure."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ if TYPE_CHECKING:
 UDP_BYTES: Final = 512
 """Longest answer to a client that states no buffer size (RFC 1035 §4.2.1)."""
 EDNS_BYTES: Final = 1_232
-"""Longest datagram sent and taken: it arrives unfragmented everywhere (DNS flag day 2020)."""
+"""Maximum UDP payload. This size avoids IP fragmentation (DNS flag day 2020)."""
 TCP_BYTES: Final = 65_535
 HEADER_BYTES: Final = 12
 _RD: Final = 0x0100
 _OPCODE: Final = 0x7800
 _ONE_QUESTION: Final = bytes((0, 1, 0, 0, 0, 0, 0, 0))
 _ONE_AND_EDNS: Final = bytes((0, 1, 0, 0, 0, 0, 0, 1))
-"""Counts of records in usual queries."""
+"""The section counts in the header of a typical query, without and with EDNS."""
 
 
 class NotAnswered(Exception):
@@ -47,7 +47,7 @@ class NotAnswered(Exception):
 
 
 def read_query(data: bytes) -> Message:
-    """A query with one question of class IN. Raises NotAnswered."""
+    """Parse a query, which must have exactly one question of class IN. Raises NotAnswered."""
     if len(data) < HEADER_BYTES or data[2] & 0x80:
         raise NotAnswered  # garbage or a response; replying could start a loop
     try:
@@ -94,7 +94,7 @@ def _bare(data: bytes, rcode: Rcode) -> bytes:
 
 
 def failure(query: Message, rcode: Rcode = SERVFAIL) -> bytes:
-    """An answer without records."""
+    """Encode an error response without records."""
     reply = dns.message.make_response(query, our_payload=EDNS_BYTES)
     reply.set_rcode(rcode)
     return reply.to_wire()
@@ -137,7 +137,7 @@ def _shuffled(records: Iterable[Record], rng: Random) -> list[Record]:
 
 
 def records_in(message: Message) -> list[Record]:
-    """The answer of another server."""
+    """Return the records in the answer section of an upstream response."""
     found: list[Record] = []
     for rrset in message.answer:
         rdatas = cast("Iterable[Rdata]", rrset)
@@ -157,7 +157,7 @@ def is_answer_to(data: bytes, query: bytes) -> bool:
 
 
 def rcode_of(data: bytes) -> int:
-    """The result code of an answer, without the bits that EDNS adds."""
+    """Return the result code of an answer, without the bits that EDNS adds."""
     return data[3] & 0xF
 
 

@@ -1,8 +1,8 @@
-"""Services as SkyDNS keeps them in etcd, and all of them in the order of their keys. Pure.
+"""Parses service records in the SkyDNS format, and indexes them by key. Pure.
 
-`web.skydns.local` is `/skydns/local/skydns/web`, the value a JSON object. Keys below that key
-belong to the name, too. The same keys are written by SkyDNS, by external-dns and by hand for
-CoreDNS's etcd plugin. Names are in lower case in keys, as there.
+The name `web.skydns.local` maps to the key `/skydns/local/skydns/web` and all keys below it. Keys
+are lowercase, and values are JSON objects. SkyDNS, external-dns and CoreDNS's etcd plugin use the
+same layout.
 """
 
 from __future__ import annotations
@@ -39,13 +39,14 @@ class BadService(ValueError):
 
 @value
 class Service:
-    """One key. `address` is `host` in its shortest form if it is an IP address, else empty.
+    """The service that one key describes.
 
-    `target` is the name of the host: the key's own when that is an address, or there is none.
+    `address` is the normalized `host` if that is an IP address, and otherwise empty. `target` is
+    `host` as a DNS name, or the key's own name if `host` is an IP address or empty.
     """
 
     key: str
-    name: dns.name.Name  # of the key
+    name: dns.name.Name  # the DNS name that the key maps to
     target: dns.name.Name
     host: str
     address: str
@@ -61,7 +62,7 @@ class Service:
 
 
 def read_service(key: str, content: bytes, lease: int, root: str) -> Service:
-    """The service that a key below `root` describes. Raises BadService."""
+    """Parse the service stored at a key below `root`. Raises BadService."""
     try:
         found = json.loads(content)
     except (ValueError, RecursionError):
@@ -106,9 +107,9 @@ def read_service(key: str, content: bytes, lease: int, root: str) -> Service:
 
 
 def address_of(host: str) -> str:
-    """An IP address in its shortest form; empty for anything else.
+    """Return the shortest form of an IP address, or "" if `host` is not one.
 
-    IPv4 within IPv6 is IPv4, as in Go.
+    IPv4-mapped IPv6 addresses are converted to IPv4, as in Go.
     """
     try:
         address = ipaddress.ip_address(host)
@@ -127,14 +128,16 @@ def _name(labels: Sequence[str], what: str) -> dns.name.Name:
 
 
 def path_of(name: dns.name.Name, root: str) -> str:
-    """The key of a name: "/skydns/local/skydns/web"."""
+    """Return the key for a DNS name, such as "/skydns/local/skydns/web"."""
     labels = [label.decode("utf-8", "surrogateescape") for label in name.labels if label]
     return "/".join([root, *reversed(labels)]).lower()
 
 
 def key_for(name: dns.name.Name, host: str, port: int | None, root: str) -> str:
-    """Where to write a service. A service with an address or a port may be one of several of its
-    name, so it gets a label of its own; an alias or a text is at the name itself.
+    """Return the key at which to register a service.
+
+    Several services with an address or a port can share a name, so each gets its own subkey. An
+    alias or a text record is stored at the name's own key.
     """
     path = path_of(name, root)
     if not port and not address_of(host):
@@ -143,7 +146,7 @@ def key_for(name: dns.name.Name, host: str, port: int | None, root: str) -> str:
 
 
 def label_of(address: str) -> str:
-    """One label for an address, perhaps with a port: "10.0.0.1:25" is "10-0-0-1-25"."""
+    """Convert an address to a DNS label: "10.0.0.1:25" becomes "10-0-0-1-25"."""
     return "".join(letter if letter.isalnum() else "-" for letter in address).strip("-").lower()
 
 
@@ -186,7 +189,7 @@ class RecordSet:
         return bad
 
     def at(self, path: str) -> Service | None:
-        """The service of just this key."""
+        """Return the service at exactly this key, if any."""
         return self._services.get(path)
 
     def has(self, path: str) -> bool:
@@ -196,7 +199,7 @@ class RecordSet:
         return is_above or path in self._services
 
     def below(self, path: str) -> list[Service]:
-        """All services below a key, else that of the key itself; by key."""
+        """Return the services below a key, sorted by key, or else the one at the key itself."""
         begin = bisect_left(self._keys, path + "/")
         end = bisect_left(self._keys, path + "0")  # the character after "/"
         if begin == end:
@@ -205,7 +208,7 @@ class RecordSet:
         return [self._services[key] for key in self._keys[begin:end]]
 
     def leases(self) -> set[int]:
-        """Leases of all services."""
+        """Return the ids of all leases that services use."""
         return {service.lease for service in self._services.values() if service.lease}
 
     def ttl_s(self, service: Service) -> int:

@@ -41,12 +41,14 @@ ROUNDS_MAX: Final = 3
 
 
 class Replies:
-    """Answers about `zones` from `record_set`; about all else from `upstream`, if there is one."""
+    """Answers queries in `zones` from `record_set`, and forwards others to `upstream`, if any."""
 
     def __init__(self, record_set: RecordSet, zones: Sequence[Name], upstream: Upstream) -> None:
         self.is_ready = False
-        """Until the record set has been read, questions about it fail, so that clients ask
-        others."""
+        """Whether the records are loaded.
+
+        Until then, queries for them fail, so that clients try another server.
+        """
         self._record_set = record_set
         self._zones = zones
         self._upstream = upstream
@@ -94,7 +96,7 @@ class Replies:
         return reply(query, found, recursive=bool(self._upstream), tcp=tcp, rng=self._rng)
 
     def _keep(self, cache_key: bytes, response: tuple[bytes, bytes], records: int) -> None:
-        """Cache the parts around the question, whose spelling differs between clients."""
+        """Cache a response without its question, whose letter case differs between clients."""
         if len(self._kept) >= KEPT_MAX:
             self._kept.clear()
         if records > 1:

@@ -25,9 +25,9 @@ DATAGRAMS_AT_ONCE: Final = 64
 RECEIVE_BYTES: Final = 1 << 20
 """Size of the socket's queue for queries that arrive while the loop is busy."""
 WAITING_MAX: Final = 1_000
-"""Queries that wait for other servers; further ones fail at once."""
+"""Maximum queries waiting for upstream servers. Further ones fail immediately."""
 CONNECTIONS_MAX: Final = 500
-"""TCP connections; further ones are closed at once."""
+"""Maximum TCP connections. Further ones are closed immediately."""
 IDLE_S: Final = 10.0
 """A silent connection is closed after this time."""
 
@@ -51,7 +51,7 @@ class DnsServer:
         )
 
     async def listen(self, host: str, port: int) -> None:
-        """Answer at an address. Raises OSError."""
+        """Listen on an address with both UDP and TCP. Raises OSError."""
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         link = socket.socket(family, socket.SOCK_DGRAM)
         self._datagrams.append(link)
@@ -127,7 +127,7 @@ class DnsServer:
                 writer.write(struct.pack("!H", len(response)) + response)
                 async with asyncio.timeout(IDLE_S):
                     await writer.drain()
-        except (OSError, EOFError):  # gone, or silent for too long
+        except (OSError, EOFError):  # the client disconnected or timed out
             pass
         finally:
             self._connections -= 1

@@ -34,7 +34,7 @@ Address = tuple[str, int]
 
 
 class Upstream:
-    """Servers that are asked in their order; those that are silent come last."""
+    """Queries upstream servers in order. An unresponsive server moves to the end of the list."""
 
     def __init__(self, servers: Sequence[Address]) -> None:
         self._servers = list(servers)
@@ -43,9 +43,9 @@ class Upstream:
         return bool(self._servers)
 
     async def relay(self, query: bytes, *, tcp: bool) -> bytes | None:
-        """The answer to a client's query, as it is; None when no server gives one.
+        """Forward a query and return the response, or None if no server responds.
 
-        A failure is passed on if no other server does better.
+        An error response is returned only if no other server succeeds.
         """
         asked = secrets.token_bytes(2) + query[2:]
         failure: bytes | None = None
@@ -53,7 +53,7 @@ class Upstream:
             try:
                 async with asyncio.timeout(TIMEOUT_S):
                     answer = await (_by_tcp if tcp else _by_udp)(server, asked)
-            except (OSError, EOFError):  # TimeoutError is one
+            except (OSError, EOFError):  # includes TimeoutError
                 self._servers.remove(server)
                 self._servers.append(server)
                 continue
@@ -64,7 +64,7 @@ class Upstream:
         return failure
 
     async def records(self, question: Question) -> Sequence[Record] | None:
-        """Records that other servers have for a name; None if none of them answers."""
+        """Return records that other servers have for a name; None if none of them answers."""
         query = dns.message.make_query(*question, use_edns=0, payload=EDNS_BYTES).to_wire()
         answer = await self.relay(query, tcp=False)
         if answer is not None and is_truncated(answer):

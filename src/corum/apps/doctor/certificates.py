@@ -1,4 +1,4 @@
-"""Finds when the certificates of ports, of their authorities and of this client expire."""
+"""Finds the expiry dates of the members' certificates, this client's, and their CAs'."""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ _NO_METRICS: Final = Samples("")
 
 @value
 class Answer:
-    """One endpoint. With an `error`, the status is None or derived from metrics."""
+    """The facts about one endpoint. With an `error`, `status` is None or derived from metrics."""
 
     endpoint: str
     status: Status | None
@@ -58,7 +58,7 @@ class Answer:
 
     @property
     def quota_used(self) -> float:
-        """The used part of the quota. corum may count free pages as free space."""
+        """The fraction of the quota in use. corum may count free pages as free space."""
         if "corum_quota_used_ratio" in self.metrics:
             return self.metrics.total("corum_quota_used_ratio")
         limit = self.metrics.total(QUOTA)
@@ -67,7 +67,7 @@ class Answer:
 
 @value
 class Cluster:
-    """The member list, which is empty if no member sent it, and all answers."""
+    """The facts about a cluster. `members` is empty if no endpoint returned the member list."""
 
     members: tuple[Member, ...]
     answers: tuple[Answer, ...]
@@ -78,7 +78,7 @@ class Cluster:
 
     @property
     def statuses(self) -> list[tuple[Answer, Status]]:
-        """One answer of each member that has a status."""
+        """One (answer, status) pair for each member whose status is known."""
         found = {a.member_id or a.endpoint: (a, a.status) for a in self.answers if a.status}
         return list(found.values())
 
@@ -97,12 +97,12 @@ class Cluster:
         return {text for _, status in self.statuses for text in status.errors if kind in text}
 
     def name(self, member_id: int) -> str:
-        """The name of a member, or its id if it has none."""
+        """Return the name of a member, or its id if it has none."""
         found = next((m.name for m in self.members if m.member_id == member_id), "")
         return found or f"{member_id:x}"
 
     def name_of(self, answer: Answer) -> str:
-        """The name of the member that has answered, or else the endpoint."""
+        """Return the name of the member that has answered, or else the endpoint."""
         found = next((m.name for m in self.members if m.member_id == answer.member_id), "")
         return found or answer.endpoint
 
@@ -121,7 +121,7 @@ def look(
     ask = partial(_ask, arguments, metrics_port)
     with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
         answers = list(pool.map(ask, given))
-        for _ in range(2):  # the first list may be that of a member that is behind
+        for _ in range(2):  # the first member list may be outdated
             known = {answer.member_id for answer in answers}
             further = [
                 member.client_urls[0]
@@ -187,7 +187,7 @@ def _derived_status(page: Page, is_learner: bool) -> Status:
 def _ask_learners(
     answers: Sequence[Answer], arguments: dict[str, Any], metrics_port: int | None
 ) -> tuple[Answer, ...]:
-    """Ask learners that have refused a login again, with a token from a voting member."""
+    """Retry the learners that refused the login, with a token issued by a voting member."""
     voter = next((answer for answer in answers if answer.has_quorum), None)
 
     def again(answer: Answer) -> Answer:

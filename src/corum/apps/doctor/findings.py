@@ -1,4 +1,4 @@
-"""Findings, and commands for their next steps that run in the operator's shell."""
+"""Defines findings, and builds the shell commands that they recommend."""
 
 from __future__ import annotations
 

@@ -21,7 +21,10 @@ SNAPSHOT_BYTES_MAX: Final = 256 * MIB
 PAGE_KEYS: Final = 100
 KEY_OVERHEAD_BYTES: Final = 100
 LIVE_PART_MAX: Final = 0.35
-"""History fills a database if current keys take less of it. Pages may be half empty."""
+"""If current keys take less than this fraction of a database, history is what fills it.
+
+The value is low because pages may be half empty.
+"""
 KEPT_REVISIONS_MAX: Final = 10_000
 
 
@@ -38,7 +41,10 @@ def recent_revision(current: int, compacted: int) -> int:
 
 
 def measure(client: Client, status: Status, compacted: int) -> LiveData | None:
-    """Return None if the keys cannot be read, for example without root's permissions."""
+    """Measure the current keys, and choose a revision to compact at.
+
+    Returns None if the keys cannot be read, for example without root's permissions.
+    """
     current, limit = status.header.revision, LIVE_PART_MAX * status.db_size_in_use
     recent = recent_revision(current, compacted)
     try:
@@ -52,7 +58,7 @@ def measure(client: Client, status: Status, compacted: int) -> LiveData | None:
 
 
 def _size_at(client: Client, revision: int) -> int:
-    """Add up the keys' sizes. If that takes too long, the keys read so far stand for all."""
+    """Add up the keys' sizes. After `SCAN_S`, extrapolate from the keys read so far."""
     end_s, size = time.monotonic() + SCAN_S, 0
     pairs = client.scan(b"\0", b"\0", page=PAGE_KEYS, revision=revision, serializable=True)
     for count, pair in enumerate(pairs, 1):

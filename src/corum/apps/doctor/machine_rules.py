@@ -13,7 +13,7 @@ from corum.apps.doctor.samples import Samples
 from corum.config import FLAGS
 
 SYNC_S: Final = 0.010
-"""99 % of the log's syncs should be faster (etcd's own advice for disks)."""
+"""Limit for the 99th percentile of log syncs, as etcd recommends."""
 COMMIT_S: Final = 0.025
 ROUND_TRIP_S: Final = 0.050
 """Half a heartbeat interval with the default settings."""
@@ -24,7 +24,7 @@ LEADER_CHANGES_PER_HOUR: Final = 1
 CERTIFICATE_WARNING_DAYS: Final = 30
 CERTIFICATE_CRITICAL_DAYS: Final = 7
 CLOCKS_APART_S: Final = 3.0
-"""The clocks are read with a precision of a second."""
+"""The tolerated clock difference. Clocks are only read to the nearest second."""
 DESCRIPTORS_USED: Final = 0.80
 
 DISKS: Final = (
@@ -44,7 +44,7 @@ RENEWALS: Final = {
 
 
 def disks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Writes to the log or the database that hang or are slow."""
+    """Report writes to the log or the database that hang or are slow."""
     for _, name, metrics in _measured(cluster):
         for disk, what, histogram, limit_s in DISKS:
             own = metrics.where("disk", disk)
@@ -71,7 +71,7 @@ def disks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def network(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Slow round trips between members."""
+    """Report slow round trips between members."""
     for _, name, metrics in _measured(cluster):
         if slowness := _slowness(metrics, ROUND_TRIP, ROUND_TRIP_S):
             yield Finding(
@@ -91,7 +91,7 @@ def _slowness(metrics: Samples, histogram: str, limit_s: float) -> str:
 
 
 def certificates(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Certificates that have expired or expire soon."""
+    """Report certificates that have expired or expire soon."""
     for expiry in cluster.expiries:
         days, is_port = expiry.days, expiry.use.endswith("port")
         if days >= CERTIFICATE_WARNING_DAYS:
@@ -109,14 +109,14 @@ def certificates(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def _measured(cluster: Cluster) -> Iterator[tuple[Answer, str, Samples]]:
-    """The members that show metrics, with their names."""
+    """Yield the members that show metrics, with their names."""
     for answer in cluster.answers:
         if answer.page.metrics is not None:
             yield answer, cluster.name_of(answer), answer.page.metrics
 
 
 def leader_changes(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Frequent elections."""
+    """Report frequent elections."""
     for _, name, metrics in _measured(cluster):
         changes = metrics.total("etcd_server_leader_changes_seen_total")
         began_s = metrics.total("process_start_time_seconds")
@@ -132,7 +132,7 @@ def leader_changes(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def descriptors(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Members that soon cannot take new connections."""
+    """Report members that soon cannot take new connections."""
     for _, name, metrics in _measured(cluster):
         used, limit = metrics.total("process_open_fds"), metrics.total("process_max_fds")
         if limit and used > DESCRIPTORS_USED * limit:
@@ -144,7 +144,7 @@ def descriptors(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def clocks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Clocks that differ between members."""
+    """Report clocks that differ between members."""
     ahead = {
         cluster.name_of(answer): answer.page.clock_ahead_s
         for answer in cluster.answers
@@ -161,7 +161,7 @@ def clocks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def idle_flags(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Flags that members of corum accept and ignore."""
+    """Report flags that members of corum accept and ignore."""
     for answer, name, metrics in _measured(cluster):
         if CORUM_ONLY not in metrics:
             continue
@@ -177,7 +177,7 @@ def idle_flags(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def blind(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Members whose metrics could not be read."""
+    """Report members whose metrics could not be read."""
     for answer in cluster.answers:
         if answer.status is not None and answer.page.metrics is None:
             yield Finding(

@@ -20,7 +20,7 @@ CHECK_PEERS: Final = (
 
 
 def split_brain(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
-    """Endpoints that belong to separate clusters."""
+    """Report endpoints that belong to separate clusters."""
     if not any(_are_apart(*pair) for pair in combinations(cluster.answers, 2)):
         return
     parts: list[Answer] = []
@@ -53,7 +53,7 @@ def _are_apart(one: Answer, other: Answer) -> bool:
 
 
 def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Endpoints that do not answer, or refuse this user."""
+    """Report endpoints that do not answer, or refuse this user."""
     for answer in cluster.answers:
         if answer.is_refused:
             yield Finding(
@@ -71,7 +71,7 @@ def unreachable(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def lost_quorum(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Members answer, but none can serve a linearizable read."""
+    """Report a lost quorum: members respond, but none can serve a linearizable read."""
     survivors = [(a, s) for a, s in cluster.statuses if not s.is_learner or not s.leader]
     if cluster.serving or not survivors:
         return
@@ -105,7 +105,7 @@ def lost_quorum(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Clusters that have a quorum, but survive fewer failures than they should."""
+    """Report clusters that have a quorum, but survive fewer failures than they should."""
     voters = sum(not member.is_learner for member in cluster.members)
     serving, needed = len(cluster.serving), voters // 2 + 1
     grow = "# On each new machine: corum member run --endpoints=THESE -- ITS-FLAGS"
@@ -139,7 +139,7 @@ def reserve(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def cut_off(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Members that run without contact to the quorum, or to one of its members."""
+    """Report members that run without contact to the quorum, or to one of its members."""
     serving = {answer.member_id for answer in cluster.serving}
     for answer, status in cluster.statuses if serving else ():
         missing = serving - answer.page.active_peers - {answer.member_id}
@@ -159,7 +159,7 @@ def cut_off(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def not_started(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
-    """Members that were added but have never run."""
+    """Report members that were added but have never run."""
     connected = {peer for answer in cluster.serving for peer in answer.page.active_peers}
     for member in cluster.members:
         if member.client_urls or member.member_id in connected:  # it may be receiving a snapshot
@@ -178,7 +178,7 @@ def not_started(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
 
 
 def lagging(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
-    """Members behind the others, and learners that have caught up."""
+    """Report lagging members, and learners that are ready for promotion."""
     newest = max((status.raft_index for _, status in cluster.statuses), default=0)
     for answer, status in cluster.statuses:
         name = cluster.name_of(answer)
@@ -203,7 +203,7 @@ def lagging(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
 
 
 def corruption(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
-    """The alarm CORRUPT. It is safe to end only when the member that it names is gone."""
+    """Report a CORRUPT alarm. Disarming it is safe only once the corrupt member is gone."""
     if not (alarms := cluster.alarms("CORRUPT")):
         return
     named = {int(number) for number in re.findall(r"memberID:\s*([1-9]\d*)", " ".join(alarms))}
@@ -223,7 +223,7 @@ def corruption(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
 
 
 def versions(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Members of different versions."""
+    """Report members that run different versions."""
     names: dict[str, list[str]] = {}
     for answer, status in cluster.statuses:
         if status.version:

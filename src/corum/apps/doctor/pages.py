@@ -38,7 +38,7 @@ class Page:
 
 
 def connect_error(endpoint: str) -> str:
-    """Return why nothing accepts connections there, or "". A client would retry for seconds."""
+    """Try to connect once, and return the error or "". A client would retry for seconds."""
     try:
         address = parse(endpoint)
         if address.is_unix:

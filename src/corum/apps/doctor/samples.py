@@ -1,4 +1,4 @@
-"""The metrics that one member shows, read from Prometheus' text format."""
+"""Parses and queries one member's metrics in the Prometheus text format."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Samples:
     """Values by metric name. A metric with labels has one value for each combination."""
 
     def __init__(self, text: str) -> None:
-        """Lines that are no samples are left out."""
+        """Parse `text`, skipping lines that are not samples."""
         self._found: dict[str, list[tuple[str, float]]] = {}
         for line in text.splitlines():
             sample = _SAMPLE.match(line)
@@ -31,34 +31,33 @@ class Samples:
         return name in self._found
 
     def total(self, name: str) -> float:
-        """The sum over all labels; 0 for a metric that is not there."""
+        """Return the sum over all labels; 0 for a metric that is not there."""
         return sum(number for _, number in self._found.get(name, ()))
 
     def where(self, label: str, text: str) -> Samples:
-        """The samples in which a label has this value."""
+        """Return the samples in which a label has this value."""
         chosen, wanted = Samples(""), f',{label}="{text}"'
         for name, samples in self._found.items():
             chosen._found[name] = [sample for sample in samples if wanted in f",{sample[0]}"]
         return chosen
 
     def by_label(self, name: str, label: str) -> dict[str, float]:
-        """The largest value of a metric for each value of one of its labels."""
+        """Return the largest value of a metric for each value of one of its labels."""
         pattern = re.compile(rf'(?:^|,){label}="([^"]*)"')
         ascending = sorted(self._found.get(name, ()), key=lambda sample: sample[1])
         return {m[1]: number for labels, number in ascending if (m := pattern.search(labels))}
 
     def ids(self, name: str, label: str) -> set[int]:
-        """The member ids in one label of a metric, where its value is not 0."""
+        """Return the member ids that `label` has in the nonzero samples of a metric."""
         found = self.by_label(name, label).items()
         return {int(text, 16) for text, number in found if number and _ID.fullmatch(text)}
 
     def count(self, histogram: str) -> float:
-        """How many observations a histogram has."""
+        """Return the number of observations in a histogram."""
         return self.total(f"{histogram}_count")
 
     def quantile(self, histogram: str, part: float) -> float:
-        """The value below which this part of all observations is, as PromQL's histogram_quantile
-        estimates it; 0 without observations."""
+        """Estimate a quantile like PromQL's histogram_quantile; 0 without observations."""
         buckets: dict[float, float] = {}
         for labels, number in self._found.get(f"{histogram}_bucket", ()):
             bound = _BOUND.search(labels)

@@ -23,7 +23,7 @@ FREE_BYTES_MIN: Final = 100 * MIB
 
 
 def quota(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
-    """The alarm NOSPACE, and the fullest database. The steps for both are the same."""
+    """Report a NOSPACE alarm and a nearly full database, which have the same remedy."""
     if not cluster.is_short_of_space or not cluster.statuses:
         return
     answer, status = max(cluster.statuses, key=lambda pair: pair[0].quota_used)
@@ -85,7 +85,7 @@ def _sizes(status: Status) -> str:
 
 
 def free_pages(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
-    """Large database files that are mostly free pages."""
+    """Report large database files that are mostly free pages."""
     for answer, status in () if cluster.is_short_of_space else cluster.statuses:
         free = status.db_size - status.db_size_in_use
         if answer.has_quorum and free > max(FREE_BYTES_MIN, FREE_PART * status.db_size):
@@ -97,7 +97,7 @@ def free_pages(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
 
 
 def history(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
-    """History that is not compacted. One member is enough, as all hold the same."""
+    """Report a long uncompacted history. All members hold the same, so only one is checked."""
     for answer in () if cluster.is_short_of_space else cluster.serving:
         current = int(answer.metrics.total("etcd_debugging_mvcc_current_revision"))
         compacted = max(int(answer.metrics.total(COMPACTED)), 0)

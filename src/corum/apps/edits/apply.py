@@ -39,7 +39,7 @@ def rehearse(client: Client, edit: Edit) -> None:
 
 
 def _write(client: Client, batch: list[Edit]) -> Iterator[tuple[Edit, str]]:
-    """Halve a transaction that the server refuses as a whole."""
+    """Write a batch in one transaction. If the server rejects it, retry each half separately."""
     try:
         results = client.txn([], map(_guarded, batch)).results
     except (LEASE_NOT_FOUND, TOO_MANY_OPS, REQUEST_TOO_LARGE, ResourceExhausted) as error:

@@ -1,4 +1,4 @@
-"""Past revisions, as far as the cluster has not compacted them."""
+"""Reads past revisions that the cluster has not compacted yet."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _QUIET_ROUNDS_MAX: Final = 240
 
 @value
 class Change:
-    """What a revision did to a key. None stands for a key that does not exist."""
+    """The change of one key in one revision. None means that the key does not exist."""
 
     key: bytes
     before: KeyValue | None
@@ -37,7 +37,7 @@ class Change:
 
 
 class History(Protocol):
-    """The past of the keys below one prefix."""
+    """Gives access to past revisions of the keys below one prefix."""
 
     def keys_at(self, revision: int) -> Iterable[KeyValue]:
         """Yield the keys in order."""
@@ -97,7 +97,11 @@ class ClusterHistory:
         return self._client.range(key, revision=revision, count_only=True).header.revision
 
     def _events(self, first: int, last: int, *, prev_kv: bool = False) -> Iterator[kv.Event]:
-        """Resume a broken stream that made progress: the client ends one that fills its buffer."""
+        """Yield the events of revisions `first` to `last`.
+
+        A broken stream is resumed if it made progress, because the client aborts streams that
+        overflow its buffer.
+        """
         key, end = key_range(self._prefix, None, prefix=True)
         while max(first, 2) <= last:
             create = rpc.WatchCreateRequest(

@@ -23,7 +23,7 @@ TXN_KEYS_MAX: Final = 100  # servers allow 128 operations by default
 
 @value
 class Edit:
-    """Make `key` like `wanted` if it is still `current`. None: the key does not exist."""
+    """A conditional change of `key` from `current` to `wanted`. None means an absent key."""
 
     key: bytes
     current: KeyValue | None
@@ -40,7 +40,10 @@ class Plan:
         self._is_alive = {0: True}  # by lease
 
     def add(self, edit: Edit, obstacle: str = "") -> None:
-        """Ignore a key that is as wanted, so that a command can be run again."""
+        """Add an edit, or record why it must be skipped.
+
+        A key that already has the wanted content is ignored, so that commands are idempotent.
+        """
         if _content(edit.current) == _content(edit.wanted):
             return
         lease = edit.wanted.lease if edit.wanted else 0
@@ -68,7 +71,7 @@ def plan_undo(
 
 
 def plan_rollback(client: Client, history: History, prefix: bytes, revision: int) -> Plan:
-    """Return all keys below `prefix` to their state at `revision`."""
+    """Plan the edits that reset all keys below `prefix` to their state at `revision`."""
     plan = Plan(client)
     then = ((pair.key, "then", pair) for pair in history.keys_at(revision))
     now = ((pair.key, "now", pair) for pair in client.scan(prefix, prefix=True))

@@ -27,7 +27,10 @@ _log = logs.get()
 
 @value
 class MetadataSettings:
-    """Addresses are "host:port"; `xff`: identify clients by X-Forwarded-For."""
+    """The server's settings.
+
+    Addresses are "host:port". With `xff`, clients are identified by X-Forwarded-For.
+    """
 
     listen: str
     manage: str = ""
@@ -41,7 +44,7 @@ class MetadataDaemon:
 
     def __init__(self, client: AsyncClient, settings: MetadataSettings) -> None:
         self.address = self.manage_address = ""
-        """The bound address, with the ports that were free if 0 was asked for."""
+        """The bound addresses. If port 0 was requested, they show the assigned port."""
         self._settings = settings
         self._state = State(client, settings.prefix, settings.group)
         self._management = Management(client, self._state)
@@ -83,7 +86,7 @@ class MetadataDaemon:
     # Machines --------------------------------------------------------------------------------
 
     async def _serve_http(self, request: Request) -> Reply:
-        """The data at a path that the host may see, at once or when it has changed."""
+        """Serve the data that the client may see. With `wait=true`, wait for a change first."""
         content_type = best_type(request.headers.get("accept", ""))
         parts = parts_of(request.path)
         host = self._host(request)

@@ -20,7 +20,7 @@ class BadRequest(ValueError):
 
 
 class PathRule(NamedTuple):
-    """Whether a path may be read, and all below it that no other rule names."""
+    """An access rule for a path. It also covers subpaths that have no rule of their own."""
 
     path: str
     mode: int
@@ -35,9 +35,9 @@ def read_json(body: bytes | str) -> Any:
 
 
 def keys_of(document: Any, path: str = "") -> dict[str, str]:
-    """JSON as values by their paths: "/a/b"; items of a list have their numbers as names.
+    """Flatten JSON into values by path, such as "/a/b". List items are named by their index.
 
-    Raises BadRequest when it is too deep to be shown.
+    Raises BadRequest if the document is nested deeper than `DEPTH_MAX`.
     """
     if path.count("/") > DEPTH_MAX:
         raise BadRequest(f"more than {DEPTH_MAX} levels")
@@ -95,7 +95,7 @@ def _object(document: Any) -> JsonObject:
 
 
 def rules_of(document: Any) -> list[PathRule]:
-    """The rules of one host. Raises BadRequest."""
+    """Parse the access rules of one host. Raises BadRequest."""
     try:
         rules = [PathRule(str(one["path"]), int(one.get("mode", FORBIDDEN))) for one in document]
     except (TypeError, KeyError, ValueError, AttributeError):
@@ -107,7 +107,7 @@ def rules_of(document: Any) -> list[PathRule]:
 
 
 def subs_of(text: str) -> list[str]:
-    """Names joined by commas. Raises BadRequest."""
+    """Parse a comma-separated list of names. Raises BadRequest."""
     subs = [sub.strip() for sub in text.split(",") if sub.strip()]
     if any("/" in sub for sub in subs):
         raise BadRequest("Sub node must not a path.")

@@ -1,4 +1,4 @@
-"""Answers as text, JSON or YAML, whichever the client likes best. Pure."""
+"""Encodes responses as text, JSON or YAML, according to the Accept header. Pure."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SUFFIXES: Final = {".txt": TEXT, ".json": JSON, ".yaml": YAML, ".yml": YAML}
 
 
 def best_type(accept: str) -> str:
-    """The type with the highest weight; named types come before ranges like text/*."""
+    """Choose the accepted type with the highest weight. On a tie, exact types beat text/*."""
     ranked = [(0.0, 0, TEXT)]
     for word in accept.split(","):
         named, *parameters = (part.strip() for part in word.lower().split(";"))
@@ -41,11 +41,11 @@ def best_type(accept: str) -> str:
             exact = 2 if named == offer else 1 if named == f"{offer.partition('/')[0]}/*" else 0
             if quality > 0 and (exact or named == "*/*"):
                 ranked.append((quality, exact, content_type))
-    return max(ranked, key=lambda one: one[:2])[2]  # the first of equals
+    return max(ranked, key=lambda one: one[:2])[2]  # on a tie, the first one wins
 
 
 def written(found: Any, request: Request, content_type: str, status: int = 200) -> Reply:
-    """An answer: a value, or an object of values and objects."""
+    """Encode a value or a nested object as a reply of the given content type."""
     if content_type == JSON:
         indent = 2 if request.parameters.get("pretty", "false") not in ("", "false") else None
         separators = None if indent else (",", ":")
@@ -64,7 +64,7 @@ def written(found: Any, request: Request, content_type: str, status: int = 200) 
 
 
 def page(found: Any, request: Request, content_type: str) -> Reply:
-    """The page for the data that was found, if any."""
+    """Return a reply with the data, or a 404 if `found` is None."""
     if found is None:
         return failed(request, content_type, 404, "Not found")
     return written(found, request, content_type)

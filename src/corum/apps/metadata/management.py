@@ -18,8 +18,10 @@ if TYPE_CHECKING:
     from corum.client._async.client import AsyncClient
 
 PAGES_TYPES: Final = ("text/plain", "multipart/form-data")
-"""Content types that forms of web pages send. curl uses a form's type, too, unless told
-otherwise."""
+"""Content types of HTML forms, which are rejected.
+
+The URL-encoded form type is allowed, because it is curl's default.
+"""
 
 
 class Management:
@@ -63,7 +65,7 @@ class Management:
         return view and view.read()
 
     async def _edit(self, request: Request, what: str, parts: list[str]) -> None:
-        """Raises BadRequest, ClientError."""
+        """Carry out a POST, PUT or DELETE. Raises BadRequest, ClientError."""
         if request.verb == "DELETE":
             field = "hosts" if what == "rule" else "subs"
             subs = subs_of(request.parameters.get(field, ""))

@@ -1,4 +1,4 @@
-"""The metadata of a group, kept current, and the requests that wait for parts of it to change."""
+"""Keeps a group's metadata up to date, and wakes the requests that wait for changes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ _log = logs.get()
 
 
 class State:
-    """Three ranges of etcd as a `Trees`. Places to wait for are "data/..." and "mapping/..."."""
+    """Mirrors data, mappings and rules from etcd into `Trees`.
+
+    Callers can wait for changes at paths that start with "data/" or "mapping/".
+    """
 
     def __init__(self, client: AsyncClient, prefix: str, group: str) -> None:
         self.trees = Trees()
@@ -46,12 +49,12 @@ class State:
 
     @property
     def is_ready(self) -> bool:
-        """Has everything been read?"""
+        """Whether all keys have been loaded."""
         return all(follower.loaded.is_set() for follower in self.followers.values())
 
     @property
     def waiting(self) -> int:
-        """How many wait for a change."""
+        """The number of requests that are waiting for a change."""
         return len(self._waiting)
 
     async def change(self, places: Iterable[str]) -> None:

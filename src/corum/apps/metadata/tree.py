@@ -1,4 +1,4 @@
-"""Flat keys as a tree, and which parts of it a host may read. Pure.
+"""Arranges flat keys in a tree, and filters it by a host's access rules. Pure.
 
 "/nodes/1/name" is "name" in "1" in "nodes". A key with keys below it is a directory, even if it has
 a value.
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 Found = str | dict[str, "Found"]
-"""A value, or a directory by names."""
+"""A value, or a directory that maps names to their contents."""
 DEPTH_MAX: Final = 100
 """Keys with more path components are ignored."""
 FORBIDDEN: Final = 0
@@ -37,7 +37,7 @@ class Node:
         node.text = text
 
     def remove(self, parts: list[str]) -> None:
-        """Forget a value, and the directories that are empty without it."""
+        """Remove a value, and any directories that become empty."""
         ancestors: list[Node] = [self]
         for part in parts:
             node = ancestors[-1].children.get(part)
@@ -73,9 +73,9 @@ EVERYTHING: Final = Rule(READ)
 
 
 class View(NamedTuple):
-    """A place in the tree with the rules that hold there.
+    """A node of the tree, with the access rules that apply to it.
 
-    The rule of an exact name comes before that of any name, the deeper one before the shallower.
+    A rule for an exact name overrides a wildcard rule, and a deeper rule overrides a shallower one.
     """
 
     node: Node
@@ -115,12 +115,12 @@ def view_of(node: Node, rule: Rule = EVERYTHING) -> View:
 
 
 def parts_of(path: str) -> list[str]:
-    """The names in a path, however many slashes are between them."""
+    """Split a path into its components, ignoring repeated slashes."""
     return [part for part in path.split("/") if part]
 
 
 def flat(found: Any, path: str = "") -> dict[str, str]:
-    """Values by their paths: the reverse of a tree. Items of a list have their numbers as names."""
+    """Flatten a tree into values by path. List items are named by their index."""
     if isinstance(found, list):
         found = dict(enumerate(cast("list[Any]", found)))
     if not isinstance(found, dict):

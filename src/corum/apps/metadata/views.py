@@ -37,7 +37,7 @@ class Trees:
         return view_of(self.data, rule)
 
     def places(self, host: str, parts: Sequence[str]) -> list[str]:
-        """The paths of the data that a host's own metadata below `parts` comes from."""
+        """Return the data paths that a host's mapping points to, at or below `parts`."""
         node, rest = self.mapping.children.get(host), list(parts)
         while node is not None and rest and node.children:
             node = node.children.get(rest.pop(0))
@@ -47,7 +47,7 @@ class Trees:
         return ["/".join([path, *rest]) for path in mapped.values()]
 
     def root(self, host: str, parts: Sequence[str]) -> Found | None:
-        """The data at a path, as a host sees it; at the top its own metadata is in "self"."""
+        """Return the data that a host may see at a path. The root also includes "self"."""
         view = self._view(host)
         view = view and view.enter(parts)
         found = view and view.read()
@@ -66,7 +66,7 @@ class Trees:
 
 
 def _resolved(mapped: Node, parts: list[str], view: View) -> Found | None:
-    """The data that a mapping leads to, in the mapping's form."""
+    """Resolve a mapping by replacing each of its paths with the data found there."""
     if not mapped.children:
         place = view.enter([*parts_of(mapped.text or ""), *parts])
         return place and place.read()
@@ -78,7 +78,7 @@ def _resolved(mapped: Node, parts: list[str], view: View) -> Found | None:
 
 
 def _rule_of(rules: Sequence[PathRule]) -> Rule:
-    """One tree of a host's rules; a mode of -1 says nothing."""
+    """Build a tree from a host's rules, skipping those with the unspecified mode -1."""
     whole = Rule()
     for path, mode in rules:
         if mode >= FORBIDDEN:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from corum.client.requests import Operation
 
 OPERATIONS_MAX: Final = 128
-"""Operations in one transaction, which is etcd's limit. Readers see larger changes in pieces."""
+"""etcd's limit on operations per transaction. Larger changes are not atomic."""
 SEEN_S: Final = 2.0
 """How long a writer waits for its change to reach the local copy."""
 

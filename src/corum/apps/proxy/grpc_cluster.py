@@ -1,4 +1,4 @@
-"""MemberList as the gRPC proxy answers it: proxies instead of members.
+"""The gRPC proxy's MemberList, which lists proxies instead of members.
 
 Proxies that share a `--resolver-prefix` register below it, each with a lease that it renews, and
 clients that ask one for members get all of them. The keys are those of Go's `naming/endpoints`.
@@ -37,7 +37,7 @@ class ProxyRegistry:
     # ---- the list
 
     def list(self, call: int, method: int, message: bytes, meta: Meta) -> None:
-        """MemberList."""
+        """Handle a MemberList call."""
         if not self._address:
             self._parts.forward(call, method, message, meta, None)
         elif not self._prefix:
@@ -60,7 +60,7 @@ class ProxyRegistry:
         self._parts.answer(call, method, self._members(found))
 
     def _members(self, found: dict[str, str]) -> bytes:
-        """A list of {address: name}."""
+        """Encode a MemberListResponse from names by address. If empty, list only this proxy."""
         found = found or {self._address: self._name}
         members = [
             rpc.Member(name=name, clientURLs=[address]) for address, name in sorted(found.items())
@@ -71,7 +71,7 @@ class ProxyRegistry:
 
     @property
     def due_ns(self) -> int | None:
-        """When `tick` has something to do."""
+        """The time at which `tick` is next due, or None."""
         return None if self._session is None else self._session.due_ns
 
     def tick(self) -> None:

@@ -25,7 +25,7 @@ PLAIN: Final = ("/etcdserverpb.KV/Compact",)
 GIVE_UP_NS: Final = 30 * NS_PER_S
 """Timeout of writes without a deadline whose keys another proxy owns."""
 STALE_ROUNDS: Final = 5
-"""With `ordered`, each member may answer this often with an older revision."""
+"""With `ordered`, the number of stale responses per member that a call tolerates."""
 NO_GREATER: Final = (
     "etcdclient: no cluster members have a revision higher than the previously received revision"
 )
@@ -33,12 +33,13 @@ _KV: Final = "/etcdserverpb.KV/"
 
 
 class KeyValues:
-    """Handlers `(call, method, message, meta)` by path."""
+    """The KV service. `handlers` maps each gRPC path to its handler."""
 
     def __init__(self, parts: Parts, *, ordered: bool, leasing: LeasingKV | None) -> None:
-        """`ordered`: response revisions never decrease, which disables the cache.
+        """Set up the service.
 
-        `leasing`: answers some linearizable ranges locally, and guards writes.
+        With `ordered`, response revisions never decrease, and the cache is disabled. `leasing`
+        answers some linearizable ranges locally and guards writes.
         """
         self.leasing = leasing
         self.cache = RangeCache()
@@ -127,7 +128,7 @@ class KeyValues:
         return not self._unnoticed
 
     def notice(self, passing: _ForwardedCall, revision: int) -> None:
-        """Invalidate the cached keys of a write. `revision` 0: it may have failed."""
+        """Invalidate the cached keys of a write. `revision` is 0 if the call returned an error."""
         cache, message = self.cache, passing.message
         path = METHODS[passing.method][0]
         if not self._is_used or path == f"{_KV}Range":
@@ -218,8 +219,7 @@ class _ForwardedCall:
             self.send()
 
     def ended(self, code: int, text: str, answer: bytes) -> None:
-        """The call ended with this code, text or answer. A write that failed may have been carried
-        out nevertheless."""
+        """Handle the member's response or error. A failed write may still have been applied."""
         revision = revision_of(answer) if code == 0 else 0
         namespace, leasing = self._kv.parts.namespace, self._kv.leasing
         if code == 0 and namespace is not None and self._path in namespace.answers:
@@ -280,7 +280,7 @@ def _question(request: Any, token: str | None) -> Question:
 
 
 def revision_of(answer: bytes) -> int:
-    """The revision in the header of an answer; 0 when there is none."""
+    """Return the revision in the header of an answer; 0 when there is none."""
     if answer[:1] != b"\x0a":
         return 0
     # A header is shorter than 128 bytes, so its length takes one byte.

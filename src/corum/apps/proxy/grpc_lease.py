@@ -1,4 +1,4 @@
-"""Renewals of leases through the gRPC proxy: many clients' streams on one stream to a member.
+"""Multiplexes the LeaseKeepAlive streams of many clients onto shared streams to members.
 
 A member answers renewals in order, so a response belongs to the oldest request. When the stream
 ends, unanswered requests are resent to another member, which is safe because renewals are
@@ -18,7 +18,7 @@ from corum.values import NS_PER_MS, NS_PER_S
 
 PATH: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
 WAITING_MAX: Final = 100_000
-"""Renewals on one stream that a member has not answered."""
+"""Maximum unanswered renewals on one upstream stream."""
 REOPEN_NS: Final = 100 * NS_PER_MS
 GIVE_UP_NS: Final = 5 * NS_PER_S
 """After this long without an answer from any member, clients are sent elsewhere."""
@@ -30,7 +30,7 @@ StreamKey = tuple[str | None, bool]
 
 
 class Renewals:
-    """Clients' LeaseKeepAlive streams."""
+    """Manages the clients' LeaseKeepAlive streams."""
 
     def __init__(self, parts: Parts, method: int) -> None:
         """`method`: LeaseKeepAlive's index, for the metrics."""
@@ -38,12 +38,12 @@ class Renewals:
         self._method = method
         self._keys: dict[int, StreamKey] = {}  # each client's upstream stream
         self._users: Counter[StreamKey] = Counter()
-        self._unanswered: dict[int, int] = {}  # by client; those that send no more are in `_ending`
+        self._unanswered: dict[int, int] = {}  # number of pending renewals, by client call
         self._ending: set[int] = set()
         self._streams: dict[StreamKey, RenewalStream] = {}
 
     def open(self, call: int, meta: Meta) -> None:
-        """A client's stream began."""
+        """Register a client's new stream."""
         key = (token_of(meta), needs_leader(meta))
         if key not in self._streams:
             self._streams[key] = RenewalStream(self, self._parts, self._parts.metadata(meta))
@@ -52,21 +52,21 @@ class Renewals:
         self._unanswered[call] = 0
 
     def message(self, call: int, message: bytes) -> None:
-        """A LeaseKeepAliveRequest."""
+        """Handle a LeaseKeepAliveRequest."""
         key = self._keys.get(call)
         if key is not None:  # otherwise the proxy has just ended the call
             self._unanswered[call] += 1
             self._streams[key].send(call, message)
 
     def half_closed(self, call: int) -> None:
-        """The client sends no more: its stream ends with its last answer."""
+        """Handle a client's half-close: end its stream once all renewals are answered."""
         if self._unanswered.get(call, 0):
             self._ending.add(call)
         elif self._forget(call):
             self._parts.refuse(call, self._method, 0, "")
 
     def close(self, call: int) -> None:
-        """The client is gone."""
+        """Forget a client that has disconnected."""
         self._forget(call)
 
     def _forget(self, call: int) -> bool:
@@ -82,7 +82,7 @@ class Renewals:
         return True
 
     def answered(self, call: int, message: bytes) -> None:
-        """A member's answer to a client's renewal."""
+        """Handle a member's answer to a client's renewal."""
         if call not in self._unanswered:
             return
         self._parts.out.messages.append((call, message))
@@ -99,7 +99,7 @@ class Renewals:
 
     @property
     def due_ns(self) -> int | None:
-        """When `tick` has something to do."""
+        """The time at which `tick` is next due, or None."""
         return min(
             (stream.reopen_ns for stream in self._streams.values() if stream.reopen_ns),
             default=None,
@@ -157,14 +157,14 @@ class RenewalStream:
             self._parts.transport.cancel(self.call)
 
     def received(self, message: bytes) -> None:
-        """A LeaseKeepAliveResponse."""
+        """Handle a LeaseKeepAliveResponse."""
         self._silent_ns = 0
         self._parts.upstream.served(self._index)
         client, _ = self.waiting.popleft()
         self._renewals.answered(client, message)
 
     def ended(self, code: int, text: str) -> None:
-        """The stream is over."""
+        """Handle the end of the stream: schedule a reopen, and fail clients if necessary."""
         upstream = self._parts.upstream
         self.call = 0
         self.reopen_ns = upstream.now_ns + REOPEN_NS

@@ -1,4 +1,4 @@
-"""The session behind `leasing`: its lease, the watch on its entries, writes to be tried again."""
+"""The I/O around `leasing`: holds the lease, watches ownership entries and retries writes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from corum.pb import rpc
 from corum.values import NS_PER_MS
 
 TTL_S: Final = 10
-"""Writers wait this long for a proxy that died."""
+"""TTL of the session's lease. Writers wait this long for the keys of a crashed proxy."""
 AGAIN_NS: Final = 10 * NS_PER_MS
 """Pause between two attempts to write a key that another proxy owns."""
 _WATCH: Final = "/etcdserverpb.Watch/Watch"
@@ -22,7 +22,7 @@ _REVOKE: Final = "/etcdserverpb.Lease/LeaseRevoke"
 
 
 class LeasingKV:
-    """Reads and writes by way of `Leasing`."""
+    """Routes reads and writes through `Leasing`, and sends the requests that it plans."""
 
     def __init__(self, parts: Parts, prefix: bytes) -> None:
         self._parts = parts
@@ -36,13 +36,16 @@ class LeasingKV:
     # ---- calls
 
     def known(self, question: Question) -> bytes | None:
-        """The answer to a linearizable range, while the lease lives."""
+        """Return the cached response to a linearizable range, unless the lease may have expired."""
         if self._parts.upstream.now_ns >= self._session.alive_until_ns:
             return None
         return self._leasing.known(question)
 
     def plan(self, path: str, message: bytes, question: Question | None) -> Plan:
-        """The request to send instead of a client's: a range with a `question`, or a write."""
+        """Plan the upstream request for a client's call.
+
+        The call is a range if `question` is given, and otherwise a write.
+        """
         if question is not None:
             return self._leasing.plan_read(message, question, self._parts.upstream.now_ns)
         return self._leasing.plan_write(path, message)
@@ -50,7 +53,10 @@ class LeasingKV:
     def answered(
         self, plan: Plan, answer: bytes, revision: int, again: Callable[[], None]
     ) -> bytes | None:
-        """Return the client's answer, or None if another proxy owns a key and `again` follows."""
+        """Return the response for the client.
+
+        If another proxy owns one of the keys, return None and call `again` later to retry.
+        """
         found, orders = self._leasing.answered(plan, answer, revision)
         self._send(orders)
         if found is None:
@@ -84,7 +90,7 @@ class LeasingKV:
     # ---- the session
 
     def _begun(self, lease: int) -> None:
-        """Watch for revocations, which must begin before any key is owned."""
+        """Start watching for revocations. The proxy must not own keys before this watch exists."""
         self._lease = lease
         prefix = self._leasing.entries.prefix
         key, end = self._leasing.entries.interval(b"", b"\0")
@@ -127,7 +133,7 @@ class LeasingKV:
 
     @property
     def due_ns(self) -> int | None:
-        """When `tick` has something to do."""
+        """The time at which `tick` is next due, or None."""
         due = [self._session.due_ns, self._again_ns if self._again else None]
         return min((each for each in due if each is not None), default=None)
 

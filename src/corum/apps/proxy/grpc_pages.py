@@ -30,7 +30,7 @@ READ_S: Final = 1
 WATCH_S: Final = 3
 _RANGE: Final = "/etcdserverpb.KV/Range"
 _WATCH: Final = "/etcdserverpb.Watch/Watch"
-_KEY: Final = b"a"  # as etcd's proxy: it need not exist
+_KEY: Final = b"a"  # the key that etcd's proxy probes; it need not exist
 Done = Callable[[str], None]
 """Receives the reason of a failure, or "" for success."""
 
@@ -47,7 +47,7 @@ class Pages:
         self._fetched: dict[int, tuple[int, list[bytes]]] = {}
 
     def request(self, call: int, verb: str, target: str) -> None:
-        """Answer now or later."""
+        """Handle an HTTP request. The reply is deferred if a member must be queried."""
         path = target.partition("?")[0]
         if path == "/metrics":
             self._fetch(call)
@@ -97,7 +97,7 @@ class Pages:
         self._fetched[asked] = (call, [])
 
     def chunk(self, call: int, data: bytes) -> None:
-        """A piece of a member's answer."""
+        """Buffer a chunk of a member's metrics response."""
         if call in self._fetched:
             self._fetched[call][1].append(data)
         self._parts.transport.consume(call, len(data))
@@ -154,8 +154,10 @@ class SelfCheck:
 
 
 def failure(code: int, text: str) -> str:
-    """The verdict on health from the end of a read. "Permission denied" counts as healthy, because
-    the member has answered."""
+    """Return the reason why a health check's read failed, or "" if the member is healthy.
+
+    "Permission denied" counts as healthy, because the member has responded.
+    """
     if code == 0 or text == errors.AUTH_PERMISSION_DENIED().text:
         return ""
     return f"GET ERROR:{text}"

@@ -22,11 +22,11 @@ METADATA_KEYS: Final = ("token", "authorization", "hasleader", "client-api-versi
 _TOKEN, _AUTHORIZATION, _HAS_LEADER = 0, 1, 2
 DEADLINE: Final = -1
 METADATA_MAX: Final = 10_000
-"""Different sets of metadata that are remembered."""
+"""Maximum number of cached metadata sets."""
 
 
 def token_of(meta: Meta) -> str | None:
-    """The token of a client's call."""
+    """Return the token of a client's call."""
     return meta[_TOKEN] or meta[_AUTHORIZATION]
 
 
@@ -65,15 +65,15 @@ class Parts:
         self.metrics.server.go_version.labels(go_version()).set(1)
         self.grpc = self.metrics.serve_grpc(METHODS)
         self.streams: dict[int, Stream] = {}
-        """Streams by their call to the member."""
+        """Upstream streams, by call id."""
         self.clients: dict[int, UnaryCall] = {}
         """Unary calls under way, by the client's call."""
         self.open: dict[int, int] = {}
-        """Clients' bidirectional streams: their methods."""
+        """The method of each open bidirectional client stream, by call id."""
         self._metadata: dict[Meta, Metadata] = {}
 
     def metadata(self, meta: Meta) -> Metadata:
-        """The headers of the client's call, in the form for a member."""
+        """Return the client's headers that are forwarded to the member."""
         known = meta[: len(METADATA_KEYS)]
         found = self._metadata.get(known)
         if found is None:
@@ -116,7 +116,7 @@ class Parts:
         ended: Ended,
         metadata: Metadata | None = None,
     ) -> None:
-        """A call of the proxy itself, or with `metadata` in a client's name."""
+        """Make a call that originates in the proxy. `metadata` may carry a client's token."""
         deadline_ns = self.upstream.now_ns + timeout_ns
         self.upstream.ask(
             UnaryCall(path, message, metadata or [], deadline_ns=deadline_ns, ended=ended)
@@ -136,8 +136,10 @@ class Parts:
         self.out.failures.append((call, code, text))
 
     def log_message(self, method: int, message: bytes, *, is_answer: bool) -> None:
-        """`--experimental-enable-grpc-logging`. Fields that may hold passwords or tokens are left
-        out."""
+        """Log a message for `--experimental-enable-grpc-logging`.
+
+        The content of Auth messages is omitted, because it may hold passwords or tokens.
+        """
         from google.protobuf.json_format import MessageToDict
 
         about = methods()[METHODS[method][0]]

@@ -1,4 +1,4 @@
-"""`etcd grpc-proxy`: one address for clients of a cluster that it is no member of.
+"""`etcd grpc-proxy`: serves a cluster's clients at one address, without joining the cluster.
 
     clients ─▶ transport ─▶ GrpcProxy ─▶ KeyValues · Watches · Renewals · ProxyRegistry · Pages
                                 │                        │
@@ -48,7 +48,7 @@ class ProxySettings:
 
     endpoints: tuple[str, ...]
     secure: bool
-    """Endpoints without a scheme are spoken to with TLS."""
+    """Whether endpoints without a scheme use TLS."""
     advertised: str
     resolver_prefix: str
     resolver_ttl_s: int
@@ -58,13 +58,13 @@ class ProxySettings:
     sync_ns: int
     """Interval between refreshes of the member list; 0: never."""
     send_max_bytes: int
-    """Longest message to a member; 0: any."""
+    """Maximum size of a message to a member; 0 means unlimited."""
     profile: bool
     logs_calls: bool
 
 
 class ServerStream:
-    """A server's stream (a snapshot, an election observed) on its way to a client."""
+    """Relays a server-streaming call, such as Snapshot or Observe, to a client."""
 
     __slots__ = ("_is_held", "_namespaced", "_parts", "call", "client", "index", "method")
 
@@ -99,7 +99,7 @@ class ServerStream:
 
 
 class GrpcProxy:
-    """The proxy's process: dispatch and the loop."""
+    """Runs the proxy's event loop, and dispatches calls to the services."""
 
     def __init__(
         self, transport: _transport.Transport, settings: ProxySettings, parts: Parts, pages: Pages
@@ -270,7 +270,7 @@ class GrpcProxy:
         _, call, message = event
         method = self._parts.open.get(call)
         if method is None:
-            return  # ended by us a moment ago
+            return  # the proxy has just ended this call
         self._parts.grpc.received[method] += 1
         part = self._watches if method == self._watch else self._renewals
         try:
@@ -280,7 +280,7 @@ class GrpcProxy:
             self._parts.refuse(call, method, error.code, error.text)
 
     def _stream_end(self, event: TransportEvent) -> None:
-        """A client that sends no more goes on watching, as in etcd."""
+        """Handle a client's half-close. Watch streams stay open, as in etcd."""
         if self._parts.open.get(event[1]) == self._keep_alive:
             self._renewals.half_closed(event[1])
 
@@ -365,7 +365,7 @@ class GrpcProxy:
             self._parts.own(LIST, b"", self._settings.sync_ns, self._synced)
 
     def _synced(self, code: int, text: str, answer: bytes) -> None:
-        """Take over the new member list. Members that have not begun to serve have no names."""
+        """Update the endpoints from a member list, skipping learners and unstarted members."""
         if code:
             self._parts.logger("warn", "failed to sync endpoints", error=text)
             return

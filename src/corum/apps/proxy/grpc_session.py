@@ -17,12 +17,12 @@ _KEEP_ALIVE: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 
 class Session:
-    """Grants, renews, and begins anew when the lease is lost."""
+    """Obtains a lease, keeps it alive, and replaces it when it is lost."""
 
     def __init__(
         self, parts: Parts, ttl_s: int, begun: Callable[[int], None], lost: Callable[[], None]
     ) -> None:
-        """The loop calls `begun(lease)` and `lost()`."""
+        """Set up the session, which calls `begun(lease)` and `lost()` on the event loop."""
         self._parts = parts
         self._ttl_s = ttl_s
         self._begun = begun
@@ -32,12 +32,12 @@ class Session:
         self._sent_ns = 0
         self._is_asked = False  # a renewal is not answered yet
         self.alive_until_ns = 0
-        """The lease lives at least until then, counted from when the last renewal was sent."""
+        """The earliest possible expiry: the send time of the last confirmed renewal plus TTL."""
         self.due_ns: int | None = 0
-        """When `tick` has something to do; None: it waits for an answer."""
+        """The time of the next `tick`, or None while a grant is pending."""
 
     def tick(self) -> None:
-        """Grant or renew."""
+        """Request a lease, or renew the current one."""
         now_ns = self._parts.upstream.now_ns
         if self._lease and now_ns >= self.alive_until_ns:
             self.give_up("no member has answered in time")
@@ -72,7 +72,7 @@ class Session:
         self._begun(self._lease)
 
     def received(self, message: bytes) -> None:
-        """A renewal's answer."""
+        """Handle the response to a renewal."""
         self._is_asked = False
         response = rpc.LeaseKeepAliveResponse.FromString(message)
         if response.TTL > 0:
@@ -81,13 +81,13 @@ class Session:
             self.give_up("the lease has expired")
 
     def ended(self, code: int, text: str) -> None:
-        """The stream broke: go on with another one while there is time."""
+        """Schedule a new renewal stream after the current one has broken."""
         self._renewal = 0
         self._is_asked = False
         self.due_ns = self._parts.upstream.now_ns + REOPEN_NS
 
     def give_up(self, why: str) -> None:
-        """Begin anew, with another lease."""
+        """Abandon the lease, and schedule the request for a new one."""
         logger = self._parts.logger
         logger("warn", "session expired; possible network partition or server restart", error=why)
         logger("warn", "creating a new session to rejoin")

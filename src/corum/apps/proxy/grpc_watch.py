@@ -27,7 +27,7 @@ PATH: Final = "/etcdserverpb.Watch/Watch"
 RANGE: Final = "/etcdserverpb.KV/Range"
 CHECK_NS: Final = 10 * NS_PER_S
 REOPEN_NS: Final = 100 * NS_PER_MS
-"""Between two attempts to open a feed."""
+"""Delay between two attempts to open a feed."""
 RESTORED: Final = "the cluster was restored to an earlier revision; canceling all watchers"
 FeedKey = tuple[str | None, bool]
 
@@ -53,11 +53,11 @@ class Feed:
         return [*metadata, ("hasleader", "true")] if leader else metadata
 
     def received(self, message: bytes) -> None:
-        """A WatchResponse."""
+        """Handle a WatchResponse."""
         self._watches.received(self, message)
 
     def ended(self, code: int, text: str) -> None:
-        """The call is over."""
+        """Handle the end of the upstream call."""
         self._watches.lost(self, code, text)
 
 
@@ -83,7 +83,7 @@ class Watches:
         self._sharing = Sharing()
         self._feeds: dict[FeedKey, Feed] = {}
         self._reopen: dict[Feed, int] = {}  # time of each feed's next attempt
-        self._meta: dict[int, Meta] = {}  # of clients' calls
+        self._meta: dict[int, Meta] = {}  # metadata by client call
         self._restores = 0
         gauges = parts.metrics.grpc_proxy
         sharing = self._sharing
@@ -95,7 +95,7 @@ class Watches:
     # ---- clients
 
     def open(self, call: int, meta: Meta) -> None:
-        """A client's stream began."""
+        """Register a client's new stream."""
         self._meta[call] = meta
         self._sharing.open(call, token_of(meta), needs_leader=needs_leader(meta))
 
@@ -104,7 +104,7 @@ class Watches:
         sharing = self._sharing
         stream = sharing.streams.get(call)
         if stream is None:
-            return  # ended by us a moment ago
+            return  # the proxy has just ended this call
         if len(stream.queue) >= QUEUE_MAX:
             raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, "too many watch requests at once")
         request = sharing.request(call, decoded(rpc.WatchRequest, message))
@@ -120,7 +120,7 @@ class Watches:
         return rpc.RangeRequest(key=key, range_end=end, count_only=True, limit=1)
 
     def _read(self, probe: rpc.RangeRequest, metadata: Metadata, then: Ended) -> None:
-        """Send a read, and notice by its revision whether the cluster was restored."""
+        """Send a read, and use the response's revision to detect a restore of the cluster."""
         known, restores = self._sharing.revision, self._restores
 
         def ended(code: int, text: str, answer: bytes) -> None:
@@ -155,7 +155,7 @@ class Watches:
             self._parts.refuse(call, self._method, code, text)
 
     def close(self, call: int) -> None:
-        """A client's stream is over."""
+        """Forget a client's stream that has ended."""
         self._meta.pop(call, None)
         self._sharing.close(call)
 
@@ -164,13 +164,13 @@ class Watches:
         self._sharing.unblocked(call)
 
     def blocked(self, call: int) -> None:
-        """A client does not keep up."""
+        """Suspend delivery to a client that reads too slowly."""
         self._sharing.blocked(call)
 
     # ---- members
 
     def received(self, feed: Feed, message: bytes) -> None:
-        """A member's WatchResponse."""
+        """Handle a member's WatchResponse."""
         response = rpc.WatchResponse.FromString(message)
         self._parts.upstream.served(feed.index)
         if response.created:
@@ -249,11 +249,11 @@ class Watches:
 
     @property
     def due_ns(self) -> int | None:
-        """When `tick` has something to do."""
+        """The time at which `tick` is next due, or None."""
         return min(self._reopen.values(), default=None)
 
     def tick(self) -> None:
-        """Open feeds again whose time has come."""
+        """Reopen the feeds whose retry delay has passed."""
         now_ns = self._parts.upstream.now_ns
         for feed in [feed for feed, due_ns in self._reopen.items() if due_ns <= now_ns]:
             del self._reopen[feed]
@@ -324,7 +324,10 @@ class Watches:
             self._send(feed, rpc.WatchRequest(progress_request=rpc.WatchProgressRequest()))
 
     def _progressed(self, feed: Feed, revision: int, message: bytes) -> None:
-        """All broadcasts of a feed are at `revision`."""
+        """Handle a feed's progress notification.
+
+        A client gets the lowest revision once all of its feeds have reported.
+        """
         asked, feed.progress = feed.progress, []
         for progress in asked:
             if not progress.revision or revision < progress.revision:

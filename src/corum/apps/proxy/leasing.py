@@ -1,4 +1,4 @@
-"""`--experimental-leasing-prefix`: keys that this proxy answers from its own memory. Pure.
+"""`--experimental-leasing-prefix`: serves reads of owned keys from the proxy's memory. Pure.
 
 A proxy may keep a key's value while it owns the entry `<prefix><key>` in etcd, under the lease of
 its session. It writes in a transaction that fails if another proxy owns one of the keys. In that
@@ -23,7 +23,7 @@ from corum.values import NS_PER_S
 
 KEYS_MAX: Final = 2_048
 LATER: Final = 1 << 63
-"""A revision that is not known yet."""
+"""Placeholder for a future revision that is not known yet."""
 ANSWERS_MAX: Final = 8  # cached responses per key: full, keys only, count only, ...
 ANSWER_BYTES_MAX: Final = 128 << 10
 AFTER_REVOKE_NS: Final = 2 * NS_PER_S  # as in etcd: the other proxy may write again
@@ -40,7 +40,7 @@ _WRITES: Final[dict[str, tuple[Any, str]]] = {
 
 
 class Plan:
-    """The request that is sent to etcd instead of a client's."""
+    """The upstream request that replaces a client's request."""
 
     __slots__ = ("kind", "lease", "message", "path", "question", "writes_ranges", "written")
 
@@ -49,7 +49,7 @@ class Plan:
         self.message = message
         self.kind = kind  # "": passed as it is; "acquire"; "put", "delete_range", "txn"
         self.question = question
-        self.lease = 0  # under which a key is to be owned
+        self.lease = 0  # the lease with which the key is acquired
         self.written: dict[bytes, None] = {}  # single keys that it may write
         self.writes_ranges = False
 
@@ -66,9 +66,9 @@ class Leasing:
         self._all_shunned_ns = 0
         self._writing: Counter[bytes] = Counter()  # keys of writes under way
         self._writing_ranges = 0
-        self._since: dict[bytes, int] = {}  # older answers are not kept
+        self._since: dict[bytes, int] = {}  # oldest revision that may be cached, by key
         self._all_since = 0
-        self._released: dict[bytes, int] = {}  # when an entry was deleted; LATER: it will be
+        self._released: dict[bytes, int] = {}  # revision of each release; LATER if pending
         self._all_released = 0
 
     def begin(self, lease: int) -> None:
@@ -95,7 +95,7 @@ class Leasing:
             entry = self.entries.prefix + key
             asked = rpc.RequestOp(request_range=rpc.RangeRequest.FromString(message))
             free = rpc.Compare(key=entry, target=rpc.Compare.CREATE, create_revision=0)
-            # A key that goes with a lease would change without a write.
+            # Do not acquire a key that has a lease: it could expire without any write.
             lasting = rpc.Compare(key=key, target=rpc.Compare.LEASE, lease=0)
             own = rpc.RequestOp(request_put=rpc.PutRequest(key=entry, lease=self.lease))
             look = rpc.RequestOp(request_range=rpc.RangeRequest(key=entry))
@@ -159,13 +159,13 @@ class Leasing:
         return plan
 
     def _within(self, key: bytes, end: bytes | None) -> list[bytes]:
-        """Keys of ours in a range."""
+        """Return the keys in a range that this proxy owns."""
         if end is None:
             return [key] if key in self._owned else []
         return [one for one in self._owned if key <= one and (not end or one < end)]
 
     def _end(self, plan: Plan) -> None:
-        """A write is over."""
+        """Stop tracking a finished write."""
         self._writing_ranges -= plan.writes_ranges
         for key in plan.written:
             self._writing[key] -= 1
@@ -196,7 +196,7 @@ class Leasing:
         return None, self._revocations(plan, response)
 
     def _outdate(self, keys: Iterable[bytes], revision: int) -> None:
-        """Answers from before `revision` are not kept."""
+        """Prevent responses older than `revision` from being cached for these keys."""
         if len(self._since) >= KEYS_MAX:
             self._all_since = max(self._all_since, *self._since.values())
             self._since.clear()
@@ -233,8 +233,10 @@ class Leasing:
             self._outdate((key,), revision)
 
     def _revocations(self, plan: Plan, response: Any) -> list[bytes]:
-        """The requests that make other owners let go of their keys. At this point our own keys are
-        known for certain."""
+        """Return the transactions that ask other proxies to release their keys.
+
+        Also refreshes this proxy's own ownership from the response, which is authoritative.
+        """
         orders: list[bytes] = []
         for key in plan.written:
             self._owned.pop(key, None)
@@ -295,7 +297,7 @@ def _lasts(answer: bytes) -> bool:
 
 
 def _written(operation: Any) -> Iterator[tuple[bytes, bytes]]:
-    """(key, range_end) of everything that an operation may write, in both branches."""
+    """Yield (key, range_end) for each possible write of an operation, in both branches."""
     match operation.WhichOneof("request"):
         case "request_put":
             yield operation.request_put.key, b""

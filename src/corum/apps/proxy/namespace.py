@@ -1,7 +1,7 @@
-"""`--namespace`: clients see only keys below a prefix, without it. Pure: messages in, messages out.
+"""`--namespace`: confines clients to the keys below a prefix, and hides that prefix. Pure.
 
-Keys of requests get the prefix, keys of answers lose it; "all keys from here on" ends where the
-prefix does. Locks, elections and users are not below it, as in etcd's proxy.
+The prefix is added to keys in requests and removed from keys in responses. An open-ended range
+stops at the end of the prefix. Locks, elections and users are not namespaced, as in etcd's proxy.
 """
 
 from __future__ import annotations
@@ -45,13 +45,13 @@ class Namespace:
         """Translators of etcd's answers, by method."""
 
     def interval(self, key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
-        """etcd's key and range_end for those of a client."""
+        """Translate a client's key and range_end into the namespace."""
         if range_end == b"\0":
             return self.prefix + key, self._end
         return self.prefix + key, self.prefix + range_end if range_end else b""
 
     def strip_events(self, events: Iterable[Any]) -> None:
-        """Events of a watch as its client is to see them."""
+        """Remove the prefix from the keys of watch events, in place."""
         for event in events:
             self._strip(event.kv)
             if event.HasField("prev_kv"):
@@ -120,7 +120,7 @@ class Namespace:
                     pass
 
     def _leased(self, answer: Any) -> None:
-        """Keys of others are not shown."""
+        """Remove the prefix from a lease's keys, and drop the keys outside the namespace."""
         ours = [key for key in answer.keys if key.startswith(self.prefix)]
         del answer.keys[:]
         answer.keys.extend(key[len(self.prefix) :] for key in ours)

@@ -17,16 +17,17 @@ from corum.values import NS_PER_S, value
 ENTRIES_MAX: Final = 2_048  # as etcd
 BYTES_MAX: Final = 256 << 20
 SHARE_MAX: Final = 8
-"""One answer takes at most this part of the cache."""
+"""A single response may take at most 1/SHARE_MAX of the cache."""
 CONFIRMED_NS: Final = NS_PER_S
 """How long a member's answer counts as proof that the caller may read it."""
 
 
 @value
 class Question:
-    """A range request: its caller, the request without its consistency, and its keys.
+    """The cache key of a range request.
 
-    `end` None: the key alone, b"": all keys from it on. `revision` 0: the newest.
+    `who` is the caller's token, and `form` is the encoded request without its `serializable` flag.
+    `end` is None for a single key and b"" for an open-ended range. `revision` 0 means the newest.
     """
 
     who: str | None
@@ -37,7 +38,7 @@ class Question:
 
 
 def end_of(key: bytes, range_end: bytes) -> bytes | None:
-    """`Question.end` of a request's `range_end`."""
+    """Convert a request's `range_end` to `Question.end`."""
     return None if not range_end else b"" if range_end == b"\0" else range_end
 
 
@@ -83,14 +84,14 @@ class RangeCache:
         return 0 < question.revision < self.compacted
 
     def get(self, question: Question) -> bytes | None:
-        """The answer, if it is known."""
+        """Return the cached response, or None."""
         answer = self._answers.pop(question, None)
         if answer is not None:
             self._answers[question] = answer
         return answer
 
     def add(self, question: Question, answer: bytes, revision: int) -> None:
-        """Keep an answer that was true at `revision`, unless something has changed since."""
+        """Cache a response from `revision`, unless it may be stale or is too large."""
         self._forget(question)
         if question.revision:
             if question.revision <= self.compacted:
@@ -107,11 +108,11 @@ class RangeCache:
             self._forget(next(iter(self._answers)))
 
     def wrote(self, revision: int) -> None:
-        """A write has passed; `revision` is the one it made."""
+        """Record the revision of a forwarded write."""
         self._newest_write = max(revision, self._newest_write)
 
     def invalidate(self, key: bytes, end: bytes | None = None) -> None:
-        """These keys may have changed."""
+        """Drop the cached responses that overlap a key or range."""
         if not self._answers:
             return
         if end is None:

@@ -1,9 +1,8 @@
-"""Members' client ports from a domain's SRV records, for the gateway and the gRPC proxy.
+"""Discovers members from a domain's SRV records, for the gateway and the gRPC proxy.
 
-Those with TLS stand at `_etcd-client-ssl._tcp`, others at `_etcd-client._tcp`. Unless insecure ones
-are accepted, a member must prove by its certificate that it belongs to the domain, since DNS may be
-forged: the certificate names the domain, or a host below it. With a CA file, any host with a
-certificate of that authority is accepted.
+TLS endpoints are listed at `_etcd-client-ssl._tcp`, others at `_etcd-client._tcp`. DNS can be
+forged, so unless insecure discovery is allowed, a member's certificate must name the domain or a
+host below it. With a CA file, any host with a certificate from that CA is accepted.
 """
 
 from __future__ import annotations
@@ -21,9 +20,9 @@ CHECK_S: Final = 5.0
 def discover(
     domain: str, name: str, logger: Logger, *, accept_insecure: bool, ca_file: str
 ) -> list[Record]:
-    """The members that may be used; [] when none proved itself. Raises NoRecords.
+    """Return the discovered members that pass validation, possibly none. Raises NoRecords.
 
-    `name` is appended to the services' names; `ca_file` "" trusts whom the system trusts.
+    `name` is a suffix for the SRV service names. An empty `ca_file` selects the system's CAs.
     """
     found = members("etcd-client", name, domain)
     problems: list[str] = []
@@ -43,7 +42,7 @@ def discover(
 
 
 def _proves_itself(one: Record, domain: str, ca_file: str, problems: list[str]) -> bool:
-    """Does its certificate name the domain, or a host that belongs to it?"""
+    """Whether the member has a valid certificate for the domain or for a host in it."""
     if one.scheme != "https":
         problems.append(f'"{one.url}" is insecure')
         return False
@@ -59,7 +58,7 @@ def _proves_itself(one: Record, domain: str, ca_file: str, problems: list[str]) 
                     why = error.verify_message
                 else:
                     return True
-    except OSError as error:  # ssl's too, and a CA file that cannot be read
+    except OSError as error:  # includes TLS errors and an unreadable CA file
         why = str(error)
     problems.append(f'"{one.url}" cannot be verified ({why})')
     return False

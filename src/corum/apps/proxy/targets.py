@@ -1,10 +1,10 @@
-"""Which member a new connection of the gateway goes to: RFC 2782's priorities and weights. Pure.
+"""Chooses the member for each gateway connection, by RFC 2782's priorities and weights. Pure.
 
-Only the members of the best (lowest) priority that answer are asked. Among them weights are shares;
-members without a weight take turns, and get one connection in a hundred beside weighted ones.
+Only reachable members with the best (lowest) priority are used, in proportion to their weights.
+Unweighted members are used round robin, and share 1% of the connections if others have weights.
 
-Go's gateway means the same but never asks the last of several weighted members, and lets members of
-worse priorities take turns with the best.
+Go's gateway intends the same, but never picks the last of several weighted members, and includes
+members of worse priority in the round robin.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class Target:
 
 
 class Picker:
-    """Chooses among `targets`; remembers whose turn it is."""
+    """Chooses among `targets`, and keeps the round-robin position."""
 
     def __init__(self, targets: Sequence[Target], rng: Random) -> None:
         self.targets = tuple(targets)
@@ -45,7 +45,7 @@ class Picker:
         self._turn = 0
 
     def pick(self) -> Target | None:
-        """Where the next connection goes; None when no member answers."""
+        """Return the target for the next connection, or None if no member is reachable."""
         active = [target for target in self.targets if target.is_active]
         if not active:
             return None

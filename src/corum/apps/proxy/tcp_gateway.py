@@ -1,11 +1,11 @@
-"""`etcd gateway`: passes TCP on to a cluster's client ports, whatever is spoken on it.
+"""`etcd gateway`: forwards TCP connections to a cluster's client ports, for any protocol.
 
-One thread, one selector. Bytes read at one end of a connection are written to the other at once. If
-that end does not take all of them, reading pauses, so a slow client costs at most `PIECE_BYTES` in
-each direction. An end that says it sends no more may still receive.
+One thread runs a selector, and writes the bytes from one socket to the other immediately. After a
+partial write, reading pauses, so a slow client costs at most `PIECE_BYTES` in each direction. A
+half-closed socket can still receive.
 
-A member that cannot be dialled gets no connections until it is reachable again, which is tried
-every `--retry-delay`. Its name is looked up again now and then, by a thread of its own.
+An unreachable member gets no connections, and is probed every `--retry-delay`. A background thread
+periodically resolves the members' names again.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class End:
         self._sock = sock
         self._interest = 0
         self._backlog = b""  # data waiting to be written to this socket
-        self._is_finished = False  # it sends no more
+        self._is_finished = False  # EOF was read from this socket
         self.other: End | None = None  # None once closed
 
     def ready(self, events: int) -> None:
@@ -112,7 +112,7 @@ class End:
         if other._is_finished and not self._backlog:
             try:
                 self._sock.shutdown(socket.SHUT_WR)
-            except OSError:  # gone, which is seen when it is read
+            except OSError:  # the next read detects the broken connection
                 pass
         wanted = 0 if self._is_finished or other._backlog else READ
         wanted |= WRITE if self._backlog else 0
@@ -131,7 +131,7 @@ class End:
 
 
 class Dial:
-    """An attempt to reach a member: for a client, or (None) to see whether it is back."""
+    """A connection attempt to a member. Without a `client`, it probes a failed member."""
 
     __slots__ = ("_left", "_sock", "client", "due_ns", "error", "gateway", "target")
 
@@ -170,7 +170,7 @@ class Dial:
         self.drop()
 
     def drop(self) -> None:
-        """Leave the present attempt."""
+        """Abort the current connection attempt."""
         if self._sock is not None:
             self.gateway.watch(self._sock, WRITE, 0, self.ready)
             self._sock.close()
@@ -200,7 +200,7 @@ class TcpGateway:
     def __init__(
         self, listener: socket.socket, picker: Picker, retry_ns: int, interval: str, logger: Logger
     ) -> None:
-        """Takes over `listener`. `interval` is `retry_ns` as people read it."""
+        """Take ownership of `listener`. `interval` is `retry_ns` formatted for the log."""
         self._listener = listener
         self._picker = picker
         self._retry_ns = retry_ns
@@ -217,7 +217,7 @@ class TcpGateway:
         self.ends: set[End] = set()
         """Ends of open connections, two for each."""
         self.buffer = memoryview(bytearray(PIECE_BYTES))
-        """The buffer that all ends read into. Its content is written on before the next read."""
+        """The shared read buffer. Its content is forwarded before the next read."""
         listener.setblocking(False)
 
     # ---- for connections and dials
@@ -250,7 +250,7 @@ class TcpGateway:
             return  # keep the previous addresses
 
     def reached(self, dial: Dial, sock: socket.socket) -> None:
-        """A member answers."""
+        """Handle a successful dial: connect the client, or reactivate the probed member."""
         self._dials.pop(dial, None)
         if dial.client is None:
             sock.close()
@@ -266,7 +266,7 @@ class TcpGateway:
         far.settle()
 
     def missed(self, dial: Dial) -> None:
-        """A member does not answer: its client goes to another one."""
+        """Handle a failed dial: deactivate the member, and try another one for the client."""
         self._dials.pop(dial, None)
         text = "deactivated endpoint"
         if dial.client is None:

@@ -26,7 +26,7 @@ _REPEATABLE: Final = frozenset(
 
 Metadata = list[tuple[str, str]]
 Ended = Callable[[int, str, bytes], None]
-"""(code, text, message): the end of a call, with its answer when the code is 0."""
+"""A callback that receives (code, text, response). The response is valid only if code is 0."""
 
 
 class UnaryCall:
@@ -55,7 +55,7 @@ class UnaryCall:
         self.method = method
         self.deadline_ns = deadline_ns
         self.ended = ended
-        self.call = 0  # under way; 0: it waits for a member
+        self.call = 0  # upstream call id; 0 until the call is sent
         self.index = 0
         self.give_up_ns = 0
 
@@ -71,7 +71,7 @@ class Upstream:
         *,
         secure: bool,
     ) -> None:
-        """`secure`: endpoints without a scheme are spoken to with TLS."""
+        """Open channels to `endpoints`. With `secure`, those without a scheme use TLS."""
         self.now_ns = 0
         self.asks: dict[int, UnaryCall] = {}
         """Requests by their current call."""
@@ -105,11 +105,11 @@ class Upstream:
             self.ask(ask)
 
     def channel(self, index: int) -> _transport.Channel:
-        """The channel to `endpoints[index]`."""
+        """Return the channel to `endpoints[index]`."""
         return self._channels[self.endpoints[index]]
 
     def next_channel(self) -> _transport.Channel:
-        """The channel to the next member in turn."""
+        """Return the channel to the next member in turn."""
         return self.channel(self._pick()[0])
 
     # ---- whose turn it is
@@ -123,19 +123,19 @@ class Upstream:
         return self._balancer.pick(self.now_ns)
 
     def failed(self, index: int) -> None:
-        """A member could not serve: the others are asked for a while."""
+        """Record a member's failure, so that it is avoided during its backoff."""
         if index < len(self.endpoints):
             self._failing.add(index)
             self._balancer.failed(index, self.now_ns)
 
     def served(self, index: int) -> None:
-        """A member answers."""
+        """Record a member's response, which ends its backoff."""
         if self._failing and index in self._failing:
             self._failing.discard(index)
             self._balancer.succeeded(index)
 
     def open(self, path: str, metadata: Metadata, timeout_ms: int = 0) -> tuple[int, int]:
-        """Begin a stream: its call, and the member's index for `failed`."""
+        """Open a stream, and return its call id and the member's index."""
         index, _ = self._pick()
         return self.channel(index).start_stream(path, metadata, timeout_ms), index
 
@@ -170,7 +170,7 @@ class Upstream:
         return [*self.asks.values(), *self._gathered, *self._waiting]
 
     def is_over(self, ask: UnaryCall) -> bool:
-        """Has it been answered, or given up while it was under way?"""
+        """Whether a call was sent and has since been answered or cancelled."""
         return ask.call > 0 and ask.call not in self.asks
 
     def _left_ms(self, ask: UnaryCall) -> int:
@@ -204,7 +204,7 @@ class Upstream:
 
     @property
     def wait_ns(self) -> int | None:
-        """Until `tick` has something to do; None: nothing waits."""
+        """The time until the next `tick` is due, or None if no call is waiting."""
         return max(0, self._wait_until_ns - self.now_ns) if self._waiting else None
 
     def tick(self) -> None:

@@ -43,7 +43,7 @@ Listen = Callable[[_transport.Transport], object]
 
 
 class Forwarded:
-    """One client's request on its way through."""
+    """The state of one forwarded request."""
 
     __slots__ = (
         "blocked", "body", "call", "headers", "left", "owed", "started", "target", "tried", "verb",
@@ -73,7 +73,10 @@ class ProxyRuntime:
         listen: Listen,
         dial_tls: _transport.ClientTls | None = None,
     ) -> None:
-        """Listens; raises TransportError. `dial_tls`: for calls to members, of both their ports."""
+        """Start listening. Raises TransportError.
+
+        `dial_tls` applies to the members' client and peer ports alike.
+        """
         self._dial_tls = dial_tls
         self._config = config
         self._logger = logger
@@ -147,7 +150,7 @@ class ProxyRuntime:
         if clients:
             if clients != sorted(self._endpoints):
                 self._logger("info", "endpoints found", endpoints=clients)
-            random.shuffle(clients)  # the first one gets the requests: take turns
+            random.shuffle(clients)  # spreads load: the first endpoint gets all requests
             self._endpoints = clients
         if peers and (peers != self._peer_urls or not self._kept.exists()):
             self._peer_urls = peers
@@ -192,7 +195,7 @@ class ProxyRuntime:
             self._transport.http_reply(call, 405, [TEXT, ("Allow", "GET")], b"Method Not Allowed\n")
 
     def _available(self) -> list[str]:
-        """Endpoints that have not failed lately."""
+        """Return the endpoints that have not failed recently."""
         now_ns = time.monotonic_ns()
         return [url for url in self._endpoints if self._failed_until.get(url, 0) <= now_ns]
 
@@ -277,7 +280,7 @@ class ProxyRuntime:
             self._forward(request)
 
     def _gone(self, event: TransportEvent) -> None:
-        """The client does not wait any longer."""
+        """Cancel the upstream request of a client that has disconnected."""
         call = self._by_client.pop(event[1], None)
         if call is not None:
             self._requests.pop(call, None)

@@ -42,12 +42,11 @@ QUEUE_MAX: Final = 10_000
 
 @value
 class Spec:
-    """The parameters of a watch except for the revision it begins at. Watches with equal ones are
-    shared.
+    """A watch's parameters, without its start revision. Watchers with equal specs share a watch.
 
-    `end` as in requests: b"" for the key alone. `options`: the encoded fields of the request that
-    change its events. `needs_leader`: it is to end when its member has none. `token`: the caller.
-    Different callers never share, so that the member checks the permissions of each of them.
+    `end` is b"" for a single key. `options` holds the encoded request fields that affect the
+    events. With `needs_leader`, the watch ends when its member has no leader. `token` identifies
+    the caller: different callers never share, so that the member checks the permissions of each.
     """
 
     key: bytes
@@ -118,7 +117,7 @@ class Watcher:
 
 
 class Request:
-    """A request whose turn comes after those before it on the same stream.
+    """A queued request. The requests of one stream are processed in order.
 
     `message` is a WatchRequest. Creations wait for `Sharing.checked`.
     """
@@ -145,8 +144,8 @@ class Sharing:
         """Broadcasts that have no clients left."""
         self.progress_asked: list[Stream] = []
         """Clients that want to know the revision that all of their watchers have reached."""
-        self.broadcasts_total = 0  # open ones
-        self.watchers_total = 0  # on them
+        self.broadcasts_total = 0  # open broadcasts
+        self.watchers_total = 0  # watchers attached to a broadcast
         self.events_shared = 0
         self._groups: dict[Spec, Group] = {}
         self.revision = 0  # newest one seen in any answer
@@ -157,7 +156,7 @@ class Sharing:
     # ---- clients
 
     def open(self, call: int, token: str | None, *, needs_leader: bool) -> None:
-        """A Watch call began."""
+        """Register a client's new Watch call."""
         self.streams[call] = Stream(call, token, needs_leader)
 
     def close(self, call: int) -> None:
@@ -171,7 +170,7 @@ class Sharing:
             self._leave(watcher)
 
     def request(self, call: int, message: Any) -> Request | None:
-        """A client's WatchRequest. One that is returned waits for `checked`."""
+        """Queue a WatchRequest. A create request is returned, and waits for a call of `checked`."""
         stream = self.streams[call]
         is_creation = message.HasField("create_request")
         request = Request(stream, message, is_ready=not is_creation)
@@ -190,14 +189,14 @@ class Sharing:
         self._take_turns(request.stream)
 
     def blocked(self, call: int) -> None:
-        """The client does not keep up: its watchers leave their broadcasts at the next event."""
+        """Mark a slow client as blocked. Its watchers are parked at their next event."""
         stream = self.streams.get(call)
         if stream is not None and not stream.is_blocked:
             stream.is_blocked = True
             self._blocked += 1
 
     def unblocked(self, call: int) -> None:
-        """The stream has free space again: its watchers continue where they were."""
+        """Resume the parked watchers of a client that has caught up."""
         stream = self.streams.get(call)
         if stream is None or not stream.is_blocked:
             return
@@ -210,7 +209,7 @@ class Sharing:
     # ---- etcd
 
     def received(self, broadcast: Broadcast, response: Any, data: bytes) -> None:
-        """A WatchResponse for `broadcast`; `data` are its bytes."""
+        """Distribute a WatchResponse to a broadcast's watchers. `data` is its encoded form."""
         head, body = parts(data)
         if response.header.revision >= self.revision:
             self.revision, self._head = response.header.revision, head
@@ -229,8 +228,10 @@ class Sharing:
             self._arrive(broadcast)
 
     def restored(self, head: bytes, revision: int) -> None:
-        """The cluster has gone back to `revision`. Cancel all watchers as compacted, which makes
-        their clients read again."""
+        """Handle a restore of the cluster to the earlier `revision`.
+
+        All watchers are cancelled as compacted, which makes their clients read the keys again.
+        """
         self.revision, self._head = revision, head
         body = canceled_body(revision)
         for stream in self.streams.values():
@@ -348,7 +349,7 @@ class Sharing:
             self._leave(watcher)
 
     def _arrive(self, broadcast: Broadcast) -> None:
-        """A late broadcast that is up to date becomes the main one, or joins it."""
+        """Merge a late broadcast that has caught up into the main one, or make it the main one."""
         group = self._groups.get(broadcast.spec)
         if group is None or broadcast not in group.late or broadcast.next <= broadcast.target:
             return
@@ -419,14 +420,16 @@ def _cut(events: Iterable[Any]) -> list[bytes]:
 
 
 def options_of(wanted: Any) -> bytes:
-    """The fields of a WatchCreateRequest that change which events come, and how."""
+    """Encode the fields of a WatchCreateRequest that affect events: filters and prev_kv."""
     filters = b"".join(b"\x28" + wire.varint(kind) for kind in sorted(set(wanted.filters)))
     return filters + (b"\x30\x01" if wanted.prev_kv else b"")
 
 
 def parts(data: bytes) -> tuple[bytes, bytes]:
-    """Split a response into its header field and the bytes after the watch id. Fields stand in
-    their order."""
+    """Split a response into its header field and the bytes after the watch id.
+
+    Assumes that fields are encoded in the order of their numbers.
+    """
     at = 0
     if data[:1] == b"\x0a":
         size, at = wire.read_varint(data, 1)

@@ -29,7 +29,7 @@ class Traffic:
     """Finds the members once, then reads their reports on demand."""
 
     def __init__(self, arguments: dict[str, Any]) -> None:
-        """Raises ClientError, ReportError."""
+        """Log in and list the members. Raises ClientError, ReportError."""
         try:
             self._members = Members(arguments)
         except Unreachable:

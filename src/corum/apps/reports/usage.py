@@ -97,7 +97,7 @@ def _of_member(members: Members, endpoint: str, query: Query, progress: Progress
 
 
 def of_snapshot(client: Client, query: Query, progress: Progress) -> JsonObject:
-    """A snapshot is the only source of all stored versions that Go etcd offers, too."""
+    """Download and measure a snapshot. With Go etcd, only a snapshot includes the history."""
     try:
         with TemporaryFile() as file:
             size_bytes = client.status().db_size
@@ -140,7 +140,10 @@ def total_bytes(node: JsonObject) -> int:
 
 
 def dominant_prefix(tree: JsonObject) -> JsonObject | None:
-    """Return the longest prefix with most of the bytes, else the largest notable top-level one."""
+    """Return the longest prefix that holds more than half of the bytes.
+
+    Falls back to the largest top-level prefix, or None if that holds less than `NOTABLE_PART`.
+    """
     if not tree["children"] or total_bytes(tree["children"][0]) < NOTABLE_PART * total_bytes(tree):
         return None
     node, most = tree["children"][0], DOMINANT_PART * total_bytes(tree)

@@ -1,4 +1,4 @@
-"""Checks of authentication, by the answers that the administrator and the users got.
+"""Checks authentication against the responses that the administrator and the users received.
 
 `kv` makes sure that a refused request changed nothing. Users, roles and auth revision of all
 members are compared at each step and at the end.
@@ -19,14 +19,14 @@ from corum.sim.workloads.sessions import Client, Operation, Steps
 from corum.values import NS_PER_MS
 
 CALM_NS: Final = 500 * NS_PER_MS
-"""All members have applied a change this long after its answer."""
+"""The time after an acknowledgement by which all members have applied the change."""
 DENIED: Final = errors.AUTH_PERMISSION_DENIED.text
 
 
 def check_auth(auth: AuthWorkload) -> None:
     """Check that no permission worked after its revocation was acknowledged. Raises Violation."""
     for user, attempt, token in auth.attempts:
-        found_later = attempt.is_unknown and attempt.revision  # in the history
+        found_later = attempt.is_unknown and attempt.revision  # its write is in the history
         if not (attempt.succeeded or found_later):
             continue
         end = attempt.returned if attempt.succeeded else FOREVER
@@ -36,7 +36,7 @@ def check_auth(auth: AuthWorkload) -> None:
                 raise Violation(f"with a password that is not: {attempt}")
             continue
         if getattr(attempt.request, "serializable", False):
-            continue  # by the permissions that the member knew
+            continue  # a serializable read may be checked against stale permissions
         for kind, keys in _needs(attempt.request):
             if not auth.facts.may_do(user, kind, keys, attempt.invoked, end):
                 raise Violation(f"{user} had no right to {kind} {keys}: {attempt}")
@@ -46,7 +46,7 @@ def check_auth(auth: AuthWorkload) -> None:
 
 
 def _needs(request: Any) -> list[tuple[str, tuple[str, str]]]:
-    """The permissions that a request needs, and on which keys."""
+    """Return the (permission, key range) pairs that a request needs."""
     keys = (request.key.decode(), request.range_end.decode() if _has_end(request) else "")
     if isinstance(request, rpc.RangeRequest):
         return [(READ, keys)]
@@ -64,7 +64,9 @@ def _may_be_valid(facts: Facts, user: str, token: Operation, attempt: Operation,
 
 
 def probe(auth: AuthWorkload, client: Client) -> Steps[bool]:
-    """Check that users can do exactly what their permissions allow; returns False to be retried.
+    """Check that users can do exactly what their permissions allow.
+
+    Returns False if the result is inconclusive and the caller should retry.
 
     Raises Violation.
     """
@@ -90,9 +92,11 @@ def probe(auth: AuthWorkload, client: Client) -> Steps[bool]:
 def _try(
     auth: AuthWorkload, client: Client, user: str, kind: str, key: bytes, token: Operation
 ) -> Steps[Operation]:
-    """Try to read or write a key. When there is no free space for a write, the operator makes some,
-    perhaps on one member only. Each try writes another value, because a refused write may be
-    carried out nevertheless."""
+    """Read or write a key, retrying while the cluster is out of space.
+
+    The operator may have freed space on only one member. Each attempt writes a new value, because a
+    rejected write may still be applied.
+    """
     while True:
         if kind == READ:
             name, request = "KV/Range", rpc.RangeRequest(key=key)

@@ -1,10 +1,10 @@
-"""The permissions of users, as far as the answers to clients tell.
+"""Models the users' permissions from the responses that clients received.
 
-A fact (a user has a role, a role may write a key, authentication is off) is made true or false
-by requests. The model can only say that a fact may have held within a period: a request that
-made it true had begun by then, and no later request that made it false had ended before. A
-request without an answer makes nothing false for certain, and may make something true at any
-time after it began.
+Requests make facts true or false, such as "a user has a role" or "authentication is off". The model
+can only tell whether a fact may have held during a period. That requires a request that makes it
+true and began before the period ended, with no later request that makes it false and finished
+before the period began. An unanswered request never counts as making a fact false, but may make one
+true at any time after it began.
 """
 
 from __future__ import annotations

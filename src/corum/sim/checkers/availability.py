@@ -24,7 +24,7 @@ SPLIT_VOTE_TIMEOUTS: Final = 2
 LOOK_NS: Final = 100 * NS_PER_MS
 PROBE_AFTER_NS: Final = 500 * NS_PER_MS
 PROBE: Final = rpc.DeleteRangeRequest(key=b"probe")
-"""Passes through the log like any write, but changes nothing and is allowed under NOSPACE."""
+"""A write that goes through the log, but changes nothing and is allowed under NOSPACE."""
 
 
 class Availability:
@@ -36,7 +36,7 @@ class Availability:
         self._is_stopped = False
         self._situation: object = None
         self._since_ns = 0
-        """The last acknowledged probe, or the last change of the situation."""
+        """The time of the last acknowledged probe, or of the last change in health or links."""
 
     def start(self) -> None:
         if self._cluster.pre_vote:  # without it, a member that hears nobody deposes every leader
@@ -73,7 +73,7 @@ class Availability:
             self._since_ns = self._world.now_ns
 
     def _in_a_majority(self, healthy: list[Machine]) -> list[Machine]:
-        """Return the machines that belong to a connected majority by every known configuration."""
+        """Return the machines that are in a connected majority under every known configuration."""
         configurations = {
             each.node.state.conf_state.voters
             for each in self._cluster.members

@@ -1,9 +1,9 @@
-"""Checks of a run from outside, by the requests and answers of its clients.
+"""Checks a run from the outside, using the clients' requests and responses.
 
-One member applies one request after the other and says in every header at which revision, so the
-order is known and linearizability needs no search: each answer must be the model's at its revision,
-and no request may stand behind one that began after it had ended. Unknown outcomes are writes that
-may have happened at most once, at any time after they began.
+Members apply requests sequentially, and each response header gives the revision. The order is
+therefore known, and checking linearizability needs no search. Each response must match the model at
+its revision, and revisions must agree with real time. A write with an unknown outcome may be
+applied at most once, at any time after it began.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class Attribution:
         return known
 
     def owns(self, operation: Operation) -> bool:
-        """Did this request make a revision?"""
+        """Whether this request created a revision."""
         return operation.invoked in self._owned
 
     def _own(self, revision: int, operation: Operation) -> None:
@@ -181,7 +181,7 @@ def _lease_of(history: History, key: bytes, revision: int) -> int:
 
 
 def _ends(history: History, lease: int, revision: int, events: Sequence[Event]) -> bool:
-    """Is this the revision that deletes the keys of a lease?"""
+    """Whether these events delete exactly the keys of the lease."""
     keys = history.leased(lease, revision - 1)
     return [(each.key, each.value) for each in events] == [(key, None) for key in keys]
 
@@ -212,7 +212,7 @@ def expect_answer(operation: Operation, step: Step) -> None:
 
 
 def _check_reads(history: History, operations: Sequence[Operation], owners: Attribution) -> None:
-    """Requests that made no revision must have been answered from the one in their header."""
+    """Check that requests that changed nothing match the model at the revision they read."""
     for operation in operations:
         if not operation.succeeded or operation.name not in _MODELLED or owners.owns(operation):
             continue
@@ -237,7 +237,7 @@ def _is_serializable(operation: Operation) -> bool:
 
 
 def _check_order(operations: Sequence[Operation], owners: Attribution) -> None:
-    """The order of revisions agrees with real time."""
+    """Check that the order of revisions agrees with real time."""
     placed: list[tuple[int, Operation, int]] = []
     for operation in operations:
         wanted = operation.name in _MODELLED or operation.name in _LOGGED
@@ -307,7 +307,7 @@ def check_alarms(operations: Sequence[Operation], alarmed: Sequence[tuple[int, i
 def _check_leases(
     auditor: Auditor, operations: Sequence[Operation], owners: Attribution, fastest: float
 ) -> None:
-    """No lease ends before its TTL has passed since it was granted or renewed last."""
+    """Check that no lease expired within its TTL of the last grant or renewal."""
     of_lease: dict[int, list[Operation]] = {}
     for operation in operations:
         lease = _lease_named(operation)
@@ -353,5 +353,5 @@ def _says_gone(operation: Operation) -> bool:
     if operation.name == "Lease/LeaseKeepAlive":
         return operation.succeeded and operation.response.TTL == 0
     if operation.name == "Lease/LeaseTimeToLive":
-        return operation.succeeded and not operation.response.grantedTTL  # due ones have one
+        return operation.succeeded and not operation.response.grantedTTL  # set until revoked
     return operation.name == "KV/Put" and operation.text == errors.LEASE_NOT_FOUND.text

@@ -55,7 +55,7 @@ class History:
             self._states.setdefault(event.key, []).append((revision, kv))
 
     def at(self, key: bytes, revision: int) -> Kv | None:
-        """The key as of `revision`; None when it was absent."""
+        """Return the key as of `revision`; None when it was absent."""
         states = self._states.get(key, [])
         place = bisect_right(states, revision, key=lambda state: state[0])
         return states[place - 1][1] if place else None
@@ -65,7 +65,7 @@ class History:
         return sorted(self._states)
 
     def leased(self, lease: int, revision: int) -> list[bytes]:
-        """Keys attached to `lease` as of `revision`, in order."""
+        """Return the sorted keys that are attached to `lease` at `revision`."""
         found: list[bytes] = []
         for key in self.every_key():
             kv = self.at(key, revision)
@@ -92,7 +92,7 @@ def _after(before: Kv | None, event: Event, revision: int) -> Kv | None:
 
 
 class Step:
-    """The answer and the changes of a request that runs on the state at `base`."""
+    """Runs one request on the state at revision `base`, and collects its events."""
 
     def __init__(self, history: History, base: int) -> None:
         self.history = history
@@ -102,11 +102,11 @@ class Step:
 
     @property
     def revision(self) -> int:
-        """The revision that headers inside a transaction name."""
+        """The revision reported by the headers inside a transaction."""
         return self.base + bool(self.events)
 
     def get(self, key: bytes) -> Kv | None:
-        """The key, changes of this request included."""
+        """Return a key's state, including this request's changes so far."""
         if key in self._changed:
             return self._changed[key]
         return self.history.at(key, self.base)
@@ -117,13 +117,13 @@ class Step:
         self._changed[event.key] = _after(before, event, self.base + 1)
 
     def select(self, key: bytes, end: bytes) -> list[Kv]:
-        """Keys alive in a request's range, in order."""
+        """Return the existing keys in a range, in order."""
         known = sorted({*self.history.every_key(), *self._changed})
         found = [self.get(each) for each in known if within(each, key, end)]
         return [kv for kv in found if kv is not None]
 
     def run(self, request: Any) -> Any:
-        """The response without header."""
+        """Run a request, and return its response without a header."""
         return _RUN[type(request)](self, request)
 
     def range(self, request: Any) -> Any:
@@ -176,7 +176,7 @@ class Step:
         return response
 
     def txn(self, request: Any) -> Any:
-        """TxnRequest: compares see the state before the first write."""
+        """Apply a TxnRequest. Comparisons see the state before the first write."""
         holds = all(self._holds(compare) for compare in request.compare)
         response = rpc.TxnResponse(succeeded=holds)
         for one in request.success if holds else request.failure:
@@ -215,7 +215,7 @@ _RUN: Final[dict[Any, Callable[[Step, Any], Any]]] = {
 
 
 def within(key: bytes, start: bytes, end: bytes) -> bool:
-    """Is `key` in the range that a request names?"""
+    """Whether `key` is in the range given by a request's key and range_end."""
     if not end:
         return key == start
     return start <= key and (end == b"\0" or key < end)

@@ -1,10 +1,10 @@
 """Checks that the history of each key is linearizable.
 
-Unlike `kv`, this check ignores headers and revisions, and uses only values and real time. An
-operation on several keys is looked at key by key, so it must fit each of them: a condition that is
-necessary, and quick to decide. Search after Wing and Gong (1993) with the cache of Lowe (2017): a
-set of operations done and the value they leave is never tried twice. Keys with leases are left out,
-since nobody knows when a lease ended.
+Unlike `kv`, this check ignores revisions and uses only values and real time. An operation on
+several keys is checked separately for each key, which is fast but only a necessary condition. The
+search follows Wing and Gong (1993) with the cache of Lowe (2017), so it never revisits the same set
+of completed operations with the same value. Keys with leases are skipped, because their expiry
+times are unknown.
 """
 
 from __future__ import annotations
@@ -21,28 +21,28 @@ from corum.values import value
 NEVER: Final = 1 << 62
 """The end time of an operation with an unknown outcome."""
 TRIES_MAX: Final = 200_000
-"""Steps of a search; a history that needs more is left undecided."""
+"""Maximum steps of a search. A history that needs more is left undecided."""
 
 Value: TypeAlias = "bytes | None"
 
 
 @value
 class Read:
-    """The key had this value; None: it was not there."""
+    """A read of a key's value. None means that the key was absent."""
 
     found: Value
 
 
 @value
 class Write:
-    """The key has this value from now on; None: it is deleted."""
+    """A write of a key's value. None means a deletion."""
 
     written: Value
 
 
 @value
 class Existed:
-    """The key was there, or was not."""
+    """An observation of whether a key existed."""
 
     present: bool
 
@@ -94,7 +94,7 @@ def is_linearizable(history: Sequence[OnKey]) -> bool | None:
 
 
 def _next(ordered: Sequence[OnKey], done: int) -> Iterator[tuple[int, Effects]]:
-    """Operations that may come next: those that began before the first end of the others.
+    """Yield the candidates for the next operation: those that began before any pending one ended.
 
     The earliest to end is yielded last, so that it is tried first.
     """
@@ -152,7 +152,7 @@ def _by_key(operations: Sequence[Operation]) -> dict[bytes, list[OnKey]]:
 
 
 def _parts(branch: Any) -> list[Any]:
-    """The requests of a transaction's branch."""
+    """Return the requests of a transaction's branch."""
     return [getattr(one, one.WhichOneof("request")) for one in branch]
 
 
@@ -194,8 +194,7 @@ def _ways(operation: Operation, key: bytes) -> list[Effects]:
 
 
 def _effects(request: Any, response: Any, key: bytes) -> Iterator[Effect]:
-    """Return the reads and writes of one request. Without a `response`, what it may have
-    written."""
+    """Yield a request's reads and writes of `key`; only the writes if it has no `response`."""
     if not _touches(request, key):
         return
     if isinstance(request, rpc.PutRequest):
@@ -211,7 +210,7 @@ def _effects(request: Any, response: Any, key: bytes) -> Iterator[Effect]:
 
 
 def _found(request: Any, response: Any, key: bytes) -> Iterator[Effect]:
-    """The value of a key in a read of the newest state."""
+    """Yield the value of `key` that a linearizable range observed, if it reveals one."""
     if request.serializable or request.revision or request.count_only or request.keys_only:
         return
     for kv in response.kvs:

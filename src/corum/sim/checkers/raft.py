@@ -1,9 +1,10 @@
-"""Invariants between members, checked at every step (Raft, figure 3).
+"""Checks Raft's invariants across members at every step (Raft paper, figure 3).
 
-Election safety: one leader a term. Votes: one a term, over restarts. Durability: what was promised
-in a message is there after a restart. Log matching: an index and a term name one entry with one
-past. Leader completeness: the leader has all committed entries. State-machine safety: an index is
-applied once and the same everywhere, and members that have applied as much hold the same.
+Each term has at most one leader (election safety). A member votes once per term, and remembers its
+votes and acknowledged entries across restarts. Entries with the same index and term are identical
+and have the same predecessors (log matching). The leader has all committed entries (leader
+completeness). All members apply the same entry at each index, and have the same state afterwards
+(state machine safety).
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Promises:
-    """Promises that a member has made to others, which its disk must remember."""
+    """The term, vote and entries that a member has confirmed, which must survive a restart."""
 
     __slots__ = ("acknowledged", "term", "vote")
 
@@ -134,7 +135,7 @@ class Invariants:
             raise Violation(f"{known:x} and {me:x} both lead in term {term}")
         self.leaders[term] = me
         if max(self.leaders) > term:
-            return  # elected long ago, or too late to matter: others have committed without it
+            return  # a stale leader may lack entries committed in later terms
         last, log = self.applied_max, node.raft.raft.log
         if not last:
             return

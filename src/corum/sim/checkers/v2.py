@@ -1,4 +1,4 @@
-"""Checks of the v2 API, by the requests and answers of its clients.
+"""Checks the v2 API against the clients' requests and responses.
 
 Each answer names the store's index at which it was given, and `V2Record` has compared the changes
 at each index on all members. So each answer must match the model at its index, each change must
@@ -126,13 +126,13 @@ def _check_told(maker: V2Operation, change: Change) -> None:
     body = maker.body
     told = (body["action"], path_of(body["node"]), _told(body["node"]))
     before = _told(body["prevNode"]) if "prevNode" in body else None
-    # Both texts of a removed node are its predecessor's, and it has none itself.
+    # A removed node has no value of its own; only `prevNode` has one.
     if (*told, before) != (change.action, change.path, change.node, change.before):
         raise Violation(f"v2: {change}: told otherwise: {maker}")
 
 
 def path_of(node: JsonObject) -> str:
-    """The path in the store's own form."""
+    """Return a node's internal path in the store."""
     return ROOT + node.get("key", "")
 
 
@@ -148,7 +148,7 @@ def _told(node: JsonObject) -> Content:
 
 
 def _check_answer(operation: V2Operation, tree: V2Tree) -> None:
-    """A request that changed nothing was answered from the tree at its index."""
+    """Check the response to a request that changed nothing against the tree at its index."""
     ask = operation.request
     decided = tree.decide(ask)
     if not operation.succeeded:
@@ -182,7 +182,7 @@ def _all_nodes(node: JsonObject) -> Iterable[tuple[str, Content]]:
 
 
 def _check_order(operations: Sequence[V2Operation], makers: _Makers) -> None:
-    """A request that began after another one had ended has no smaller index."""
+    """Check that the order of indexes agrees with real time."""
     moments: list[tuple[int, bool, V2Operation, int, bool]] = []
     made = {id(each): index for index, each in makers.by_index.items()}
     for each in operations:

@@ -28,7 +28,7 @@ DIR_NOT_EMPTY: Final = 108
 
 @value
 class Content:
-    """A node; `text` is None when it is not shown or a directory."""
+    """A node's content. `text` is None for a directory, or if the value is omitted."""
 
     text: str | None
     created: int
@@ -49,8 +49,10 @@ class Change:
 
 
 def content_of(view: NodeView) -> Content:
-    """The part of a view that is equal on all members. The remaining TTL is not, because each
-    member has its own clock."""
+    """Return the part of a view that is equal on all members.
+
+    The remaining TTL is not, because each member has its own clock.
+    """
     text = None if view.directory else view.value
     return Content(text, view.created_index, view.modified_index, view.expire_ns, view.directory)
 
@@ -71,7 +73,7 @@ class V2Record:
         self.seen: dict[int, tuple[int, int]] = {}
         """By index: the ticket and the latest wall time of any machine when it was first seen."""
         self._known: dict[int, tuple[object, int]] = {}
-        """Member -> its store, and the index up to which it was looked at."""
+        """By member: its store, and the last index that was checked."""
 
     @property
     def index(self) -> int:
@@ -106,7 +108,7 @@ class V2Record:
 
 @value
 class V2Request:
-    """A request to /v2/keys; `key` as clients write it."""
+    """A request to /v2/keys. `key` does not include the store's internal prefix."""
 
     verb: str
     key: str
@@ -126,11 +128,11 @@ class V2Request:
 
     @property
     def path(self) -> str:
-        """The path in the store's own form."""
+        """The key's internal path in the store."""
         return ROOT + self.key.rstrip("/")
 
     def form(self) -> str:
-        """The request as form parameters."""
+        """Encode the request as form parameters."""
         named: dict[str, object] = {
             "value": self.text,
             "ttl": self.ttl,
@@ -187,7 +189,7 @@ class V2Tree:
             self.nodes[parent] = Content(None, index, index, directory=True)
 
     def decide(self, ask: V2Request) -> str | int:
-        """The effect of a request now: its action, or the code with which it is refused."""
+        """Return the action that a request would perform on this tree, or its error code."""
         found = self._find(ask.path)
         match ask.verb:
             case "GET":
@@ -239,7 +241,7 @@ class V2Tree:
         return NOT_FILE if found.directory else "set"
 
     def shown(self, ask: V2Request) -> dict[str, Content]:
-        """The result of a get: the node and its children, or everything below it."""
+        """Return the nodes that a get shows: the node and its children, or all descendants."""
         path = ask.path
         return {
             each: node

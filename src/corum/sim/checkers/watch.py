@@ -1,4 +1,4 @@
-"""Watches and hashes against the history of a run."""
+"""Checks watches and hashes against the history of a run."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def _expected(
 
 
 def check_hashes(history: History, operations: Sequence[Operation]) -> None:
-    """Each HashKV is that of a store which was never interrupted. Raises Violation."""
+    """Check each HashKV against a fresh store with the same history. Raises Violation."""
     known: dict[tuple[int, int], int] = {}
     for operation in operations:
         if operation.name != "Maintenance/HashKV" or not operation.succeeded:
@@ -86,7 +86,7 @@ def has_live_keys(history: History, revision: int) -> bool:
 
 
 def hash_of(history: History, revision: int, compacted: int) -> int:
-    """HashKV of a fresh store that got this history."""
+    """Replay the history into a fresh store, and return its HashKV."""
     store = Store(MemoryBackend())
     for events in history.revisions[2 : revision + 1]:
         write = store.begin()

@@ -25,7 +25,7 @@ BROKEN: Final = "sim: connection broken"
 """The request may have been carried out."""
 META: Final[Meta] = (None, None, None, None, 1, None, None)
 CLIENTS: Final = 0
-"""The listener that clients' HTTP requests come to."""
+"""The id of the listener for clients' HTTP requests."""
 FORM: Final = (("content-type", "application/x-www-form-urlencoded"),)
 
 OnMessage = Callable[[bytes], None]
@@ -45,7 +45,7 @@ class Server(Protocol):
 
 
 class Calls(Protocol):
-    """The members that a client calls: one, or any of several."""
+    """The interface through which a client calls one member or a cluster."""
 
     def unary(
         self, method: int, message: bytes, on_message: OnMessage, on_end: OnEnd, token: str = ""
@@ -59,7 +59,7 @@ class Calls(Protocol):
 
 
 class Call:
-    """One call as the client holds it."""
+    """The client's side of one call."""
 
     def __init__(
         self, network: Network, number: int, on_message: OnMessage, on_end: OnEnd, read_ns: int
@@ -73,7 +73,7 @@ class Call:
         self.blocked = False
         self.queued_bytes = 0
         self.arrived_ns = 0
-        """When the last message to the member arrives: the next one comes behind it."""
+        """The arrival time of the last message sent to the member, used to preserve order."""
         self.pending: deque[tuple[int, bytes | str]] = deque()
         """(-1, message) or (code, text) on its way to the client."""
         self.moving = False
@@ -84,7 +84,7 @@ class Call:
         self._network.forward(self, (_transport.STREAM_MESSAGE, self.number, message))
 
     def half_close(self) -> None:
-        """The client sends no more."""
+        """Close the client's sending side."""
         self._network.forward(self, (_transport.STREAM_END, self.number))
 
     def cancel(self) -> None:
@@ -113,7 +113,7 @@ class Network:
     def unary(
         self, method: int, message: bytes, on_message: OnMessage, on_end: OnEnd, token: str = ""
     ) -> Call:
-        """A call with one request; `on_end(0, "")` follows its answer."""
+        """Start a unary call. On success, `on_end(0, "")` is called after the response."""
         call = self._open(on_message, on_end, NETWORK_NS)
         meta = (token, *self.meta[1:]) if token else self.meta
         self.forward(call, (_transport.UNARY, call.number, method, message, meta))
@@ -131,7 +131,7 @@ class Network:
     def stream(
         self, method: int, on_message: OnMessage, on_end: OnEnd, read_ns: int = NETWORK_NS
     ) -> Call:
-        """A bidirectional call."""
+        """Start a bidirectional streaming call."""
         call = self._open(on_message, on_end, read_ns)
         self.forward(call, (_transport.STREAM_OPEN, call.number, method, self.meta))
         return call
@@ -187,7 +187,7 @@ class Network:
             self._report_end(call)
 
     def drop_stalled(self, timeout_ms: int, /) -> None:
-        """Simulated clients read all unary answers."""
+        """Do nothing: simulated clients always read their unary responses."""
 
     def _report_end(self, number: int) -> None:
         def post() -> None:
@@ -198,13 +198,13 @@ class Network:
             self._world.after(self._world.delay(NETWORK_NS), post)
 
     def http_replies(self, batch: Sequence[tuple[int, int, bytes, bytes]], /) -> None:
-        """Send whole answers."""
+        """Send complete HTTP responses."""
         for number, status, lines, body in batch:
             head = b"%d\r\n%b\r\n" % (status, lines)
             self._answer(number, (-1, head + body), (errors.OK, ""))
 
     def http_start(self, call: int, status: int, headers: Sequence[tuple[str, str]], /) -> None:
-        """The head of a streamed answer."""
+        """Send the status and headers of a streamed response."""
         lines = "".join([f"{name}: {text}\r\n" for name, text in headers])
         self._push(call, f"{status}\r\n{lines}\r\n".encode())
 
@@ -213,7 +213,7 @@ class Network:
         return self._push(call, chunk)
 
     def http_finish(self, call: int, /) -> None:
-        """The end of a streamed answer."""
+        """End a streamed response."""
         self._answer(call, (errors.OK, ""))
 
     def _answer(self, number: int, *items: tuple[int, bytes | str]) -> None:

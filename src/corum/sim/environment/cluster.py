@@ -40,7 +40,7 @@ CALM: Final = Conditions()
 
 
 def url_of(name: str) -> str:
-    """A machine's first peer URL."""
+    """Return a machine's first peer URL."""
     return f"http://{name}:2380"
 
 
@@ -59,7 +59,7 @@ class Cluster:
         pre_vote: bool = True,
         meta: Meta = META,
     ) -> None:
-        """`meta`: the transport's description of the clients."""
+        """Create the machines. `meta` is the transport metadata attached to client calls."""
         self.world = world
         self.meta = meta
         self.config = config
@@ -101,7 +101,7 @@ class Cluster:
         return machine
 
     def next_name(self) -> str:
-        """A name for a machine that is to be added."""
+        """Return an unused machine name."""
         self._named += 1
         return f"m{self._named}"
 
@@ -117,7 +117,7 @@ class Cluster:
         return machine
 
     def start(self) -> None:
-        """Every machine boots."""
+        """Boot all machines."""
         for machine in self.machines:
             machine.start()
 
@@ -140,31 +140,31 @@ class Cluster:
 
     @property
     def leader(self) -> Machine | None:
-        """The member that leads, the newest if there are two."""
+        """The current leader. If several members claim to lead, the one with the highest term."""
         found = [each for each in self.up if each.node.state.is_leader]
         return max(found, key=lambda each: each.node.state.term) if found else None
 
     def by_id(self, member: int) -> Machine | None:
-        """The machine of a member."""
+        """Return the machine of a member."""
         for each in self.machines:
             if each.incarnation and each.node.members.local == member:
                 return each
         return None
 
     def by_name(self, name: str) -> Machine:
-        """The machine with this name."""
+        """Return the machine with this name."""
         return next(each for each in self.machines if each.name == name)
 
     def latest_unix_ns(self) -> int:
-        """The latest wall time that any member has read."""
+        """Return the latest wall time that any member has read."""
         return max(each.latest_unix_ns for each in self.machines)
 
     # ---- what must hold
 
     def compare_hashes(self, history: History) -> int:
-        """HashKV of all members at the newest revision that all have; how many were compared.
+        """Compare the members' HashKV at their newest common revision. Raises Violation.
 
-        Raises Violation.
+        Returns the number of members that were compared.
         """
         ready = [each for each in self.up if not each.node.state.replaying]
         if len(ready) < 2:
@@ -186,7 +186,7 @@ class Cluster:
 
 
 class Balancer:
-    """`Calls` on a cluster: stays with a machine for a while, and takes another when it is gone."""
+    """Implements `Calls` for a cluster. It switches members at random and after failures."""
 
     def __init__(self, cluster: Cluster, *, restless: float = 0.1) -> None:
         """`restless` is the probability that a call switches to another member."""

@@ -101,7 +101,7 @@ class Databases:
         self.files.release(index)
 
     def take_over(self, backend: Backend, snapshot: Snapshot) -> None:
-        """Install a snapshot's backend at the start, after a crash that followed its log record."""
+        """Install a received database at boot, if a crash came after its snapshot was logged."""
         self._machine.effect("boot: before a database is taken over")
         self.files.take_over(backend, snapshot)
         self._machine.effect("boot: a database was taken over")

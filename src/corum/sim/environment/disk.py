@@ -1,9 +1,8 @@
-"""A disk that tells the difference between written and synced.
+"""A simulated disk that distinguishes written data from synced data.
 
-Segments of the log are kept as bytes with the end of each write that is not synced yet. When power
-fails, every sector with unsynced bytes may be as of any of those writes: so a tail is lost, torn
-in the middle of a record, or has holes. Files of snapshots appear whole or not at all; the
-backend's batches likewise (`MemoryDisk`).
+Each log segment records where its unsynced writes end. After a power failure, each sector may hold
+its content from after any of those writes, so the tail can be lost, torn within a record, or have
+holes. Snapshot files and the backend's batches (`MemoryDisk`) are written atomically.
 """
 
 from __future__ import annotations
@@ -53,7 +52,7 @@ class Segment:
         self.writes.clear()
 
     def fail_sync(self) -> None:
-        """The kernel gives up these pages: a later sync succeeds without them."""
+        """Simulate a failed sync: the kernel marks the pages clean without writing them."""
         self.dropped.append((self.synced, len(self.data)))
         self.sync()
 
@@ -64,7 +63,7 @@ class Segment:
         self.sync()
 
     def image(self, size: int) -> bytes:
-        """The file as it is read: zeros behind the last write."""
+        """Return the file's content, padded with zeros to `size`."""
         return bytes(self.data).ljust(size, b"\0")
 
     def power_failure(self, world: World) -> None:
@@ -81,7 +80,7 @@ class Segment:
         first = self.synced - self.synced % SECTOR_BYTES
         reached = world.between(first, len(self.data))
         for start in range(first, len(self.data), SECTOR_BYTES):
-            if in_order:  # the sectors up to some point are as of one write, the others old
+            if in_order:  # sectors reached the disk in order, up to the offset `reached`
                 end = versions[newest] if start <= reached else self.synced
             else:
                 end = world.rng.choice(versions)
@@ -104,12 +103,12 @@ class Disk:
         """`.snap` files by (term, index)."""
         self.backend = MemoryDisk()
         self.databases: dict[int, bytes] = {}
-        """Databases of leaders that were received whole, by the index of their snapshot."""
+        """Complete databases received from leaders, by snapshot index."""
         self.received: dict[int, MemoryDisk] = {}
         """Backends built from those databases, ready to replace the one in use."""
         self.is_full = False
         self.log_is_full = False
-        """Even the segment in use has no free space (it was not reserved)."""
+        """Whether writes to the current segment fail too, as if it were not preallocated."""
 
     def fill(self, *, log: bool) -> None:
         """Fill the disk."""
@@ -138,7 +137,7 @@ class Disk:
     # ---- `.snap` files
 
     def save(self, snapshot: Snapshot) -> None:
-        """Worker thread: the file appears whole. Raises OSError."""
+        """Write a snapshot file atomically. Runs as a worker job. Raises OSError."""
         self.check_space()
         self.snapshots[snapshot.term, snapshot.index] = encode_file(snapshot)
 

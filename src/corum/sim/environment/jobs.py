@@ -17,7 +17,7 @@ SALT_LETTERS: Final = "./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012
 
 
 class SimJobs:
-    """`Jobs` of a node: an urgent worker with a queue, any number of others without order."""
+    """Implements `Jobs`. Urgent jobs run in order, and all others run concurrently."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -49,7 +49,7 @@ class SimJobs:
         machine.later(delay_ns, lambda: machine.deliver((POSTED, (done, result))))
 
     def _hashed(self, run: Callable[[], object]) -> object:
-        """The job's result. Salts of passwords come from the world's random source."""
+        """Run a job. Password salts come from the seeded random source, to stay deterministic."""
         job = getattr(run, "__self__", None)
         if not isinstance(job, HashPassword):
             return run()
@@ -58,6 +58,9 @@ class SimJobs:
 
 
 def _name_of(job: Callable[[], object]) -> str:
-    """The job's name in a trace. It is the same in compiled code, where closures have no name."""
+    """Return a job's name for the trace.
+
+    Closures get a fixed name, because they have none in compiled code and traces must match.
+    """
     owner = getattr(job, "__self__", None)
     return "a function" if owner is None else f"{type(owner).__name__}.{job.__name__}"

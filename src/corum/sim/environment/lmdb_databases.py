@@ -22,11 +22,11 @@ from corum.values import MIB
 from corum.wal import DataDir, SnapshotFiles
 
 MAP_BYTES: Final = 256 * MIB
-"""All members share one address space."""
+"""The LMDB map size. It is small because all members share one address space."""
 
 
 class _FillableBackend(LmdbBackend):
-    """Its commits fail while the simulated disk is full."""
+    """An LMDB backend whose commits fail while the simulated disk is full."""
 
     def __init__(self, path: Path, disk: Disk, thresholds: Thresholds) -> None:
         super().__init__(path, map_bytes=MAP_BYTES, thresholds=thresholds, durable=False)

@@ -1,4 +1,4 @@
-"""The real `Wal` and `LogFiles` on simulated files: framing, CRC chain, cuts and tears are real.
+"""Runs the real `Wal` and `LogFiles` on simulated files, including framing and CRC checks.
 
 Only what would touch a file is replaced: opening, cutting a segment, writing and syncing.
 """
@@ -58,12 +58,12 @@ class Machine(Protocol):
         ...
 
     def sync_fails(self) -> int:
-        """The error that this sync reports; 0 for none."""
+        """Return the errno with which this sync fails, or 0 if it succeeds."""
         ...
 
 
 class _NoZeros:
-    """Nothing is zeroed ahead on a simulated disk."""
+    """A stub that disables zeroing ahead of the log, which a simulated disk does not need."""
 
     due = False
 
@@ -87,7 +87,7 @@ class SimWal(Wal):
         crc: int,
         segment_bytes: int,
     ) -> None:
-        """Like a `Wal`, on segments of the simulated disk."""
+        """Initialize the state of a `Wal` without opening any file."""
         self.directory = DIRECTORY
         self.metadata = metadata
         self.replay = None
@@ -103,12 +103,12 @@ class SimWal(Wal):
         self._ahead = cast(Any, _NoZeros())
 
     def begin_cut(self) -> Cut:
-        """Like a `Wal` does, but on the simulated disk."""
+        """Begin a segment cut on the simulated disk."""
         self._cut = SimCut(self._machine, super().begin_cut())
         return self._cut
 
     def finish_cut(self, cut: Cut) -> None:
-        """The new segment, if there is one, is written from now on."""
+        """Switch to the new segment, if the cut created one."""
         assert cut is self._cut, "not the cut that was begun"
         self._cut = None
         if cut.fd is not None:
@@ -144,7 +144,7 @@ class SimCut(Cut):
         self._old_length = plan._old_bytes
 
     def run(self) -> OSError | None:
-        """Worker: the old segment ends, the new one appears."""
+        """Sync the old segment and create the new one. Runs as a worker job."""
         disk, effect = self._machine.disk, self._machine.effect
         try:
             disk.check_space()
@@ -162,9 +162,9 @@ class SimCut(Cut):
 
 
 class SimWriter:
-    """The log thread: one write after the other, each taking a random time.
+    """Simulates the log thread: writes run in order, and each takes a random time.
 
-    After one that failed it refuses all others, so that nothing is ever written behind a gap.
+    After a failed write, all later writes fail too, so that the log never has a gap.
     """
 
     def __init__(self, machine: Machine) -> None:
@@ -173,7 +173,7 @@ class SimWriter:
         self._error: OSError | None = None
 
     def submit(self, token: int, fd: int, data: bytes, sync: bool, /) -> None:
-        """Write, sync, report."""
+        """Schedule a write and an optional sync, whose result arrives as LOG_SYNCED."""
         world = self._machine.world
         start_ns = max(self._free_ns, world.now_ns, self._machine.log_hangs_until_ns) + world.delay(
             20_000
@@ -321,7 +321,7 @@ def _replay(segments: Sequence[Segment], start: WalSnapshot, segment_bytes: int)
 
 
 def _known_snapshots(disk: Disk, segment_bytes: int) -> list[WalSnapshot]:
-    """Like `valid_snapshots`."""
+    """Return the snapshots that the log records, like `valid_snapshots`."""
     images = (one.image(segment_bytes) for one in reversed(disk.segments))
     segments = (records.decode(image, 0, is_last=True) for image in images)
     return [snapshot for group in snapshots_in(segments) for snapshot in group]

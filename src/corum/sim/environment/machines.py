@@ -1,8 +1,7 @@
-"""A machine of a cluster: the lone machine of `member`, joined with others by its peer port.
+"""Extends the standalone machine of `member` with a peer port, so that it can join a cluster.
 
-It adds the faults that only matter in a cluster: paused processes, wall clocks
-that jump, messages that are lost, doubled or late between two members, and the end of a member that
-was removed.
+It adds the faults that only matter in a cluster: paused processes, wall clock jumps, and lost,
+duplicated or delayed messages. It also handles the exit of a removed member.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ class Mangling:
 
 
 class MangledPeers(Peers):
-    """The real peer port, whose messages get lost, doubled and late before Raft sees them."""
+    """The real peer port, but it drops, duplicates and delays messages before Raft sees them."""
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
@@ -77,7 +76,7 @@ class MangledPeers(Peers):
 
     def _later(self, message: Message) -> None:
         machine = self.machine
-        # Each arrival of a message brings its own entries.
+        # Copy the entries, so that duplicates of a message do not share objects.
         entries = [Entry(e.term, e.index, e.type, e.data) for e in message.entries]
         copy = replace(message, entries=entries)
         delay_ns = machine.world.delay(LATE_NS)
@@ -86,7 +85,7 @@ class MangledPeers(Peers):
 
 
 class CheckedLog(LogFiles):
-    """A log whose entries all members compare."""
+    """A log that passes each written entry to the invariant checker."""
 
     def __init__(self, wal: Wal, machine: Machine) -> None:
         self.machine = machine
@@ -178,11 +177,11 @@ class Machine(SimMember):
     # ---- clocks
 
     def clock_ns(self) -> int:
-        """The member's monotonic clock, whose origin changes at each boot."""
+        """Return the member's monotonic clock, whose origin changes at each boot."""
         return int(self.world.now_ns * self.pace) + self._clock_offset_ns
 
     def unix_time_ns(self) -> int:
-        """Wall time, as far as this machine knows."""
+        """Read this machine's wall clock, which may be offset."""
         now_ns = self.world.unix_ns + self.wall_offset_ns
         self.latest_unix_ns = max(self.latest_unix_ns, now_ns)
         return now_ns
@@ -230,7 +229,7 @@ class Machine(SimMember):
         world.after(delay_ns, run)
 
     def post(self, action: Callable[[], None]) -> None:
-        """Have `action` done on the loop."""
+        """Run `action` on the member's loop."""
 
         def done(_: object) -> None:
             action()
@@ -251,7 +250,7 @@ class Machine(SimMember):
     # ---- boot
 
     def first_list(self) -> FirstList:
-        """The first member list."""
+        """Return the first member list."""
         return self._first()
 
     def start(self) -> None:
@@ -302,7 +301,7 @@ class Machine(SimMember):
         was_up = self.is_up
         if was_up:
             self.world.trace(f"{self.name}: crashes")
-            self.is_removed = self._has_left  # else it starts again, and finds out again
+            self.is_removed = self._has_left  # otherwise it restarts and rediscovers its removal
         super().crash(power=power)
         if was_up:
             self.fabric.died(self, silent=power)
@@ -329,5 +328,5 @@ class Machine(SimMember):
         self.world.trace(f"{self.name}: {level}: {message}")
 
     def bug(self, where: str, error: Exception) -> None:
-        """A bug that a member would survive fails the run."""
+        """Fail the run on an internal error that a real member would only log."""
         raise Violation(f"{self.name}: {where}: {error!r}") from error

@@ -1,4 +1,4 @@
-"""A machine with one member on it: boots, runs its loop, dies at any effect, boots again.
+"""A simulated machine that runs one member, and can crash and reboot at any external effect.
 
 The life cycle is the daemon's (`daemon.life_cycle`). This module takes the place of
 `daemon.runtime`: it supplies simulated files, sockets, threads and clocks.
@@ -85,7 +85,7 @@ class SimMember(LifeCycle[Network]):
         self.segment_bytes = segment_bytes
         self.sync_ns = world.rng.choice((50_000, 400_000, 5_000_000))
         self.has_sync_spikes = True
-        """Now and then a sync takes fifty times as long."""
+        """Whether a sync occasionally takes up to fifty times as long."""
         self.log_hangs_until_ns = self.backend_hangs_until_ns = 0
         self.disk = Disk(world)
         self.databases = Databases(self, LmdbFiles(self.disk) if lmdb else MemoryFiles(self.disk))
@@ -95,7 +95,7 @@ class SimMember(LifeCycle[Network]):
         self.incarnation = 0
         self.is_up = False
         self.crash_at: dict[str, int] = {}
-        """By effect: crash at its n-th occurrence from now; for directed scenarios."""
+        """Scheduled crashes: maps an effect's name to n, to crash at its n-th next occurrence."""
         self.loses_power = False
         """Whether the next crash from `crash_at` is a power failure."""
         self.crashes = 0
@@ -138,11 +138,11 @@ class SimMember(LifeCycle[Network]):
         self.world.trace(f"up: applied {self.node.state.applied_index} term {self.node.state.term}")
 
     def clock_ns(self) -> int:
-        """The member's monotonic clock."""
+        """Return the member's monotonic clock."""
         return self.world.now_ns
 
     def first_list(self) -> FirstList:
-        """The first member list, if the disk is empty."""
+        """Return the initial member list, which is used when the disk is empty."""
         return boot.new_members({NAME: [PEER_URL]}, "sim", NAME, [PEER_URL])
 
     def _boot(self) -> None:
@@ -183,7 +183,7 @@ class SimMember(LifeCycle[Network]):
         return boot.resumed(wal, snapshot, self.backend)
 
     def _check_consistent_index(self, snapshot: int, last: int) -> None:
-        """snapshot <= consistent index <= last entry; it never goes back."""
+        """Check that snapshot <= consistent index <= last, and that the index never decreases."""
         index = consistent_index(self.backend)
         if not snapshot <= index <= last:
             raise Violation(f"consistent index {index}, snapshot {snapshot}, last entry {last}")
@@ -243,7 +243,7 @@ class SimMember(LifeCycle[Network]):
 
     def _poll(self, number: int) -> None:
         if number != self._turn_number:
-            return  # an earlier one was asked for meanwhile
+            return  # superseded by an earlier wake-up
         self._turn_at_ns, self._stall_ns = None, 0
         events, self._inbox = self._inbox, []
         self._advance(events)
@@ -264,8 +264,7 @@ class SimMember(LifeCycle[Network]):
             self._wake(max(int(wait_ms * NS_PER_MS / self.pace), self.world.delay(self.wake_ns)))
 
     def _check_turn(self) -> None:
-        """State machine safety: an index holds the same entry on every member and after every
-        restart."""
+        """Check that each applied index has the same entry on all members and across restarts."""
         node = self.node
         if node.state.applied_index == self._checked_index:
             return
@@ -312,7 +311,7 @@ class SimMember(LifeCycle[Network]):
         return took_ns if self.has_sync_spikes else min(took_ns, 2 * self.sync_ns)
 
     def sync_fails(self) -> int:
-        """The error of this sync; 0 for none."""
+        """Return the errno with which this sync fails, or 0 if it succeeds."""
         if self.failing_syncs:
             self.failing_syncs -= 1
         elif not self.world.chance(self.faults.sync_error):
@@ -346,11 +345,10 @@ class SimMember(LifeCycle[Network]):
         self.world.trace(f"{level}: {message}")
 
     def bug(self, where: str, error: Exception) -> None:
-        """A bug that a member would survive fails the run."""
+        """Fail the run on an internal error that a real member would only log."""
         raise Violation(f"{where}: {error!r}") from error
 
     def unix_time_ns(self) -> int:
-        """Wall time."""
         return self.world.unix_ns
 
     def install(self, snapshot: Snapshot) -> None:
@@ -359,7 +357,7 @@ class SimMember(LifeCycle[Network]):
         self._checked_index = snapshot.index
 
     def fatal(self, message: str, error: BaseException) -> None:
-        """Stop after this turn; only the disk may be the reason."""
+        """Stop after this turn. Raises Violation unless the cause is a disk error."""
         if not isinstance(error, OSError | BackendError):
             raise Violation(message) from error
         self.world.trace(f"fatal: {error}")

@@ -1,11 +1,9 @@
-"""The peer ports of all machines: HTTP exchanges over links that are slow, cut, silent or broken.
+"""Simulates the network between the peer ports, as HTTP exchanges over faulty links.
 
-Takes the place of the transport under `corum.peer`, so the streams, frames, posts and snapshots
-between members are the real ones, byte for byte. An exchange is a connection of its own: bytes of
-one direction keep their order and are neither lost nor doubled, as TCP has it. The possible faults
-are delay, a piece cut in two, a link that lets nothing through for a while, and a connection that
-breaks with part of what was sent. Loss, doubling and reordering of whole messages come on top, at
-the reader (`machines`).
+It replaces the transport below `corum.peer`, so members exchange the real bytes. Each exchange has
+its own connection, on which bytes arrive once and in order, as with TCP. Data can be delayed or
+split, a link can be blocked for a while, and a connection can break after a partial delivery.
+`machines` adds loss, duplication and reordering of whole messages at the receiver.
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ CONNECT_NS: Final = 2 * NS_PER_S
 HIGH_WATER_BYTES: Final = 64 * 1024
 LOW_WATER_BYTES: Final = 16 * 1024
 PIECE_BYTES: Final = 16 * 1024
-"""More than this arrives in several pieces."""
+"""Maximum size of a delivered chunk. Larger writes are split."""
 LISTENER: Final = 1
 FIRST_CALL: Final = 1 << 40
 """The first peer call id; above the ids of client calls, which share the member's tables."""
@@ -35,7 +33,7 @@ UNREACHABLE: Final = 14
 
 Headers = Sequence[tuple[str, str]]
 Link = tuple[str, str]
-"""A direction between two machines, by their names."""
+"""A one-way link, as the names of its source and target machines."""
 
 
 class Host(Protocol):
@@ -68,7 +66,7 @@ class End:
         self.arrived_ns = 0
         """The arrival time of the last event in transit to this side."""
         self.queued_bytes = 0
-        """Sent by this side, not arrived yet."""
+        """Bytes that this side has sent and that are still in transit."""
         self.blocked = False
 
     @property
@@ -86,7 +84,7 @@ class Exchange:
         self.client = client
         self.server = server
         self.streaming = streaming
-        """The request's body comes in pieces."""
+        """Whether the request body is streamed."""
         self.over = False
 
 
@@ -107,7 +105,7 @@ class Fabric:
         self.slow: set[Link] = set()
         """Links that take `SLOW_NS` for everything."""
         self._late_until_ns: dict[Link, int] = {}
-        """When the last data arrives that was sent while the link was slow."""
+        """By link: the arrival time of the last data that was sent while the link was slow."""
 
     def works(self, link: Link) -> bool:
         """Whether the link is neither cut nor slow."""
@@ -153,7 +151,7 @@ class Fabric:
         return [each for call, each in self.exchanges.items() if call == each.client.call]
 
     def break_exchange(self, exchange: Exchange) -> None:
-        """Each side notices after its own delay. Data in transit may be lost."""
+        """Break a connection. Each side notices after a delay, and data in transit may be lost."""
         if exchange.over:
             return
         self._forget(exchange)
@@ -202,7 +200,7 @@ class Fabric:
             if not to.open or not to.host.is_up:
                 return
             if not to.alive:
-                self.break_exchange(exchange)  # another process answers: it knows no such call
+                self.break_exchange(exchange)  # the restarted process does not know this call
                 return
             if kind == _transport.RESPONSE_END:
                 to.open = False
@@ -212,7 +210,7 @@ class Fabric:
         world.at(to.arrived_ns, arrive)
 
     def send_bytes(self, exchange: Exchange, sender: End, to: End, kind: int, data: bytes) -> bool:
-        """True when the sender should wait for WRITABLE."""
+        """Send data in chunks. Returns True if the sender should wait for WRITABLE."""
         world, at = self.world, 0
         while at < len(data):
             size = PIECE_BYTES
@@ -314,7 +312,7 @@ class PeerWire:
         return self._fabric.exchanges.get(call)
 
     def http_reply(self, call: int, status: int, headers: Headers, body: bytes) -> None:
-        """The whole answer."""
+        """Send a complete response."""
         self.http_start(call, status, headers)
         if body:
             self.http_send(call, body)
@@ -323,7 +321,7 @@ class PeerWire:
     def http_start(
         self, call: int, status: int, headers: Headers, *, is_direct: bool = False
     ) -> None:
-        """Status and headers of a streamed answer."""
+        """Send the status and headers of a streamed response."""
         exchange = self._find(call)
         if exchange is not None:
             client = exchange.client
@@ -332,7 +330,7 @@ class PeerWire:
             self._fabric.move(exchange, exchange.server, client, event)
 
     def http_send(self, call: int, chunk: bytes) -> bool:
-        """A piece of an answer or of a request."""
+        """Send a chunk of a response or request. Returns True if the sender should wait."""
         exchange = self._find(call)
         if exchange is None:
             return False
@@ -343,7 +341,7 @@ class PeerWire:
         return self._fabric.send_bytes(exchange, client, server, _transport.HTTP_CHUNK, chunk)
 
     def http_finish(self, call: int) -> None:
-        """The end of an answer or of a request."""
+        """End a streamed response or request."""
         exchange = self._find(call)
         if exchange is None:
             return
@@ -370,12 +368,11 @@ class PeerWire:
             self._fabric.break_exchange(exchange)
 
     def consume(self, call: int, data_bytes: int) -> None:
-        """The receive window reopens as bytes arrive: the reader is never slow here, its link
-        is."""
+        """Do nothing: the simulated receive window reopens as soon as bytes arrive."""
 
 
 class SimChannel:
-    """`peer.links.Channel`."""
+    """Implements `peer.links.Channel` on the simulated network."""
 
     def __init__(self, fabric: Fabric, host: Host, url: str) -> None:
         self._fabric = fabric

@@ -53,7 +53,7 @@ class World:
         heappush(self._events, (max(when_ns, self.now_ns), self._scheduled, action))
 
     def after(self, delay_ns: int, action: Callable[[], None]) -> None:
-        """Have `action` happen `delay_ns` from now."""
+        """Run `action` after `delay_ns`."""
         self.at(self.now_ns + delay_ns, action)
 
     def step(self) -> bool:
@@ -78,7 +78,7 @@ class World:
         return True
 
     def run_for(self, duration_ns: int) -> None:
-        """Let time pass."""
+        """Run the simulation for this much virtual time."""
         self.run_until(lambda: False, duration_ns)
 
     def jump(self, duration_ns: int) -> None:
@@ -103,11 +103,11 @@ class World:
         return probability > 0 and self.rng.random() < probability
 
     def between(self, low: int, high: int) -> int:
-        """Any whole number from `low` to `high`."""
+        """Return a random integer from `low` to `high`, inclusive."""
         return low + int(self.rng.random() * (high - low + 1))
 
     def delay(self, typical_ns: int) -> int:
-        """A delay: mostly around `typical_ns`, now and then fifty times as long."""
+        """Return a random delay around `typical_ns`, and occasionally up to fifty times that."""
         random = self.rng.random
         longest = 50 * typical_ns if random() < 0.02 else 2 * typical_ns
         shortest = typical_ns // 4

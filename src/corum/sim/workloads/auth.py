@@ -1,4 +1,4 @@
-"""Authentication on and off, permissions that change, and users that work under them with tokens.
+"""A workload that toggles authentication and changes permissions while users send requests.
 
 All other clients (`kv`, `cluster`) use root's certificate; they only notice that a
 change of permissions may refuse a request in flight.
@@ -23,7 +23,7 @@ ROOT: Final = "root"
 TIMEOUT_NS: Final = 12 * NS_PER_S
 TRIES: Final = 20
 ATTEMPTS_MAX: Final = 60
-"""Tries of each client."""
+"""Maximum number of attempts per client."""
 KINDS: Final = {
     authpb.Permission.READ: (READ,),
     authpb.Permission.WRITE: (WRITE,),
@@ -233,7 +233,7 @@ class AuthWorkload:
     # ---- users
 
     def _user(self, user: str, client: Client, is_over: Callable[[], bool]) -> Process:
-        """Logs in with a password that may be old, works until the token is refused."""
+        """Log in, sometimes with an old password, and send requests until the token is rejected."""
         self.running += 1
         token: Operation | None = None
         for _ in range(ATTEMPTS_MAX):

@@ -21,8 +21,10 @@ from corum.values import NS_PER_MS, NS_PER_S
 
 MEMBERS_MAX: Final = 5
 NOT_SURELY_REFUSED: Final = frozenset((errors.NO_SPACE.text,))
-"""Errors after which the request may have been carried out: its entry was refused when it was
-applied (as in etcd)."""
+"""Errors after which a request may still have taken effect.
+
+As in etcd, they are returned when the entry is applied.
+"""
 NO_PASSWORD: Final = authpb.UserAddOptions(no_password=True)
 
 
@@ -56,7 +58,7 @@ class ClusterWorkload(Workload):
             record = cluster.invariants.v2 = V2Record(world, cluster.latest_unix_ns)
             self.v2 = V2Workload(world, self.network, record)
         self.alarmed: list[tuple[int, int]] = []
-        """Times (tickets) in which there was an alarm."""
+        """The periods during which an alarm was active, as (first ticket, last ticket)."""
         self._disarms_late = False
         """Whether an unanswered request may still end an alarm at any time."""
         self.auth: AuthWorkload | None = None
@@ -106,12 +108,12 @@ class ClusterWorkload(Workload):
         return any(each is not None and each.running for each in (self, self.v2, self.auth))
 
     def calm_down(self) -> None:
-        """Faults have ended, so membership stops changing."""
+        """Stop the deliberate reconnects of v2 streams, once the faults have ended."""
         for stream in self.v2.streams if self.v2 is not None else ():
             stream.leaves = False
 
     def _operator(self, client: Client) -> Process:
-        """The operator frees space, and disarms the alarms once all disks have some."""
+        """Free space, and disarm the alarms once no disk is full."""
         while True:
             yield client.sleep(300 * NS_PER_MS)
             machines = self.cluster.up
@@ -254,7 +256,7 @@ class ClusterWorkload(Workload):
         self.chaos.meets(self.cluster.join(name, cluster, listed, member))
 
     def _remove(self, client: Client) -> Process:
-        """Remove a random member, possibly the leader, but keep at least three."""
+        """Remove a random member, possibly the leader. Going below three members is less likely."""
         members = self.cluster.members
         if len(members) <= 3 and not (len(members) > 1 and self.world.chance(0.4)):
             return
@@ -265,7 +267,7 @@ class ClusterWorkload(Workload):
         yield client.ask("Cluster/MemberRemove", request, 10 * NS_PER_S)
 
     def _promote(self, client: Client) -> Process:
-        """A learner becomes a voter, if it has caught up."""
+        """Try to promote a learner, which succeeds only if it has caught up."""
         for machine in self.cluster.up:
             if machine.node.members.is_learner:
                 request = rpc.MemberPromoteRequest(ID=machine.node.members.local)
@@ -274,7 +276,7 @@ class ClusterWorkload(Workload):
                 return
 
     def _rename(self, client: Client) -> Process:
-        """A member gets one more peer URL."""
+        """Add a peer URL to a random member."""
         machine = self._any_known()
         if machine is None:
             return

@@ -1,8 +1,8 @@
-"""Faults of links, machines, disks and clocks while clients use the cluster.
+"""Injects faults into links, machines, disks and clocks while clients use the cluster.
 
-Each kind is a process that starts and ends its fault at random. Swarm testing: the seed says
-which kinds there are, how often and how hard they strike, so that every mixture comes up, also the
-one in which a kind of fault is not hidden by the others. `stop` ends all of it.
+Each kind of fault starts and ends at random times. The seed selects the kinds, their frequency and
+their severity (swarm testing), so that in some runs a fault is not masked by others. `stop` ends
+all faults.
 """
 
 from __future__ import annotations
@@ -158,7 +158,7 @@ class Chaos:
         return [link for one in left for other in right for link in ((one, other), (other, one))]
 
     def _fall_behind(self) -> Iterator[Later]:
-        """A follower misses so much that it needs a snapshot, and may die while it gets it."""
+        """Isolate a follower so that it needs a snapshot, and possibly crash it on receipt."""
         followers = [each for each in self.cluster.members if each is not self.cluster.leader]
         if not followers:
             return
@@ -213,7 +213,7 @@ class Chaos:
         yield self._sleep(NS_PER_MS)
 
     def _torn_write(self) -> Iterator[Later]:
-        """Power fails in the middle of the next write to the log, or of the one after it."""
+        """Schedule a power failure during one of the next two log writes."""
         machine = self._any()
         machine.loses_power = True
         self.world.trace(f"{machine.name}: will lose power while it writes")

@@ -16,10 +16,13 @@ from corum.values import value
 QUOTAS: Final = (28, 30, 34)
 """Quotas in kiB; an empty backend has 20, and a fully compacted one 24 or 28."""
 QUOTA_WITH_AUTH_MIN: Final = 64
-"""Compaction waits for the watchers, which may have lost their permission."""
+"""The minimum quota in kiB with authentication.
+
+It is larger because compaction waits for watchers, which may have lost their permission.
+"""
 LMDB_SHARE: Final = 0.25
 LMDB_QUOTA_FACTOR: Final = 5
-"""LMDB takes a page for each bucket, and copies the pages that it changes."""
+"""LMDB needs a larger quota: it uses a page per bucket, and copies pages on write."""
 
 
 @value
@@ -27,9 +30,9 @@ class Features:
     """The optional features that a run enables."""
 
     v2: bool = False
-    """Clients of the v2 API."""
+    """Whether the run includes clients of the v2 API."""
     auth: bool = False
-    """Authentication is switched on and off, and permissions change."""
+    """Whether the run toggles authentication and changes permissions."""
     quota_bytes: int = 0
     """Quota of each member's backend; 0: unlimited."""
     downgrades: bool = False
@@ -43,7 +46,7 @@ class Features:
 
     @property
     def crowded(self) -> bool:
-        """Whether there are special clients, so that the usual ones can do less."""
+        """Whether v2 or auth clients run too, in which case KV clients send fewer requests."""
         return self.v2 or self.auth
 
 

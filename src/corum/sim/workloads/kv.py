@@ -32,9 +32,9 @@ class Workload:
         self.auditor = Auditor(world, self.network())
         self.watchers: list[WatchStream] = []
         self.running: int = 0
-        """Processes that are not finished."""
+        """The number of unfinished processes."""
         self.users: int = 0
-        """The clients that make random requests."""
+        """The number of clients that are still sending random requests."""
         self.leases: list[int] = []
         self._operations_each = operations
         self._clients = clients
@@ -49,7 +49,7 @@ class Workload:
         return self.member.network
 
     def timeout_ns(self) -> int:
-        """How long a client waits for an answer; 0: as long as it takes."""
+        """Choose the timeout of a request; 0 means none."""
         return self.world.delay(5 * NS_PER_MS) if self.world.chance(0.05) else 0
 
     def client(self, name: str) -> Client:
@@ -70,7 +70,7 @@ class Workload:
     # ---- processes
 
     def _user(self, client: Client) -> Process:
-        """Random requests, one after the other."""
+        """Send random requests one after another."""
         self.running += 1
         self.users += 1
         kinds, weights = zip(*self._kinds, strict=True)
@@ -96,7 +96,7 @@ class Workload:
             client.ask(name, request)(lambda _: None)
 
     def _use_leases(self, client: Client) -> Process:
-        """Leases: granted, used, kept alive for a while, then revoked or left to expire."""
+        """Grant leases, use and renew them for a while, then revoke them or let them expire."""
         self.running += 1
         world = self.world
         for _ in range(world.between(1, 4)):
@@ -123,7 +123,7 @@ class Workload:
         self.running -= 1
 
     def _keep_alive(self, client: Client, lease: int) -> Process:
-        """Renew a lease as real clients do: again and again while the member is away."""
+        """Renew a lease, retrying like a real client while the member is down."""
         for _ in range(500):
             if self.is_over():
                 return
@@ -134,7 +134,7 @@ class Workload:
             yield client.sleep(self.world.delay(NS_PER_MS))
 
     def _compactor(self, client: Client) -> Process:
-        """Compacts only what the auditor has seen; defragments and hashes now and then."""
+        """Compact revisions that the auditor has seen, sometimes defragment, and request hashes."""
         self.running += 1
         world = self.world
         for _ in range(world.between(0, 8)):
@@ -211,7 +211,7 @@ class Workload:
         return key, end
 
     def put(self) -> tuple[str, Any]:
-        """A put in one of its forms."""
+        """Build a put with random options."""
         rng = self.world.rng
         request = rpc.PutRequest(key=self.key(), value=self.value(), prev_kv=rng.random() < 0.3)
         if rng.random() < 0.1:
@@ -235,7 +235,7 @@ class Workload:
         return "KV/DeleteRange", request
 
     def range(self) -> tuple[str, Any]:
-        """A read of the newest state, linearizable or not."""
+        """Build a linearizable or serializable read of the newest state."""
         rng = self.world.rng
         key, end = self.bounds()
         request = rpc.RangeRequest(
@@ -258,7 +258,7 @@ class Workload:
         return name, request
 
     def txn(self) -> tuple[str, Any]:
-        """A transaction that fails if another client was faster."""
+        """Build a transaction with random comparisons and branches."""
         rng, keys = self.world.rng, self.world.rng.sample(KEYS, 4)
         request = rpc.TxnRequest()
         for key in keys[: rng.randint(0, 2)]:

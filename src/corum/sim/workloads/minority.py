@@ -1,4 +1,4 @@
-"""Lasting faults of a minority, which the other members must ride out."""
+"""Injects lasting faults into a minority of members, which the majority must tolerate."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Clients as generators: `response = yield from client.ask(...)`, `yield sleep(ns)`.
+"""Runs simulated clients as generators: `operation = yield client.ask(...)`.
 
-A process yields a function that is given a callback and calls it once, later.
+To wait, a process yields a function. That function receives a callback, and later calls it once to
+resume the process.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class Operation:
     """A client's call, with its request, its answer, and the tickets of its start and end."""
 
     client: str
-    name: str  # KV/Put
+    name: str  # for example "KV/Put"
     request: Any
     invoked: int
     invoked_ns: int
@@ -76,7 +77,7 @@ class Operation:
 
 
 def spawn(process: Process) -> None:
-    """Run a process to its first wait; it goes on by itself."""
+    """Start a process. It runs until its first wait, and later events resume it."""
     _advance(process, None)
 
 
@@ -104,11 +105,11 @@ class Client:
         """Errors after which the request may still have been applied."""
 
     def sleep(self, duration_ns: int) -> Later:
-        """Wait."""
+        """Return a value that a process yields to sleep for this long."""
         return lambda resume: self.world.after(duration_ns, lambda: resume(None))
 
     def ask(self, name: str, request: Any, timeout_ns: int = 0) -> Later:
-        """Call `name` (KV/Put); the process goes on with its Operation.
+        """Call a method such as "KV/Put", and resume the process with the finished Operation.
 
         With `timeout_ns` the client gives up after that time, without learning the outcome.
         """

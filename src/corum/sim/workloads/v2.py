@@ -19,9 +19,9 @@ PLAIN: Final = ("/a", "/b", "/c", "/d/x", "/d/y")
 MORTAL: Final = ("/t0", "/t1", "/d/x")
 FOLDERS: Final = ("/d", "/q")
 OPERATIONS_MAX: Final = 50
-"""Requests of each client."""
+"""Maximum number of requests per client."""
 TIMEOUT_NS: Final = 12 * NS_PER_S
-"""Longer than a member's request timeout."""
+"""The clients' timeout, which is longer than a member's request timeout."""
 
 
 class V2Workload:
@@ -50,7 +50,7 @@ class V2Workload:
         return V2Client(self.world, self._network(), name, self.operations)
 
     def processes(self, is_over: Callable[[], bool]) -> list[Process]:
-        """All clients. Those that make requests end when `is_over` is true."""
+        """Return all client processes. All but the watchers end when `is_over` is true."""
         found = [self._user(self.client(f"v2client{n}"), is_over) for n in range(2)]
         return [*found, *[each.run() for each in (*self.watchers, *self.streams)]]
 

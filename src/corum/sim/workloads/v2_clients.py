@@ -28,10 +28,10 @@ class V2Operation:
     returned: int = 0  # 0: not yet
     status: int = 0
     index: int = 0
-    """X-Etcd-Index."""
+    """The response's X-Etcd-Index header."""
     body: JsonObject = field(default_factory=JsonObject)
     text: str = ""
-    """Why there is no answer."""
+    """The error text if the store did not answer the request."""
 
     @property
     def succeeded(self) -> bool:
@@ -39,7 +39,7 @@ class V2Operation:
 
     @property
     def code(self) -> int:
-        """The code with which the store refused; 0 if it did not."""
+        """The store's error code, or 0 if the store did not reject the request."""
         code = int(self.body.get("errorCode", 0))
         return code if code < RAFT_INTERNAL else 0
 
@@ -73,7 +73,7 @@ class V2Client:
         self.operations = operations
 
     def sleep(self, duration_ns: int) -> Later:
-        """Wait."""
+        """Return a value that a process yields to sleep for this long."""
         return lambda resume: self.world.after(duration_ns, lambda: resume(None))
 
     def ask(self, request: V2Request, timeout_ns: int = 0) -> Later:
@@ -138,7 +138,7 @@ class Received:
     """The first index that it should receive."""
     events: list[JsonObject] = field(default_factory=list[JsonObject])
     gaps: list[tuple[int, int]] = field(default_factory=list[tuple[int, int]])
-    """[from, to) indexes that the history of a member did not have any more."""
+    """Half-open ranges of indexes that the member had already dropped from its history."""
     over: bool = False
 
     @property
@@ -183,7 +183,7 @@ class V2Stream:
         self.stay_ns = stay_ns
         self.received: list[Received] = []
         self.leaves = True
-        """Set it to False for a stream that stays."""
+        """Whether the stream periodically disconnects on purpose."""
         self._resume: Callable[[Any], None] | None = None
 
     def run(self) -> Process:

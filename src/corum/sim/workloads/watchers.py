@@ -1,8 +1,8 @@
-"""Clients that watch, come back after every break, and check each answer as it arrives.
+"""Watch clients that reconnect after every failure, and check each response as it arrives.
 
-Ordered, unique and atomic are checked here: after a response (or its last fragment) the watcher
-is past all of its revisions, and nothing at or before that may come again. Received events are
-kept, to be compared with the whole history (reliable) by the checkers.
+They check that events are ordered, unique and atomic: after a complete response, no event of its
+revisions or earlier ones may arrive. The events are kept, so that the checkers can compare them
+with the full history and detect missing ones.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ ALL: Final = rpc.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=1
 
 @dataclass(slots=True)
 class Watch:
-    """One watcher over all of its connections."""
+    """The state of one watcher, which persists across reconnects."""
 
     request: Any
     next: int
@@ -34,9 +34,9 @@ class Watch:
     created: bool = False
     received: list[Any] = field(default_factory=list[Any])
     gaps: list[tuple[int, int]] = field(default_factory=list[tuple[int, int]])
-    """[from, to) revisions that a compaction took away."""
+    """Half-open ranges of revisions that were missed because of a compaction."""
     partial: list[Any] = field(default_factory=list[Any])
-    """Events of fragments whose last has not come yet."""
+    """The events of a fragmented response that is not complete yet."""
 
     def created_at(self, revision: int) -> None:
         """Record that the member created the watch at `revision`."""
@@ -65,7 +65,7 @@ class Watch:
             self.next = max(self.next, revision + 1)
 
     def compacted(self, revision: int) -> None:
-        """History before `revision` is gone."""
+        """Record that the revisions before `revision` were compacted, and skip them."""
         if revision <= self.next:
             raise Violation(f"told of a compaction at {revision}, watched from {self.next}")
         self.gaps.append((self.next, revision))
@@ -73,7 +73,7 @@ class Watch:
 
 
 class WatchStream:
-    """A Watch call with some watchers, opened again until `close`."""
+    """A Watch call with several watchers, which reconnects until `close`."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class WatchStream:
         read_ns: int,
         timeout_ns: int = 0,
     ) -> None:
-        """`timeout_ns`: leave the call after about this long and come back; 0: never."""
+        """Set up the stream, which reconnects about every `timeout_ns` unless that is 0."""
         self.world = world
         self.network = network
         self.name = name
@@ -113,7 +113,8 @@ class WatchStream:
     def ask_progress(self, revision: int) -> None:
         """Ask the member to confirm that all watches have reached `revision`.
 
-        It says nothing while one waits for a later one, so those are canceled.
+        The member does not respond while a watch waits for a later revision, so such watches are
+        canceled first.
         """
         if self._call is None:
             return
@@ -200,7 +201,7 @@ class Auditor(WatchStream):
         """Revision -> (ticket, time) of its arrival."""
 
     def told(self, watch: Watch, events: Sequence[Any]) -> None:
-        """Every revision has an event, so none may be missing."""
+        """Add events to the history, and check that no revision is skipped."""
         by_revision: dict[int, list[Any]] = {}
         for event in events:
             by_revision.setdefault(event.kv.mod_revision, []).append(event)
@@ -220,7 +221,7 @@ def _event_of(event: Any) -> Event:
 
 
 def _check_arithmetic(history: History, event: Any) -> None:
-    """create_revision, mod_revision and version follow from the events alone."""
+    """Check an event's create_revision, mod_revision and version against the model."""
     if event.type:
         return
     expected = history.at(event.kv.key, event.kv.mod_revision)

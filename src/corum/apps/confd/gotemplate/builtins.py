@@ -110,7 +110,7 @@ def _basic(value: Value) -> type | None:
 
 
 def _are_alike(left: Value, right: Value) -> bool:
-    """Whether two values can be compared. A number of a JSON text can be with any other one."""
+    """Whether two values are comparable. A JSON number is comparable with any number."""
     kinds = {_basic(left), _basic(right)}
     from_json = isinstance(left, JsonInt | JsonFloat) or isinstance(right, JsonInt | JsonFloat)
     return len(kinds) == 1 or (from_json and kinds == {int, float})
@@ -172,7 +172,7 @@ def _call(function: Value, *args: Value) -> Value:
 
 
 def _text(values: tuple[Value, ...]) -> str:
-    """The operands of the escaping functions: one string as it is, all else as `print` has it."""
+    """Convert the operands of an escaping function to one string, as `print` does."""
     return sprint(*("<no value>" if value is None else value for value in values))
 
 

@@ -1,4 +1,4 @@
-"""A parsed template applied to data: text out, or a TemplateError that names the place."""
+"""Evaluates a parsed template. Failures raise a TemplateError that gives the position."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from corum.apps.confd.gotemplate.values import (
 from corum.gotext import quote
 
 DEPTH_MAX: Final = 30
-"""Templates that invoke each other; with NESTING_MAX it keeps within Python's stack."""
+"""Maximum depth of template invocations. Like NESTING_MAX, it protects Python's stack."""
 REPEATS_MAX: Final = 1_000_000
 """Limit for a `range` over a number, which may come from a key."""
 Argument = Expression | Command
@@ -50,9 +50,9 @@ class Template:
     """A template that was parsed once and can be rendered many times."""
 
     def __init__(self, name: str, text: str, functions: Mapping[str, Callable[..., Value]]) -> None:
-        """`functions` are called by their names; their annotations are checked as Go's types are.
+        """Parse `text`. Raises TemplateError.
 
-        Raises TemplateError.
+        The template can call `functions` by name. Arguments are checked against their annotations.
         """
         self.name = name
         self.text = text
@@ -60,7 +60,7 @@ class Template:
         self.trees: Trees = parse(name, text, self.functions)
 
     def render(self, dot: Value = None) -> str:
-        """The text for this `dot`. Raises TemplateError."""
+        """Render the template with `dot` as its data. Raises TemplateError."""
         out: list[str] = []
         try:
             _Run(self, self.name, out, 0, dot).walk(self.trees[self.name], dot)
@@ -71,7 +71,7 @@ class Template:
 
 
 class _Jump(Exception):
-    """`break` or `continue`, on the way to its `range`."""
+    """Raised by `break` or `continue`, and caught by the enclosing `range`."""
 
 
 class _Missing:
@@ -189,7 +189,7 @@ class _Run:
         return value
 
     def _assign(self, name: str, value: Value) -> None:
-        """To the innermost variable of that name."""
+        """Assign to the innermost variable with this name."""
         for place in range(len(self._variables) - 1, -1, -1):
             if self._variables[place][0] == name:
                 self._variables[place] = (name, value)
@@ -210,7 +210,7 @@ class _Run:
         return self._value(first, dot)
 
     def _value(self, node: Expression, dot: Value) -> Value:
-        """The value of an operand on its own."""
+        """Evaluate an operand that has no arguments."""
         if isinstance(node, Literal):
             return node.value
         if isinstance(node, Dot):
@@ -231,7 +231,7 @@ class _Run:
         dot: Value,
         final: Value | _Missing,
     ) -> Value:
-        """`.a.b` of whatever the chain begins with; the last one may be a method with arguments."""
+        """Evaluate a field chain such as `.a.b`. The last field may be a method with arguments."""
         if isinstance(node, Field):
             value, names = dot, node.names
         elif isinstance(node, Chain):

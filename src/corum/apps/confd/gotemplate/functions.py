@@ -1,7 +1,7 @@
-"""Python functions as Go functions: their annotations say which values they take.
+"""Checks the arguments of template functions against their Python annotations.
 
-Go refuses a string where an int is wanted, and templates rely on being told. A parameter is
-annotated with one of the names below; a trailing `*rest` is variadic.
+Go rejects a string where an int is expected, and templates rely on that error. Each parameter must
+be annotated with a name from `_KINDS`. A trailing `*rest` makes the function variadic.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Function:
         return ""
 
     def kinds(self, given: int) -> list[str]:
-        """The types of that many arguments."""
+        """Return the expected Go type of each argument in a call with `given` arguments."""
         return self._fixed[:given] + [self._rest] * (given - len(self._fixed))
 
 
@@ -61,7 +61,7 @@ def accepts(kind: str, value: Value) -> bool:
 
 
 def nil(kind: str) -> Value:
-    """nil as a value of `kind`: Go reads a nil slice or map as an empty one."""
+    """Return the nil value of `kind`. Go treats a nil slice or map as empty."""
     return Map() if kind.startswith("map[") else Slice() if kind.startswith("[]") else None
 
 

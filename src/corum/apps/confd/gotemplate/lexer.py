@@ -55,7 +55,7 @@ _UNTERMINATED: Final = {
 
 
 class TemplateError(Exception):
-    """A template that cannot be used, or that failed; `str()` says where, in Go's words."""
+    """A template failed to parse or render. The message matches Go's and gives the position."""
 
 
 class Token(NamedTuple):
@@ -64,10 +64,10 @@ class Token(NamedTuple):
     kind: str
     text: str
     pos: int
-    spaced: bool = False  # white space stands before it
+    spaced: bool = False  # preceded by whitespace
 
     def __str__(self) -> str:
-        """The name that Go uses in messages."""
+        """Return the name that Go uses in messages."""
         if self.kind == "end of file":
             return "EOF"
         if self.kind in KEYWORDS or self.kind == "dot":
@@ -76,7 +76,7 @@ class Token(NamedTuple):
 
 
 def line_of(text: str, pos: int) -> int:
-    """The line, from 1, in which `pos` stands."""
+    """Return the 1-based number of the line that contains `pos`."""
     return text.count("\n", 0, pos) + 1
 
 
@@ -85,7 +85,7 @@ def syntax_error(name: str, text: str, pos: int, message: str) -> TemplateError:
 
 
 def tokens(name: str, text: str) -> Iterator[Token]:
-    """All tokens up to "end of file"; raises TemplateError where the text makes no sense."""
+    """Yield all tokens, ending with "end of file". Raises TemplateError for invalid syntax."""
     at = 0
     while (start := text.find("{{", at)) >= 0:
         piece, inner = text[at:start], start + 2
@@ -147,7 +147,7 @@ def _unreadable(name: str, text: str, start: int, at: int) -> str:
 
 
 def _check_end(name: str, text: str, kind: str, found: re.Match[str]) -> None:
-    """Words end at white space or punctuation: `$x+2` is not a sum, but a mistake."""
+    """Check that a word ends at whitespace or punctuation. For example, `$x+2` is an error."""
     word, following = found.group(), text[found.end() : found.end() + 1]
     if kind == "other" and word == ":":
         raise syntax_error(name, text, found.start(), "expected :=")

@@ -95,7 +95,7 @@ class Command:
 
 @dataclass(slots=True)
 class Pipe:
-    """Commands of which each gives its result to the next; the last one's goes to `declared`."""
+    """A pipeline: each command feeds the next, and the final result is assigned to `declared`."""
 
     pos: int
     declared: list[Variable]
@@ -141,7 +141,7 @@ class Branch:
 
 @dataclass(slots=True)
 class Invocation:
-    """`{{template "name" pipeline}}`; a `block` is one, too."""
+    """A `{{template "name" pipeline}}` action, or the call that a `block` implies."""
 
     pos: int
     name: str

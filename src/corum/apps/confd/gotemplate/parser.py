@@ -35,7 +35,7 @@ _INT_MAX: Final = (1 << 63) - 1
 
 
 def parse(name: str, text: str, functions: Container[str]) -> Trees:
-    """The trees by name, the whole template's under `name`. Raises TemplateError."""
+    """Parse a template into trees by name; the main tree is `name`. Raises TemplateError."""
     return _Parser(name, text, functions).whole()
 
 
@@ -99,7 +99,7 @@ class _Parser:
         self._separate(name, "define clause")
 
     def _separate(self, name: str, where: str) -> None:
-        """The body of a `define` or `block`, which sees no variables from outside."""
+        """Parse the body of a `define` or `block`, which cannot see outer variables."""
         variables, self._variables = self._variables, ["$"]
         ranges, self._ranges = self._ranges, 0
         body, end = self._body()
@@ -116,7 +116,7 @@ class _Parser:
             raise self._fail(f"template: multiple definition of template {quote(name)}")
 
     def _body(self) -> tuple[list[Node], str]:
-        """The nodes before the next `end` or `else` of this level, and which of the two follows."""
+        """Parse up to the matching `end` or `else`. Returns the nodes and that keyword."""
         self._deeper()
         body: list[Node] = []
         while self._peek().kind != "end of file":
@@ -126,7 +126,10 @@ class _Parser:
         raise self._fail("unexpected EOF")
 
     def _statement(self, body: list[Node]) -> str:
-        """Append a text or an action; "end" or "else" if it was one of these instead."""
+        """Parse one text or action into `body`.
+
+        Returns "end" or "else" if it found that keyword instead, and otherwise "".
+        """
         token = self._take()
         if token.kind == "text":
             body.append(Text(token.pos, token.text))
@@ -223,7 +226,7 @@ class _Parser:
         return pipe
 
     def _declarations(self, pipe: Pipe, where: str) -> None:
-        """`$x :=`, `$x =`, and in a range also `$i, $x :=`."""
+        """Parse `$x :=` or `$x =`, and in a range also `$i, $x :=`."""
         while self._peek().kind == "variable":
             mark = self._peek(1)
             if mark.kind not in ("declare", "assign") and mark.text != ",":
@@ -256,7 +259,7 @@ class _Parser:
         return command
 
     def _operand(self) -> Expression:
-        """A term and the fields that are asked of it."""
+        """Parse a term and any field accesses that follow it."""
         term = self._term()
         fields: list[str] = []
         place = self._peek().pos
@@ -319,7 +322,7 @@ _FIRST: Final = frozenset(
 
 
 def number(text: str) -> int | float:
-    """A number as Go writes it: with a point or an exponent it is a float. Raises ValueError."""
+    """Parse a Go number literal; a point or an exponent makes it a float. Raises ValueError."""
     digits = text.lstrip("+-").lower()
     if digits.startswith("0x"):
         return float.fromhex(text.replace("_", "")) if "p" in digits else int(text, 0)

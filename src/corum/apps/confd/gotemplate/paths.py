@@ -1,4 +1,4 @@
-"""Go's package `path`: slash-separated names, which keys are."""
+"""Implements Go's `path` package for slash-separated keys."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ def join(*parts: str) -> str:
 
 
 def base(path: str) -> str:
-    """The last part."""
+    """Return the last path component, like `path.Base`."""
     return path.rstrip("/").rpartition("/")[2] or ("/" if path else ".")
 
 
 def folder(path: str) -> str:
-    """All but the last part, cleaned (`path.Dir`)."""
+    """Return the path without its last component, like `path.Dir`."""
     return clean(path[: path.rfind("/") + 1])
 
 

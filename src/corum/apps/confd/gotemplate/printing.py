@@ -1,4 +1,4 @@
-"""Values as text, the way Go's `fmt` prints them: `{{.}}`, `print`, `println` and `printf`.
+"""Formats values like Go's `fmt`, for `{{.}}`, `print`, `println` and `printf`.
 
 A verb that does not fit its value is no error: the text then says `%!d(string=hi)`, as in Go.
 """
@@ -24,7 +24,7 @@ from corum.apps.confd.gotemplate.values import (
 from corum.gotext import quote
 
 WIDTH_MAX: Final = 1_000_000
-"""Widths and precisions beyond it are refused (as Go)."""
+"""The largest width or precision that is accepted, as in Go."""
 _VERB: Final = re.compile(
     r"%(?P<flags>[-+# 0]*)(?P<first>\[[^\]]*\])?(?P<width>\*|\d+)?"
     r"(?:(?P<dot>\.)(?P<second>\[[^\]]*\])?(?P<precision>\*|\d+)?)?(?P<third>\[[^\]]*\])?"
@@ -65,12 +65,12 @@ class _Spec:
 
 
 def show(value: Value) -> str:
-    """The text that `{{.}}` prints for a value; nil inside of others is `<nil>`."""
+    """Format a value as `{{.}}` prints it. A nested nil becomes `<nil>`."""
     return value if isinstance(value, str) else _format(_Spec(), "v", value)
 
 
 def sprint(*values: Value) -> str:
-    """`fmt.Sprint`: a space between two operands of which neither is a string."""
+    """Format like `fmt.Sprint`, which puts a space between adjacent non-string operands."""
     text, previous = "", True
     for value in values:
         is_string = isinstance(value, str)
@@ -80,12 +80,12 @@ def sprint(*values: Value) -> str:
 
 
 def sprintln(*values: Value) -> str:
-    """`fmt.Sprintln`."""
+    """Format like `fmt.Sprintln`."""
     return " ".join(map(show, values)) + "\n"
 
 
 def sprintf(layout: str, *values: Value) -> str:
-    """`fmt.Sprintf`, with its complaints inside the text."""
+    """Format like `fmt.Sprintf`, which reports errors inside the returned text."""
     return _Printf(layout, values).text()
 
 
@@ -152,7 +152,7 @@ class _Printf:
             self._good_index = False
 
     def _size(self, given: str | None, complaint: str) -> int | None:
-        """A width or precision, from the layout or (`*`) from the operands."""
+        """Read a width or precision from the format string, or from the next operand for `*`."""
         if given is None:
             return None
         size: Value = None

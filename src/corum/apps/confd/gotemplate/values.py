@@ -1,8 +1,8 @@
-"""Values of templates: Go's types, represented in Python.
+"""Represents Go's types in Python, for use in templates.
 
-nil, bool, int, float64 and string are None, bool, int, float and str; bytes that are not UTF-8
-stand in a str as surrogateescape keeps them. Slices, maps and structs are the classes below, which
-know the name of their Go type, because Go's rules and error texts depend on it.
+nil, bool, int, float64 and string map to None, bool, int, float and str. Invalid UTF-8 is kept with
+surrogateescape. Slices, maps and structs are the classes below. They carry the name of their Go
+type, because Go's rules and error messages depend on it.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ class Map(dict[str, "Value"]):
     go_type: ClassVar[str] = "map[string]interface {}"
 
     def sorted(self) -> list[tuple[str, Value]]:
-        """Its entries in the order in which Go's templates see and print them."""
+        """Return the entries sorted by key, the order in which Go's templates visit them."""
         return sorted(self.items(), key=lambda item: item[0])
 
 
 class Named(int):
-    """A number with a name, as `time.Month`: it prints as the name."""
+    """An integer that prints as a name, like `time.Month`."""
 
     go_type: str
     name: str
@@ -48,17 +48,17 @@ class Named(int):
 
 
 class JsonInt(int):
-    """A number of a JSON text without point or exponent.
+    """A JSON number without a decimal point or exponent.
 
-    Go's templates have such numbers as float64, and print 2592000 as 2.592e+06. This one prints as
-    it was written, and goes for an int as well as for a float64.
+    Go's templates hold such numbers as float64, and print 2592000 as 2.592e+06. This class prints
+    the number as it was written, and is accepted as both int and float64.
     """
 
     go_type: ClassVar[str] = "float64"
 
 
 class JsonFloat(float):
-    """Any other JSON number. It prints as in Go below a million, and as written from there on."""
+    """A non-integer JSON number. It prints as in Go below a million, and otherwise as written."""
 
     __slots__ = ("written",)
     go_type: ClassVar[str] = "float64"
@@ -74,7 +74,7 @@ class JsonFloat(float):
 
 
 class Struct:
-    """A struct: its attributes named in FIELDS, and the methods in METHODS, as templates see it."""
+    """A Go struct. Templates can use the attributes in FIELDS and the methods in METHODS."""
 
     go_type: ClassVar[str]
     FIELDS: ClassVar[tuple[str, ...]] = ()
@@ -102,7 +102,7 @@ class CallError(Exception):
 
 
 def type_name(value: Value) -> str:
-    """The name of the value's Go type, as `%T` prints it."""
+    """Return the name of the value's Go type, as `%T` prints it."""
     if isinstance(value, Slice | Map | Struct | Named | JsonInt | JsonFloat):
         return value.go_type
     for kind, name in ((bool, "bool"), (int, "int"), (float, "float64"), (str, "string")):
@@ -117,17 +117,17 @@ def is_true(value: Value) -> bool:
 
 
 def raw(text: str) -> bytes:
-    """The bytes that a Go string has."""
+    """Encode text as the bytes of the equivalent Go string."""
     return text.encode("utf-8", "surrogateescape")
 
 
 def text_of(data: bytes) -> str:
-    """A Go string of these bytes, valid UTF-8 or not."""
+    """Decode bytes to a template string, preserving invalid UTF-8."""
     return data.decode("utf-8", "surrogateescape")
 
 
 def of_python(value: object) -> Value:
-    """Plain lists and dicts, as JSON and TOML give them, as a template's value."""
+    """Convert parsed JSON or TOML data to template values."""
     if isinstance(value, Mapping):
         items = cast("Mapping[object, object]", value).items()
         return Map((str(key), of_python(item)) for key, item in items)
