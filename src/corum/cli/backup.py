@@ -40,7 +40,7 @@ timeline_option = click.option(
 
 
 def duration(text: str) -> float:
-    """Return the seconds of one of Go's durations, which may also have days."""
+    """Parse a Go duration, extended with "d" for days, into seconds."""
     try:
         in_hours = re.sub(r"([\d.]+)d", lambda days: f"{24 * float(days[1])}h", text)
         if (nanoseconds := parse_duration(in_hours)) > 0:
@@ -51,7 +51,7 @@ def duration(text: str) -> float:
 
 
 def moment(text: str) -> int:
-    """Return nanoseconds since 1970. A time without a zone is local."""
+    """Parse a time into nanoseconds since 1970. A time without a zone is local."""
     if text.endswith(" ago"):
         return time.time_ns() - int(duration(text.removesuffix(" ago")) * NS_PER_S)
     try:
@@ -64,7 +64,7 @@ def moment(text: str) -> int:
 
 @contextmanager
 def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Generator[Log]:
-    """Open a store, and turn the errors of the work with it into messages."""
+    """Open a backup store, and convert errors raised in the block to ClickException."""
     from corum.apps.backup.frames import read_key
     from corum.apps.backup.log import Log
     from corum.apps.backup.stores import open_store

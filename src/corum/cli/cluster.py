@@ -118,7 +118,7 @@ def _by_name(
 def _ports(
     options: Mapping[str, Any], which: str, directory: Path, usual: tuple[int, ...], members: int
 ) -> list[int]:
-    """The given or the usual ports; none to reuse stored ports or choose free ones."""
+    """Return the given or default ports. An empty list selects stored or free ports."""
     if options[which]:
         try:
             return [int(port) for port in options[which].split(",")]
@@ -130,7 +130,7 @@ def _ports(
 
 
 class Screen:
-    """Prints lines of this command and, after a coloured name, log lines of the members in `names`.
+    """Prints this command's output and the members' logs, each log line with a coloured name.
 
     The prompt stays below all lines.
     """
@@ -174,7 +174,7 @@ class Screen:
 
 
 class _Session:
-    """A cluster while its command runs: signals, the keyboard, the control socket."""
+    """Runs a cluster in the foreground, handling signals, typed commands and the control socket."""
 
     def __init__(self, cluster: LocalCluster, screen: Screen) -> None:
         self._cluster = cluster
@@ -226,7 +226,7 @@ class _Session:
         text = first_steps(
             f"{len(members)} members run.",
             {member.name: member.client_url for member in members},
-            console=ours[0] if ours else "",  # Go's has none
+            console=ours[0] if ours else "",  # Go etcd has no console
             more={"logs": f"tail -f {logs}"},
         )
         self._screen.say(text)
@@ -278,6 +278,6 @@ class _Session:
 
 
 def _near(path: Path) -> str:
-    """The path relative to the current folder, if it is below that."""
+    """Return the path relative to the current folder, if it is below that."""
     here = Path.cwd()
     return str(path.relative_to(here) if path.is_relative_to(here) else path)

@@ -1,8 +1,8 @@
-"""A tree of commands with cobra's rules: finding one by its words, help, and running it.
+"""Resolves, runs and prints help for a tree of commands, following the rules of Go's cobra.
 
 A program is one `Command` with sub-commands. A command's function is named as text
-("package.module:function") and imported when it is chosen, so that a call pays only for itself.
-The words of a command may be cut short as long as they stay unambiguous (`lease revok`).
+("package.module:function") and imported when it is chosen, which keeps startup fast. Command names
+may be abbreviated as long as they stay unambiguous (`lease revok`).
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ EXIT_SUCCESS = 0
 EXIT_ERROR = 1
 EXIT_BAD_CONNECTION = 2
 EXIT_INVALID_INPUT = 3  # for txn and watch
-EXIT_BAD_FEATURE = 4  # a valid flag with a value nobody supports
+EXIT_BAD_FEATURE = 4  # a valid flag with an unsupported value
 EXIT_INTERRUPTED = 5
 EXIT_BAD_ARGUMENTS = 128
 
 
 class ExitError(Exception):
-    """End the program: "Error: <text>" on stderr (nothing when empty) and this exit status."""
+    """Exits the program with `code`, printing "Error: <text>" to stderr unless `text` is empty."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -78,7 +78,7 @@ class Command:
         self.hidden = hidden
 
     def find(self, word: str) -> Command | None:
-        """The sub-command `word` names: in full, by an alias, or by an unambiguous beginning."""
+        """Return the subcommand that `word` matches by name, alias or unique prefix, or None."""
         for command in self.commands:
             if word == command.name or word in command.aliases:
                 return command
@@ -131,7 +131,7 @@ def run(program: Command, words: Sequence[str]) -> int:
 
 
 def print_error(text: str) -> None:
-    """ "Error: <text>" on stderr, bytes that are not UTF-8 as they were given."""
+    """Print "Error: <text>" to stderr, passing non-UTF-8 bytes through unchanged."""
     sys.stdout.flush()
     sys.stderr.flush()
     sys.stderr.buffer.write(b"Error: " + text.encode("utf-8", "surrogateescape") + b"\n")
@@ -164,7 +164,7 @@ def _dispatch(program: Command, words: Sequence[str]) -> int:
 
 
 def resolve(program: Command, words: Sequence[str]) -> tuple[list[Command], list[str]]:
-    """The commands that the leading words name, and all other words in their order."""
+    """Split `words` into the path of commands that they name and the remaining words."""
     path, rest = [program], list(words)
     while path[-1].commands:
         at = _first_word(accepted(path), rest)
@@ -195,7 +195,7 @@ def _first_word(flags: Sequence[Flag], words: Sequence[str]) -> int | None:
 
 
 def accepted(path: Sequence[Command]) -> list[Flag]:
-    """The flags that may stand with the last command of `path`."""
+    """Return the flags that the last command of `path` accepts, including inherited ones."""
     own = list(path[-1].flags)
     for command in path:
         own += command.sticky
@@ -230,7 +230,7 @@ def _unknown(path: Sequence[Command], word: str) -> int:
 
 
 def suggestions(parent: Command, word: str) -> list[str]:
-    """Commands that begin with `word` or are at most two edits away from it."""
+    """Return the commands that begin with `word` or are at most two edits away from it."""
     return [
         c.name
         for c in parent.commands
@@ -240,7 +240,7 @@ def suggestions(parent: Command, word: str) -> list[str]:
 
 
 def _edits(a: str, b: str) -> int:
-    """Levenshtein distance."""
+    """Return the Levenshtein distance between two words."""
     row = list(range(len(b) + 1))
     for i, left in enumerate(a, 1):
         above, row[0] = row[0], i
@@ -263,7 +263,7 @@ def usage_line(path: Sequence[Command]) -> str:
 
 
 def help_text(path: Sequence[Command]) -> str:
-    """The page that `-h` shows."""
+    """Return the page that `-h` shows."""
     command = path[-1]
     blocks = [
         ["NAME:", f"\t{command.name} - {command.short}"],

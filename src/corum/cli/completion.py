@@ -19,7 +19,7 @@ SHELLS = ("bash", "zsh", "fish")
 
 
 def script(program: Command, shell: str) -> str:
-    """The completion script of `program` for one of SHELLS."""
+    """Return the completion script of `program` for one of SHELLS."""
     if shell == "fish":
         return _fish(program)
     body = _bash(program)

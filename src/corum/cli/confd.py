@@ -46,7 +46,7 @@ class _GoFlags(click.Command):
 
 
 def _switch(name: str, help: str, *others: str) -> Any:
-    """An option for `-name` and `-name=false`; None if neither is given."""
+    """Build a Go-style boolean option (`-name`, `-name=false`) that defaults to None."""
     return click.option(
         f"--{name}", *others, type=bool, is_flag=False, flag_value="true", metavar="", help=help
     )
@@ -194,7 +194,7 @@ def _obey_signals(agent: Agent) -> None:
 
 
 def _log_to_stderr(level: str) -> None:
-    """Lines as confd's: time, host, program, level, message."""
+    """Configure logging in confd's format: time, host, program, level, message."""
     host = socket.gethostname()
     logging.basicConfig(
         level=logging.WARNING,

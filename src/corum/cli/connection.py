@@ -67,7 +67,7 @@ def cluster_options(command: F) -> F:
 
 
 def client_arguments(options: dict[str, Any]) -> dict[str, Any]:
-    """Arguments of `corum.Client` from the options of `cluster_options`, which are removed."""
+    """Pop the `cluster_options` values from `options` and return arguments for `corum.Client`."""
     endpoints, user = options.pop("endpoints"), options.pop("user") or ""
     password = options.pop("password") or None
     files = [options.pop(name) for name in ("cacert", "cert", "key")]
@@ -89,7 +89,7 @@ class Daemon(Protocol):
     """A service on an event loop."""
 
     async def open(self) -> None:
-        """Listen. Raises OSError, ValueError."""
+        """Start listening. Raises OSError, ValueError."""
         ...
 
     async def run(self) -> None:

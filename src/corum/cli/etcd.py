@@ -1,6 +1,6 @@
 """`etcd`: read the settings, set up the log, run a member.
 
-Only what the answer needs is imported: `--help` and `--version` come back at once.
+Imports are deferred, so that `--help` and `--version` return quickly.
 """
 
 from __future__ import annotations

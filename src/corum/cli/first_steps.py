@@ -1,4 +1,4 @@
-"""The text after a start of `corum run` or `corum cluster`: addresses, console, next command."""
+"""The welcome text of `corum run` and `corum cluster`: addresses and a command to try."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ def first_steps(
     console: str = "",
     more: Mapping[str, str] | None = None,
 ) -> str:
-    """The text for `members` (name to client URL). `console`: URL of a member that serves it."""
+    """Format the welcome text.
+
+    `members` maps names to client URLs. `console` is the URL of a member that serves the web
+    console.
+    """
     rows = [(name, url) for name, url in members.items()]
     if console:
         rows.append(("console", f"{console}/console/"))
@@ -30,7 +34,7 @@ def first_steps(
 
 
 def _etcdctl() -> str:
-    """The command that starts etcdctl, with its folder unless PATH contains that."""
+    """Return the command that runs corum's etcdctl, with its directory if that is not on PATH."""
     from shutil import which
 
     beside = Path(sys.argv[0]).with_name("etcdctl")

@@ -16,7 +16,7 @@ from corum.gotext import (
     parse_uint,
 )
 
-TYPE_CHECKING = False  # `typing` costs milliseconds that every call would pay
+TYPE_CHECKING = False  # importing `typing` would add milliseconds to every start
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
     from typing import Literal
@@ -30,11 +30,10 @@ class FlagError(Exception):
 
 
 class Flag:
-    """One flag: name, kind, default, one line of help, and a letter if it has one. `choices` are
-    the values that a shell offers.
+    """The definition of a flag. `choices` are the values that shell completion offers.
 
-    Durations are ints in nanoseconds, "strings" are comma lists and become tuples; a given list
-    replaces the default, given twice it grows.
+    Durations are ints in nanoseconds. A "strings" flag parses a comma-separated list into a tuple.
+    Its first occurrence replaces the default, and further occurrences append.
     """
 
     __slots__ = ("choices", "default", "help", "hidden", "kind", "name", "short")
@@ -59,7 +58,7 @@ class Flag:
         self.choices = choices
 
     def parse(self, text: str) -> Value:
-        """The value of `text`; GoSyntaxError when it is not of this flag's kind."""
+        """Parse `text` as a value of this flag. Raises GoSyntaxError."""
         match self.kind:
             case "bool":
                 return parse_bool(text)
@@ -75,7 +74,7 @@ class Flag:
                 return text
 
     def shown(self, value: Value) -> str:
-        """The value as help and `--debug` print it."""
+        """Format the value as help and `--debug` print it."""
         if isinstance(value, bool):
             return "true" if value else "false"
         if isinstance(value, int):
@@ -84,7 +83,7 @@ class Flag:
 
 
 def boolean(name: str, help: str, *, default: bool = False, short: str = "") -> Flag:
-    """A flag that is switched on by its name alone."""
+    """Define a flag that is switched on by its name alone."""
     return Flag(name, "bool", default, help, short=short)
 
 
@@ -119,7 +118,7 @@ class Values:
         return self._flags.get(name)
 
     def names(self) -> list[str]:
-        """All flags that help shows."""
+        """Return all flags that help shows."""
         return [flag.name for flag in self._flags.values() if not flag.hidden]
 
     def set(self, name: str, value: Value) -> None:
@@ -146,7 +145,7 @@ class Values:
         return value
 
     def integer(self, name: str) -> int:
-        """Also durations, in nanoseconds."""
+        """Return an integer flag's value, or a duration flag's value in nanoseconds."""
         value = self._values[name]
         assert isinstance(value, int), f"--{name} is {self._flags[name].kind}"
         return value
@@ -157,14 +156,15 @@ class Values:
         return value
 
     def shown(self) -> list[tuple[str, str]]:
-        """(name, value as text) of all flags, sorted by name."""
+        """Return (name, value as text) of all flags, sorted by name."""
         return [(n, self._flags[n].shown(v)) for n, v in sorted(self._values.items())]
 
 
 def parse(flags: Iterable[Flag], words: Sequence[str]) -> tuple[Values, list[str], int]:
-    """Values, the other words in order, and how many of those stood before `--` (-1: no `--`).
+    """Parse a command line. Raises FlagError.
 
-    Raises FlagError.
+    Returns the flag values, the positional arguments, and the number of arguments before `--` (-1
+    if there is no `--`).
     """
     values = Values(flags)
     letters = {f.short: f for f in flags if f.short}
@@ -212,7 +212,7 @@ def _nearest(values: Values, name: str) -> str:
 def _parse_letters(
     values: Values, letters: Mapping[str, Flag], word: str, waiting: list[str]
 ) -> None:
-    """`-i`, `-il`, `-w json`, `-wjson`, `-w=json`."""
+    """Parse short flags: `-i`, `-il`, `-w json`, `-wjson` or `-w=json`."""
     rest = word[1:]
     while rest:
         letter, rest = rest[0], rest[1:]
@@ -241,7 +241,7 @@ def _set(values: Values, flag: Flag, given: str) -> None:
 
 
 def help_lines(flags: Iterable[Flag]) -> list[str]:
-    """One line per flag, sorted by name, help texts in one column."""
+    """Return one aligned help line per flag, sorted by name."""
     rows: list[tuple[str, str]] = []
     for flag in sorted(flags, key=lambda f: f.name):
         if not flag.hidden:

@@ -1,4 +1,4 @@
-"""`etcd gateway start`: from its flags to a running gateway, with etcd's checks and words."""
+"""`etcd gateway start`: validates the flags as etcd does, and runs the gateway."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def _logger(level: str, message: str, **fields: object) -> None:
 
 
 def _targets(values: Values) -> list[Target]:
-    """The members that DNS names, or those of `--endpoints`."""
+    """Return the members discovered through DNS, or else those in `--endpoints`."""
     domain = values.string("discovery-srv")
     found = domain and srv.discover(
         domain,
@@ -69,7 +69,7 @@ def _targets(values: Values) -> list[Target]:
 
 
 def _host_and_port(endpoint: str) -> tuple[str, int]:
-    """Host and port of "host:port", with or without a scheme before it."""
+    """Parse "host:port", with an optional scheme, into host and port."""
     try:
         address = parse(endpoint)
     except BadAddress as error:

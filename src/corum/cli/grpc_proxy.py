@@ -1,4 +1,4 @@
-"""`etcd grpc-proxy start`: from its flags to a running proxy, with etcd's checks and words."""
+"""`etcd grpc-proxy start`: validates the flags as etcd does, and runs the proxy."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from corum.telemetry import logs
 from corum.values import NS_PER_MS
 
 _log = logs.get()
-RECV_MAX_BYTES: Final = 4 << 20  # of clients, as grpc-go's servers
+RECV_MAX_BYTES: Final = 4 << 20  # largest client request; the default of grpc-go servers
 DIAL_MS: Final = 5_000
-GC_THRESHOLD: Final = 100_000  # as a member's: calls leave no cycles behind
+GC_THRESHOLD: Final = 100_000  # same as in a member: calls create no reference cycles
 VERSIONS: Final = {"TLS1.2": "1.2", "TLS1.3": "1.3"}
 
 
@@ -81,7 +81,7 @@ def _check(values: Values) -> None:
 
 
 def _rules(values: Values) -> _transport.Settings:
-    """Settings of the client port."""
+    """Return the settings of the client port."""
     return _transport.Settings(
         methods=METHODS,
         metadata_keys=METADATA_KEYS,
@@ -160,7 +160,7 @@ def _logger(level: str, message: str, **fields: object) -> None:
 
 
 def _endpoints(values: Values) -> tuple[str, ...]:
-    """The members that DNS names, or those of `--endpoints`."""
+    """Return the members discovered through DNS, or else those in `--endpoints`."""
     domain = values.string("discovery-srv")
     found = domain and srv.discover(
         domain,
@@ -224,7 +224,7 @@ def _members_tls(values: Values, domain: str | None) -> _transport.ClientTls | N
     if cert or key:
         tls.check_pair(cert, key)
         name = _common_name(cert)
-        if name:  # members would take every client for this user
+        if name:  # members would authenticate every client as this user
             raise Unusable(f"cert has non empty Common Name ({name}): {cert}")
     return _transport.ClientTls(
         ca_file=ca_file or None,

@@ -1,4 +1,4 @@
-"""`etcd gateway` and `etcd grpc-proxy`: their flags, and pages as cobra prints them for etcd.
+"""Parses the flags of `etcd gateway` and `etcd grpc-proxy`, and prints cobra-style help.
 
 A command's code is imported once its flags are read.
 """
@@ -59,7 +59,7 @@ def _parent_page(name: str, what: str) -> str:
 
 
 def flag_lines(flags: Sequence[Flag]) -> list[str]:
-    """Flags as pflag lists them: kind, text, and a default that is not empty."""
+    """Format flags as pflag's help does, with their type, description and non-empty default."""
     rows: list[tuple[str, str]] = []
     for flag in sorted(flags, key=lambda one: one.name):
         letter = f"-{flag.short}, " if flag.short else "    "

@@ -11,7 +11,7 @@ LISTEN: Final = "127.0.0.1:23790"
 
 
 def strings(name: str, default: tuple[str, ...], help: str) -> Flag:
-    """A comma list."""
+    """Define a flag that takes a comma-separated list."""
     return Flag(name, "strings", default, help)
 
 

@@ -1,4 +1,4 @@
-"""Passwords that are asked for, or come in a pipe."""
+"""Reads passwords from a terminal or a pipe."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def secret(prompt: str) -> str:
-    """A line without echo from a terminal, with prompt on stdout; a plain line from a pipe."""
+    """Prompt for a password. Reads it from the terminal without echo, or as a line from a pipe."""
     if sys.stdin.isatty():
         from getpass import getpass
 

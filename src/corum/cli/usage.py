@@ -51,7 +51,7 @@ def usage(snapshot: Path | None, no_history: bool, as_json: bool, **options: Any
     if snapshot and no_history:
         raise click.UsageError("--no-history applies to a cluster, not to --snapshot")
     query = Query(prefix, options["depth"], options["limit"], separator)
-    arguments = {} if snapshot else client_arguments(options)  # may prompt, so before the bar
+    arguments = {} if snapshot else client_arguments(options)  # may prompt; must precede the bar
     try:
         with progress_bar() as progress:
             if snapshot:

@@ -72,7 +72,10 @@ def copy_v2(below: str, prefix: str, overwrite: bool, **options: object) -> None
 def _copy(
     arguments: dict[str, Any], keys: list[Any], prefix: str, overwrite: bool
 ) -> tuple[int, int, int]:
-    """(keys written, leases granted, keys that already existed). Raises ClickException."""
+    """Copy the keys, and count (keys written, leases granted, keys that already existed).
+
+    Raises ClickException.
+    """
     import time
 
     from corum import Client
@@ -109,7 +112,7 @@ def _copy(
 
 
 def _existing(client: Client, keys: list[bytes]) -> set[bytes]:
-    """The keys that already exist. They need no lease."""
+    """Return the keys that already exist. They need no lease."""
     from corum.client.requests import get
 
     found = client.txn([], [get(key, keys_only=True) for key in keys]).results
@@ -117,7 +120,10 @@ def _existing(client: Client, keys: list[bytes]) -> set[bytes]:
 
 
 def _put(client: Any, batch: list[tuple[bytes, str, int]], overwrite: bool) -> int:
-    """Write the keys, without `overwrite` only new ones, and return the number written."""
+    """Write the keys and return how many were written.
+
+    Skips existing keys unless `overwrite` is set.
+    """
     from corum.client.requests import put, txn, version
 
     puts = [put(key, text, lease=lease) for key, text, lease in batch]

@@ -24,7 +24,7 @@ class Balancer:
         self._rest_until_ns = [0] * count
 
     def pick(self, now_ns: int) -> tuple[int, int]:
-        """The endpoint to use, and the nanoseconds to wait before (0: go ahead)."""
+        """Return the index of the endpoint to use, and the nanoseconds to wait first."""
         count = len(self._failures)
         for step in range(count):
             index = (self._current + step) % count
@@ -35,7 +35,7 @@ class Balancer:
         return index, self._rest_until_ns[index] - now_ns
 
     def failed(self, index: int, now_ns: int) -> None:
-        """The endpoint could not be reached or cannot serve now."""
+        """Record a failure of the endpoint and start its backoff."""
         rest_ns = min(REST_MIN_NS << min(self._failures[index], 10), REST_MAX_NS)
         self._failures[index] += 1
         if self._rest_until_ns[index] != RETIRED:
@@ -57,7 +57,7 @@ class Balancer:
         return len(self._failures) - 1
 
     def retire(self, index: int) -> None:
-        """The endpoint is not used any more. One at least must be left."""
+        """Stop using an endpoint. At least one other endpoint must remain."""
         self._rest_until_ns[index] = RETIRED
         self._leave(index)
 

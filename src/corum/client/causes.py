@@ -1,7 +1,6 @@
-"""Why members cannot be reached, in words, and whether waiting can help. Pure.
+"""Turns the transport's connection errors into readable causes. Pure.
 
-In: the transport's error text ("connection error: desc = ..."). Out: "connection refused", which
-passes when the member starts, or "no such host", which does not.
+Each cause is either temporary, like "connection refused", or permanent, like "no such host".
 """
 
 from __future__ import annotations
@@ -69,7 +68,7 @@ class Causes:
         self._known.clear()
 
     def are_lasting(self, endpoints: Iterable[str]) -> bool:
-        """Whether none of these endpoints can be reached, however long one waits."""
+        """Whether all of these endpoints have failed permanently."""
         return all(self._known.get(endpoint, ("", False))[1] for endpoint in endpoints)
 
     def __str__(self) -> str:

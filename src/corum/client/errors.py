@@ -1,9 +1,9 @@
 """Errors of the client: one class per gRPC code, all below `ClientError`.
 
 `code` is the gRPC code, `text` the server's own words ("etcdserver: permission denied"). An error
-that etcd has a name for is of that kind, too: `except errors.LEASE_NOT_FOUND` (see `corum.errors`)
-works like `except NotFound`. Every timeout is a `DeadlineExceeded`. Its `detail` says why the call
-got no answer.
+that etcd has a name for also derives from the class of that name: `except errors.LEASE_NOT_FOUND`
+(see `corum.errors`) works like `except NotFound`. Every timeout is a `DeadlineExceeded`. Its
+`detail` says why the call got no answer.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class ClientError(EtcdError):
         return code_name(self.code)
 
     def go_text(self) -> str:
-        """The text as Go's clients show it: etcd's own texts bare, others with their code."""
+        """Format the error as Go clients do: only errors that are not etcd's show their code."""
         if self.text.startswith("etcdserver: ") or isinstance(self, DeadlineExceeded):
             return str(self)
         if self.code == CANCELED:
@@ -74,7 +74,7 @@ class InvalidArgument(ClientError):
 
 
 class DeadlineExceeded(ClientError, TimeoutError):
-    """The time for the call is over; whether a write took place is unknown."""
+    """The call timed out. A write may or may not have been applied."""
 
     code = DEADLINE_EXCEEDED
 
@@ -96,7 +96,7 @@ class FailedPrecondition(ClientError):
 
 
 class OutOfRange(ClientError):
-    """A revision that is compacted already, or not there yet."""
+    """The requested revision is compacted or in the future."""
 
     code = OUT_OF_RANGE
 
@@ -123,7 +123,7 @@ class Unreachable(Unavailable, DeadlineExceeded):
     code = UNAVAILABLE
 
     def go_text(self) -> str:
-        """Go's clients wait until their deadline, and scripts look for that text."""
+        """Format the error as a timeout, which is what Go clients report and scripts expect."""
         return f"{DEADLINE_TEXT} ({self})"
 
 
@@ -157,7 +157,7 @@ def is_unavailable(code: int, text: str) -> bool:
 
 
 def from_status(code: int, text: str, *, detail: str = "") -> ClientError:
-    """The exception for a call that ended with `code` and `text`."""
+    """Return the exception for a call that ended with `code` and `text`."""
     if text == COMPACTED_TEXT:
         return compacted()
     if is_unavailable(code, text):

@@ -1,7 +1,7 @@
-"""Forked processes. A child has its parent's objects, but none of its threads and connections.
+"""Fork safety: a child inherits objects, but cannot use its parent's threads or connections.
 
-Objects registered with `register` reset themselves in the child before anything else runs, and a
-`Lock` is free there: no call of a child waits for a thread that it does not have.
+Objects passed to `register` reset themselves in the child before anything else runs. Every `Lock`
+is released there, so the child never waits for a thread that exists only in the parent.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ class Forkable(Protocol):
     """An object that holds threads or connections."""
 
     def forked(self) -> None:
-        """This process is a child of the one that made the object. Must not wait or fail."""
+        """Reset the object in a newly forked child. Must not block or raise."""
         ...
 
 
 class Lock:
     """A lock that is released in a forked child.
 
-    The lock behind it is made when first needed: a worker may let gevent replace locks after it was
-    forked, and one of the system's would then hold up all greenlets.
+    The underlying lock is created on first use, because a worker may apply gevent's patches after
+    the fork. A native lock would then block all greenlets.
     """
 
     __slots__ = ("__weakref__", "_made")
@@ -40,7 +40,7 @@ class Lock:
         self._made = {}
 
     def _lock(self) -> LockType:
-        # `setdefault`: several threads all get the same one
+        # `setdefault` ensures that racing threads get the same lock.
         return self._made.get(None) or self._made.setdefault(None, _thread.allocate_lock())
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
@@ -60,7 +60,7 @@ class Lock:
         def __exit__(self, *_: object) -> None: ...
 
     else:
-        # `with` calls the lock's own methods: Ctrl-C inside one of ours would leave it locked.
+        # Use the native lock's methods: Ctrl-C inside a Python wrapper could leave it locked.
         __enter__ = property(lambda self: self._lock().__enter__)
         __exit__ = property(lambda self: self._lock().__exit__)
 

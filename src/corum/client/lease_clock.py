@@ -1,4 +1,4 @@
-"""When leases are to be renewed, and when they are lost. Pure: the caller passes in the time.
+"""Tracks when leases are due for renewal or lost. Pure: the caller passes in the time.
 
 A lease is renewed when a third of its TTL has passed. It counts as lost when its TTL has passed
 since the last renewal was *sent*: the server may have expired it by then.
@@ -24,13 +24,16 @@ class LeaseClock:
         self.renewed(ttl_s, now_ns)
 
     def renewed(self, ttl_s: int, sent_ns: int) -> None:
-        """The server has answered a renewal that was sent at `sent_ns`; 0 or less: it is gone."""
+        """Record the response to a renewal sent at `sent_ns`.
+
+        A TTL of 0 or less means that the lease is gone.
+        """
         self.ttl_s = ttl_s
         self._lost_ns = sent_ns + max(ttl_s, 0) * NS_PER_S
         self._renew_ns = sent_ns + max(ttl_s * NS_PER_S // 3, RENEW_MIN_NS)
 
     def wait_ns(self, now_ns: int) -> int:
-        """Until the next renewal is due; 0: now."""
+        """Return the nanoseconds until the next renewal, or 0 if it is due."""
         return max(self._renew_ns - now_ns, 0)
 
     def is_lost(self, now_ns: int) -> bool:
@@ -38,7 +41,7 @@ class LeaseClock:
 
     @property
     def lost_ns(self) -> int:
-        """When it will be lost without another renewal."""
+        """The time at which the lease is lost unless it is renewed."""
         return self._lost_ns
 
     @property
@@ -55,7 +58,7 @@ class RenewalPlan:
     def __init__(self) -> None:
         self._clocks: dict[int, LeaseClock] = {}
         self._asked_ns: dict[int, int] = {}  # renewals without an answer yet
-        self._heap: list[tuple[int, int]] = []  # (when to look, lease), one entry a lease
+        self._heap: list[tuple[int, int]] = []  # (time of next check, lease id), one per lease
 
     def __len__(self) -> int:
         return len(self._clocks)
@@ -71,7 +74,7 @@ class RenewalPlan:
         self._asked_ns.pop(lease_id, None)
 
     def new_stream(self) -> None:
-        """Requests on the previous stream will not be answered, so they are sent again."""
+        """Reschedule the renewals that were still unanswered on the previous stream."""
         asked, self._asked_ns = self._asked_ns, {}
         self._heap = [(0 if i in asked else when, i) for when, i in self._heap]
         self._heap.sort()

@@ -1,7 +1,7 @@
 """Every RPC the client calls: its path, its messages, and whether it may be repeated.
 
-REPEATABLE calls change nothing, or change it only once however often they arrive. Anything else
-whose fate is unknown is reported to the caller, never sent again (see `retry`).
+Repeatable calls are read-only or idempotent. If the outcome of any other call is unknown, the
+caller gets an error and the call is not sent again (see `retry`).
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Method(Generic[T]):
         self._parse: Callable[[bytes], T] | None = None
 
     def decode(self, data: bytes) -> T:
-        """The response message in `data`."""
+        """Parse `data` as this method's response message."""
         if self._parse is None:
             from corum.pb import rpc
 

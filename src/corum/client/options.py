@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 DEFAULT_ENDPOINT = "127.0.0.1:2379"
 TIMEOUT_S = 5.0
 DIAL_TIMEOUT_S = 2.0
-DEFAULT = -1.0  # as a timeout: the session's own; None means for ever
+DEFAULT = -1.0  # selects the session's timeout, since None means no timeout
 KEEPALIVE_MIN_S = 10
 """Minimum ping interval, as in grpc-go: etcd closes connections that ping more often."""
 RECV_MAX_BYTES = 2**31 - 1
@@ -45,14 +45,15 @@ class Tls:
 
 
 class Options:
-    """Everything a session needs to know. Times are seconds. Raises ValueError for endpoints that
-    are no addresses.
+    """The settings of a session. Times are in seconds. Raises ValueError for an invalid endpoint.
 
-    timeout_s: how long a call may take in all, with every retry; None: for ever.
-    keepalive_s: ping a connection that has been silent this long, but not more often than each 10
-        s, and give it up when there is no answer within `keepalive_timeout_s`; 0: never.
-    prefer_leader: of several endpoints use the leader's; asked for at the start, after failures,
-        and with the first call after ten seconds, in case it has moved.
+    timeout_s: the time limit of a call including its retries; None means no limit.
+
+    keepalive_s: ping a connection after this much idle time (at least 10 s), and close it if no
+    reply arrives within `keepalive_timeout_s`. 0 disables pings.
+
+    prefer_leader: send calls to the leader's endpoint. The client looks up the leader at the start,
+    after failures, and before a call if the last lookup is more than ten seconds old.
     """
 
     __slots__ = (
@@ -93,9 +94,9 @@ class Options:
 
 
 def target(endpoint: str, *, tls: bool) -> str:
-    """The address to connect to: "http(s)://host:port" or "unix(s)://path".
+    """Return the address to connect to: "http(s)://host:port" or "unix(s)://path".
 
-    An endpoint's own scheme decides; without one `tls` does. Raises BadAddress.
+    `tls` chooses the scheme only if the endpoint has none. Raises BadAddress.
     """
     address = parse(endpoint)
     if not address.host:  # ":2379", as for a listener

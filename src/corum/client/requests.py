@@ -25,7 +25,7 @@ Order = Literal["none", "ascend", "descend"]
 SortBy = Literal["key", "version", "create", "mod", "value"]
 _ORDERS = {"none": 0, "ascend": 1, "descend": 2}
 _TARGETS = {"key": 0, "version": 1, "create": 2, "mod": 3, "value": 4}
-NO_END = b"\0"  # as a range's end: every key from the first on
+NO_END = b"\0"  # a range_end that means no upper bound
 
 
 def to_bytes(data: Bytes) -> bytes:
@@ -49,7 +49,7 @@ def _binary(data: Any) -> bytes:
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """The end of the range of all keys that begin with `prefix`."""
+    """Return the end of the range of all keys that begin with `prefix`."""
     for at in range(len(prefix) - 1, -1, -1):
         if prefix[at] < 0xFF:
             return prefix[:at] + bytes((prefix[at] + 1,))
@@ -59,7 +59,7 @@ def prefix_end(prefix: bytes) -> bytes:
 def key_range(
     key: Bytes, end: Bytes | None, *, prefix: bool = False, from_key: bool = False
 ) -> tuple[bytes, bytes]:
-    """etcd's (key, range_end) for one key, [key, end), a prefix, or all keys from one on."""
+    """Return (key, range_end) for a single key, [key, end), a prefix or an open-ended range."""
     if (end is not None) + prefix + from_key > 1:
         raise ValueError("give one of: end, prefix, from_key")
     begin = to_bytes(key)
@@ -132,7 +132,11 @@ def range_request(
     min_create_revision: int = 0,
     max_create_revision: int = 0,
 ) -> rpc.RangeRequest:
-    """limit 0: no limit; revision 0: the newest; the revision filters are inclusive, 0: off."""
+    """Build a RangeRequest.
+
+    A `limit` of 0 means no limit, and a `revision` of 0 means the newest. The revision filters are
+    inclusive; 0 disables them.
+    """
     begin, stop = key_range(key, end, prefix=prefix, from_key=from_key)
     return rpc.RangeRequest(
         key=begin,
@@ -182,11 +186,11 @@ def delete_request(
     return rpc.DeleteRangeRequest(key=begin, range_end=stop, prev_kv=prev_kv)
 
 
-# The two commonest requests, encoded by hand: 0.8 µs where message and serialization take 4.
+# The two most common requests are encoded by hand, which takes 0.8 µs instead of protobuf's 4 µs.
 
 
 def one_key_bytes(key: Bytes, revision: int, *, serializable: bool) -> bytes:
-    """An encoded RangeRequest for one key."""
+    """Return an encoded RangeRequest for one key."""
     key = key.encode() if isinstance(key, str) else _binary(key)
     data = b"\n" + varint(len(key)) + key
     if revision:
@@ -203,7 +207,7 @@ def put_bytes(
     ignore_value: bool = False,
     ignore_lease: bool = False,
 ) -> bytes:
-    """An encoded PutRequest."""
+    """Return an encoded PutRequest."""
     key = key.encode() if isinstance(key, str) else _binary(key)
     value = value.encode() if isinstance(value, str) else _binary(value)
     data = b"\n" + varint(len(key)) + key + b"\x12" + varint(len(value)) + value
@@ -214,17 +218,17 @@ def put_bytes(
 
 
 def get(key: Bytes, end: Bytes | None = None, **options: Unpack[RangeOptions]) -> Operation:
-    """A read in a transaction; options as of `range_request`."""
+    """Build a read for a transaction. Takes the options of `range_request`."""
     return Operation(rpc.RequestOp(request_range=range_request(key, end, **options)))
 
 
 def put(key: Bytes, value: Bytes = b"", **options: Unpack[PutOptions]) -> Operation:
-    """A write in a transaction; options as of `put_request`."""
+    """Build a write for a transaction. Takes the options of `put_request`."""
     return Operation(rpc.RequestOp(request_put=put_request(key, value, **options)))
 
 
 def delete(key: Bytes, end: Bytes | None = None, **options: Unpack[DeleteOptions]) -> Operation:
-    """A deletion in a transaction; options as of `delete_request`."""
+    """Build a deletion for a transaction. Takes the options of `delete_request`."""
     return Operation(rpc.RequestOp(request_delete_range=delete_request(key, end, **options)))
 
 
@@ -233,7 +237,7 @@ def txn(
     success: Iterable[Operation] = (),
     failure: Iterable[Operation] = (),
 ) -> Operation:
-    """A transaction within a transaction."""
+    """Build a nested transaction."""
     return Operation(rpc.RequestOp(request_txn=txn_request(compare, success, failure)))
 
 
@@ -248,7 +252,7 @@ def txn_request(
 
 
 def is_read_only(request: rpc.TxnRequest) -> bool:
-    """Whether no branch, at any depth, writes."""
+    """Whether the transaction and all its nested transactions only read."""
     for item in [*request.success, *request.failure]:
         kind = item.WhichOneof("request")
         if kind == "request_txn":
@@ -309,7 +313,7 @@ class Target:
 
 
 def version(key: Bytes, end: Bytes | None = None, *, prefix: bool = False) -> Target:
-    """Changes since the key was created; 0: there is no such key."""
+    """Compare the key's version: the number of writes since its creation, or 0 if missing."""
     return Target(0, "version", *key_range(key, end, prefix=prefix))
 
 
@@ -322,7 +326,7 @@ def mod_revision(key: Bytes, end: Bytes | None = None, *, prefix: bool = False) 
 
 
 def value(key: Bytes, end: Bytes | None = None, *, prefix: bool = False) -> Target:
-    """The value; never equal or unequal to anything when the key is missing."""
+    """Compare the key's value. If the key is missing, both == and != are false."""
     return Target(3, "value", *key_range(key, end, prefix=prefix))
 
 

@@ -1,8 +1,8 @@
 """Results of calls: plain values with etcd's names. Pure.
 
-Keys and values are bytes, as etcd stores them; `text` decodes the value. Each `KeyValue` and
-`Event` is decoded by the extension into plain tuples, without protobuf's objects in between, and
-made a named tuple on access: 0.3 µs a key in all.
+Keys and values are bytes, as etcd stores them; `text` decodes the value. The Rust extension decodes
+keys and events straight into plain tuples, bypassing protobuf objects. They become named tuples on
+access. Both steps together take 0.3 µs per key.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class KeyValue(NamedTuple):
 
 
 class RangeResult:
-    """Keys in the order asked for; iterate it. `count` is the whole range's, whatever the limit."""
+    """An iterable of keys in the requested order. `count` is the total, ignoring the limit."""
 
     __slots__ = ("_found", "_kvs", "count", "header", "more")
 
@@ -118,7 +118,11 @@ class DeleteResult:
 
 @value
 class TxnResult:
-    """`succeeded` tells which list of operations ran; `results` are theirs, in order."""
+    """The result of a transaction.
+
+    `succeeded` tells which branch ran, and `results` has one item for each operation of that
+    branch.
+    """
 
     header: Header
     succeeded: bool
@@ -202,18 +206,18 @@ def key_value(message: kvpb.KeyValue) -> KeyValue:
 
 
 def key_values(found: Iterable[Fields]) -> Iterator[KeyValue]:
-    """A KeyValue of each tuple of its fields."""
+    """Convert plain field tuples to KeyValues."""
     return map(_new, repeat(KeyValue), found)
 
 
 def decoded_pair(answer: bytes) -> KeyValue | None:
-    """The first key in the bytes of a RangeResponse, None without one. Raises ValueError."""
+    """Return the first key of an encoded RangeResponse, or None. Raises ValueError."""
     pairs, _ = _PAIRS.decode(answer)
     return _new(KeyValue, pairs[0]) if pairs else None
 
 
 def decoded_range(answer: bytes) -> RangeResult:
-    """The result in the bytes of a RangeResponse. Raises ValueError."""
+    """Decode a RangeResponse. Raises ValueError."""
     pairs, rest = _PAIRS.decode(answer)
     from corum.pb import rpc
 
@@ -249,7 +253,7 @@ def _op_result(item: rpc.ResponseOp) -> RangeResult | PutResult | DeleteResult |
 
 
 class _Tags(dict[int, bytes]):
-    """The bytes in front of a key of this length in a RangeResponse: its tag and its length."""
+    """Caches, by size, the protobuf tag and length that precede a KeyValue in a RangeResponse."""
 
     def __missing__(self, size: int) -> bytes:
         tag = b"\x12" + varint(size)
@@ -268,7 +272,7 @@ def split_events(message: bytes) -> tuple[list[RawEvent], bytes]:
 
 
 class Events:
-    """The events of a watch response in their order; iterate it."""
+    """An iterable of the events in a watch response."""
 
     __slots__ = ("_deleted", "_found", "_previous")
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from corum.client.errors import UNAVAILABLE, is_unavailable
 
-FAIL = 0  # tell the caller
-ELSEWHERE = 1  # the next endpoint, as long as there is time
-NEW_TOKEN = 2  # authenticate again, then the same call
+FAIL = 0  # raise the error to the caller
+ELSEWHERE = 1  # retry on the next endpoint until the deadline
+NEW_TOKEN = 2  # authenticate again, then retry
 
 LEARNER = "etcdserver: rpc not supported for learner"
 _NEVER_SENT = (
@@ -32,7 +32,7 @@ def never_sent(code: int, text: str) -> bool:
 
 
 def may_be_forwarded(code: int, text: str) -> bool:
-    """Whether a failure that arrived in trailers only looks like one that `never_sent` accepts.
+    """Whether a call may have reached the server although its trailers match `never_sent`.
 
     A proxy's "connection error" may have struck after it forwarded the call, unless it was dialing.
     """
@@ -40,7 +40,7 @@ def may_be_forwarded(code: int, text: str) -> bool:
 
 
 def decide(code: int, text: str, *, repeatable: bool, renewable: bool) -> int:
-    """FAIL, ELSEWHERE or NEW_TOKEN for a call that ended with `code` and `text`.
+    """Return FAIL, ELSEWHERE or NEW_TOKEN for a call that ended with `code` and `text`.
 
     renewable: the client has a user and has not renewed its token for this call yet.
     """
@@ -51,12 +51,12 @@ def decide(code: int, text: str, *, repeatable: bool, renewable: bool) -> int:
 
 def is_token_error(text: str) -> bool:
     """Whether the server refused the token itself, as opposed to its user."""
-    return text.endswith((_INVALID_TOKEN, _STALE_TOKEN, _NO_USER))  # watches quote a whole status
+    return text.endswith((_INVALID_TOKEN, _STALE_TOKEN, _NO_USER))  # watch errors have a prefix
 
 
 def may_need_token(text: str) -> bool:
     """Whether a watch that was refused with `text` may be granted with a new token.
 
-    Servers up to 3.5 say "permission denied" also of a token that has expired.
+    Servers up to 3.5 also report an expired token as "permission denied".
     """
     return is_token_error(text) or text.endswith(_DENIED)

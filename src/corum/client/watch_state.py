@@ -26,7 +26,7 @@ class Response(NamedTuple):
     events: Events
 
     def message(self) -> rpc.WatchResponse:
-        """The whole response, with its events."""
+        """Return the whole response, with its events."""
         whole = type(self.head)()
         whole.CopyFrom(self.head)
         for deleted, kv, previous in self.events:
@@ -37,7 +37,7 @@ class Response(NamedTuple):
 
 
 class WatchState:
-    """One watch, from its first request over any number of streams to its end."""
+    """Tracks the progress of one watch across reconnections."""
 
     __slots__ = ("_first", "_next", "_pieces", "created", "seen_revision")
 
@@ -60,11 +60,11 @@ class WatchState:
 
     @property
     def next_revision(self) -> int:
-        """The oldest revision not yet handed out; 0 before the server has said where it starts."""
+        """The oldest undelivered revision, or 0 until the server reports the start revision."""
         return self._next
 
     def request(self) -> rpc.WatchCreateRequest:
-        """The request for a new stream."""
+        """Return the create request that resumes this watch on a new stream."""
         self._pieces = []
         again = type(self._first)()
         again.CopyFrom(self._first)

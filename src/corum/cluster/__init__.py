@@ -1,9 +1,8 @@
-"""Local clusters: several members as processes of this machine, in one command or one `with`.
+"""Runs a cluster as local processes, from one command or a `with` block.
 
-Reading order: `cluster` (what a user calls), `process` (one member), `network` (the relays between
-them, which can be cut), `owners` (whose connection is this?), then for the command `commands`
-(words to actions) and `control` (the same words from another terminal).
+Reading order: `cluster` (the public API), `process` (one member), `network` (relays that simulate
+partitions), `owners` (finds a connection's process), `commands` (the prompt's commands) and
+`control` (receives commands from another terminal).
 
-Members are etcd daemons, ours or Go's, that know nothing of this package. No package of the server
-is imported.
+Members are ordinary corum or Go etcd daemons. This package imports no server code.
 """

@@ -31,14 +31,14 @@ LEADER_TIMEOUT_S: Final = 30.0
 STATE_FILE: Final = "cluster.json"
 
 Binary = str | os.PathLike[str] | Sequence[str]
-"""A path, or the words before the flags."""
+"""The path of an executable, or a command line to which etcd's flags are appended."""
 
 
 class LocalCluster:
     """Members on this machine, each a process of its own. Use it as a context manager.
 
-    Where names may be given, none means all members. One thread at a time may call the methods;
-    `log` is called by others.
+    Methods that take member names apply to all members if none is given. The methods are not
+    thread-safe. The `log` callback runs on background threads.
     """
 
     def __init__(
@@ -56,13 +56,13 @@ class LocalCluster:
     ) -> None:
         """Prepare the cluster without starting it. Raises ClusterError for invalid arguments.
 
-        directory: where data and logs are kept; the cluster of an earlier time goes on there.
-            None: a temporary one, gone with the cluster.
-        binary: another etcd than this Python's, for all members or by name.
-        flags, member_flags: further flags of etcd, for all members or by name.
-        client_ports, peer_ports: in the order of the members; else free ones.
-        relayed: False lets members talk directly; then nothing can be cut.
-        log: called with `(member's name, line)` for each line of their output.
+        directory: holds data and logs; an existing cluster there is resumed. The default is a
+            temporary directory that `close` deletes.
+        binary: the etcd program to run instead of corum, for all members or by name.
+        flags, member_flags: extra etcd flags, for all members or by name.
+        client_ports, peer_ports: one port per member, in order. The default is free ports.
+        relayed: if False, members connect directly, and the network cannot be partitioned.
+        log: called with `(member's name, line)` for each line of output.
         """
         names = [f"m{n + 1}" for n in range(members)] if isinstance(members, int) else list(members)
         if not names or len(set(names)) < len(names):
@@ -145,7 +145,7 @@ class LocalCluster:
     def _initial_cluster(self) -> str:
         return ",".join(f"{m.name}={m.peer_url}" for m in self.members.values())
 
-    # ---- life
+    # ---- lifecycle
 
     def __enter__(self) -> LocalCluster:
         try:
@@ -184,23 +184,23 @@ class LocalCluster:
             member.wait()
 
     def restart(self, *names: str, wait: bool = True) -> None:
-        """One after the other: stop, start, wait until it serves."""
+        """Restart members one at a time, by default waiting until each serves again."""
         for member in self._named(names):
             self.stop(member.name)
             self.start(member.name, wait=wait)
 
     def kill(self, *names: str) -> None:
-        """SIGKILL."""
+        """Kill members with SIGKILL."""
         for member in self._named(names):
             member.kill()
 
     def pause(self, *names: str) -> None:
-        """Freeze (SIGSTOP)."""
+        """Freeze members with SIGSTOP."""
         for member in self._named(names):
             member.pause()
 
     def resume(self, *names: str) -> None:
-        """Go on after `pause`."""
+        """Resume paused members with SIGCONT."""
         for member in self._named(names):
             member.resume()
 
@@ -234,7 +234,7 @@ class LocalCluster:
         return [member.endpoint for member in self.members.values()]
 
     def status(self, name: str) -> Json | None:
-        """Maintenance.Status of a member in JSON's spelling, None when it does not answer."""
+        """Return a member's Maintenance.Status as JSON, or None if it does not answer."""
         (member,) = self._named((name,))
         if not member.is_running or member.is_paused:
             return None
@@ -263,7 +263,7 @@ class LocalCluster:
             time.sleep(0.02)
 
     def followers(self) -> list[str]:
-        """All members but the leader, running or not."""
+        """Return all members but the leader, running or not."""
         leader = self.leader()
         return [name for name in self.members if name != leader]
 
@@ -271,7 +271,7 @@ class LocalCluster:
 
     @property
     def links_cut(self) -> frozenset[tuple[str, str]]:
-        """(sender, receiver) of every direction that is cut."""
+        """The blocked (sender, receiver) pairs."""
         return self._relays().links_cut if self._network else frozenset()
 
     def partition(self, *groups: Sequence[str]) -> None:
@@ -323,8 +323,7 @@ class LocalCluster:
         learner: bool = False,
         wait: bool = True,
     ) -> LocalMember:
-        """Ask the cluster to take one more member and start it. `flags` come after those of all
-        members."""
+        """Add a member to the cluster and start it. `flags` are appended to the common flags."""
         if name in self.members:
             raise ClusterError(f"a member {name} already exists")
         member = self._make(name, 0, 0)
@@ -343,7 +342,7 @@ class LocalCluster:
         return member
 
     def remove(self, name: str) -> None:
-        """Ask the cluster to let a member go, and end its process; its folder stays."""
+        """Remove a member from the cluster and stop its process. Its directory is kept."""
         (member,) = self._named((name,))
         listed: list[JsonObject] = self._ask("cluster/member/list", {})["members"]
         found = [one["ID"] for one in listed if member.peer_url in one.get("peerURLs", ())]
@@ -388,7 +387,7 @@ def _processes(members: dict[str, LocalMember]) -> dict[int, str]:
 def _clean_up(
     owner: int, members: dict[str, LocalMember], network: Network | None, reaper: Reaper
 ) -> None:
-    """Stop all members and delete temporary files. `close` does this, or the end of the process."""
+    """Kill all members and delete temporary files. Runs on `close` or at process exit."""
     if os.getpid() != owner:
         return  # a forked child
     for member in members.values():

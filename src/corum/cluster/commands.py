@@ -120,4 +120,4 @@ _OTHERS: Final[dict[str, tuple[int, int, Callable[[LocalCluster, list[str]], str
     "remove": (1, 1, _remove),
     "help": (0, 0, lambda cluster, rest: HELP),
 }
-"""By name: the least and the most arguments, and the action."""
+"""Maps a command's name to its minimum and maximum argument counts and its function."""

@@ -1,6 +1,6 @@
-"""The same commands from another terminal: a unix socket in the cluster's directory.
+"""A Unix socket in the cluster's directory that accepts commands from other terminals.
 
-A request is one line, a JSON list of words; the answer one line, `[is it done?, text]`.
+A request is one line, a JSON list of words. The response is one line too: `[succeeded, text]`.
 Connecting needs write access to the directory.
 """
 
@@ -29,7 +29,7 @@ Handler = Callable[[list[str]], str]
 
 
 class Control:
-    """Listens until closed; commands come one at a time, on a thread of its own."""
+    """Serves the control socket on a background thread, one command at a time, until closed."""
 
     def __init__(self, directory: Path, handler: Handler) -> None:
         self._handler = handler

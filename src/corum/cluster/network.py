@@ -22,17 +22,17 @@ from corum.cluster.owners import GONE, owner
 T = TypeVar("T")
 LOOPBACK: Final = "127.0.0.1"
 CONNECTIONS_MAX: Final = 128
-"""Per member, on average; further ones are refused (a pair of members keeps fewer than ten)."""
+"""The average number of connections allowed per member. A pair of members uses fewer than ten."""
 UNANSWERED_BYTES_MAX: Final = 1 << 16
-"""Bytes read from a caller while its dial waits, to notice when it hangs up."""
+"""How much to read from a caller before its target is connected. Reading detects a disconnect."""
 CALL_TIMEOUT_S: Final = 10.0
 
 
 class Network:
-    """Relays by member name, on a thread of their own. Methods may be called from any thread."""
+    """Runs one relay per member on a background thread. Methods may be called from any thread."""
 
     def __init__(self, processes: Callable[[], Mapping[int, str]]) -> None:
-        """`processes()`: the names of the members by process id, at present."""
+        """Start the thread. `processes()` must map the pids of running members to their names."""
         self._processes = processes
         self._servers: dict[str, asyncio.Server] = {}
         self._cut: frozenset[tuple[str, str]] = frozenset()
@@ -93,7 +93,7 @@ class Network:
             self._do(server.close)
 
     def close(self) -> None:
-        """Hang up everywhere and end the thread. Idempotent."""
+        """Close all connections and stop the thread. Idempotent."""
         if not self._thread.is_alive():
             return
 
@@ -141,7 +141,7 @@ class Network:
         return "" if pid is None else members[pid]
 
     def dial(self, half: _Half, port: int) -> None:
-        """Connect to the member itself."""
+        """Connect an accepted connection to the member's real port."""
         if self._is_closing:  # a dial started now would never be cancelled
             half.abort()
             return
@@ -160,7 +160,7 @@ class Network:
 class _Half(asyncio.Protocol):
     """One end of a relayed connection; its input is written to the other half.
 
-    While it is cut, at most what one read gives is held; then the kernel's buffers fill.
+    While the link is cut, it buffers at most one read; further data waits in the kernel.
     """
 
     def __init__(self, network: Network, target: str, target_port: int = 0) -> None:
@@ -233,7 +233,7 @@ class _Half(asyncio.Protocol):
             self._transport.write(data)
 
     def abort(self) -> None:
-        """Hang up now."""
+        """Close the connection immediately."""
         if self._transport is not None:
             self._transport.abort()
 

@@ -21,9 +21,9 @@ def can_tell() -> bool:
 
 
 def owner(near: Address, far: Address, pids: Iterable[int]) -> int | None:
-    """The one of `pids` that has the TCP socket bound to `near` (IPv4) and connected to `far`.
+    """Return which of `pids` owns the IPv4 TCP socket from `near` to `far`.
 
-    None if it is another process, or if there is no /proc.
+    Returns GONE if the socket is closed, and None if another process owns it or there is no /proc.
     """
     inode = _inode(near, far)
     if inode is None:
@@ -41,7 +41,7 @@ def _inode(near: Address, far: Address) -> int | None:
 
 
 def _as_the_kernel_writes(address: Address) -> str:
-    """127.0.0.1:80 is 0100007F:0050 on a little-endian machine."""
+    """Format an address as /proc does: 127.0.0.1:80 is 0100007F:0050 on little-endian CPUs."""
     host, port = address
     (number,) = struct.unpack("=I", socket.inet_aton(host))
     return f"{number:08X}:{port:04X}"

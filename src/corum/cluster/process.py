@@ -18,7 +18,7 @@ from typing import Any, Final, cast
 
 LOOPBACK: Final = "127.0.0.1"
 PORTS: Final = range(20_000, 32_000)
-"""Below the ephemeral ports, which any program may get between a stop and a start."""
+"""These lie below the ephemeral range, where another program could take a stopped member's port."""
 STOP_TIMEOUT_S: Final = 15.0
 ANSWER_TIMEOUT_S: Final = 2.0
 LOG_TAIL_BYTES: Final = 4_000
@@ -30,7 +30,10 @@ _given: set[int] = set()  # ports already handed out, which are never picked aga
 
 
 class ClusterError(OSError):
-    """A member that does not start, serve, answer or stop; the text ends with its log."""
+    """A cluster operation failed.
+
+    If a member failed to start or stop, the text includes its log.
+    """
 
 
 def free_listener(port: int = 0) -> socket.socket:
@@ -54,7 +57,7 @@ def free_listener(port: int = 0) -> socket.socket:
 
 
 def port_of(listener: socket.socket) -> int:
-    """The port a socket is bound to."""
+    """Return the port a socket is bound to."""
     return cast("tuple[str, int]", listener.getsockname())[1]
 
 
@@ -74,9 +77,9 @@ class LocalMember:
         log: Callable[[str, str], None] | None = None,
         begun: Callable[[int], None] | None = None,
     ) -> None:
-        """`peer_port` is where the others reach it, `listen_port` where it listens itself.
+        """Describe a member that listens on `listen_port` and that peers reach at `peer_port`.
 
-        `begun` gets the process id of every start.
+        `begun` is called with the pid each time the process starts.
         """
         self.name = name
         self.folder = folder
@@ -95,7 +98,7 @@ class LocalMember:
     def __repr__(self) -> str:
         return f"<member {self.name} at {self.endpoint}, {self.state}>"
 
-    # ---- what it is
+    # ---- properties
 
     @property
     def endpoint(self) -> str:
@@ -114,7 +117,7 @@ class LocalMember:
 
     @property
     def data_dir(self) -> Path:
-        """Its `--data-dir`."""
+        """The member's `--data-dir`."""
         return self.folder / "data"
 
     @property
@@ -123,7 +126,7 @@ class LocalMember:
         return self.folder / "log"
 
     def log(self) -> str:
-        """The text of `log_path`."""
+        """Return the text of `log_path`."""
         return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
 
     @property
@@ -133,18 +136,18 @@ class LocalMember:
 
     @property
     def is_running(self) -> bool:
-        """Is there a process (paused or not)?"""
+        """Whether the process is alive, even if paused."""
         return self._process is not None and self._process.poll() is None
 
     @property
     def state(self) -> str:
-        """ "running", "paused", "stopped", or "ended with N"."""
+        """One of "running", "paused", "stopped" or "ended with N"."""
         if self.is_running:
             return "paused" if self.is_paused else "running"
         code = None if self._process is None else self._process.returncode
         return "stopped" if code in _CLEAN_EXITS else f"ended with {code}"
 
-    # ---- its process
+    # ---- process control
 
     def argv(self) -> list[str]:
         """Return the member's command line."""
@@ -162,7 +165,10 @@ class LocalMember:
         ]
 
     def spawn(self) -> None:
-        """Start the process, do not wait. Raises ClusterError when it runs or cannot be started."""
+        """Start the process without waiting.
+
+        Raises ClusterError if it is already running or cannot be started.
+        """
         if self.is_running:
             raise ClusterError(f"{self.name} is already running")
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -199,30 +205,33 @@ class LocalMember:
                 self._log(self.name, line.decode(errors="replace").rstrip("\n"))
 
     def pause(self) -> None:
-        """Freeze it (SIGSTOP): connections stay, nothing is answered."""
+        """Freeze the process with SIGSTOP. Its connections stay open but get no responses."""
         self._send(signal.SIGSTOP)
         self.is_paused = True
 
     def resume(self) -> None:
-        """Go on after `pause`."""
+        """Resume the paused process with SIGCONT."""
         self._send(signal.SIGCONT)
         self.is_paused = False
 
     def terminate(self) -> None:
-        """Ask it to end (SIGTERM); `wait` for it. Nothing happens when it does not run."""
+        """Send SIGTERM if the process is running. Call `wait` to wait for its exit."""
         if self.is_running:
             if self.is_paused:
                 self.resume()
             self._send(signal.SIGTERM)
 
     def kill(self) -> None:
-        """SIGKILL, and wait. Nothing happens when it does not run."""
+        """Kill the process with SIGKILL, if it is running, and wait for its exit."""
         if self.is_running:
             self._started().kill()
             self._started().wait()
 
     def wait(self, timeout_s: float = STOP_TIMEOUT_S) -> int:
-        """The exit status once it has ended, negative for a signal. Raises ClusterError if not."""
+        """Wait for the process and return its exit status, which is negative for a signal.
+
+        Raises ClusterError on timeout.
+        """
         try:
             return self._started().wait(timeout_s)
         except subprocess.TimeoutExpired:
@@ -241,13 +250,13 @@ class LocalMember:
         return self._process
 
     def tail(self) -> str:
-        """The end of its log."""
+        """Return the end of the member's log."""
         return self.log()[-LOG_TAIL_BYTES:]
 
-    # ---- its answers
+    # ---- requests
 
     def ask(self, path: str, request: Json, timeout_s: float = ANSWER_TIMEOUT_S) -> Json:
-        """One call of the JSON gateway, below /v3/. Raises ClusterError when it is refused."""
+        """Call the JSON gateway at /v3/`path` and return the response. Raises ClusterError."""
         status, body = self._http("POST", f"/v3/{path}", json.dumps(request).encode(), timeout_s)
         if status != http.client.OK:
             raise ClusterError(f"{self.name}: {path}: {body.decode(errors='replace').strip()}")

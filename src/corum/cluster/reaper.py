@@ -1,7 +1,7 @@
-"""A process that ends the members when the one that started them has gone, however it ended.
+"""A watchdog process that kills the members when their parent process exits.
 
-It reads their process ids from a pipe whose other end only the cluster's own process holds. The
-pipe closes when this process ends, even by SIGKILL; the reaper then kills the registered processes.
+The reaper reads the members' pids from a pipe whose write end only the parent holds. The pipe
+closes when the parent exits, even by SIGKILL, and the reaper then kills the members.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ STOP_TIMEOUT_S: Final = 10.0
 
 
 class Reaper:
-    """Ends the registered processes when this one ends, and optionally removes a folder."""
+    """Kills the registered processes when this process exits, and optionally removes a folder."""
 
     def __init__(self, folder: Path | None) -> None:
         self._process = subprocess.Popen(
@@ -68,14 +68,14 @@ class Reaper:
         forks.register(self)
 
     def watch(self, pid: int) -> None:
-        """End this process with the others."""
+        """Register `pid` to be killed when the current process exits."""
         assert self._process.stdin is not None, "a pipe was asked for"
-        with contextlib.suppress(OSError):  # somebody has ended the reaper
+        with contextlib.suppress(OSError):  # the reaper was killed
             self._process.stdin.write(b"%d\n" % pid)
             self._process.stdin.flush()
 
     def forked(self) -> None:
-        """A child of this process must not hold the pipe open."""
+        """Close the pipe in a forked child, which would otherwise keep the reaper waiting."""
         if self._process.stdin is not None:
             self._process.stdin.close()
 

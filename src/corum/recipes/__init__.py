@@ -1,9 +1,8 @@
-"""Common patterns on etcd, ready to use: on `corum.Client` for threads, on `corum.AsyncClient` for
-asyncio.
+"""Common coordination patterns, for `corum.Client` (threads) and `corum.AsyncClient` (asyncio).
 
-In: a client or a session, a name. Out: objects that lock, elect, queue, follow. Every class states
-what it guarantees and what it does not. The same names with `Async` in front are for asyncio; both
-are one source (`_async`, from which `tools/unasync.py` writes `_sync`).
+Each recipe takes a client or a session, and a name. Every class states what it guarantees and what
+it does not. The same names with `Async` in front are for asyncio. `tools/unasync.py` generates
+`_sync` from `_async`.
 
 Reading order: `session`, `wait_queue`, `locks`, `election`; `mirror` (a range kept
 current) and what follows from it: `config`, `discovery`, `liveness`; `standing`, `queues`, `tasks`,

@@ -1,4 +1,4 @@
-"""Which instance of a service gets the next request. Pure."""
+"""Load balancers, which choose the service instance for each request. Pure."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 @value
 class Instance:
-    """One provider of a service, as it registered itself. `load` is that of its metadata."""
+    """A registered instance of a service. `load` comes from its metadata."""
 
     key: bytes
     address: str
@@ -24,7 +24,7 @@ class Instance:
 
 
 def instance_of(kv: KeyValue) -> Instance | None:
-    """The instance that a service's key describes; None if it describes none."""
+    """Parse a service's key and value into an instance. Returns None if the value is invalid."""
     try:
         document = json.loads(kv.value)
         metadata = document.get("Metadata")
@@ -34,7 +34,7 @@ def instance_of(kv: KeyValue) -> Instance | None:
 
 
 def _load(metadata: Any) -> float:
-    """The number under "load", 0 without."""
+    """Return the metadata's "load", or 0 if it is missing or invalid."""
     try:
         return float(metadata["load"])
     except (TypeError, KeyError, ValueError):
@@ -42,16 +42,17 @@ def _load(metadata: Any) -> float:
 
 
 class Balancer(Protocol):
-    """Chooses among instances, at least one, sorted by key.
+    """Chooses from a non-empty list of instances that is sorted by key.
 
-    in_flight: by key, the requests of this process that are under way; keys without any may lack.
+    `in_flight` counts this process's running requests by instance key. Idle instances may be
+    absent.
     """
 
     def pick(self, instances: Sequence[Instance], in_flight: Mapping[bytes, int]) -> Instance: ...
 
 
 class RoundRobin:
-    """Each in turn, in the order of their keys; fair also while instances come and go."""
+    """Picks instances in turn, in key order. It stays fair when instances are added or removed."""
 
     def __init__(self) -> None:
         self._last = b""
@@ -65,8 +66,8 @@ class RoundRobin:
 class LeastLoaded:
     """Picks the instance with the smallest sum of its reported `load` and our open requests.
 
-    So a load is to be reported in requests, or in anything comparable. Instances with equal load
-    take turns.
+    Instances should therefore report their load in requests, or in a comparable unit. Instances
+    with equal load take turns.
     """
 
     def __init__(self) -> None:

@@ -8,7 +8,7 @@ NS_PER_S = 1_000_000_000
 
 
 class Deadline:
-    """A moment `timeout_s` seconds after it was made; None: never.
+    """A deadline `timeout_s` seconds from its creation. With None, it never expires.
 
     As a context manager, it adds `what` to the message of a TimeoutError raised inside.
     """
@@ -21,23 +21,23 @@ class Deadline:
         self._end_ns = None if timeout_s is None else monotonic_ns() + int(timeout_s * NS_PER_S)
 
     def left_s(self) -> float | None:
-        """Seconds left, 0 when it is past; None: no end."""
+        """Return the seconds left (0 once expired), or None if there is no timeout."""
         if self._end_ns is None:
             return None
         return max(self._end_ns - monotonic_ns(), 0) / NS_PER_S
 
     def passed(self) -> TimeoutError:
-        """The error to raise when the time is up."""
+        """Return the error to raise when the time is up."""
         return TimeoutError(f"waited {self._timeout_s:g} s for {self._what}")
 
     def __enter__(self) -> Deadline:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is TimeoutError:  # not DeadlineExceeded, which has its own words
+        if kind is TimeoutError:  # DeadlineExceeded keeps its own message
             raise self.passed() from None
 
 
 def shown(key: bytes) -> str:
-    """A key or prefix as text for people."""
+    """Format a key or prefix for messages."""
     return key.decode(errors="backslashreplace").rstrip("/")

@@ -8,11 +8,11 @@ class RecipeError(Exception):
 
 
 class SessionExpired(RecipeError):
-    """The session's lease is gone, and with it every key below it: locks, leadership, places."""
+    """The session's lease is gone, along with its locks, leaderships and other keys."""
 
 
 class NotHeld(RecipeError):
-    """Released, proclaimed or resigned without holding."""
+    """The operation needs a lock, leadership or claim that the caller does not hold."""
 
 
 class AlreadyThere(RecipeError):
@@ -20,4 +20,4 @@ class AlreadyThere(RecipeError):
 
 
 class TooMany(RecipeError):
-    """More participants than were agreed on."""
+    """More participants entered a barrier than its `count` allows."""

@@ -1,4 +1,4 @@
-"""A range of keys as it was at one revision, moved on by events. Pure."""
+"""An in-memory copy of a key range, updated by watch events. Pure."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Change:
 
 
 class RangeState:
-    """The keys of a range, whole revisions only; `revision` is the newest one contained."""
+    """The keys of a range at `revision`. It never holds part of a revision."""
 
     __slots__ = ("kvs", "revision")
 
@@ -58,8 +58,9 @@ class RangeState:
 
 
 class Unseen:
-    """Changes that a reader has not taken: per key only the last one, so it is never more than
-    there are keys. Keys that were created and deleted in between are not reported.
+    """A reader's unread changes, merged so that there is at most one per key.
+
+    A key that is created and deleted between two reads is not reported.
     """
 
     __slots__ = ("_changes",)
@@ -75,7 +76,7 @@ class Unseen:
                 self._changes[change.key] = Change(change.key, old, change.new)
 
     def take(self) -> list[Change]:
-        """All of them, in the order of their last change."""
+        """Remove and return all changes, ordered by when each key last changed."""
         taken, self._changes = list(self._changes.values()), {}
         return taken
 

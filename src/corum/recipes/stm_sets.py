@@ -1,7 +1,7 @@
 """The reads and writes of a transaction in memory, and the conditions of its commit. Pure.
 
 The four isolations are those of Go's clientv3/concurrency, so that transactions of both kinds can
-work on the same keys: each sends as conditions that what it relies on is still so.
+work on the same keys. A commit's conditions check that the keys it depends on are unchanged.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ SNAPSHOTS = (Isolation.SERIALIZABLE_SNAPSHOT, Isolation.SERIALIZABLE)
 
 
 class Sets:
-    """One attempt: keys read (None: not there), keys written (None: deleted).
+    """The read set and write set of one attempt. None marks a missing or deleted key.
 
     `fetched` holds prefetched keys, which the commit does not depend on until they are read.
     """
@@ -72,7 +72,7 @@ class Sets:
         return [key for key in dict.fromkeys(keys) if key not in known]
 
     def read(self, key: bytes) -> KeyValue | None:
-        """The value of a key, as the attempt sees it. From now on the attempt relies on it."""
+        """Return a fetched key and add it to the read set."""
         if key in self.fetched:
             found = self.fetched.pop(key)
             if key not in self.reads or self.isolation is Isolation.READ_COMMITTED:
@@ -81,11 +81,11 @@ class Sets:
 
     @property
     def read_revision(self) -> int:
-        """Where further reads must look; 0: at the newest state."""
+        """The revision for further reads, or 0 for the newest."""
         return self.revision if self.isolation in SNAPSHOTS else 0
 
     def conditions(self) -> list[Condition]:
-        """Conditions of the commit."""
+        """Return the conditions of the commit."""
         if self.isolation is Isolation.READ_COMMITTED:
             return []
         made = [
@@ -100,19 +100,19 @@ class Sets:
         return made
 
     def operations(self) -> list[Operation]:
-        """Operations of the commit."""
+        """Return the operations of the commit."""
         return [
             delete(key) if content is None else put(key, content)
             for key, content in self.writes.items()
         ]
 
     def rereads(self) -> list[Operation]:
-        """Keys that a refused commit reads again, so that the next attempt need not."""
+        """Return the reads for the commit's failure branch, which prefetch for the next attempt."""
         return [get(key) for key in self.reads]
 
     @property
     def is_settled(self) -> bool:
-        """Whether there is nothing to commit: it wrote nothing and saw one revision."""
+        """Whether the commit can be skipped: nothing was written and no read needs validation."""
         if self.writes:
             return False
         return self.isolation is not Isolation.REPEATABLE_READ or len(self.reads) <= 1

@@ -1,4 +1,4 @@
-"""etcdctl: every command of etcd's own client, with its words, formats and exit statuses.
+"""etcdctl: every command of etcd's own client, with the same messages, formats and exit statuses.
 
 `ETCDCTL_API=2` chooses the commands of the v2 API (`corum.cli.etcdctl_v2`).
 
@@ -14,7 +14,7 @@ import os
 import sys
 from typing import NoReturn
 
-GARBAGE_MAX = 50_000  # objects between two collections; most commands never make so many
+GARBAGE_MAX = 50_000  # allocations between collections; most commands never reach this
 
 
 def main() -> NoReturn:

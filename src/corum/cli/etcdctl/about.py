@@ -1,4 +1,4 @@
-"""version, options, completion."""
+"""The etcdctl commands version, options, completion."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from corum.cli.command import EXIT_ERROR, print_error, usage_text
 if TYPE_CHECKING:
     from corum.cli.command import Invocation
 
-VERSION = "3.7.3"  # the etcd whose commands these are
+VERSION = "3.7.3"  # the etcdctl version that these commands match
 API_VERSION = VERSION.rpartition(".")[0]
 
 

@@ -1,4 +1,4 @@
-"""alarm list and disarm."""
+"""The etcdctl commands alarm list and disarm."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def _show(out: Printer, response: rpc.AlarmResponse) -> None:
 
 
 def _text_form(alarm: rpc.AlarmMember) -> str:
-    """The alarm in protobuf's text format, the blank at the end included."""
+    """Format an alarm as protobuf text, including the trailing space."""
     member = f"memberID:{alarm.memberID} " if alarm.memberID else ""
     kind = f"alarm:{rpc.AlarmType.Name(alarm.alarm)} " if alarm.alarm else ""
     return member + kind

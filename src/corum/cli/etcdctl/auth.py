@@ -1,4 +1,4 @@
-"""auth enable, disable, status."""
+"""The etcdctl commands auth enable, disable, status."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""check perf and check datascale: load on the cluster, and a verdict.
+"""`etcdctl check perf` and `check datascale`: load tests that report PASS or FAIL.
 
 perf offers writes at a fixed rate for a minute and rates throughput, slowest request and spread.
 datascale writes a number of keys and tells by how much the server's memory has grown.
@@ -42,7 +42,11 @@ SHOW_S = 0.25  # refresh interval of the progress bar
 
 
 class Load(NamedTuple):
-    """rate: writes per second, or keys in all; clients: writers at a time."""
+    """A workload.
+
+    `rate` is writes per second (perf) or the total number of keys (datascale). `clients` is the
+    number of concurrent writers.
+    """
 
     rate: int
     clients: int
@@ -72,9 +76,9 @@ def _load(context: Context, loads: dict[str, Load]) -> Load:
 
 
 class Writers:
-    """Tasks that put random keys below a prefix, one put at a time each, as fast as they may.
+    """Concurrent writers that put random keys below a prefix, each with one put in flight.
 
-    Tasks and not threads, so that a thousand of them cost no more than the puts themselves.
+    They are asyncio tasks rather than threads, so that a thousand of them add little overhead.
     """
 
     def __init__(self, context: Context, load: Load, prefix: bytes) -> None:
@@ -96,7 +100,7 @@ class Writers:
     async def _run(
         self, allowed: Callable[[float], int], begin: float, end_s: float, total: int
     ) -> None:
-        work: asyncio.Queue[bool] = asyncio.Queue(self._load.clients)  # False: no more
+        work: asyncio.Queue[bool] = asyncio.Queue(self._load.clients)  # False stops a writer
         bar = ProgressBar(total)
         async with Session(self._options) as session:
             writers = [self._write(session, work) for _ in range(self._load.clients)]
@@ -137,7 +141,7 @@ class Writers:
 
 
 class ProgressBar:
-    """Share done so far, on a terminal only."""
+    """A progress bar that is drawn only if stdout is a terminal."""
 
     def __init__(self, total: int) -> None:
         self._total = max(total, 1)
@@ -258,7 +262,7 @@ def _tidy(context: Context, prefix: bytes) -> None:
 
 
 def _memory_bytes(endpoint: str, context: Context) -> float:
-    """The server's resident memory, from its /metrics."""
+    """Return the server's resident memory, from its /metrics."""
     import ssl
     from urllib.error import URLError
     from urllib.request import urlopen

@@ -74,7 +74,7 @@ class Context:
         return self._session
 
     def endpoints(self) -> tuple[str, ...]:
-        """The endpoints of the flags, or from DNS."""
+        """Return the endpoints from --endpoints, or from DNS with --discovery-srv."""
         domain = self.values.string("discovery-srv")
         if not domain:
             return tuple(split(self.values.strings("endpoints")))
@@ -119,7 +119,7 @@ class Context:
         return session
 
     def call(self, method: Method[T], request: Message, *, timeout_s: float | None = DEFAULT) -> T:
-        """Return the response. On failure, exit with status 1 and the error's text."""
+        """Make a call and return the response. On failure, exit with status 1."""
         try:
             return self.session.call(method, request, timeout_s=timeout_s)
         except ClientError as error:
@@ -129,7 +129,7 @@ class Context:
         log_failure(
             error, self.endpoints() if not self._session else self.session.options.endpoints
         )
-        # Scripts compare this line with etcd's. They find the cause in the line above.
+        # Scripts expect etcd's exact error text, so the cause appears only in the log line.
         is_bare = error.text == DEADLINE_TEXT and not sys.stderr.isatty()
         return ExitError(code, wrap.format(error.text if is_bare else error.go_text()))
 
@@ -176,7 +176,7 @@ class Context:
             ca_file=files["cacert"] or None,
             cert_file=files["cert"] or None,
             key_file=files["key"] or None,
-            server_name=domain or None,  # DNS may be forged, so its hosts prove nothing
+            server_name=domain or None,  # host names from DNS could be forged
             skip_verify=skip,
         )
 
@@ -193,7 +193,7 @@ def _require_file(path: str) -> None:
 
 
 def lease_id(text: str, what: str = "bad lease ID arg") -> int:
-    """A lease id in hexadecimal."""
+    """Parse a lease id in hexadecimal."""
     try:
         return parse_int(text, 16)
     except GoSyntaxError as error:
@@ -201,7 +201,7 @@ def lease_id(text: str, what: str = "bad lease ID arg") -> int:
 
 
 def member_id(text: str) -> int:
-    """A member id in hexadecimal."""
+    """Parse a member id in hexadecimal."""
     try:
         return parse_uint(text, 16)
     except GoSyntaxError as error:
@@ -214,7 +214,7 @@ def to_bytes(text: str) -> bytes:
 
 
 def prefix_end(key: bytes) -> bytes:
-    """The end of the range of all keys that begin with `key`; one zero byte: no end."""
+    """Return the range end for the prefix `key`. A single zero byte means no upper bound."""
     for at in range(len(key) - 1, -1, -1):
         if key[at] < 0xFF:
             return key[:at] + bytes((key[at] + 1,))
@@ -233,7 +233,7 @@ def _global_names(invocation: Invocation) -> frozenset[str]:
 
 
 def apply_environment(invocation: Invocation) -> None:
-    """Put ETCDCTL_* into flags that were not given; values that do not fit are left alone."""
+    """Fill unset flags from ETCDCTL_* variables. Invalid values are logged and ignored."""
     values = invocation.values
     given = {name: text for name, text in os.environ.items() if name.startswith(PREFIX)}
     for flag in sorted(_global_names(invocation)):
@@ -258,7 +258,7 @@ def apply_environment(invocation: Invocation) -> None:
 
 
 def log(level: str, message: str, **fields: object) -> None:
-    """A line on stderr in the form of etcd's logs."""
+    """Write a line to stderr in etcd's log format."""
     import json
     from datetime import datetime
 

@@ -7,7 +7,7 @@ from corum.cli.command import EXIT_ERROR, ExitError
 
 
 def discover(domain: str, name: str, *, accept_insecure: bool) -> tuple[str, ...]:
-    """Client URLs of `domain`, those with TLS first; `name` is appended to the service's name.
+    """Look up the client URLs of `domain`, TLS first. `name` is a suffix of the service name.
 
     Records of servers without TLS count only when `accept_insecure`.
     """

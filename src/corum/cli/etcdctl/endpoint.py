@@ -1,4 +1,4 @@
-"""endpoint health, status, hashkv: each endpoint asked by itself."""
+"""`etcdctl endpoint health`, `status` and `hashkv`, which query each endpoint separately."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ HEALTH_COLUMNS = ("Endpoint", "Health", "Took", "Error")
 
 
 def endpoints(context: Context) -> list[str]:
-    """--endpoints, or with --cluster all client URLs of the members."""
+    """Return --endpoints or, with --cluster, the client URLs of all members."""
     if not context.values.boolean("cluster"):
         return list(context.endpoints())
     response = context.call(methods.MEMBER_LIST, rpc.MemberListRequest(linearizable=True))

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 ORDERS = {"": 0, "ASCEND": 1, "DESCEND": 2}
 TARGETS = {"": 0, "KEY": 0, "VERSION": 1, "CREATE": 2, "MODIFY": 3, "VALUE": 4}
 DELETE_DELAY_S = 2.0
-FROM_KEY = b"\0"  # as a range's end: no end
+FROM_KEY = b"\0"  # a range_end that means no upper bound
 PUT_USAGE = "put command needs 1 argument and input from stdin or 2 arguments"
 TOO_MANY = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
 BOTH = "`--prefix` and `--from-key` cannot be set at the same time, choose one"
@@ -148,7 +148,7 @@ def get_request(values: Values, arguments: Sequence[str]) -> rpc.RangeRequest:
 
 
 def _range(values: Values, arguments: Sequence[str]) -> tuple[bytes, bytes]:
-    """Key and range_end of get and del."""
+    """Return the key and range_end of get and del."""
     prefix, from_key = values.boolean("prefix"), values.boolean("from-key")
     if prefix and from_key:
         raise bad_arguments(BOTH)

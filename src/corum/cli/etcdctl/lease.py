@@ -1,4 +1,4 @@
-"""lease grant, revoke, timetolive, list, keep-alive."""
+"""The etcdctl commands lease grant, revoke, timetolive, list, keep-alive."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def _show_grant(out: Printer, response: rpc.LeaseGrantResponse) -> None:
         own = {"ID": response.ID, "TTL": response.TTL, "Error": response.error}
         return go_json({**flat_header(response), **own})
 
-    # Go prints the header alone as protobuf
+    # In protobuf format, Go's etcdctl prints only the header.
     out.show(response.header, simple, fields=fields, json=json)
 
 

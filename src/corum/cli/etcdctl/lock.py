@@ -36,7 +36,7 @@ ELECT_USAGE = "elect takes one election name argument and an optional proposal a
 
 
 class _Interrupted(KeyboardInterrupt):
-    """SIGINT or SIGTERM has come."""
+    """Raised on SIGINT or SIGTERM."""
 
 
 class Ownership:
@@ -52,7 +52,7 @@ class Ownership:
         self.key = self._prefix + f"{self.lease:x}".encode()
         try:
             self.revision, self.header_revision = self._put(value)
-        except BaseException:  # an interrupt too: the key may be there already
+        except BaseException:  # including interrupts: the key may already exist
             self._revoke()
             raise
 
@@ -69,7 +69,7 @@ class Ownership:
             pass  # the lease expires anyway
 
     def wait(self) -> None:
-        """Return when every key created before ours is gone."""
+        """Wait until all older keys below the prefix are gone."""
         while True:
             request = rpc.RangeRequest(
                 key=self._prefix,

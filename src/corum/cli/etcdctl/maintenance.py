@@ -1,4 +1,4 @@
-"""defrag, move-leader, downgrade."""
+"""The etcdctl commands defrag, move-leader, downgrade."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def move_leader(invocation: Invocation) -> None:
 
 
 def _leader(context: Context) -> tuple[int, str]:
-    """The leader's id and its endpoint among --endpoints."""
+    """Return the leader's id and its endpoint among --endpoints."""
     names = context.endpoints()
     for name in names:
         try:

@@ -119,7 +119,7 @@ class Mirror:
             begin = response.kvs[-1].key + b"\0"
 
     def _follow(self, events: Iterable[kvpb.Event]) -> None:
-        """Apply events, those of one revision together where a transaction can hold them."""
+        """Apply events in one transaction per revision, splitting it where necessary."""
         waiting: list[rpc.RequestOp] = []
         keys: set[bytes] = set()
         revision = 0

@@ -1,4 +1,4 @@
-"""member list, add, remove, update, promote."""
+"""The etcdctl commands member list, add, remove, update, promote."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def _member_fields(out: Printer, member: rpc.Member) -> None:
 
 
 def _hexadecimal(response: rpc.MemberListResponse) -> JsonObject:
-    """The JSON form with ids as hexadecimal text."""
+    """Return the JSON form with ids as hexadecimal text."""
     whole = message_object(response)
     for holder, names in [(whole["header"], ("cluster_id", "member_id"))] + [
         (member, ("ID",)) for member in whole.get("members", [])
@@ -197,5 +197,5 @@ def _show_done(out: Printer, response: Message, identity: int, what: str) -> Non
 
 
 def client_urls(members: Iterable[rpc.Member]) -> list[str]:
-    """All client URLs, in the order of the members."""
+    """Return all client URLs, in the order of the members."""
     return [url for member in members for url in member.clientURLs]

@@ -1,4 +1,4 @@
-"""Commands of etcdctl 3.5 that need no server, done by etcdutl's commands."""
+"""The offline commands of etcdctl 3.5, which delegate to etcdutl."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def defragment(data_dir: str) -> int:
 
 
 def backup(values: Values) -> int:
-    """The v2 backup of a data directory."""
+    """Back up a data directory by running `etcdutl backup`."""
     shown = dict(values.shown())
     given = [f"--{name}={shown[name]}" for name in BACKUP_FLAGS if name in values.changed]
     return _etcdutl(["backup", *given])

@@ -1,7 +1,7 @@
 """The output formats of etcdctl: simple, json, fields, table, protobuf.
 
-`Printer.show` is given the response and what each format makes of it; json and protobuf come from
-the message itself. Output is bytes: keys and values are printed as they are.
+`Printer.show` takes the response and one callback per format; json and protobuf come from the
+message itself. Output is bytes: keys and values are printed as they are.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Printer:
         table: Callable[[], None] | None = None,
         json: Callable[[], str] | None = None,
     ) -> None:
-        """Print an answer. A format without its function here is refused (exit status 4).
+        """Print a response. Exits with status 4 if the chosen format has no callback.
 
         json and protobuf are made from `message` unless `json` gives the text.
         """
@@ -75,7 +75,7 @@ class Printer:
         self.raw(text.encode("utf-8", "surrogateescape") + b"\n")
 
     def bytes_line(self, data: bytes) -> None:
-        """A key or value with a line end; with --hex as \\x66\\x6f."""
+        """Print a key or value on its own line. With --hex, print it as \\x66\\x6f."""
         if self.hexadecimal:
             data = "".join(f"\\x{byte:02x}" for byte in data).encode()
         self.raw(data + b"\n")
@@ -90,7 +90,7 @@ class Printer:
         self.line(f'"{name}" : {shown}')
 
     def header(self, message: Message) -> None:
-        """The four header lines of the fields format; nothing for a header that is not there."""
+        """Print the response header in the fields format, if the message has one."""
         header: Any = getattr(message, "header", None)
         if header is None or not message.HasField("header"):
             return
@@ -120,7 +120,7 @@ def _field(value: object) -> str:
 
 
 def table_lines(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
-    """An ASCII table: headings centred and upper case, cells to the right."""
+    """Return the lines of an ASCII table with centred headings and right-aligned cells."""
     widths = [max(len(row[i]) for row in [header, *rows]) for i in range(len(header))]
     rule = "+" + "+".join("-" * (width + 2) for width in widths) + "+"
     head = (
@@ -145,8 +145,11 @@ def _centred(text: str, width: int) -> str:
 
 
 def message_json(message: Message | None) -> str:
-    """A message as Go's encoding/json writes etcd's structs: proto names, numbers for int64 and
-    enums, base64 for bytes, zero values left out, one-ofs below the name of their interface."""
+    """Encode a message the way Go's encoding/json encodes etcd's structs.
+
+    Fields keep their proto names, int64 values and enums are numbers, and bytes are base64. Zero
+    values are omitted. A oneof is nested under the name of its Go interface.
+    """
     return go_json({} if message is None else message_object(message))
 
 
@@ -180,7 +183,7 @@ def _plain(value: object) -> Any:
 
 
 def go_json(value: object) -> str:
-    """Compact, with the escapes of Go's encoder."""
+    """Encode compact JSON with the same escapes as Go's encoder."""
     from json import dumps
 
     text = dumps(value, separators=(",", ":"), ensure_ascii=False)
@@ -190,5 +193,5 @@ def go_json(value: object) -> str:
 
 
 def flat_header(message: Any) -> JsonObject:
-    """The header's fields, for answers that Go prints without the level "header"."""
+    """Return the header's fields, for responses in which Go prints them at the top level."""
     return message_object(message.header)

@@ -1,4 +1,4 @@
-"""role add, delete, get, list, grant-permission, revoke-permission."""
+"""The etcdctl commands role add, delete, get, list, grant-permission, revoke-permission."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 READ, WRITE, READWRITE = 0, 1, 2
 PERMISSIONS = {"read": READ, "write": WRITE, "readwrite": READWRITE}
-OPEN = b"\0"  # as a range's end: no end
+OPEN = b"\0"  # a range_end that means no upper bound
 
 
 def add(invocation: Invocation) -> None:
@@ -99,7 +99,7 @@ def revoke(invocation: Invocation) -> None:
 
 
 def _range(context: Context, words: Sequence[str]) -> tuple[bytes, bytes]:
-    """Key and range_end of a permission."""
+    """Return the key and range_end of a permission."""
     prefix, from_key = context.values.boolean("prefix"), context.values.boolean("from-key")
     if prefix and from_key:
         raise bad_arguments("--from-key and --prefix flags are mutually exclusive")

@@ -1,4 +1,4 @@
-"""snapshot save; status and restore, which etcdutl does."""
+"""`etcdctl snapshot save`, `status` and `restore`. The last two delegate to etcdutl."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DEPRECATED = "Deprecated: Use `etcdutl snapshot {}` instead.\n\n"
 
 
 def save(invocation: Invocation) -> None:
-    """Download into FILE.part, sync, rename: FILE is whole or not there."""
+    """Download a snapshot to FILE.part, then sync and rename it, so FILE is never partial."""
     with Context(invocation) as context:
         if len(context.arguments) != 1:
             raise bad_arguments("snapshot save expects one argument")

@@ -1,4 +1,4 @@
-"""Answers that come as a stream of messages, read as an iterator."""
+"""Iterators over streaming responses."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ LOOK_UP_S = 1.0  # a watch that is silent this long checks for connection errors
 
 
 def responses(context: Context, watching: Watching) -> Iterator[Response]:
-    """The responses of a watch, without end. Reports when no member answers. Raises ClientError."""
+    """Yield a watch's responses until it is closed, logging outages. Raises ClientError."""
     while True:
         try:
             response = watching.receive(LOOK_UP_S)
@@ -38,7 +38,7 @@ def responses(context: Context, watching: Watching) -> Iterator[Response]:
 
 
 def messages(context: Context, method: Method[T], request: Message) -> Iterator[T]:
-    """All messages of a server stream, at the reader's pace. Ends the program when it breaks."""
+    """Yield a server stream's messages, with backpressure. Raises ExitError if it breaks."""
     stream = context.session.download(method, request)
     try:
         while True:

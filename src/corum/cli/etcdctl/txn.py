@@ -56,7 +56,7 @@ def txn(invocation: Invocation) -> None:
 def read_request(
     text: Iterable[str], *, prompt: bool = False, from_file: bool = False
 ) -> rpc.TxnRequest:
-    """The transaction that lines describe. Raises ExitError."""
+    """Parse input lines into a transaction. Raises ExitError."""
     lines = enumerate(text, 1)
     request = rpc.TxnRequest()
     _prompt(prompt, "compares:")
@@ -115,7 +115,7 @@ def _invalid(text: str) -> ExitError:
 
 
 def compare(line: str) -> rpc.Compare:
-    """A condition: `mod("key") > "0"`."""
+    """Parse a condition such as `mod("key") > "0"`."""
     words = line.split("(", 1)
     if len(words) != 2:
         raise _invalid(f"malformed comparison: {line}")
@@ -141,7 +141,10 @@ def compare(line: str) -> rpc.Compare:
 
 
 def _operation(rest: str) -> tuple[bytes | None, str, bytes | None]:
-    """The text behind `target(`: key, operator, operand; None or "" for unreadable parts."""
+    """Parse the text after `target(` into (key, operator, operand).
+
+    Invalid parts are None or "".
+    """
     quoted, rest = _take_quoted(rest.strip())
     if quoted is None or not rest.startswith(")"):
         return quoted, "", None
@@ -170,7 +173,7 @@ def _shown(data: bytes | None) -> str:
 
 
 def request_op(line: str) -> rpc.RequestOp:
-    """A request: the command line of get, put or del."""
+    """Parse a get, put or del command line into a transaction operation."""
     words = split_words(line)
     if len(words) < 2:
         raise _invalid(f"invalid txn compare request: {line}")

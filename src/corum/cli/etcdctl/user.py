@@ -1,4 +1,4 @@
-"""user add, delete, get, list, passwd, grant-role, revoke-role."""
+"""The etcdctl commands user add, delete, get, list, passwd, grant-role, revoke-role."""
 
 from __future__ import annotations
 

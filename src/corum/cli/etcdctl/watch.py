@@ -53,7 +53,7 @@ def watch(invocation: Invocation) -> None:
 
 
 def _split(words: Sequence[str], dash: int) -> tuple[list[str], list[str]]:
-    """Key and range_end, and the command behind `--`."""
+    """Split the arguments at `--` into the key range and the command to run."""
     if dash < 0:
         return list(words), []
     if dash == len(words):
@@ -62,7 +62,7 @@ def _split(words: Sequence[str], dash: int) -> tuple[list[str], list[str]]:
 
 
 def _range(words: Sequence[str], values: Values) -> tuple[bytes, bytes]:
-    """The keys to watch, from the arguments or else from the environment."""
+    """Return the keys to watch, from the arguments or else from the environment."""
     env_key = os.environ.get("ETCDCTL_WATCH_KEY", "")
     env_end = os.environ.get("ETCDCTL_WATCH_RANGE_END", "")
     if not env_key and env_end:
@@ -161,7 +161,7 @@ def _interactive(context: Context) -> None:
     """
     session = context.session
     running: list[Watching] = []
-    ended = Event()  # set before the session closes under the watches
+    ended = Event()  # tells the watch threads that the session is about to close
     for read in textfiles.lines(sys.stdin.buffer):
         if not read.endswith("\n"):
             break
@@ -181,7 +181,7 @@ def _interactive(context: Context) -> None:
                 follow = (context, watching, made[1], ended)
                 Thread(target=_line_thread, args=follow, daemon=True).start()
             case ["progress"]:
-                for watching in running[:1]:  # one stream carries them all
+                for watching in running[:1]:  # all watches share one stream
                     watching.request_progress()
             case _:
                 _complain(f"Invalid command {line} (only support watch)")
@@ -202,7 +202,7 @@ def _words(line: str) -> list[str]:
 
 
 def _line_watch(line: str, words: Sequence[str]) -> tuple[WatchState, list[str]] | None:
-    """The watch that a line asks for; None when it does not make sense."""
+    """Parse an interactive line into a watch and its command, or None if the range is invalid."""
     from corum.cli.etcdctl.commands import PROGRAM
 
     command = PROGRAM.find("watch")

@@ -1,4 +1,4 @@
-"""Requests to the v2 API: endpoints tried one after the other, errors as etcd's client words them.
+"""Sends v2 requests to each endpoint in turn, and reports errors as etcd's client does.
 
 Exceptions carry the exit status of etcdctl.
 """
@@ -46,7 +46,7 @@ NO_JSON = (
 
 
 class Failure(Exception):
-    """End the program with `code`; `text` goes to stderr as it is, with a line end."""
+    """Exits the program with `code`, printing `text` and a newline to stderr."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -60,7 +60,7 @@ def error(code: int, text: str) -> Failure:
 
 
 class ApiError(Exception):
-    """An answer that is a refusal: `status` and the JSON body."""
+    """An error response, with its HTTP status and JSON body."""
 
     def __init__(self, status: int, body: JsonObject) -> None:
         super().__init__(str(body))
@@ -72,7 +72,7 @@ class ApiError(Exception):
         return str(self.body.get("message", ""))
 
     def key_text(self) -> str:
-        """ "100: Key not found (/a) [7]"."""
+        """Format a key error, such as "100: Key not found (/a) [7]"."""
         body = self.body
         if "errorCode" not in body:
             return NO_JSON
@@ -83,7 +83,7 @@ class ApiError(Exception):
 
 
 class Unavailable(Exception):
-    """No endpoint could answer; one text for each. `served` when one did, with a 5xx."""
+    """All endpoints failed. `texts` has each one's error; `served` is true if any sent a 5xx."""
 
     def __init__(self, texts: Sequence[str], *, served: bool = False) -> None:
         self.texts = texts
@@ -97,7 +97,7 @@ class Unavailable(Exception):
 
 
 class Expired(Unavailable):
-    """--total-timeout is over."""
+    """--total-timeout has expired."""
 
     def __init__(self) -> None:
         super().__init__(["context deadline exceeded"])
@@ -110,7 +110,7 @@ class Expired(Unavailable):
 
 
 class Api:
-    """The cluster behind the global flags."""
+    """A v2 API client configured by the global flags."""
 
     def __init__(self, values: Values) -> None:
         self._debug = values.boolean("debug")
@@ -146,10 +146,10 @@ class Api:
         wait: bool = False,
         once: bool = False,
     ) -> Answer:
-        """The answer of the first endpoint that gives one. Raises ApiError, Unavailable.
+        """Try each endpoint and return the first response. Raises ApiError, Unavailable.
 
-        form: body of key writes; document: JSON body; wait: a long poll, without time limits; once:
-        a request that may have arrived is not sent again, as its answer would mean something else.
+        `form` is the body of a key write and `document` a JSON body. `wait` disables timeouts for a
+        long poll. `once` prevents resending a non-idempotent request that may have arrived.
         """
         target = quote(path, safe="/:@!$&'()*+,;=~") + (
             f"?{urlencode(sorted(query.items()))}" if query else ""

@@ -183,7 +183,7 @@ HELP = boolean("help", "show help", short="h")
 
 
 class Run:
-    """A chosen command: its flags, arguments, and the cluster."""
+    """One invocation of a command: its flags, arguments and API client."""
 
     def __init__(self, globals_: Values, values: Values, arguments: list[str]) -> None:
         self.globals = globals_
@@ -233,7 +233,7 @@ def _dispatch(words: list[str]) -> int:
 
 
 def _leading(words: list[str]) -> int:
-    """How many words are global flags and their values: they stand before the command."""
+    """Count the words before the command, which are global flags and their values."""
     kinds = {n: f for f in GLOBAL_FLAGS for n in (f.name, f.short) if n}
     at = 0
     while at < len(words) and words[at].startswith("-") and words[at] not in ("-", "--"):
@@ -309,7 +309,7 @@ def _misused(problem: str, page: str, mark: str) -> int:
 
 
 def _help(command: Command, name: str) -> str:
-    """The page of a command, in the form of urfave/cli."""
+    """Return a command's help page in the format of urfave/cli."""
     root = command is PROGRAM
     title = f"{name} - {command.short}"
     lines = ["NAME:", f"   {title}", "", "USAGE:"]
@@ -339,7 +339,7 @@ def _columns(rows: Iterable[tuple[str, str]]) -> list[str]:
 
 
 def _row(flag: Flag) -> tuple[str, str]:
-    """The flag with its value and letter, and its help with the default."""
+    """Return a flag's two help columns: its spellings, and its description with the default."""
     shown = "" if flag.kind == "bool" else " value"
     note = ""
     if flag.name == "output":

@@ -176,7 +176,7 @@ def show(run: Run, answer: Answer) -> None:
 
 
 def show_event(output: str, body: JsonObject, index: int) -> None:
-    """One answer or event in an output format."""
+    """Print a response or event in the given output format."""
     if output not in OUTPUTS:
         sys.stderr.write(f"Unsupported output format: {output}\n")
         return
@@ -205,7 +205,7 @@ def show_event(output: str, body: JsonObject, index: int) -> None:
 
 
 def _node(node: JsonObject) -> JsonObject:
-    """A node in the order and with the fields of Go's client."""
+    """Convert a node to the fields and field order that Go's client prints."""
     out: JsonObject = {"key": node.get("key", "")}
     if node.get("dir"):
         out["dir"] = True
@@ -229,7 +229,7 @@ def _go_json(value: object) -> str:
 
 
 def backup(run: Run) -> int:
-    """Offline: etcdutl's command of the same name."""
+    """Back up a data directory by running `etcdutl backup`."""
     from corum.cli.etcdctl.offline import backup as offline_backup
 
     if run.values.boolean("keep-cluster-id") or run.values.string("node-id"):

@@ -1,4 +1,4 @@
-"""member list, add, remove, update; cluster-health."""
+"""The etcdctl commands member list, add, remove, update; cluster-health."""
 
 from __future__ import annotations
 

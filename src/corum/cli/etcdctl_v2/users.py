@@ -35,7 +35,7 @@ def _name(run: Run, what: str) -> str:
 
 
 def _names(items: list[Any], field: str) -> list[str]:
-    """Names of users or roles, which newer servers give as objects."""
+    """Extract user or role names. Older servers list strings, newer ones list objects."""
     return [item[field] if isinstance(item, dict) else str(item) for item in items]
 
 
@@ -47,7 +47,7 @@ def list_users(run: Run) -> None:
 
 
 def add(run: Run) -> None:
-    """Create a user; one that exists gets the password."""
+    """Create a user, or set the password of an existing one."""
     name, _, password = _name(run, "username").partition(":")
     password = password or secret("New password: ")
     _ask(run, "PUT", f"users/{name}", {"user": name, "password": password})

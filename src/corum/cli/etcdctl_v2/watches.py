@@ -27,7 +27,7 @@ HISTORY_CLEARED = 401
 
 
 def watch(run: Run) -> None:
-    """The next event, or with --forever each one until interrupted."""
+    """Print the next event or, with --forever, all events until interrupted."""
     if not run.arguments:
         raise error(EXIT_MISSING_ARGUMENT, "key required")
     recursive, forever = run.values.boolean("recursive"), run.values.boolean("forever")
@@ -43,7 +43,7 @@ def watch(run: Run) -> None:
 
 
 def exec_watch(run: Run) -> None:
-    """Start a command for every event, which it finds in its environment."""
+    """Run a command for each event, passing the event in environment variables."""
     if len(run.arguments) < 2:
         raise error(EXIT_MISSING_ARGUMENT, "key and command to exec required")
     key, *command = run.arguments
@@ -66,7 +66,7 @@ def exec_watch(run: Run) -> None:
 
 
 def _events(run: Run, key: str, *, recursive: bool) -> Iterator[tuple[JsonObject, int]]:
-    """(event, X-Etcd-Index) without end, from --after-index on."""
+    """Yield (event, X-Etcd-Index) forever, starting after --after-index."""
     after = run.values.integer("after-index")
     query = {"wait": "true", "recursive": "true" if recursive else "false"}
     if after:
@@ -81,7 +81,7 @@ def _events(run: Run, key: str, *, recursive: bool) -> Iterator[tuple[JsonObject
 
 
 def _next(run: Run, key: str, query: dict[str, str]) -> Answer:
-    """The next event; when its history is gone, the first one from now on."""
+    """Wait for the next event. If its history is gone, continue from the current index."""
     while True:
         try:
             return run.api.get(keys_path(key), query, wait=True)

@@ -1,8 +1,8 @@
 """etcdutl: commands that work on the files of a stopped member.
 
 Reading order: `commands` (the table of everything), `snapshot` (status, restore as commands),
-`restore` (what a restore does), `upkeep` (defrag, hashkv, version), `stopped` (what a directory
-says), `rewriting` (a few rows changed in it), `backup`, `migrate`, `check`, `export`, `output`
+`restore` (what a restore does), `upkeep` (defrag, hashkv, version), `stopped` (reads a data
+directory), `rewriting` (edits its backend), `backup`, `migrate`, `check`, `export`, `output`
 (formats).
 """
 

@@ -1,4 +1,4 @@
-"""`etcdutl backup`: a data directory from which one member can go on with `--force-new-cluster`.
+"""`etcdutl backup`: copies a data directory for a restart with `--force-new-cluster`.
 
 The copy gets new member and cluster ids, a placeholder as its only member, and none of the old
 configuration changes, so it can never join the original cluster. It keeps the source's backend
@@ -63,7 +63,7 @@ class Identity:
 
 
 def run(invocation: Invocation) -> int:
-    """`etcdutl backup --data-dir D --backup-dir B`."""
+    """Run `etcdutl backup --data-dir D --backup-dir B`."""
     require(invocation, "backup-dir", "data-dir")
     values = invocation.values
     source = data_dir(invocation)
@@ -199,7 +199,7 @@ def _add_placeholder(entries: list[Entry], originals: list[Entry], who: Identity
 
 
 def _v2_without_members(snapshot: Snapshot, who: Identity) -> bytes:
-    """The v2 store with the placeholder as its only member."""
+    """Return the v2 store with the placeholder as its only member."""
     store = v2_store_of(snapshot)
     for path in (MEMBERS_PREFIX, REMOVED_PREFIX):
         v2store.apply(store, Request("DELETE", path, dir=True, recursive=True), now_ns=0)

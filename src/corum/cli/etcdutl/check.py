@@ -17,7 +17,7 @@ from corum.v2store.tree import Node
 
 
 def run_v2store(invocation: Invocation) -> int:
-    """`etcdutl check v2store --data-dir D [--wal-dir W]`."""
+    """Run `etcdutl check v2store --data-dir D [--wal-dir W]`."""
     require(invocation, "data-dir")
     with told("open"):
         log = read_log(data_dir(invocation))

@@ -1,8 +1,8 @@
-"""`etcdutl copy-v2`: the v2 keys of a stopped member written as v3 keys into its backend.
+"""`etcdutl copy-v2`: copies a stopped member's v2 keys into its v3 backend.
 
-The log is not touched: the copy looks as if it had always been there. So it is for a member that is
-alone, or whose copy the others will start from (`snapshot restore`, joining anew); in a running
-cluster `corum copy-v2` does the same through the log.
+The copy bypasses the log, so it is not replicated. Use it on a single-member cluster, or rebuild
+the other members from this one (by `snapshot restore` or by rejoining). In a running cluster, use
+`corum copy-v2`, which writes through the log.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _BATCH_KEYS: Final = 10_000
 class Copy:
     """Options of the copy."""
 
-    prefix: str  # before every key
+    prefix: str  # prepended to every key
     overwrite: bool  # replace existing v3 keys
 
 
@@ -48,7 +48,7 @@ class Done:
 
     copied: int
     leases: int
-    kept: int  # keys that were there
+    kept: int  # existing v3 keys that were not overwritten
 
 
 class Refused(Exception):
@@ -56,7 +56,7 @@ class Refused(Exception):
 
 
 def run(invocation: Invocation) -> int:
-    """`etcdutl copy-v2 --data-dir D [--prefix P] [--overwrite]`."""
+    """Run `etcdutl copy-v2 --data-dir D [--prefix P] [--overwrite]`."""
     require(invocation, "data-dir")
     values = invocation.values
     data = data_dir(invocation)
@@ -75,7 +75,7 @@ def run(invocation: Invocation) -> int:
 
 
 def summary(copied: int, leases: int, kept: int) -> str:
-    """One line for people; `corum copy-v2` prints the same."""
+    """Format the summary line, which matches that of `corum copy-v2`."""
     text = f"copied {copied} keys, {leases} leases"
     return f"{text}; {kept} keys already existed\n" if kept else f"{text}\n"
 
@@ -147,7 +147,7 @@ def _write(data: DataDir, backend: Backend, copy: Copy) -> Done:
 
 
 def _check_caught_up(log: Log, index: int) -> None:
-    """Make sure that no entry in the log is still to be written into the backend."""
+    """Raise Refused if the backend has not applied all committed v3 entries."""
     for entry in log.committed(index):
         request = request_of(entry) if entry.index > index else None
         if request is not None and not isinstance(request, Request):

@@ -38,7 +38,7 @@ Rows = dict[str, dict[bytes, bytes]]
 
 
 def run(invocation: Invocation) -> int:
-    """`etcdutl export --data-dir D --output-dir O`."""
+    """Run `etcdutl export --data-dir D --output-dir O`."""
     require(invocation, "output-dir", "data-dir")
     values = invocation.values
     source = data_dir(invocation)
@@ -55,7 +55,8 @@ def run(invocation: Invocation) -> int:
 def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
     """Write `target` from the locked `source`, whole or not at all.
 
-    Raises OSError, WalError, BboltError, BackendError, ValueError (not ours, or damaged).
+    Raises OSError, WalError, BboltError, BackendError, ValueError (not a corum directory, or
+    damaged).
     """
     if not source.backend.exists():
         raise ValueError(f"{source.backend} does not exist: this is no data directory of ours")
@@ -94,7 +95,7 @@ def _rows(bucket: Any) -> dict[bytes, bytes]:
 
 
 def _snapshot_at(log: Log, index: int, rows: Rows, *, with_v2: bool) -> Snapshot:
-    """The backend's contents as a snapshot, with the backend's index."""
+    """Build a Raft snapshot of the v2 store and the membership at the backend's index."""
     known = log.snapshot or Snapshot()
     if index < known.index:
         raise ValueError(f"the backend (at {index}) is older than the snapshot (at {known.index})")

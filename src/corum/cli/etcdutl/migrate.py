@@ -1,4 +1,4 @@
-"""`etcdutl migrate`: the storage version of a data directory, up or down, without a member.
+"""`etcdutl migrate`: upgrades or downgrades the storage version of a stopped member.
 
 Storage 3.5 has no version field; 3.6 added it, and nothing else has changed since. Going down is
 refused while the log holds entries that the older etcd could not read.
@@ -44,7 +44,7 @@ class Refused(Exception):
 
 
 def run(invocation: Invocation) -> int:
-    """`etcdutl migrate --data-dir D --target-version X.Y [--force]`."""
+    """Run `etcdutl migrate --data-dir D --target-version X.Y [--force]`."""
     require(invocation, "data-dir", "target-version")
     values = invocation.values
     target = parse_target(values.string("target-version"))
@@ -68,7 +68,7 @@ def run(invocation: Invocation) -> int:
 
 
 def parse_target(text: str) -> Version:
-    """ "3.6" as a pair. Raises ExitError."""
+    """Parse a version such as "3.6" into (major, minor). Raises ExitError."""
     major, dot, minor = text.partition(".")
     if not dot or "." in minor:
         problem = f'wrong target version format, expected "X.Y", got "{text}"'
@@ -85,7 +85,10 @@ def parse_target(text: str) -> Version:
 
 
 def edit_for(data: DataDir, saved: Saved, target: Version, *, force: bool) -> Edit | None:
-    """The changes to make; None for nothing. Logs each step. Raises Refused, WalError, OSError."""
+    """Return the edit that migrates to `target`, or None if none is needed.
+
+    Logs each step. Raises Refused, WalError, OSError.
+    """
     log = logs.get()
     current = storage_version(saved)
     if current == target:
@@ -111,7 +114,10 @@ def edit_for(data: DataDir, saved: Saved, target: Version, *, force: bool) -> Ed
 
 
 def storage_version(saved: Saved) -> Version:
-    """The version that the storage names, or 3.5. Raises Refused for older ones."""
+    """Return the recorded storage version, or 3.5 if there is none.
+
+    Raises Refused for storage older than 3.5.
+    """
     text = value_in(saved, schema.META, schema.STORAGE_VERSION)
     if text:
         parts = text.decode("utf-8", "replace").split(".")
@@ -152,7 +158,10 @@ def _check_log(log: Log, target: Version) -> None:
 
 
 def _needed(request: Any) -> Version:
-    """The oldest etcd that can read an entry: only one kind of request came after 3.5."""
+    """Return the oldest etcd version that can read `request`.
+
+    Only one kind of request was added after 3.5.
+    """
     if request is None or isinstance(request, Request):
         return OLDEST
     if not request.HasField("downgrade_version_test"):

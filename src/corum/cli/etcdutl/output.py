@@ -22,11 +22,11 @@ FORMATS: Final = ("simple", "json", "fields", "table")
 class Shown:
     """One thing to print: its name in each format, and its value."""
 
-    heading: str  # of a table's column
+    heading: str  # column heading in the table format
     field: str
     key: str  # in JSON
     number_or_text: int | str
-    cell: str  # in simple and table
+    cell: str  # the value in the simple and table formats
 
 
 def check_format(form: str) -> None:
@@ -38,7 +38,7 @@ def check_format(form: str) -> None:
 
 
 def render(form: str, items: Sequence[Shown]) -> str:
-    """The items in a checked format, with the newline at the end."""
+    """Render the items, with a final newline, in a format that passed `check_format`."""
     if form == "json":
         found = {item.key: item.number_or_text for item in items}
         return json.dumps(found, separators=(",", ":")) + "\n"
@@ -53,13 +53,13 @@ def render(form: str, items: Sequence[Shown]) -> str:
 
 
 def refused(verb: str, error: OSError) -> ExitError:
-    """An error of the operating system in Go's words: "open X: no such file or directory"."""
+    """Convert an OSError to Go's wording, such as "open X: no such file or directory"."""
     reason = os.strerror(error.errno).lower() if error.errno else str(error)
     return ExitError(EXIT_ERROR, f"{verb} {error.filename}: {reason}")
 
 
 def require(invocation: Invocation, *flags: str) -> None:
-    """Refuse a call that lacks one of these flags; their names in ascending order."""
+    """Raise ExitError if any of `flags` is missing. Pass the names in sorted order."""
     missing = [f'"{flag}"' for flag in flags if flag not in invocation.values.changed]
     if missing:
         raise ExitError(EXIT_ERROR, f"required flag(s) {', '.join(missing)} not set")
@@ -73,8 +73,11 @@ def data_dir(invocation: Invocation, data: str = "data-dir", wal: str = "wal-dir
 
 @contextmanager
 def told(verb: str, *more: type[Exception]) -> Generator[None]:
-    """Ends the program with status 1 and the error's text if a data directory is missing, damaged
-    or in use, or if one of `more` is raised. `verb` names Go's operation for missing files."""
+    """Convert errors about a missing, damaged or locked data directory to ExitError.
+
+    The exception types in `more` are converted too. `verb` is the operation that Go names in file
+    errors, such as "open".
+    """
     try:
         yield
     except OSError as error:

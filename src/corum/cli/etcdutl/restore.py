@@ -63,7 +63,7 @@ class Restore:
     token: str
     advertised: Sequence[str]
     check_hash: bool = True
-    bump_revision: int = 0  # then all older revisions count as compacted
+    bump_revision: int = 0  # if set, all older revisions count as compacted
 
     def run(self) -> None:
         """Restore the snapshot, removing partial output on error.
@@ -188,7 +188,7 @@ class Restore:
 
 
 def first_entries(first: FirstList) -> list[Entry]:
-    """The log of a new cluster: a configuration change per member."""
+    """Return the log of a new cluster: a configuration change per member."""
     changes = [
         ConfChange(ConfChangeType.ADD_NODE, member.id, member.to_json()) for member in first.members
     ]
@@ -199,7 +199,7 @@ def first_entries(first: FirstList) -> list[Entry]:
 
 
 def v2_members(first: FirstList) -> bytes:
-    """The v2 store of a new cluster, as a `.snap` file holds it: only the members."""
+    """Return the v2 store of a new cluster, as a `.snap` file holds it: only the members."""
     store = V2Store()
     for member in first.members:
         attributes = json.dumps({"peerURLs": member.peer_urls}, separators=(",", ":"))
@@ -208,5 +208,5 @@ def v2_members(first: FirstList) -> bytes:
 
 
 def _go(data: bytes) -> str:
-    """Bytes as Go prints a slice of them."""
+    """Format bytes the way Go prints a byte slice."""
     return f"[{' '.join(map(str, data))}]"

@@ -40,14 +40,14 @@ NOTHING: Final = Edit({})
 
 
 def image_with(saved: Saved, edit: Edit) -> Image:
-    """The bbolt file that holds the rows of `saved`, and the edit."""
+    """Return a bbolt image of `saved` with `edit` applied."""
     buckets = {bucket.name: bucket for bucket in saved.buckets()}
     names = sorted({*buckets, *(name.encode() for name in edit.rows)})
     return Image([_source(name, buckets.get(name), edit) for name in names])
 
 
 def image_of_rows(rows: Mapping[str, Rows]) -> Image:
-    """The bbolt file that holds these rows and no others."""
+    """Return the bbolt file that holds these rows and no others."""
     edit = Edit(rows)
     return Image([_source(name.encode(), None, edit) for name in sorted(rows)])
 
@@ -64,7 +64,7 @@ def _source(name: bytes, bucket: SavedBucket | None, edit: Edit) -> Source:
 
 
 def _edited(lists: Iterator[list[Row]], changed: Rows) -> Iterator[list[Row]]:
-    """The rows with the changes at their places; only small buckets are edited row by row."""
+    """Merge the changes into a bucket's rows. This loads all rows, so the bucket must be small."""
     merged: dict[bytes, bytes | None] = {key: old for rows in lists for key, old in rows}
     merged |= changed
     rows = sorted((key, new) for key, new in merged.items() if new is not None)
@@ -145,7 +145,7 @@ def _lock(fd: int, path: Path) -> None:
 
 
 def until(timeout_s: float, lock: Callable[[], None]) -> None:
-    """Try to lock for this long; 0: as long as it takes."""
+    """Retry `lock` for up to `timeout_s` seconds, or forever if that is 0."""
     end = time.monotonic() + timeout_s if timeout_s else float("inf")
     while True:
         try:

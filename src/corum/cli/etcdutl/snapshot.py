@@ -1,4 +1,4 @@
-"""`etcdutl snapshot status` and `restore`: flags to arguments, results and errors to text."""
+"""The commands `etcdutl snapshot status` and `etcdutl snapshot restore`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from corum.wal.crc import crc32c
 
 @value
 class Status:
-    """Key figures of a snapshot."""
+    """Summary statistics of a snapshot."""
 
     hash: int  # CRC-32C over names of buckets, keys and values
     revision: int
@@ -34,8 +34,10 @@ class Status:
 
 
 def read_status(path: Path) -> Status:
-    """Read all of the file. Raises OSError; BboltError, BackendError (no database); ExitError
-    (damaged).
+    """Scan a snapshot file and return its status.
+
+    Raises OSError if the file is unreadable, BboltError or BackendError if it is not a database,
+    and ExitError if it is damaged.
     """
     with open_saved(path) as database:
         try:
@@ -71,7 +73,7 @@ def _follow(live: set[bytes], rows: list[Row]) -> None:
 
 
 def run_status(invocation: Invocation) -> int:
-    """`etcdutl snapshot status <filename>`."""
+    """Run `etcdutl snapshot status <filename>`."""
     if len(invocation.arguments) != 1:
         raise bad_arguments("snapshot status requires exactly one argument")
     form = invocation.values.string("write-out")
@@ -94,7 +96,7 @@ def run_status(invocation: Invocation) -> int:
 
 
 def run_restore(invocation: Invocation) -> int:
-    """`etcdutl snapshot restore <filename>`."""
+    """Run `etcdutl snapshot restore <filename>`."""
     if len(invocation.arguments) != 1:
         raise bad_arguments("snapshot restore requires exactly one argument")
     values = invocation.values

@@ -41,7 +41,7 @@ class Log:
 
 
 def read_log(data: DataDir) -> Log:
-    """Raises WalError, OSError."""
+    """Read the newest snapshot and the log after it. Raises WalError, OSError."""
     snapshot = newest_snapshot(data.wal, SnapshotFiles(data.snap), rename=False)
     start = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
     segments = segments_from(data.wal, start.index)
@@ -54,14 +54,14 @@ def open_backend(data: DataDir) -> Saved:
 
 
 def consistent_index(saved: Saved) -> int:
-    """The last entry whose effect the backend holds."""
+    """Return the index of the last entry applied to the backend."""
     return schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
 
 
 def request_of(entry: Entry) -> Request | Any | None:
-    """The request in a normal entry: a v2 `Request`, or an InternalRaftRequest; else None.
+    """Decode an entry into a v2 `Request` or an InternalRaftRequest.
 
-    Raises ValueError for an entry that is neither.
+    Returns None for empty entries and configuration changes. Raises ValueError for invalid data.
     """
     if entry.type != EntryType.NORMAL or not entry.data:
         return None
@@ -76,7 +76,7 @@ def request_of(entry: Entry) -> Request | Any | None:
 
 
 def v2_requests(entries: list[Entry]) -> Iterator[Request]:
-    """The requests of the v2 key space among them."""
+    """Yield the v2 requests in `entries`."""
     for entry in entries:
         request = request_of(entry)
         if isinstance(request, Request):
@@ -84,7 +84,7 @@ def v2_requests(entries: list[Entry]) -> Iterator[Request]:
 
 
 def v2_store_of(snapshot: Snapshot | None) -> Store:
-    """The v2 store in a `.snap` file; an empty one if there is none. Raises ValueError."""
+    """Return the v2 store in a `.snap` file; an empty one if there is none. Raises ValueError."""
     store = Store()
     if snapshot is not None and len(snapshot.data) > len(b"{}"):
         v2store.recover(store, snapshot.data)
@@ -92,7 +92,7 @@ def v2_store_of(snapshot: Snapshot | None) -> Store:
 
 
 def current_v2_store(log: Log, consistent_index: int) -> Store:
-    """The v2 store after every committed entry. Raises ValueError."""
+    """Return the v2 store after every committed entry. Raises ValueError."""
     store = v2_store_of(log.snapshot)
     for request in v2_requests(log.committed(consistent_index)):
         v2store.apply(store, request, now_ns=0)

@@ -26,7 +26,7 @@ from corum.wal import DataDir, DataDirLocked
 
 
 def version(invocation: Invocation) -> int:
-    """`etcdutl version`."""
+    """Run `etcdutl version`."""
     emulated = versions.EMULATED[versions.DEFAULT]
     sys.stdout.write(f"etcdutl version: {emulated.server}\nAPI version: {emulated.minor}\n")
     return 0
@@ -36,7 +36,7 @@ def version(invocation: Invocation) -> int:
 
 
 def hashkv(invocation: Invocation) -> int:
-    """`etcdutl hashkv <filename> [--rev N]`."""
+    """Run `etcdutl hashkv <filename> [--rev N]`."""
     arguments = invocation.arguments
     if len(arguments) != 1:
         raise ExitError(EXIT_ERROR, f"accepts 1 arg(s), received {len(arguments)}")
@@ -72,10 +72,10 @@ def hashkv(invocation: Invocation) -> int:
 
 
 def read_hashkv(path: Path, revision: int) -> HashKv:
-    """HashKV of a file up to `revision` (0: the latest).
+    """Compute the HashKV of a database file up to `revision` (0: the latest).
 
-    Which revisions count depends on the index of keys, so a store is made of the file in a
-    temporary directory; the file itself is only read.
+    The hash depends on the key index, so the file is loaded into a temporary store. The file itself
+    is not modified.
     """
     with ExitStack() as stack:
         database = stack.enter_context(open_saved(path))
@@ -91,7 +91,7 @@ def read_hashkv(path: Path, revision: int) -> HashKv:
 
 
 def defrag(invocation: Invocation) -> int:
-    """`etcdutl defrag --data-dir D`, of a member that does not run."""
+    """Run `etcdutl defrag --data-dir D` on a stopped member."""
     directory = invocation.values.string("data-dir")
     require(invocation, "data-dir")
     data = DataDir(Path(directory))
@@ -121,8 +121,8 @@ def _failed(directory: str, reason: str) -> ExitError:
 
 
 def rewrite_backend(data: DataDir, timeout_s: float) -> None:
-    """Rewrite our backend without holes. Raises OSError, BackendError, DataDirLocked."""
-    data.backend.stat()  # LmdbBackend would make a missing one
+    """Defragment a corum member's backend. Raises OSError, BackendError, DataDirLocked."""
+    data.backend.stat()  # fail if missing, since LmdbBackend would create the file
     with member_locked(data, timeout_s):
         backend = LmdbBackend(data.backend)
         try:
@@ -138,6 +138,6 @@ def rewrite_backend(data: DataDir, timeout_s: float) -> None:
 
 
 def rewrite_bbolt(path: Path, timeout_s: float) -> None:
-    """Rewrite a Go member's backend without holes. Raises OSError, BboltError, DataDirLocked."""
+    """Defragment a Go member's backend. Raises OSError, BboltError, DataDirLocked."""
     with bbolt_locked(path, timeout_s), Database(path) as database:
         rewriting.rewrite_bbolt(path, database, rewriting.NOTHING)

@@ -35,7 +35,7 @@ def label(member: Member) -> str:
 
 @value
 class View:
-    """A member list that a quorum has confirmed, and the members that answer, by id."""
+    """A member list confirmed by a quorum, with the status of each reachable member."""
 
     cluster_id: int
     members: Sequence[Member]
@@ -108,7 +108,7 @@ class Admin:
         return view
 
     def check_root(self, view: View) -> None:
-        """Make a read that needs the role root, as changes of the member list do."""
+        """Check that the user has the root role, which membership changes require."""
         with self._leader(view) as client:
             client.auth.roles()
 

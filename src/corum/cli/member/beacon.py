@@ -1,4 +1,4 @@
-"""Lets members without data tell each other so, on their peer URLs and with their peer TLS.
+"""Lets a member announce on its peer URLs, with its peer TLS, that it has no data.
 
 A silent member may be a survivor that is down, so silence never proves that a cluster is new.
 """
@@ -27,7 +27,9 @@ ASK_MS: Final = 2_000
 POLL_MS: Final = 50
 
 State = Literal["new", "agreed", "joining"]
-"""new: has no data. agreed: has seen that all are new. joining: knows that a cluster exists."""
+"""A member is "new" if it has no data, "agreed" once it has seen that no member has data, and
+"joining" if it knows that a cluster exists.
+"""
 
 
 @value
@@ -51,7 +53,7 @@ class Beacon:
         cluster_id: int,
         state: State,
     ) -> None:
-        """Listen. Raises OSError."""
+        """Start listening. Raises OSError."""
         self.state: State = state
         self.process = secrets.token_hex(8)
         self.started_s = time.monotonic()

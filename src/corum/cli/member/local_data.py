@@ -35,7 +35,7 @@ class Examined:
     reason: str = ""
     member_id: int = 0
     is_alone: bool = False
-    """Whether doubtful data names no other member."""
+    """Whether the data lists this member as the only one. Set only for doubtful data."""
 
 
 def examine(data: DataDir) -> Examined:
@@ -115,7 +115,7 @@ def _count_members(data: DataDir) -> int:
 def set_aside(data: DataDir) -> Path:
     """Rename the member's files, lock a new empty directory, and return the files' new place."""
     suffix = f"{SET_ASIDE}{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
-    # A separate log goes first: after a crash in between, the rest still counts as damaged.
+    # Move a separate WAL first, so that after a crash the remaining files still count as damaged.
     is_separate = data.wal.exists() and not data.wal.is_relative_to(data.member)
     for folder in (data.wal, data.member) if is_separate else (data.member,):
         folder.rename(f"{folder}{suffix}")

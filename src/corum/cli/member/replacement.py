@@ -28,7 +28,7 @@ from corum.config.urls import is_ip
 from corum.values import value
 
 SETTLE_S: Final = 30.0
-"""Time to repeat a refused change: members refuse changes until all are connected for 5 s."""
+"""How long to retry a change. Members refuse changes until all have been connected for 5 s."""
 TEMPORARY: Final = (
     *(Blocked, Unavailable, DeadlineExceeded, errors.UNHEALTHY, errors.NOT_LEADER),
     *(errors.LEARNER_NOT_READY, errors.MEMBER_NOT_LEARNER, errors.MEMBER_NOT_FOUND),
@@ -45,12 +45,15 @@ class Step:
 
 
 class Replacement:
-    """A checked plan."""
+    """A validated plan for replacing one member."""
 
     def __init__(
         self, admin: Admin, old: str, urls: Sequence[str], name: str | None, timeout_s: float
     ) -> None:
-        """Check everything and change nothing. Raises Blocked, ClientError."""
+        """Validate and plan the replacement without changing anything.
+
+        Raises Blocked, ClientError.
+        """
         self._admin = admin
         self._urls = urls
         self._old_text = old
@@ -77,7 +80,7 @@ class Replacement:
 
     def run(self) -> None:
         """Take the remaining steps. Raises Blocked, ClientError."""
-        with suppress(OSError):  # without the record, a later run refuses and says what to type
+        with suppress(OSError):  # without the record, a rerun stops and prints instructions
             self._record.parent.mkdir(parents=True, exist_ok=True)
             record = {"old": self._old_id, "name": self._name, "old_urls": self._old_urls}
             self._record.write_text(json.dumps(record))
@@ -116,7 +119,7 @@ class Replacement:
     # ---- checks
 
     def _identify(self, named: list[Member], new: Member | None, name: str | None) -> int:
-        """Return the id of the old member of a replacement that no record describes."""
+        """Find the old member's id when there is no record of an earlier run. Raises Blocked."""
         candidates = [member for member in named if member != new]
         if named and not candidates:
             raise Blocked(
@@ -153,7 +156,7 @@ class Replacement:
                 raise Blocked(f"{label(member)} has this name already: choose another --name")
 
     def _check_rest(self, view: View, coming: int = 0) -> None:
-        """Require a quorum without the old member, and with `coming` new voters."""
+        """Raise Blocked unless the other voters, plus `coming` new ones, would have a quorum."""
         rest = [member for member in view.voters if member.member_id != self._old_id]
         down = [member for member in rest if not view.serves(member)]
         if 2 * len(down) >= len(rest) + coming:
@@ -219,7 +222,10 @@ class Replacement:
 
 
 def start_command(members: Sequence[Member], new: Member, name: str) -> str:
-    """Explain how to start `new`. Names must be unique in --initial-cluster, so ids stand in."""
+    """Return instructions for starting `new`.
+
+    Names in --initial-cluster must be unique, so ids replace missing or duplicate ones.
+    """
     listed = {name: new}
     for member in members:
         if member != new:

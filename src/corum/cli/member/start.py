@@ -42,7 +42,7 @@ from corum.wal import DataDir, WalError
 from corum.wal.snapshot_files import sync_directory
 
 LISTEN_S: Final = 3.0
-"""Time to listen before a bootstrap, for calls of survivors that the flags do not name."""
+"""How long to listen, before a bootstrap, for surviving members that the flags do not list."""
 REMIND_S: Final = 30.0
 LOGIN_PAUSE_S: Final = 5.0
 UNSURE: Final = "cannot tell whether a cluster exists"
@@ -53,7 +53,10 @@ _log = logs.get("member-run")
 
 
 def run(flags: Sequence[str], arguments: dict[str, Any]) -> int:
-    """Become etcd, or return an exit status. `arguments`: of `corum.Client`."""
+    """Prepare the data directory and run etcd, or return an exit status on failure.
+
+    `arguments` are passed to `corum.Client`.
+    """
     try:
         config = configuration.parse(flags, os.environ)
     except ConfigError as error:
@@ -72,14 +75,14 @@ def run(flags: Sequence[str], arguments: dict[str, Any]) -> int:
         script = Path(sys.argv[0]).resolve().with_name("etcd")
         program = [str(script)] if script.is_file() else [sys.executable, "-P", "-m", etcd.__name__]
         os.execv(program[0], [*program, *["--auto-promote"] * promotes, *flags])
-    # A configuration file admits no further flag, so the member runs without an exec.
+    # Flags cannot be added to a configuration file, so run the member without an exec.
     config.auto_promote |= promotes
-    sys.argv = ["etcd", *flags]  # /debug/vars shows them, and ours may hold a password
+    sys.argv = ["etcd", *flags]  # /debug/vars shows argv, which may contain a password
     return etcd._run(config, flags, None)
 
 
 class Start:
-    """One start of a member."""
+    """Prepares a member's data directory for one start of etcd."""
 
     def __init__(self, config: Config, arguments: dict[str, Any]) -> None:
         if config.proxy != "off":
@@ -100,7 +103,7 @@ class Start:
         self._damage = ""
 
     def prepare(self) -> None:
-        """Return when etcd may start."""
+        """Examine the data, and bootstrap or join if needed. Blocks until etcd can start."""
         self._data.create()
         self._data.lock()
         found = local_data.examine(self._data)
@@ -270,7 +273,10 @@ class Start:
         return named[0] if named else None
 
     def _require_stopped(self, view: View, old: Member, beacon: Beacon) -> None:
-        """A frozen member answers nothing, but its peer port still accepts connections."""
+        """Raise Blocked if the old member is still running.
+
+        A frozen member answers no requests, so this also checks whether its peer port is open.
+        """
         answers = self._ask(old.peer_urls)
         for url in old.peer_urls:
             answer = answers.get(url)

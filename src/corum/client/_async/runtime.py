@@ -60,8 +60,8 @@ TOO_SLOW_TEXT = "connection error: the stream was not read and has been broken o
 class Network:
     """The transport of one client, bound to the running event loop.
 
-    patient: when a stream is not read, let the sender wait (all of this network waits with it)
-    instead of breaking the stream off.
+    With `patient`, an unread stream applies backpressure to its sender instead of being cancelled.
+    This stalls all other streams of this network too.
     """
 
     def __init__(self, options: Options, *, patient: bool = False) -> None:
@@ -75,9 +75,9 @@ class Network:
         self._closed = False
 
     def channel(self, address: str) -> Channel:
-        """The channel to one endpoint, as `options.target` writes it; it connects at first use.
+        """Return a channel to an address from `options.target`. It connects on first use.
 
-        It closes when neither the caller nor a call on it holds it any more.
+        The channel closes once neither the caller nor a running call refers to it.
         """
         options = self._options
         tls = None
@@ -115,7 +115,10 @@ class Network:
         metadata: Sequence[tuple[str, str]],
         timeout_s: float | None,
     ) -> bytes:
-        """The answer of one call. Raises RpcError; a cancelled task cancels the call."""
+        """Make a unary call and return the response. Raises RpcError.
+
+        Cancelling the task cancels the call.
+        """
         loop = self._attach()
         timeout_ms = 0 if timeout_s is None else int(timeout_s * 1000) + 1
         call = channel.start_unary(path, message, metadata, timeout_ms)
@@ -134,9 +137,9 @@ class Network:
         metadata: Sequence[tuple[str, str]],
         sink: Sink | None = None,
     ) -> Stream:
-        """A new stream of any kind; failures to connect show when it is read.
+        """Open a stream. Connection failures are reported when it is read.
 
-        sink: gets its messages and its end instead of `receive`.
+        If `sink` is given, messages and the end of the stream go there instead of to `receive`.
         """
         self._attach()
         call = channel.start_stream(path, metadata)
@@ -256,7 +259,7 @@ class Waiters:
             _resolve(future)
 
     async def wait_until(self, is_ready: Callable[[], object], timeout_s: float | None) -> None:
-        """Raises TimeoutError."""
+        """Wait until `is_ready()` is true. Raises TimeoutError."""
         loop = asyncio.get_running_loop()
         end_s = None if timeout_s is None else loop.time() + timeout_s
         while not is_ready():
@@ -292,7 +295,7 @@ class Mailbox(Generic[T]):
         self._readers.wake()
 
     async def get(self, timeout_s: float | None = None) -> T:
-        """Take the oldest item. Raises TimeoutError. A cancelled reader has taken nothing."""
+        """Pop the oldest item. Raises TimeoutError. Cancellation never loses an item."""
         if not self._items:
             await self._readers.wait_until(self._items.__len__, timeout_s)
         return self._items.popleft()
@@ -307,7 +310,7 @@ class Sink(Protocol):
 
 
 class Stream:
-    """One call with many messages. `index` is the endpoint it goes to. One task reads it."""
+    """A streaming call to the endpoint at `index`. Only one task may read it."""
 
     __slots__ = (
         "_call", "_channel", "_end", "_mailbox", "_network", "_sink", "_transport", "index",

@@ -1,4 +1,4 @@
-"""Calls on a cluster: endpoints with failover, retries where they are safe, credentials.
+"""Sends calls to a cluster, with failover, safe retries and authentication.
 
 A session knows methods and messages but not what they mean; the client and the commands are built
 on it. Decisions are made by the pure modules `balancer` and `retry`; this one waits and sends.
@@ -56,7 +56,7 @@ class Session:
 
     def __init__(self, options: Options) -> None:
         self.options = options
-        self._endpoints: list[str | None] = list(options.endpoints)  # None: forgotten
+        self._endpoints: list[str | None] = list(options.endpoints)  # None: removed
         self.life = 0  # incremented in the child after each fork
         self._begin()
         forks.register(self)
@@ -80,8 +80,11 @@ class Session:
         self._token = options.token
         self._metadata = _metadata(options.token)
         self.reaches_voters = False
-        """A voter has served a stream, so a learner at the same endpoint is temporary: it is
-        being promoted, or is one of several members behind a load balancer."""
+        """Whether a voter has served a stream.
+
+        If so, a learner's refusal is temporary: the learner is being promoted, or is one of several
+        members behind a load balancer.
+        """
         self._needs_token = options.user is not None and options.token is None
         self._token_lock = Lock()
         self._look_ns = 0 if options.prefer_leader else NEVER_NS  # next leader lookup
@@ -109,9 +112,9 @@ class Session:
     async def call(
         self, method: Method[T], request: Message, *, timeout_s: float | None = DEFAULT
     ) -> T:
-        """The answer to `request`. Raises ClientError.
+        """Send `request` and return the response. Raises ClientError.
 
-        timeout_s: for the whole call with all retries; None waits for ever.
+        `timeout_s` covers the whole call including retries; None means no timeout.
         """
         return method.decode(await self.call_bytes(method, request.SerializeToString(), timeout_s))
 
@@ -205,7 +208,7 @@ class Session:
                 raise self._failure(index, error, causes) from None
 
     def part(self, kind: Callable[[Session], P]) -> P:
-        """Return this session's one object of a kind, such as the stream of all its watches.
+        """Return the session's single instance of `kind`, creating it on first use.
 
         The object must refer to the session weakly, or a dropped client keeps its connections.
         """
@@ -219,17 +222,20 @@ class Session:
         self._closers.append(close)
 
     async def login(self, timeout_s: float | None = DEFAULT) -> None:
-        """Fetch a token now rather than with the first call; nothing without credentials."""
+        """Fetch a token ahead of the first call. Does nothing without credentials."""
         await self._login(_end_ns(self._or_default(timeout_s)))
 
     async def renew(self) -> bool:
-        """Fetch a new token in place of the present one; False without credentials."""
+        """Replace the current token. Returns False if the session has no credentials."""
         self.expire(self._token)
         await self.login()
         return self.options.user is not None
 
     def expire(self, token: str | None) -> bool:
-        """Have a refused token replaced before the next attempt. False if that is done already."""
+        """Mark a rejected token for replacement before the next attempt.
+
+        Returns False if it was already replaced, or if the session has no credentials.
+        """
         if self.options.user is None or token != self._token:
             return False
         self._needs_token = True
@@ -247,7 +253,7 @@ class Session:
             try:
                 learnt[target(endpoint, tls=tls)] = endpoint
             except ValueError:
-                pass  # a member may advertise anything
+                pass  # ignore an invalid advertised URL
         with self._making:
             known = set(given)
             for index, endpoint in enumerate(self._endpoints):
@@ -319,16 +325,16 @@ class Session:
         return from_status(error.code, f"the member cannot be reached: {causes}")
 
     async def end_download(self, stream: Stream) -> None:
-        """Give up a stream of `download`, and its connection."""
+        """Close a stream that `download` opened, along with its connection."""
         network = self._downloads.pop(stream, None)
         if network is not None:
             await network.aclose()
 
     async def stream(self, method: Method[T], sink: Sink | None = None) -> Stream:
-        """Open a stream to an endpoint that seems to work; it fails when the connection does.
+        """Open a stream to a healthy endpoint. The stream fails if its connection breaks.
 
-        The member ends it when it loses its leader, so that another one can be asked.
-        sink: see `Network.stream`.
+        A member that loses its leader ends the stream, so that the caller can try another member.
+        For `sink`, see `Network.stream`.
         """
         await self.login()
         index, wait_ns = self._balancer.pick(monotonic_ns())
@@ -359,11 +365,11 @@ class Session:
         return None
 
     def why(self) -> str:
-        """The reason why streams are not answered."""
+        """Return the reason why streams are not answered."""
         return str(self.trouble) or f"{', '.join(self.endpoints)}: {NO_ANSWER}"
 
     def works(self, index: int) -> None:
-        """A member has answered."""
+        """Record that the endpoint at `index` has responded."""
         self._balancer.succeeded(index)
         self.trouble.clear()
         self.was_reached = True
@@ -380,8 +386,8 @@ class Session:
     def _failed(self, index: int, error: RpcError, causes: Causes) -> None:
         """Back off from an endpoint. Raises Unreachable if all have failed permanently.
 
-        A cluster that was reached before is waited for in any case: names and certificates may be
-        gone while its members are replaced.
+        Once the cluster has been reached, no failure counts as permanent: names and certificates
+        may be gone while its members are replaced.
         """
         self._balancer.failed(index, monotonic_ns())
         self._current = None
@@ -392,7 +398,7 @@ class Session:
             raise Unreachable(f"no member can be reached: {causes}") from None
 
     def _failure(self, index: int, error: RpcError, causes: Causes) -> ClientError:
-        """The error for the caller of a call that is not repeated."""
+        """Return the exception to raise for a failed call that will not be retried."""
         if error.code != DEADLINE_EXCEEDED:
             return from_status(error.code, error.text)
         causes.add(self._name(index), NO_ANSWER)
@@ -410,7 +416,7 @@ class Session:
             self._endpoints[index], self._channels[index] = endpoint, None
 
     def _forget(self, index: int) -> None:
-        """Start no new calls there, but let running ones finish."""
+        """Remove an endpoint. Calls that are already running on it may finish."""
         self._endpoints[index] = self._channels[index] = None
         self._balancer.retire(index)
         if self._current is not None and self._current[0] == index:
@@ -491,5 +497,5 @@ def _metadata(token: str | None) -> Metadata:
 
 
 def _left_s(end_ns: int) -> float | None:
-    """Seconds until `end_ns`; None when there is no end."""
+    """Return the seconds until `end_ns`, or None if there is no deadline."""
     return None if end_ns == 1 << 62 else max(end_ns - monotonic_ns(), 1) / NS_PER_S

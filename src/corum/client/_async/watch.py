@@ -19,12 +19,15 @@ if TYPE_CHECKING:
 
 
 class AsyncWatch:
-    """An iterator of events that goes on over broken connections without loss or repetition.
+    """An iterator of events that survives reconnections without losing or repeating any.
 
-    It begins with its first use; as a context manager at once, so that a change made inside is
-    seen. Raises Compacted when the revision it needs is gone, WatchCanceled when the server ends
-    it, DeadlineExceeded when this client has never reached its cluster, not even within its own
-    `timeout_s`. All watches of a client share one stream. Close it, or use it as a context manager.
+    The watch starts on first use. As a context manager it starts on entry, so it sees all changes
+    made in the block. All watches of a client share one stream. Close it, or use it as a context
+    manager.
+
+    Raises Compacted if the next revision is gone, and WatchCanceled if the server cancels the
+    watch. Raises DeadlineExceeded if the client has never reached its cluster and cannot do so
+    within its `timeout_s`.
     """
 
     def __init__(self, session: Session, state: WatchState) -> None:

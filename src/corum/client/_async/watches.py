@@ -1,8 +1,8 @@
-"""All watches of a session on one stream of its cluster.
+"""Multiplexes all watches of a session over one stream.
 
-The server numbers watches in the order in which they are asked for, so an answer "created" belongs
-to the oldest request without one. When the stream breaks, each watch is notified and joins the next
-stream itself, at its first missing revision. Idle watches need no background task.
+The server creates watches in request order, so a "created" response belongs to the oldest pending
+request. When the stream breaks, each watch is notified and joins the next stream itself, at its
+first missing revision. Idle watches need no background task.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Watching(Protocol):
 
 
 class Watches:
-    """The watches on a stream. Gives each of them its events."""
+    """Dispatches the responses on a shared stream to the individual watches."""
 
     def __init__(self, session: Session) -> None:
         self._session = ref(session)
@@ -52,11 +52,11 @@ class Watches:
         self._guard = Guard()  # protects the fields below
         self._stream: Stream | None = None
         self._asked: deque[Watching] = deque()  # not created yet, in the order of the requests
-        self._members: dict[int, Watching] = {}  # by the server's number
+        self._members: dict[int, Watching] = {}  # by the server's watch id
         self._numbers: dict[Watching, int] = {}
 
     async def join(self, session: Session, watching: Watching) -> str | None:
-        """Ask for the watch on the stream, which is opened if there is none.
+        """Send the watch's create request, opening the stream first if necessary.
 
         Results arrive through `Watching.arrived` and `Watching.parted`. Returns the token used.
         """
@@ -94,7 +94,7 @@ class Watches:
                 self._cancel(self._stream, watching, number)
 
     def request_progress(self) -> None:
-        """Ask how far the stream is; each watch gets the answer as a response without events."""
+        """Request a progress notification, which each watch gets as a response without events."""
         request = rpc.WatchRequest(progress_request=rpc.WatchProgressRequest())
         with self._guard:
             if self._stream is not None:
@@ -134,7 +134,7 @@ class Watches:
                 watching = self._members[response.watch_id]
                 if response.canceled:
                     del self._members[response.watch_id], self._numbers[watching]
-                    if response.compact_revision:  # or it stays and blocks progress reports
+                    if response.compact_revision:  # uncancelled, it would block progress reports
                         self._cancel(stream, watching, response.watch_id)
                     watching.arrived(response, events, size)
                 elif not watching.arrived(response, events, size):

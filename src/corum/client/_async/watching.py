@@ -37,16 +37,18 @@ if TYPE_CHECKING:
     Arrival = tuple[rpc.WatchResponse, Sequence[RawEvent], int]  # response, events, size in bytes
 
 KEPT_BYTES_MAX = 64 * 1024 * 1024  # unread data per watch
-LOGINS_MAX = 5  # in a row, while the server refuses each new token
+LOGINS_MAX = 5  # consecutive logins whose tokens the server rejects
 RETRY_S = 0.1
 RESTORED = "the cluster was restored to an earlier revision: read the keys again"
 
 
 class Watching:
-    """An iterator of watch responses. `aclose` ends it, from any thread in the synchronous form.
+    """An iterator of watch responses, ended by `aclose`.
+
+    In the synchronous client, any thread may end it.
 
     Yields responses with events, and progress notifications without any. Raises Compacted,
-    WatchCanceled, or what the server refused the stream with.
+    WatchCanceled, or the error with which the server rejected the stream.
     """
 
     def __init__(self, session: Session, state: WatchState) -> None:
@@ -102,9 +104,9 @@ class Watching:
         return response
 
     async def receive(self, timeout_s: float | None = None) -> Response | None:
-        """The next response; None when closed. Raises TimeoutError, and can then be called again.
+        """Return the next response, or None if the watch is closed.
 
-        timeout_s: until it comes; None waits for ever.
+        Raises TimeoutError after `timeout_s` seconds (None: no timeout); the watch stays usable.
         """
         end_ns = _end_ns(timeout_s)
         while not self.closed:
@@ -128,14 +130,13 @@ class Watching:
                 return
 
     def request_progress(self) -> None:
-        """Ask the server to tell how far its watches are; the answer comes as a response."""
+        """Request a progress notification, which arrives as a response without events."""
         self._watches.request_progress()
 
     # The stream's side -----------------------------------------------------------------------
 
     def arrived(self, head: rpc.WatchResponse, events: Sequence[RawEvent], size_bytes: int) -> bool:
-        """Keep a response until it is read. Returns False if it does not fit, and must come
-        again."""
+        """Buffer a response. Returns False and drops it if the watch is closed or full."""
         if self.closed or self._kept_bytes > KEPT_BYTES_MAX:
             return False
         self._kept_bytes += size_bytes
@@ -149,7 +150,7 @@ class Watching:
     # Inside ----------------------------------------------------------------------------------
 
     async def _step(self, end_ns: int) -> Response | None:
-        """Handle one thing that happens to the watch. Returns a response if there is one."""
+        """Process the next item in the mailbox. Returns a response if there is one."""
         if self._life != self._session.life:
             self._begin()
         turn = self._turn
@@ -169,7 +170,7 @@ class Watching:
             turn.put(None)
 
     async def _resume(self, end_ns: int) -> bool:
-        """Get onto a stream, and verify the cluster's history. False if no member answers."""
+        """Join a stream and verify the cluster's history. Returns False if no member answers."""
         try:
             if not self._joined:
                 self._token = await self._watches.join(self._session, self)

@@ -55,10 +55,10 @@ DOWNGRADE_ACTIONS = {"validate": 0, "enable": 1, "cancel": 2}
 class Client:
     """A client of an etcd cluster. Close it, or use it as a context manager.
 
-    endpoints: "host:port" or URLs, as a list or separated by commas; when one fails, the next
-    one is used. user and password: fetch a token, and a new one when it is refused; or a `token`
-    that was issued elsewhere (a JWT). tls: for endpoints that say "https://" or nothing.
-    keepalive_s, prefer_leader: see `Options`.
+    endpoints: "host:port" or URLs, as a list or separated by commas; when one fails, the next one
+    is used. user, password: used to fetch a token, which is replaced when the server rejects it.
+    token: a JWT that was issued elsewhere. tls: applies to endpoints with "https://" or without a
+    scheme. keepalive_s, prefer_leader: see `Options`.
 
     A failed call is retried only if it cannot take effect twice: reads, and writes that were
     certainly not sent. Any other write raises `Unavailable` or `DeadlineExceeded`; it may or may
@@ -116,7 +116,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """End every call, watch and renewal."""
+        """Close the client, cancelling all calls, watches and lease renewals."""
         self.session.close()
 
     @property
@@ -149,7 +149,7 @@ class Client:
         timeout_s: float | None = DEFAULT,
         **options: Unpack[RangeOptions],
     ) -> RangeResult:
-        """Return the keys from `key` up to, but without, `end`; or with `prefix`, or `from_key`.
+        """Return the keys in [key, end), or those selected by `prefix` or `from_key`.
 
         Takes the options of `requests.range_request`.
         """
@@ -166,10 +166,10 @@ class Client:
         timeout_s: float | None = DEFAULT,
         **options: Unpack[RangeOptions],
     ) -> Iterator[KeyValue]:
-        """Yield all keys of a range of any size, in their order, all as of one revision.
+        """Yield all keys of a range of any size, in key order, from a single revision.
 
-        Read in pages of `page` keys, the next one when it is asked for; timeout_s: for each.
-        `limit` is for all pages together; `order` and `sort_by` would need all keys at once.
+        Pages of `page` keys are fetched on demand. `timeout_s` applies to each page and `limit` to
+        the whole scan. Other sort orders are not supported, since they need all keys at once.
         """
         if options.get("sort_by", "key") != "key" or options.get("order") == "descend":
             raise ValueError("a scan goes by keys, upwards")
@@ -281,7 +281,7 @@ class Client:
 
     @enterable
     def lease(self, ttl_s: int, *, lease_id: int = 0, timeout_s: float | None = DEFAULT) -> Lease:
-        """Grant a lease. Used as a context manager, it is kept alive inside."""
+        """Grant a lease. As a context manager, the lease is kept alive until the block ends."""
         request = rpc.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
         response = self.session.call(methods.LEASE_GRANT, request, timeout_s=timeout_s)
         return Lease(self.session, response.ID, response.TTL)
@@ -314,7 +314,7 @@ class Client:
         return results.TimeToLive(found.ID, found.TTL, found.grantedTTL, tuple(found.keys))
 
     def leases(self, *, timeout_s: float | None = DEFAULT) -> list[int]:
-        """Return the ids of all leases, sorted by the time at which they end."""
+        """Return the ids of all leases, sorted by expiry time."""
         request = rpc.LeaseLeasesRequest()
         response = self.session.call(methods.LEASE_LEASES, request, timeout_s=timeout_s)
         return [lease.ID for lease in response.leases]
@@ -389,7 +389,7 @@ class Client:
         return (self.session.call(methods.HASH_KV, request, timeout_s=timeout_s)).hash
 
     def defragment(self, *, timeout_s: float | None = None) -> None:
-        """Return the free space of the member's database file to the file system.
+        """Release the free space in the member's database file to the file system.
 
         Not needed to reuse the space for new keys.
         """
@@ -416,7 +416,7 @@ class Client:
         return [(alarm.memberID, rpc.AlarmType.Name(alarm.alarm)) for alarm in response.alarms]
 
     def disarm(self, *, timeout_s: float | None = DEFAULT) -> None:
-        """End all alarms."""
+        """Deactivate all alarms."""
         response = self.session.call(methods.ALARM, rpc.AlarmRequest(), timeout_s=timeout_s)
         for alarm in response.alarms:
             request = rpc.AlarmRequest(

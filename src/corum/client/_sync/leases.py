@@ -28,12 +28,12 @@ OVERDUE = "no answer to a lease's renewal"
 
 
 class Lease:
-    """A granted lease. As a context manager it is kept alive inside, and revoked at the end.
+    """A granted lease. As a context manager, it is kept alive in the block and then revoked.
 
-    `lost` becomes true when it could not be kept: its keys are gone or soon will be.
+    `lost` becomes true if the lease could not be renewed: its keys are gone or soon will be.
 
-    In a forked child it is lost at once and nothing revokes it, as the parent keeps it; the child
-    takes it over with `keep_alive` or `renew`.
+    The parent process keeps the lease after a fork, so the child sees it as lost and does not
+    revoke it. The child can take it over with `keep_alive` or `renew`.
     """
 
     def __init__(self, session: Session, lease_id: int, ttl_s: int) -> None:
@@ -56,7 +56,7 @@ class Lease:
 
     @property
     def is_left(self) -> bool:
-        """Whether it was granted before this process was forked, and not taken over since."""
+        """Whether the lease was inherited through a fork and has not been taken over."""
         return self._life != self._session.life
 
     def __enter__(self) -> Lease:
@@ -67,7 +67,7 @@ class Lease:
         try:
             self.revoke()
         except ClientError:
-            if not any(error):  # else it would hide a cancellation; the lease expires anyway
+            if not any(error):  # do not mask a cancellation; the lease expires anyway
                 raise
 
     def keep_alive(self, when_lost: Work | None = None) -> None:
@@ -113,7 +113,7 @@ class Lease:
         self._session.part(LeaseRenewer).release(self)
 
     def mark_lost(self) -> None:
-        """Called by the background renewal when the lease is lost."""
+        """Mark the lease as lost and start its `when_lost` callback."""
         self._gone = True
         if self._when_lost is not None:
             self._callback = Background(self._when_lost)

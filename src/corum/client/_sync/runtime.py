@@ -4,8 +4,8 @@ A unary call waits in the transport without the GIL, on the caller's thread. Str
 the transport's inbox, which one thread of the network (the pump) empties into a queue per stream;
 it starts with the first stream. Methods may be called from any thread.
 
-Where gevent or eventlet have made greenlets of threads nothing may wait in the transport, as that
-would hold up all of them: unary calls come through the inbox, too, and the pump uses `select`.
+Under gevent or eventlet, blocking in the transport would stall all greenlets. In that case unary
+responses also arrive through the inbox, and the pump waits with `select`.
 """
 
 from __future__ import annotations
@@ -57,8 +57,9 @@ Work: TypeAlias = "Callable[[], None]"  # a job for `Background`
 
 PENDING_BYTES_MAX = 64 * 1024 * 1024  # a stream with more unread data is cancelled
 LOOK_UP_S = 1.0
-"""Waiting threads wake up at this interval. A Ctrl-C between Python's last look at signals and the
-wait itself does not end the wait."""
+"""Waiting threads wake up at this interval to check for signals, because a Ctrl-C that arrives just
+before a wait starts does not interrupt it.
+"""
 PATIENT_BYTES_MAX = 4 * 1024 * 1024  # the pump waits when a download has more unread data
 POLL_EVENTS_MAX = 1024
 BACKOFF_MAX_MS = 1_000  # longest delay between reconnection attempts
@@ -76,15 +77,15 @@ def enterable(method: T) -> T:
 
 
 def are_greenlets() -> bool:
-    """Whether threads are greenlets here."""
+    """Whether gevent or eventlet has replaced threads with greenlets."""
     return not isinstance(_thread.start_new_thread, BuiltinFunctionType)
 
 
 class Network:
-    """The transport of one client, and the thread that deals out its events.
+    """The transport of one client, and the thread that dispatches its events.
 
-    patient: when a stream is not read, let the sender wait (all streams of this network wait with
-    it) instead of breaking the stream off.
+    With `patient`, an unread stream applies backpressure to its sender instead of being cancelled.
+    This stalls all other streams of this network too.
     """
 
     def __init__(self, options: Options, *, patient: bool = False) -> None:
@@ -98,9 +99,9 @@ class Network:
         self._is_green = False
 
     def channel(self, address: str) -> Channel:
-        """The channel to one endpoint, as `options.target` writes it; it connects at first use.
+        """Return a channel to an address from `options.target`. It connects on first use.
 
-        It closes when neither the caller nor a call on it holds it any more.
+        The channel closes once neither the caller nor a running call refers to it.
         """
         from corum._transport import ChannelSettings, ClientTls
 
@@ -144,7 +145,7 @@ class Network:
         metadata: Sequence[tuple[str, str]],
         timeout_s: float | None,
     ) -> bytes:
-        """The answer of one call. Raises RpcError."""
+        """Make a unary call and return the response. Raises RpcError."""
         timeout_ms = 0 if timeout_s is None else int(timeout_s * 1000) + 1
         if not self._is_green:
             return channel.unary(path, message, metadata, timeout_ms)
@@ -166,9 +167,9 @@ class Network:
         metadata: Sequence[tuple[str, str]],
         sink: Sink | None = None,
     ) -> Stream:
-        """A new stream of any kind; failures to connect show when it is read.
+        """Open a stream. Connection failures are reported when it is read.
 
-        sink: gets its messages and its end instead of `receive`.
+        If `sink` is given, messages and the end of the stream go there instead of to `receive`.
         """
         return self._begin(channel, lambda: channel.start_stream(path, metadata), sink)
 
@@ -182,8 +183,8 @@ class Network:
         return stream
 
     def close(self) -> None:
-        """Break everything off and join the pump. Idempotent."""
-        with self._lock:  # a pump that is being started is started first
+        """Cancel all calls and join the pump thread. Idempotent."""
+        with self._lock:  # waits if another thread is starting the pump
             self._closed = True
             pump, self._pump = self._pump, None
         if self._transport is not None:
@@ -227,8 +228,7 @@ class Network:
                     stream.ended(RpcError(event[2], event[3], event[4]) if event[2] else None)
 
     def _arrived(self, transport: Transport) -> Iterator[tuple[Any, ...]]:
-        """Return the events that have arrived: at least one event unless the transport is
-        closed."""
+        """Wait for events and yield them. Yields nothing if the transport is closed."""
         if not self._is_green:
             yield from transport.poll(-1, POLL_EVENTS_MAX)
             return
@@ -261,7 +261,7 @@ class Mailbox(Generic[T]):
         self.put = self._queue.put
 
     def get(self, timeout_s: float | None = None) -> T:
-        """The oldest item. Raises TimeoutError."""
+        """Remove and return the oldest item. Raises TimeoutError."""
         from queue import Empty
 
         end_s = None if timeout_s is None else monotonic() + timeout_s
@@ -275,7 +275,7 @@ class Mailbox(Generic[T]):
 
 
 class Stream:
-    """One call with many messages. `index` is the endpoint it goes to."""
+    """A streaming call to the endpoint at `index`."""
 
     __slots__ = (
         "_call", "_channel", "_end", "_mailbox", "_network", "_sink", "_transport", "index",

@@ -1,7 +1,7 @@
-"""A client of etcd's v2 API in the vocabulary of python-etcd; reach it as `corum.v2`.
+"""A client for etcd's v2 API with python-etcd's interface, exported as `corum.v2`.
 
-In: paths, values and conditions as keyword arguments. Out: `EtcdResult`, or an exception named for
-what etcd refused. Synchronous, and safe for several threads.
+Methods take paths, values and conditions, and return an `EtcdResult` or raise the exception for
+etcd's error. The client is synchronous and thread-safe.
 
 Reading order: `errors`, `results`, `connections`, then `client`, `lock` and `auth`.
 """

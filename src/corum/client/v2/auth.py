@@ -39,7 +39,7 @@ class Auth:
 
 
 class EtcdUser:
-    """The user `name`. `password` is never told by the server; set it to give a new one."""
+    """A v2 user. The server never returns `password`; set it to change the password."""
 
     def __init__(self, client: Client, name: str) -> None:
         self.client = client
@@ -58,11 +58,11 @@ class EtcdUser:
 
     @property
     def names(self) -> list[str]:
-        """All users."""
+        """The names of all users."""
         return _names(_ask(self.client, "GET", "users")["users"], "user")
 
     def read(self) -> None:
-        """Take over the server's roles. EtcdKeyNotFound: there is no such user."""
+        """Load the user's roles from the server. Raises EtcdKeyNotFound for an unknown user."""
         found = _ask(self.client, "GET", _path("users", self.name))
         self._roles = set(_names(found.get("roles"), "role"))
         self.password = None
@@ -85,7 +85,7 @@ class EtcdUser:
         self.password = None
 
     def delete(self) -> None:
-        """EtcdKeyNotFound: there is no such user."""
+        """Delete the user. Raises EtcdKeyNotFound if it does not exist."""
         _ask(self.client, "DELETE", _path("users", self.name))
 
 
@@ -111,7 +111,7 @@ class EtcdRole:
         self._set(path, set(self.acls.get(path, "")) - _permission(permission))
 
     def read(self) -> None:
-        """Take over the server's permissions. EtcdKeyNotFound: there is no such role."""
+        """Load the permissions from the server. Raises EtcdKeyNotFound for an unknown role."""
         self.acls = _acls(_ask(self.client, "GET", _path("roles", self.name)))
 
     def write(self) -> None:
@@ -130,7 +130,7 @@ class EtcdRole:
             _ask(self.client, "PUT", path, document)
 
     def delete(self) -> None:
-        """EtcdKeyNotFound: there is no such role."""
+        """Delete the role. Raises EtcdKeyNotFound if it does not exist."""
         _ask(self.client, "DELETE", _path("roles", self.name))
 
     def _set(self, path: str, kinds: set[str]) -> None:
@@ -141,7 +141,7 @@ class EtcdRole:
 
 
 def _ask(client: Client, verb: str, path: str, document: Any = None) -> JsonObject:
-    """The answer's JSON, {} for none."""
+    """Send an auth request and return the decoded JSON response, or {} if it is empty."""
     answer = client.api_execute_json(f"{client.version_prefix}/auth/{path}", verb, document)
     return json.loads(answer.body) if answer.body.strip() else {}
 
@@ -153,7 +153,7 @@ def _path(kind: str, name: str) -> str:
 
 
 def _names(items: Iterable[Any] | None, field: str) -> list[str]:
-    """Names in a list of names or, as newer servers give it, of objects."""
+    """Extract user or role names. Older servers list strings, newer ones list objects."""
     return [item[field] if isinstance(item, dict) else item for item in items or ()]
 
 
@@ -169,7 +169,7 @@ def _permission(text: str) -> set[str]:
 
 
 def _acls(role: JsonObject) -> dict[str, str]:
-    """Permissions by path, as the server gives them."""
+    """Convert a role's JSON to a map from path to "R", "W" or "RW"."""
     permissions: JsonObject = role.get("permissions") or {}
     kv: JsonObject = permissions.get("kv") or {}
     read, write = set(kv.get("read") or ()), set(kv.get("write") or ())

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 Address = tuple[str, int]
 CLUSTER_ID: Final = "x-etcd-cluster-id"
-DEFAULT: Final = -1.0  # as a timeout: the client's own
+DEFAULT: Final = -1.0  # selects the client's own timeout
 _REFUSALS: Final[dict[int, type[EtcdException]]] = {
     401: EtcdInsufficientPermissions,
     403: EtcdInsufficientPermissions,
@@ -51,10 +51,10 @@ _REFUSALS: Final[dict[int, type[EtcdException]]] = {
 class Client:
     """A cluster's v2 API. Close it, or use it as a context manager.
 
-    host: a name, or pairs (host, port) that are tried in order. read_timeout: seconds a member may
-    take; waits have their own. cert, ca_cert: PEM files for `protocol="https"`; `cert` may be a
-    pair (certificate, key). allow_reconnect: when a member fails, go on with the other ones it has
-    named; a write is repeated only if it certainly was not sent.
+    host: a name, or pairs (host, port) that are tried in order. read_timeout: the default timeout
+    of a request, in seconds. cert, ca_cert: PEM files for `protocol="https"`; `cert` may be a pair
+    (certificate, key). allow_reconnect: fail over to the cluster's other members; a write is
+    repeated only if it certainly was not sent.
     """
 
     def __init__(
@@ -142,8 +142,8 @@ class Client:
     ) -> EtcdResult:
         """Read a key, or a directory with its children (`recursive`: all descendants).
 
-        quorum: agreed upon, not this member's own view. wait: return the next change instead, or
-        the first one from `waitIndex` on. timeout: seconds; 0 or None waits for ever.
+        quorum: make the read linearizable. wait: return the next change instead, or the first one
+        from `waitIndex` on. timeout: seconds; 0 or None waits for ever.
         """
         params: dict[str, Param] = {
             "recursive": recursive,
@@ -171,10 +171,11 @@ class Client:
         refresh: bool | None = None,
         timeout: float | None = DEFAULT,
     ) -> EtcdResult:
-        """Set a key, or make a directory; append: make a key in order below the directory `key`.
+        """Set a key or create a directory. With `append`, create an in-order key below `key`.
 
-        prevValue, prevIndex, prevExist: only if that is how it is now (EtcdCompareFailed,
-        EtcdAlreadyExist, EtcdKeyNotFound). ttl: seconds until it goes by itself.
+        `prevValue`, `prevIndex` and `prevExist` are conditions on the current state. If one fails,
+        the call raises EtcdCompareFailed, EtcdAlreadyExist or EtcdKeyNotFound. The key expires
+        after `ttl` seconds.
         """
         if append and (prevValue, prevIndex, prevExist) != (None, None, None):
             raise EtcdException("a key that is appended has no previous one")
@@ -197,11 +198,11 @@ class Client:
     def test_and_set(
         self, key: str, value: Value, prev_value: str | bytes, ttl: int | None = None
     ) -> EtcdResult:
-        """Set the key if its value is `prev_value`, else EtcdCompareFailed."""
+        """Set the key if its value is `prev_value`; otherwise raise EtcdCompareFailed."""
         return self.write(key, value, ttl=ttl, prevValue=prev_value)
 
     def update(self, obj: EtcdResult) -> EtcdResult:
-        """Write back a node that was read and changed; EtcdCompareFailed if others changed it."""
+        """Write back a modified node. Raises EtcdCompareFailed if it changed since the read."""
         assert obj.key is not None, "a node without a key was not read"
         index = None if obj.dir else obj.modifiedIndex
         value = None if obj.dir else obj.value
@@ -252,15 +253,18 @@ class Client:
         timeout: float | None = DEFAULT,
         recursive: bool | None = None,
     ) -> EtcdResult:
-        """The next change, or the first one from `index` on. EtcdWatchTimedOut after `timeout`."""
+        """Wait for the next change, or the first at or after `index`.
+
+        Raises EtcdWatchTimedOut after `timeout` seconds.
+        """
         return self.read(key, wait=True, waitIndex=index, recursive=recursive, timeout=timeout)
 
     def eternal_watch(
         self, key: str, index: int | None = None, recursive: bool | None = None
     ) -> Iterator[EtcdResult]:
-        """Every change from `index` (or from now) on, none left out.
+        """Yield every change, starting at `index` or, by default, with the next change.
 
-        EtcdEventIndexCleared when the events since have been dropped: etcd keeps a thousand.
+        Raises EtcdEventIndexCleared if the next event is no longer among the 1,000 that etcd keeps.
         """
         while True:
             try:
@@ -318,7 +322,7 @@ class Client:
 
     @property
     def store_stats(self) -> JsonObject:
-        """How many operations of which kind there were."""
+        """The store's operation counts, by kind."""
         return self._json(f"{self.version_prefix}/stats/store")
 
     # Calls -----------------------------------------------------------------------------------
@@ -330,7 +334,7 @@ class Client:
         params: Mapping[str, Param] | None = None,
         timeout: float | None = DEFAULT,
     ) -> Answer:
-        """Any call of the API: parameters go into the query, or into the form of a write."""
+        """Send a raw API request. `params` become the query, or the form body of a write."""
         return self._call(method, path, params or {}, self._timeout(timeout))
 
     def api_execute_json(
@@ -346,7 +350,7 @@ class Client:
     ) -> EtcdResult:
         path = self.key_endpoint + quote("/" + key.strip("/"))
         answer = self._call(verb, path, params, self._timeout(timeout))
-        if not answer.body:  # a wait that the member gave up
+        if not answer.body:  # the member ended the long poll without an event
             raise EtcdWatchTimedOut("the member ended the wait")
         found = _decoded(answer)
         result = EtcdResult(found.get("action"), found.get("node"), found.get("prevNode"))
@@ -362,7 +366,10 @@ class Client:
     def _call(
         self, verb: str, path: str, params: Mapping[str, Param], timeout: float | None
     ) -> Answer:
-        """The answer of a member. Raises what it refused with, or EtcdConnectionFailed."""
+        """Send a request and return the response.
+
+        Raises the exception for the server's error, or EtcdConnectionFailed.
+        """
         words = urlencode({k: _word(v) for k, v in params.items() if v is not None})
         waits = bool(params.get("wait"))
         if verb in ("PUT", "POST"):
@@ -427,7 +434,7 @@ class Client:
             address = self._next(address)
 
     def _next(self, failed: Address) -> Address:
-        """Leave a member that failed, unless another thread has done so."""
+        """Switch to the next member, unless another thread already has, and return it."""
         with self._lock:
             if self._current == failed:
                 at = self._addresses.index(failed) if failed in self._addresses else -1
@@ -466,7 +473,7 @@ def _refusal(answer: Answer) -> EtcdException:
         payload = {}
     if "errorCode" in payload:
         return from_answer(payload)
-    if "message" in payload:  # of users, roles and members
+    if "message" in payload:  # an error of the auth or members API
         kind = _REFUSALS.get(answer.status, EtcdException)
         return kind(str(payload["message"]), payload)
     if answer.status in (401, 403):

@@ -166,7 +166,7 @@ class Connections:
             connection.close()
 
     def _take(self, origin: Origin) -> http.client.HTTPConnection | None:
-        """An idle connection that its other end has not closed."""
+        """Take an idle connection that is still open from the pool, or return None."""
         while True:
             with self._lock:
                 idle = self._idle.get(origin)
@@ -240,7 +240,7 @@ def _parse_proxy(url: str) -> tuple[Origin, dict[str, str]]:
 
 
 def _is_dropped(connection: http.client.HTTPConnection) -> bool:
-    """Whether an idle connection has something to read, which can only be its end."""
+    """Whether the server has closed an idle connection, which makes its socket readable."""
     from select import POLLIN, poll
 
     if connection.sock is None:

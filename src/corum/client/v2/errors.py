@@ -8,7 +8,7 @@ from corum.values import JsonObject
 
 
 class EtcdException(Exception):
-    """A call that did not succeed. `payload` is etcd's own answer, as far as there was one."""
+    """A call failed. `payload` is etcd's error response, if there was one."""
 
     def __init__(self, message: str = "", payload: JsonObject | None = None) -> None:
         super().__init__(message)
@@ -16,7 +16,7 @@ class EtcdException(Exception):
 
 
 class EtcdValueError(EtcdException, ValueError):
-    """A value that etcd does not take."""
+    """etcd rejected a value as invalid."""
 
 
 class EtcdCompareFailed(EtcdValueError):
@@ -24,7 +24,7 @@ class EtcdCompareFailed(EtcdValueError):
 
 
 class EtcdDirNotEmpty(EtcdValueError):
-    """A directory with keys is deleted only recursively."""
+    """The directory is not empty, so it can only be deleted recursively."""
 
 
 class EtcdKeyError(EtcdException):
@@ -40,11 +40,11 @@ class EtcdNotFile(EtcdKeyError):
 
 
 class EtcdNotDir(EtcdKeyError):
-    """The key is no directory."""
+    """The key is not a directory."""
 
 
 class EtcdAlreadyExist(EtcdKeyError):
-    """The key was to be created, and is there."""
+    """The key already exists."""
 
 
 class EtcdRootReadOnly(EtcdKeyError):
@@ -56,7 +56,7 @@ class EtcdInsufficientPermissions(EtcdException):
 
 
 class EtcdEventIndexCleared(EtcdException):
-    """The events from this index on are not kept any more; read, and watch from there."""
+    """The requested index is no longer in the event history. Read again, then watch."""
 
 
 class EtcdWatcherCleared(EtcdException):
@@ -64,7 +64,7 @@ class EtcdWatcherCleared(EtcdException):
 
 
 class EtcdLeaderElectionInProgress(EtcdException):
-    """No leader for the moment."""
+    """The cluster currently has no leader."""
 
 
 class EtcdConnectionFailed(EtcdException):
@@ -110,7 +110,7 @@ _BY_CODE: Final[dict[int, type[EtcdException]]] = {
 
 
 def from_answer(payload: JsonObject) -> EtcdException:
-    """The exception for etcd's {"errorCode": .., "message": .., "cause": .., "index": ..}."""
+    """Return the exception for the JSON body of an etcd error response."""
     kind = _BY_CODE.get(int(payload.get("errorCode", 0)), EtcdException)
     message, cause = payload.get("message", "unknown error"), payload.get("cause", "")
     return kind(f"{message} : {cause}" if cause else str(message), payload)

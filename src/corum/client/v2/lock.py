@@ -1,8 +1,8 @@
-"""A lock on the v2 API, fair among its waiters: keys in order below one directory.
+"""A fair lock on the v2 API, built from in-order keys in one directory.
 
-The owner of the first key holds the lock; every other waiter waits for the key just before its own
-to go. A holder that dies loses its key when the TTL is over. So a holder that stalls for longer
-than its TTL may think it still holds the lock: `is_acquired` asks.
+The owner of the first key holds the lock. Each waiter watches the key just before its own. A dead
+holder's key expires after its TTL. A holder that stalls for longer than the TTL may wrongly believe
+that it still holds the lock; `is_acquired` checks with the cluster.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ REFRESHES_PER_TTL = 3  # a waiter refreshes its key this many times per TTL
 
 
 class Lock:
-    """The lock `lock_name` of a cluster. As a context manager it is held inside."""
+    """A distributed lock named `lock_name`. It can be used as a context manager."""
 
     def __init__(self, client: Client, lock_name: str) -> None:
         self.client = client
         self.name = lock_name
         self.uuid = uuid.uuid4().hex
         self.path = f"{client.lock_prefix.rstrip('/')}/{lock_name}"
-        self._key: str | None = None  # ours, while we wait for or hold the lock
+        self._key: str | None = None  # set while waiting for or holding the lock
 
     @property
     def is_taken(self) -> bool:

@@ -14,9 +14,10 @@ RAFT_INDEX = "x-raft-index"
 class EtcdResult:
     """A key or directory. `action` says what was done ("get", "set", "expire", ...).
 
-    `ttl` seconds are left, until `expiration` (a time as text); None: it stays. `createdIndex` and
-    `modifiedIndex` count changes of the whole tree; `etcd_index` is where the tree was when the
-    member answered. `prev_node`, where etcd tells it, is what was there before.
+    `ttl` is the number of seconds left and `expiration` the expiry time as text; both are None for
+    a permanent node. `createdIndex` and `modifiedIndex` count changes of the whole tree.
+    `etcd_index` is the tree's index at the time of the response. `prev_node` is the node's previous
+    state, if etcd sent it.
     """
 
     def __init__(
@@ -52,7 +53,7 @@ class EtcdResult:
 
     @property
     def leaves(self) -> Iterator[EtcdResult]:
-        """Keys and empty directories below, at any depth that was read; a key gives itself."""
+        """The keys and empty directories read below this node, or the node itself if a key."""
         return self.get_subtree(leaves_only=True)
 
     @property
@@ -61,7 +62,7 @@ class EtcdResult:
         return self.leaves
 
     def get_subtree(self, leaves_only: bool = False) -> Iterator[EtcdResult]:
-        """This node and everything below it that was read, parents first."""
+        """Yield this node and all descendants that were read, parents first."""
         if not self._nodes:
             yield self
             return
@@ -81,7 +82,7 @@ class EtcdResult:
         if not isinstance(other, EtcdResult):
             return NotImplemented
         mine, theirs = dict(self.__dict__), dict(other.__dict__)
-        for field in ("etcd_index", "raft_index"):  # of the answer, not of the node
+        for field in ("etcd_index", "raft_index"):  # these describe the response, not the node
             del mine[field], theirs[field]
         return mine == theirs
 

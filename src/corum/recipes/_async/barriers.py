@@ -36,7 +36,7 @@ class AsyncBarrier:
         self._key = to_bytes(name)
 
     async def hold(self) -> None:
-        """Close it. Raises AlreadyThere when it is closed."""
+        """Close the barrier. Raises AlreadyThere if it is already closed."""
         key = self._key
         if not await self.client.txn([version(key) == 0], [put(key)]):
             raise AlreadyThere("the barrier is held already")
@@ -46,7 +46,7 @@ class AsyncBarrier:
         await self.client.delete(self._key)
 
     async def wait(self, timeout_s: float | None = None) -> None:
-        """Return when it is open. Raises TimeoutError."""
+        """Wait until the barrier is open. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"the barrier {shown(self._key)} to open")
         while True:
             found = await self.client.range(self._key)
@@ -58,13 +58,12 @@ class AsyncBarrier:
 
 
 class AsyncDoubleBarrier:
-    """`count` participants begin together and end together.
+    """A barrier that `count` participants enter together and leave together.
 
     Guarantees: `enter` returns when `count` have entered, `leave` when all live participants have
     called it. A participant that dies does not hold the others up for longer than its session's
     TTL. A participant that dies before all have entered must be replaced, or the others keep
-    waiting.
-    Keys are `<name>/waiters/...` and `<name>/ready`, as of Go's recipes.DoubleBarrier.
+    waiting. Keys are `<name>/waiters/...` and `<name>/ready`, as in Go's recipes.DoubleBarrier.
     """
 
     def __init__(self, session: AsyncSession, name: Bytes, count: int) -> None:
@@ -88,7 +87,10 @@ class AsyncDoubleBarrier:
             await shielded(self._withdraw)
 
     async def enter(self, timeout_s: float | None = None) -> None:
-        """Wait until all are there. Raises TooMany, TimeoutError, SessionExpired."""
+        """Wait until all participants have entered.
+
+        Raises TooMany, TimeoutError, SessionExpired.
+        """
         assert self._key is None, "entered twice"
         deadline = Deadline(timeout_s, f"{self.count} participants at {shown(self._waiters)}")
         try:
@@ -116,7 +118,7 @@ class AsyncDoubleBarrier:
             return
         deadline = Deadline(timeout_s, f"all participants to leave {shown(self._waiters)}")
         client = self.session.client
-        while kvs := await self._present(self._began):  # not those who came for another round
+        while kvs := await self._present(self._began):  # ignores participants of later rounds
             lowest, highest = kvs[0], kvs[-1]
             if lowest.key == self._key == highest.key:
                 await client.txn([], [delete(self._ready), delete(self._key)])
@@ -135,7 +137,7 @@ class AsyncDoubleBarrier:
             key = self._key = b"%b/%d" % (self._waiters, time_ns())
             make = put(key, lease=session.lease_id)
             absent = create_revision(key) == 0
-            try:  # may be repeated: the key is there then, with our lease
+            try:  # safe to retry: a repeat finds the key with this session's lease
                 done = await retrying(lambda: session.client.txn([absent], [make], [get(key)]))  # noqa: B023
             except LEASE_NOT_FOUND:
                 raise SessionExpired("the session has ended") from None

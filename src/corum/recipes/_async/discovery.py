@@ -1,4 +1,4 @@
-"""Services that find each other: registration, discovery, balancing on the client's side.
+"""Service registration, discovery and client-side load balancing.
 
 Keys are `<service>/<address>` with the JSON of Go's clientv3/naming, so Go programs can resolve
 `etcd:///<service>` and find Python's instances, and the other way round.
@@ -31,12 +31,12 @@ T = TypeVar("T")
 
 
 class AsyncRegistration:
-    """This process as an instance of a service, for as long as its session lives.
+    """Registers this process as an instance of a service for the lifetime of its session.
 
-    Guarantees: its key lives as long as the session, and no longer. So health is the lease: a
-    process that dies, hangs or is cut off is no instance any more after the session's TTL. The
-    instance must check its own health, and `withdraw` when it is unhealthy.
-    metadata: anything JSON can hold; `load` in it is what `LeastLoaded` goes by.
+    Guarantees: its key lives as long as the session, and no longer. A process that dies, hangs or
+    is cut off is deregistered after the session's TTL. The instance must check its own health, and
+    `withdraw` when it is unhealthy. `metadata` may be any JSON value; `LeastLoaded` uses its `load`
+    field.
     """
 
     def __init__(
@@ -69,9 +69,9 @@ class AsyncRegistration:
 class AsyncServices:
     """A live local view of a service's instances. Use it as a context manager.
 
-    Guarantees: the result of `pick` was registered in the newest state that this process knows; it
-    is behind the cluster by a message, and a dead instance stays for up to its session's TTL. So a
-    request can fail: `avoid` the instance then and pick another one.
+    Guarantees: the result of `pick` was registered in the newest state that this process knows.
+    That state lags slightly behind the cluster, and a dead instance stays for up to its session's
+    TTL. So a request can fail: `avoid` the instance then and pick another one.
     """
 
     def __init__(
@@ -83,7 +83,7 @@ class AsyncServices:
         self._guard = Guard()
         self._in_flight: Counter[bytes] = Counter()
         self._avoided: dict[bytes, float] = {}
-        self._known: tuple[int, list[Instance]] = (-1, [])  # as of a revision
+        self._known: tuple[int, list[Instance]] = (-1, [])  # (revision, parsed instances)
 
     async def open(self) -> AsyncServices:
         await self._mirror.open()
@@ -99,7 +99,7 @@ class AsyncServices:
         await self._mirror.aclose()
 
     def instances(self) -> list[Instance]:
-        """All that are registered, sorted by key."""
+        """Return all registered instances, sorted by key."""
         return self._mirror.look(self._instances)
 
     def changes(self) -> AsyncChanges:
@@ -107,7 +107,10 @@ class AsyncServices:
         return self._mirror.changes()
 
     async def pick(self, timeout_s: float | None = None) -> Instance:
-        """The instance for the next request, waiting until there is one. Raises TimeoutError."""
+        """Return the instance for the next request, waiting until there is one.
+
+        Raises TimeoutError.
+        """
         return await self._mirror.wait_for(self._choose, timeout_s, "an instance")
 
     async def wait_for(
@@ -120,7 +123,7 @@ class AsyncServices:
         return await self._mirror.wait_for(lambda kvs: look(self._instances(kvs)), timeout_s)
 
     def use(self, timeout_s: float | None = None) -> AsyncUse:
-        """A request as a context manager: gives the instance, counts it as busy meanwhile."""
+        """Return a context manager that picks an instance and counts it as busy in the block."""
         return AsyncUse(self, timeout_s)
 
     def avoid(self, instance: Instance, rest_s: float) -> None:
@@ -129,7 +132,7 @@ class AsyncServices:
             self._avoided[instance.key] = monotonic() + rest_s
 
     def busy(self, instance: Instance, by: int) -> None:
-        """Count requests under way: +1 at the begin, -1 at the end."""
+        """Adjust an instance's count of in-flight requests: +1 at the start, -1 at the end."""
         with self._guard:
             self._in_flight[instance.key] += by
             if not self._in_flight[instance.key]:
@@ -146,8 +149,7 @@ class AsyncServices:
             return self._balancer.pick(rested or instances, self._in_flight)
 
     def _instances(self, kvs: Mapping[bytes, KeyValue]) -> list[Instance]:
-        """The instances in the current state, parsed once per state. Call it under the mirror's
-        lock."""
+        """Return the instances, parsed once per revision. Requires the mirror's lock."""
         revision, instances = self._known
         if revision != self._mirror.revision:
             found = [instance_of(kv) for _, kv in sorted(kvs.items())]

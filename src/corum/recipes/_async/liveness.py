@@ -1,4 +1,4 @@
-"""Which machines (or processes, or workers) are alive."""
+"""Tracks which machines, processes or workers are alive."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ class AsyncMonitor:
 
     Guarantees: a member that is away for longer than its TTL (plus the time of an election in the
     cluster) is reported as "left", a new one as "joined". Does not guarantee that a member reported
-    as "left" is dead: it may be cut off and still at work. Before its work is given to others it
-    must be made sure that it cannot do harm (fencing, see `locks`).
+    as "left" is dead: it may be cut off and still at work. Fence it off before giving its work to
+    others (see `locks`).
     """
 
     def __init__(self, client: AsyncClient, group: Bytes) -> None:
@@ -72,7 +72,7 @@ class AsyncMonitor:
         return {self._name(key): kv.value for key, kv in self._mirror.snapshot().items()}
 
     def missing(self, expected: Collection[str]) -> set[str]:
-        """The expected members that are not alive."""
+        """Return the expected members that are not alive."""
         return set(expected) - self.alive().keys()
 
     async def wait_alive(self, expected: Collection[str], timeout_s: float | None = None) -> None:
@@ -91,8 +91,10 @@ class AsyncMonitor:
         return self
 
     async def __anext__(self) -> Sighting:
-        """The next event; only one task may read them. A member that leaves and comes back
-        unnoticed has "changed"."""
+        """Return the next event. Only one task may iterate.
+
+        A member that leaves and returns between two reads is reported as "changed".
+        """
         return self._sighting(await anext(self._changes))
 
     def _sighting(self, change: Change) -> Sighting:

@@ -1,9 +1,9 @@
 """Locks: mutex, read/write lock, semaphore. Waiters are served in the order of their arrival.
 
-Common guarantees: while a lock is held and its session lives, no other holder that it excludes
-exists, in any process, thread or task, be it Python or, for mutex and read/write lock, Go's
-clientv3 on the same name. A holder that dies is out after its session's TTL. An `acquire` that
-fails, times out or is cancelled leaves no place behind.
+Common guarantees: while a lock is held and its session lives, no process, thread or task holds a
+conflicting lock. For the mutex and the read/write lock, this includes Go's clientv3. A dead holder
+loses the lock after its session's TTL. An `acquire` that fails, times out or is cancelled leaves no
+key behind.
 
 No such lock can guarantee that a holder notices in time that its session has ended. It may be
 stopped (garbage collection, a suspended machine) between looking at `held` and acting, while the
@@ -34,18 +34,18 @@ if TYPE_CHECKING:
 
 
 class _Hold:
-    """The identity of one `acquire`, until its release."""
+    """Identifies one acquisition of a lock until it is released."""
 
 
 # Subtasks inherit a context, and a context is never reused, unlike the id of a thread or task.
 _own_holds: ContextVar[tuple[ref[_Hold], ...]] = ContextVar("corum_lock_holds", default=())
-OWN_HOLDS_MAX = 256  # the newest ones; keeps `acquire` fast for a holder of many locks
+OWN_HOLDS_MAX = 256  # only the newest are tracked, to keep `acquire` fast with many locks
 
 
 class AsyncLock:
     """The common part of all locks. Create an AsyncMutex, AsyncSemaphore or AsyncReadWriteLock.
 
-    May be shared by threads (tasks): each `acquire` stands in line for itself, and as with
+    May be shared by threads (tasks): each `acquire` queues separately, and as with
     `threading.Lock`, any of them may release. Use it as a context manager. After its session has
     expired, `acquire` continues on a new lease.
     """
@@ -69,14 +69,14 @@ class AsyncLock:
         return self._hold(await queue.enter(b"", deadline))
 
     async def try_acquire(self) -> int | None:
-        """The fencing token if it can be held at once, else None."""
+        """Acquire the lock without waiting. Returns the fencing token, or None if it is taken."""
         place = await self._queue(await self.session._usable()).try_enter(b"")
         return None if place is None else self._hold(place)
 
     async def release(self, token: int | None = None) -> None:
         """Release the lock. Raises NotHeld.
 
-        token: which of several holds of this object; None: the latest.
+        If this object holds the lock several times, `token` selects one; the default is the latest.
         When the cluster does not answer, the session goes on trying in the background.
         """
         with self._guard:
@@ -89,20 +89,22 @@ class AsyncLock:
 
     @property
     def held(self) -> bool:
-        """Whether this object holds, as far as this process can know."""
+        """Whether this object holds the lock, as far as this process knows."""
         with self._guard:
             place = self._places.get(self._default_token())
         return place is not None and not place.is_lost
 
     async def wait_lost(self, token: int | None = None, timeout_s: float | None = None) -> None:
-        """Return when the lease behind a hold has ended. Raises NotHeld, TimeoutError."""
+        """Wait until the lease of the held lock has ended. Raises NotHeld, TimeoutError."""
         place = self._place(token)
         if not place.is_lost:
             await place.session.wait_lost(timeout_s)
 
     def condition(self, token: int | None = None) -> Condition:
-        """A transaction condition that holds while the lock is held (see `release` for the token).
-        Raises NotHeld."""
+        """Return a transaction condition that holds while the lock is held.
+
+        For `token`, see `release`. Raises NotHeld.
+        """
         return self._place(token).condition()
 
     def _place(self, token: int | None) -> Place:
@@ -136,7 +138,7 @@ class AsyncLock:
         return place.revision
 
     def _default_token(self) -> int:
-        """Return the token that a caller means by None.
+        """Return the token to use when the caller passes none.
 
         The holder of a lost lock must never be handed its successor's hold. So while a lost hold
         is not released, callers get their own hold, or else the lost one.
@@ -151,10 +153,10 @@ class AsyncLock:
 class AsyncMutex(AsyncLock):
     """One holder at a time; first come, first served.
 
-    Guarantees: while it is held and the session lives nobody else holds it. Does not guarantee
-    that a holder whose session has ended notices at once: use `condition()` or the fencing token.
-    Keys are `<name>/<lease id in hex>`, as of Go's `concurrency.Mutex`, `etcdctl lock` and the
-    Lock service, which it excludes and which exclude it. Names below `<name>/` belong to it.
+    Guarantees: while it is held and the session lives nobody else holds it. Does not guarantee that
+    a holder whose session has ended notices at once: use `condition()` or the fencing token. Keys
+    are `<name>/<lease id in hex>`, as in Go's `concurrency.Mutex`, `etcdctl lock` and the Lock
+    service, so all of them can share a lock. All keys below `<name>/` are reserved for the lock.
     Not reentrant: a second `acquire` waits, in the same thread too.
     """
 
@@ -166,11 +168,10 @@ class AsyncMutex(AsyncLock):
 class AsyncSemaphore(AsyncLock):
     """At most `limit` holders at a time; first come, first served.
 
-    Guarantees: of places whose session lives never more than `limit` are held. The limits of
-    `AsyncMutex` apply here too.
-    All must give the same `limit`: each decides for itself whether it is among the first. There is
-    no such recipe in Go; keys are `<name>/<lease id in hex>` with a number for further places.
-    Every release is seen by every waiter.
+    Guarantees: there are never more than `limit` holders with a live session. The limits of
+    `AsyncMutex` apply here too. All clients must use the same `limit`, because each checks its own
+    position in the queue. There is no such recipe in Go; keys are `<name>/<lease id in hex>` with a
+    numeric suffix if a session acquires more than once. Every release is seen by every waiter.
     """
 
     def __init__(self, session: AsyncSession, name: Bytes, limit: int) -> None:
@@ -179,14 +180,15 @@ class AsyncSemaphore(AsyncLock):
 
 
 class AsyncReadWriteLock:
-    """Admits many readers or one writer; a waiting writer blocks later readers, so it cannot
-    starve.
+    """A lock for many readers or one writer.
 
-    Guarantees: while a writer holds and its session lives nobody else does, while a reader does no
-    writer. The limits of `AsyncMutex` apply here too.
-    `reader` and `writer` are locks of their own kind. Keys are `<name>/read/...` and
-    `<name>/write/...`, as of Go's recipes.RWMutex, with which it is compatible.
-    A reader that wants to write must release first, else it waits for itself.
+    A waiting writer blocks later readers, so it cannot starve.
+
+    Guarantees: as long as its session lives, a writer excludes all other holders, and a reader
+    excludes writers. The limits of `AsyncMutex` apply here too. `reader` and `writer` are the two
+    locks to acquire. Keys are `<name>/read/...` and `<name>/write/...`, as in Go's recipes.RWMutex,
+    with which it is compatible. A reader that wants to write must release first, else it waits for
+    itself.
     """
 
     def __init__(self, session: AsyncSession, name: Bytes) -> None:

@@ -63,7 +63,7 @@ class AsyncMirror:
 
     @property
     def is_open(self) -> bool:
-        """Whether this process has opened it."""
+        """Whether this process has opened the mirror."""
         return self._background is not None and self._life == self.client.session.life
 
     async def __aenter__(self) -> AsyncMirror:
@@ -89,7 +89,7 @@ class AsyncMirror:
 
     @property
     def _state(self) -> RangeState:
-        """Return the state for reading. Raises RecipeError when nothing follows the range here."""
+        """The state, for reading. Raises RecipeError unless this process opened the mirror."""
         if self._life != self.client.session.life:
             name = shown(self.prefix)
             if self._life is None:
@@ -112,12 +112,15 @@ class AsyncMirror:
         return to_bytes(key) in self._state.kvs
 
     def snapshot(self) -> dict[bytes, KeyValue]:
-        """A copy of the whole state, of one revision."""
+        """Return a consistent copy of all keys."""
         with self._guard:
             return dict(self._state.kvs)
 
     def look(self, at: Callable[[Mapping[bytes, KeyValue]], T]) -> T:
-        """The result of `at` on the present state. `at` must be quick and must not wait."""
+        """Call `at` with the current state and return its result.
+
+        `at` must be quick and must not block.
+        """
         with self._guard:
             return at(self._state.kvs)
 
@@ -147,7 +150,7 @@ class AsyncMirror:
         await self.wait_for(lambda _: self._state.revision >= revision, timeout_s)
 
     def changes(self) -> AsyncChanges:
-        """Changes from now on; see `AsyncChanges`."""
+        """Return an iterator of future changes; see `AsyncChanges`."""
         reader = AsyncChanges(self)
         with self._guard:
             self._readers.add(reader)
@@ -212,7 +215,7 @@ class AsyncMirror:
                 return
 
     async def _load(self) -> None:
-        """The range as of one revision, in pages."""
+        """Load the whole range page by page, at a single revision."""
         begin, end = key_range(self.prefix, None, prefix=True)
         while True:
             try:
@@ -259,6 +262,9 @@ class AsyncChanges:
         return self._taken.pop()
 
     async def receive(self, timeout_s: float | None = None) -> list[Change]:
-        """All changes not yet seen, at least one. Raises TimeoutError, RecipeError when closed."""
+        """Wait for unread changes and return all of them.
+
+        Raises TimeoutError, or RecipeError if the mirror is closed.
+        """
         mirror = self._mirror
         return await mirror.wait_for(lambda _: self.unseen.take(), timeout_s, "a change")

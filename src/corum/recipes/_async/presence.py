@@ -46,7 +46,7 @@ class AsyncPresence:
             raise SessionExpired("the session has ended") from None
 
     async def withdraw(self) -> None:
-        """Delete the key if it is still ours."""
+        """Delete the key if it is still attached to this session's lease."""
         if not self.session.lost:
             await shielded(self._delete)
 

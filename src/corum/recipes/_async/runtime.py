@@ -22,7 +22,7 @@ Guard = nullcontext  # no lock is needed: tasks switch only at an await
 
 
 def caller_id() -> int:
-    """The running task, as long as it runs."""
+    """Return an id for the current task. It may be reused after the task ends."""
     return id(asyncio.current_task())
 
 
@@ -46,8 +46,10 @@ class Notifier:
 
 
 async def shielded(work: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs) -> T:
-    """The result of `work`. A cancellation is passed on when the work has ended, so the caller
-    knows what must be undone."""
+    """Run `work` to completion and return its result.
+
+    A cancellation is deferred until the work has ended, so the caller knows what to undo.
+    """
     task = asyncio.ensure_future(work(*args, **kwargs))
     cancelled: asyncio.CancelledError | None = None
     while not task.done():

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @value
 class Notice:
-    """A message and its revision. Wait for messages `after` it to miss none."""
+    """A message and its revision. Pass the revision to `wait` as `after` to miss no message."""
 
     content: bytes
     revision: int
@@ -28,9 +28,9 @@ class AsyncSignal:
     """A key whose changes are notifications; every waiter gets each of them.
 
     Guarantees: `wait(after)` gives the first notice after a revision, also if it came before the
-    call; so a waiter that passes on the revision of its last notice sees all of them, in order,
-    over restarts of its own and broken connections. When it was away so long that notices have
-    been compacted away, Compacted is raised. The sender does not learn which waiters got a notice.
+    call. A waiter that always passes the revision of its last notice sees all notices in order,
+    across restarts and reconnections. If notices that it missed are compacted, `wait` raises
+    Compacted. The sender does not learn which waiters got a notice.
     """
 
     def __init__(self, client: AsyncClient, name: Bytes) -> None:
@@ -42,12 +42,15 @@ class AsyncSignal:
         return (await self.client.put(self._key, content)).header.revision
 
     async def last(self) -> Notice:
-        """The last notice; with revision 0 if there was none yet."""
+        """Return the latest notice. Its revision is 0 if none was sent yet."""
         found = await self.client.get(self._key)
         return Notice(found.value, found.mod_revision) if found else Notice(b"", 0)
 
     async def wait(self, after: int | None = None, timeout_s: float | None = None) -> Notice:
-        """The first notice after a revision; None: from now on. Raises TimeoutError, Compacted."""
+        """Wait for the first notice after revision `after`, or by default for the next one.
+
+        Raises TimeoutError, Compacted.
+        """
         require_real_time(self.client)
         deadline = Deadline(timeout_s, f"a notice of {shown(self._key)}")
         if after is None:

@@ -1,4 +1,4 @@
-"""Software transactional memory: a function that reads and writes keys as if it were alone."""
+"""Software transactional memory: runs a function's reads and writes as one transaction."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ async def atomically(
     """Run `work` until an attempt is committed, and return that attempt's result.
 
     Guarantees: the writes of `work` happen in one revision, and only if no concurrent change
-    violates `isolation`; otherwise `work` runs again. Nothing blocks: of transactions in conflict
-    one always gets through. An exception in `work` ends it without writing anything.
-    Does not guarantee fairness; and when the answer to the commit is lost (Unavailable,
-    DeadlineExceeded) it is not known whether it took place, so it is not repeated.
+    violates `isolation`; otherwise `work` runs again. Nothing blocks: one of several conflicting
+    transactions always succeeds. An exception in `work` ends it without writing anything. Does not
+    guarantee fairness; and when the answer to the commit is lost (Unavailable, DeadlineExceeded) it
+    is not known whether it took place, so it is not repeated.
 
-    `work` gets an `AsyncTransaction`, may run any number of times and should do nothing else than
-    read and write with it. prefetch: keys it will read, fetched in one call. timeout_s: no attempt
-    begins later, then TimeoutError.
+    `work` gets an `AsyncTransaction`, may run any number of times and should have no other side
+    effects. The keys in `prefetch` are read in advance, in one call. After `timeout_s` seconds,
+    TimeoutError is raised instead of starting another attempt.
     """
     deadline = Deadline(timeout_s, "a transaction: others were always faster")
     keys = [to_bytes(key) for key in prefetch]
@@ -49,7 +49,7 @@ async def atomically(
             transaction.sets.fetch(keys, _kvs(fetched), fetched.header.revision)
         try:
             result = await work(transaction)
-        except Compacted:  # it took so long that its snapshot is gone
+        except Compacted:  # the revision that this attempt reads was compacted
             fetched = None
         else:
             sets = transaction.sets
@@ -64,25 +64,25 @@ async def atomically(
 
 
 class AsyncTransaction:
-    """The keys as one attempt sees them: its own writes, or else the value that it first read."""
+    """One attempt of a transaction. A read returns its own write, or else the value first read."""
 
     def __init__(self, client: AsyncClient, isolation: Isolation) -> None:
         self._client = client
         self.sets = Sets(isolation)
 
     async def get(self, key: Bytes) -> bytes | None:
-        """The value; None when there is no such key."""
+        """Return the key's value, or None if it does not exist."""
         (found,) = await self.get_many(key)
         return found
 
     async def get_many(self, *keys: Bytes) -> tuple[bytes | None, ...]:
-        """The values of several keys, those not yet known in one call."""
+        """Return the values of several keys, fetching the uncached ones in one call."""
         wanted = [to_bytes(key) for key in keys]
         await self._fetch([key for key in wanted if key not in self.sets.writes])
         return tuple(self._value(key) for key in wanted)
 
     async def revision(self, key: Bytes) -> int:
-        """The revision of the key's last change when it was read; 0: not there."""
+        """Return the key's mod revision as this attempt read it, or 0 if the key is missing."""
         wanted = to_bytes(key)
         await self._fetch([wanted])
         found = self.sets.read(wanted)
@@ -109,5 +109,5 @@ class AsyncTransaction:
 
 
 def _kvs(done: TxnResult) -> list[KeyValue]:
-    """The records found by the ranges of a transaction."""
+    """Return the records found by the ranges of a transaction."""
     return [kv for part in done.results if isinstance(part, RangeResult) for kv in part.kvs]

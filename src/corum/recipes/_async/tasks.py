@@ -30,17 +30,16 @@ if TYPE_CHECKING:
     from corum.client.results import Event, KeyValue
     from corum.recipes._async.session import AsyncSession
 
-AHEAD_KEYS = 100  # oldest tasks looked at, at once
+AHEAD_KEYS = 100  # unclaimed tasks fetched per read
 
 
 class AsyncTasks:
     """Tasks under a name: `<name>/todo/<id>`, `<name>/claims/<id>`, `<name>/done/<id>`.
 
-    Guarantees: a task is stored until it has a result. It is worked at by one live worker at a
-    time; when that one's session ends, another one gets it (at least once), so work should be such
-    that beginning it twice does no harm. It has exactly one result: a worker that has lost its
-    claim cannot `finish`. Tasks are begun in the order of their submission.
-    The result stays until `forget`.
+    Guarantees: a task is stored until it has a result. One live worker processes it at a time. If
+    that worker's session ends, another worker gets the task (at-least-once delivery), so the work
+    should be idempotent. It has exactly one result: a worker that has lost its claim cannot
+    `finish`. Tasks are begun in the order of their submission. The result stays until `forget`.
     """
 
     def __init__(self, client: AsyncClient, name: Bytes) -> None:
@@ -61,7 +60,7 @@ class AsyncTasks:
         return (await self.client.txn(absent, [make])).succeeded
 
     async def wait(self, task_id: str, timeout_s: float | None = None) -> bytes:
-        """The result of a task, when it is there. Raises TimeoutError."""
+        """Wait for a task to finish and return its result. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"the result of task {task_id}")
         key = self._done + task_id.encode()
         while True:
@@ -81,7 +80,7 @@ class AsyncTasks:
     async def take(self, session: AsyncSession, timeout_s: float | None = None) -> AsyncTask:
         """Claim the oldest unclaimed task, waiting until there is one. Raises TimeoutError.
 
-        Use it as a context manager: left without `finish`, it is given back.
+        Use the task as a context manager: leaving the block without `finish` releases the claim.
         """
         deadline = Deadline(timeout_s, f"a task of {shown(self._all)}")
         while True:
@@ -130,7 +129,7 @@ class AsyncTasks:
 
 
 class AsyncTask:
-    """A task that this session works at: `content`, and `finish` with a result."""
+    """A claimed task. Process its `content`, then call `finish` with the result."""
 
     def __init__(self, tasks: AsyncTasks, session: AsyncSession, kv: KeyValue) -> None:
         self.session = session
@@ -149,11 +148,11 @@ class AsyncTask:
 
     @property
     def fence(self) -> int:
-        """A number that grows with every worker that takes the task; see `locks`."""
+        """The fencing token, which increases each time a worker claims the task; see `locks`."""
         return self._claimed
 
     def condition(self) -> Condition:
-        """A transaction condition that holds while we have the claim."""
+        """Return a transaction condition that holds while this worker has the claim."""
         return create_revision(self._claim) == self._claimed
 
     async def __aenter__(self) -> AsyncTask:
@@ -163,7 +162,7 @@ class AsyncTask:
         await self.give_back()
 
     async def finish(self, result: Bytes = b"") -> None:
-        """Finish the task and deliver its result. Raises NotHeld when another one has the task."""
+        """Finish the task and deliver its result. Raises NotHeld if the claim was lost."""
         client = self.session.client
         change = [delete(self._todo), delete(self._claim), put(self._done, result)]
         if not self._claimed or not await client.txn([self.condition()], change):

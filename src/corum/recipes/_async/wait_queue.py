@@ -41,12 +41,14 @@ class Place:
         return self.session.lost or self.session.lease_id != self.lease_id
 
     def condition(self) -> Condition:
-        """A transaction condition that holds while we have this place."""
+        """Return a transaction condition that holds while this key is in the queue."""
         return create_revision(self.key) == self.revision
 
 
 class AsyncWaitQueue:
-    """Queues keys below `own`. A key is admitted when fewer than `limit` below `ahead` are older.
+    """A queue of waiters, each with a key below the prefix `own`.
+
+    A waiter is admitted when the prefix `ahead` has fewer than `limit` keys older than its own.
 
     Invariant: `enter` either returns a place or leaves no key behind, however it ends.
     """
@@ -59,7 +61,10 @@ class AsyncWaitQueue:
         self._limit = limit
 
     async def enter(self, content: bytes, deadline: Deadline) -> Place:
-        """Wait for one's turn. Raises TimeoutError, SessionExpired, ClientError."""
+        """Join the queue and wait to be admitted.
+
+        Raises TimeoutError, SessionExpired, ClientError.
+        """
         self._session.check()
         key = self._session.reserve(self._own)
         try:
@@ -89,7 +94,7 @@ class AsyncWaitQueue:
         return None
 
     async def leave(self, place: Place) -> None:
-        """Give the place up, also when the caller is being cancelled."""
+        """Leave the queue, even if the caller is being cancelled."""
         await shielded(place.session.withdraw, self._own, place.key)
 
     async def _put(self, key: bytes, content: bytes) -> tuple[Place, bool]:
@@ -114,9 +119,9 @@ class AsyncWaitQueue:
         return Place(key, found.kvs[0].create_revision, self._session, lease), False
 
     async def _look(self, place: Place) -> tuple[tuple[KeyValue, ...], int]:
-        """The keys of `ahead` older than ours, newest first, and the revision seen.
+        """Return the keys ahead of `place`, newest first, and the revision of the read.
 
-        All of them if more than one may hold, else at most one.
+        If the limit is 1, only the immediate predecessor is returned.
         """
         older = get(
             self._ahead,
@@ -143,7 +148,7 @@ class AsyncWaitQueue:
             except (Unavailable, DeadlineExceeded):
                 if deadline.left_s() == 0:
                     raise
-                continue  # a waiter outlasts an outage as long as its session does
+                continue  # keep waiting through an outage while the session is alive
             if len(older) < self._limit:
                 return
             try:
@@ -155,13 +160,13 @@ class AsyncWaitQueue:
                 pass  # history is gone; look again
 
     async def _wait_deleted(self, key: bytes, revision: int, deadline: Deadline) -> None:
-        """Only the next one ahead is watched, so one release wakes one waiter."""
+        """Wait for the predecessor's key to be deleted, so one release wakes only one waiter."""
         watch = await self._session.watch(key, revision=revision + 1, puts=False)
         async with aclosing(watch.follows_read()):
             await self._session.events_of(watch, deadline)
 
     async def _wait_for_place(self, older: set[bytes], revision: int, deadline: Deadline) -> None:
-        """Any of them may go, so all are watched. Events update the count without a new read."""
+        """Watch deletions until fewer than `limit` of the `older` keys remain."""
         watch = await self._session.watch(
             self._ahead, prefix=True, revision=revision + 1, puts=False
         )

@@ -33,9 +33,9 @@ async def wait_change(
     puts: bool = True,
     deletes: bool = True,
 ) -> tuple[Event, ...]:
-    """The first changes after the revision `after`; () when history was compacted: look again.
+    """Wait for the first events after revision `after`, and return them. Raises TimeoutError.
 
-    Raises TimeoutError.
+    Returns () if that revision is compacted; the caller must then read again.
     """
     require_real_time(client)
     watch = client.watch(key, prefix=prefix, revision=after + 1, puts=puts, deletes=deletes)

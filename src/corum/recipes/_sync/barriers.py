@@ -37,7 +37,7 @@ class Barrier:
         self._key = to_bytes(name)
 
     def hold(self) -> None:
-        """Close it. Raises AlreadyThere when it is closed."""
+        """Close the barrier. Raises AlreadyThere if it is already closed."""
         key = self._key
         if not self.client.txn([version(key) == 0], [put(key)]):
             raise AlreadyThere("the barrier is held already")
@@ -47,7 +47,7 @@ class Barrier:
         self.client.delete(self._key)
 
     def wait(self, timeout_s: float | None = None) -> None:
-        """Return when it is open. Raises TimeoutError."""
+        """Wait until the barrier is open. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"the barrier {shown(self._key)} to open")
         while True:
             found = self.client.range(self._key)
@@ -59,13 +59,12 @@ class Barrier:
 
 
 class DoubleBarrier:
-    """`count` participants begin together and end together.
+    """A barrier that `count` participants enter together and leave together.
 
     Guarantees: `enter` returns when `count` have entered, `leave` when all live participants have
     called it. A participant that dies does not hold the others up for longer than its session's
     TTL. A participant that dies before all have entered must be replaced, or the others keep
-    waiting.
-    Keys are `<name>/waiters/...` and `<name>/ready`, as of Go's recipes.DoubleBarrier.
+    waiting. Keys are `<name>/waiters/...` and `<name>/ready`, as in Go's recipes.DoubleBarrier.
     """
 
     def __init__(self, session: Session, name: Bytes, count: int) -> None:
@@ -89,7 +88,10 @@ class DoubleBarrier:
             shielded(self._withdraw)
 
     def enter(self, timeout_s: float | None = None) -> None:
-        """Wait until all are there. Raises TooMany, TimeoutError, SessionExpired."""
+        """Wait until all participants have entered.
+
+        Raises TooMany, TimeoutError, SessionExpired.
+        """
         assert self._key is None, "entered twice"
         deadline = Deadline(timeout_s, f"{self.count} participants at {shown(self._waiters)}")
         try:
@@ -117,7 +119,7 @@ class DoubleBarrier:
             return
         deadline = Deadline(timeout_s, f"all participants to leave {shown(self._waiters)}")
         client = self.session.client
-        while kvs := self._present(self._began):  # not those who came for another round
+        while kvs := self._present(self._began):  # ignores participants of later rounds
             lowest, highest = kvs[0], kvs[-1]
             if lowest.key == self._key == highest.key:
                 client.txn([], [delete(self._ready), delete(self._key)])
@@ -136,7 +138,7 @@ class DoubleBarrier:
             key = self._key = b"%b/%d" % (self._waiters, time_ns())
             make = put(key, lease=session.lease_id)
             absent = create_revision(key) == 0
-            try:  # may be repeated: the key is there then, with our lease
+            try:  # safe to retry: a repeat finds the key with this session's lease
                 done = retrying(lambda: session.client.txn([absent], [make], [get(key)]))  # noqa: B023
             except LEASE_NOT_FOUND:
                 raise SessionExpired("the session has ended") from None

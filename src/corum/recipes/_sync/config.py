@@ -24,9 +24,10 @@ log = logging.getLogger("corum.recipes")
 
 
 def publish(client: Client, prefix: Bytes, settings: Mapping[str, Bytes | None]) -> int:
-    """Set `<prefix><name>` for every name, None deletes it; all in one revision, which is returned.
+    """Write each setting to `<prefix><name>` in one transaction. A value of None deletes the key.
 
-    0 if nothing was changed. At most 128 settings at a time (the server's --max-txn-ops).
+    Returns the revision, or 0 if nothing changed. One call can write at most 128 settings (the
+    server's --max-txn-ops).
     """
     start = to_bytes(prefix)
     operations = [
@@ -39,12 +40,12 @@ def publish(client: Client, prefix: Bytes, settings: Mapping[str, Bytes | None])
 
 
 class Config:
-    """The settings below a prefix as text, followed as they change. Use it as a context manager.
+    """A live view of the text settings below a prefix. Use it as a context manager.
 
     Guarantees: settings that were published together are seen together, and never older ones after
     newer ones. Reading is local and does not fail while the cluster cannot be reached; then the
-    settings are the last ones known. A follower that is slow may not see every value in between,
-    but always the last one. A value that is not UTF-8 is logged and treated as missing.
+    settings are the last ones known. A slow reader may skip intermediate values, but always sees
+    the latest. A value that is not UTF-8 is logged and treated as missing.
     """
 
     def __init__(self, client: Client, prefix: Bytes) -> None:
@@ -112,7 +113,7 @@ class Config:
         return {name: text for name, text in texts.items() if text is not None}
 
     def _text(self, kv: KeyValue) -> str | None:
-        """The value; None if it is no text, which is logged once."""
+        """Decode the value. If it is not UTF-8, log that once and return None."""
         try:
             return kv.text
         except UnicodeDecodeError:

@@ -36,20 +36,20 @@ _callers: WeakValueDictionary[tuple[int, bytes], _Callers] = WeakValueDictionary
 class Counter:
     """A whole number, stored as decimal text in one key; a missing key counts as 0.
 
-    Guarantees: no addition is lost and none takes place twice; `add` returns what the number was
-    right after it, so numbers from `add(1)` are unique and grow: a source of ids. When the answer
-    to an `add` is lost (Unavailable, DeadlineExceeded) it may or may not have taken place, and is
-    not repeated. Callers that share a client take turns, so each `add` costs one log entry.
-    Different clients back off after a conflict.
+    Guarantees: no addition is lost and none takes place twice; `add` returns the new value, so the
+    results of `add(1)` are unique, increasing and usable as ids. When the answer to an `add` is
+    lost (Unavailable, DeadlineExceeded) it may or may not have taken place, and is not repeated.
+    Callers that share a client take turns, so each `add` costs one log entry. Different clients
+    back off after a conflict.
     """
 
     def __init__(self, client: Client, key: Bytes) -> None:
         self.client = client
         self._key = to_bytes(key)
-        self._guess = (0, 0)  # value and revision as last seen; saves a read when nobody else adds
+        self._guess = (0, 0)  # last seen (value, revision); saves a read if uncontended
 
     def value(self) -> int:
-        """The number now. Raises ValueError when the key holds something else."""
+        """Return the current value. Raises ValueError if the key does not hold an integer."""
         found = self.client.get(self._key)
         return int(found.value) if found else 0
 

@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 
 
 class Election:
-    """Elects one leader among the candidates for a name; the longest waiting one succeeds it.
+    """Elects one leader among the candidates for a name, in the order of their arrival.
 
-    Guarantees: of all whose session lives at most one leads. `condition()` in a transaction makes
-    what a leader writes to etcd impossible after its time; `campaign` gives a fencing token for
-    everything else. Does not guarantee that a leader whose session has ended knows it at once (see
-    `Session`), nor that there is a leader at all times.
+    Guarantees: at most one candidate with a live session leads. A transaction with `condition()`
+    fails once the leadership is lost. For writes outside etcd, `campaign` returns a fencing token.
+    Does not guarantee that a leader whose session has ended knows it at once (see `Session`),
+    nor that there is a leader at all times.
 
-    Keys are `<name>/<lease id in hex>` with the proclaimed value, as of Go's
+    Keys are `<name>/<lease id in hex>` with the proclaimed value, as in Go's
     `concurrency.Election`, `etcdctl elect` and the Election service, which may take part.
     """
 
@@ -55,14 +55,14 @@ class Election:
         return place.revision
 
     def proclaim(self, value: Bytes) -> None:
-        """Show another value, without a new election. Raises NotHeld when not the leader."""
+        """Publish a new value without a new election. Raises NotHeld if not the leader."""
         place = self._elected()
         change = put(place.key, value, lease=place.lease_id)
         if not retrying(lambda: self.session.client.txn([place.condition()], [change])):
             raise NotHeld("not the leader any more")
 
     def resign(self) -> None:
-        """Let another one lead. It has no effect on a candidate that does not lead."""
+        """Give up the leadership. Does nothing if this candidate is not the leader."""
         with self._guard:
             place, self._place = self._place, None
         if place is not None:
@@ -74,8 +74,10 @@ class Election:
         return (place := self._place) is not None and not place.is_lost
 
     def condition(self) -> Condition:
-        """A transaction condition that holds while this candidate leads. Raises NotHeld when never
-        elected."""
+        """Return a transaction condition that holds while this candidate leads.
+
+        Raises NotHeld when never elected.
+        """
         return self._elected().condition()
 
     def leader(self) -> KeyValue | None:
@@ -105,22 +107,23 @@ class Observer:
         self._prefix = to_bytes(name) + b"/"
 
     def leader(self) -> KeyValue | None:
-        """The leader's key and value, None when there is none; linearizable."""
+        """Return the leader's key and value, or None without a leader. The read is linearizable."""
         found = self.client.range(
             self._prefix, prefix=True, limit=1, order="ascend", sort_by="create"
         )
         return found.kvs[0] if found.kvs else None
 
     def observe(self) -> Leaders:
-        """The leaders from now on, the present one first; see `Leaders`."""
+        """Iterate over the current leader and its successors; see `Leaders`."""
         return Leaders(self.client, self._prefix)
 
 
 class Leaders:
-    """An iterator of leaders: a new one, or a new value of the same one (see `create_revision`).
+    """An iterator that yields when the leader or its value changes.
 
-    Every value of a leader that is seen is handed out, in order; a leader that resigned before it
-    was seen is not. Close it, from another thread too, or use it as a context manager.
+    A new leader has a new `create_revision`. Once a leader is observed, all its values are yielded
+    in order. A leader that resigns before it is observed is skipped. Close the iterator, from any
+    thread, or use it as a context manager.
     """
 
     def __init__(self, client: Client, prefix: bytes) -> None:

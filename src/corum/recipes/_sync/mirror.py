@@ -64,7 +64,7 @@ class Mirror:
 
     @property
     def is_open(self) -> bool:
-        """Whether this process has opened it."""
+        """Whether this process has opened the mirror."""
         return self._background is not None and self._life == self.client.session.life
 
     def __enter__(self) -> Mirror:
@@ -90,7 +90,7 @@ class Mirror:
 
     @property
     def _state(self) -> RangeState:
-        """Return the state for reading. Raises RecipeError when nothing follows the range here."""
+        """The state, for reading. Raises RecipeError unless this process opened the mirror."""
         if self._life != self.client.session.life:
             name = shown(self.prefix)
             if self._life is None:
@@ -113,12 +113,15 @@ class Mirror:
         return to_bytes(key) in self._state.kvs
 
     def snapshot(self) -> dict[bytes, KeyValue]:
-        """A copy of the whole state, of one revision."""
+        """Return a consistent copy of all keys."""
         with self._guard:
             return dict(self._state.kvs)
 
     def look(self, at: Callable[[Mapping[bytes, KeyValue]], T]) -> T:
-        """The result of `at` on the present state. `at` must be quick and must not wait."""
+        """Call `at` with the current state and return its result.
+
+        `at` must be quick and must not block.
+        """
         with self._guard:
             return at(self._state.kvs)
 
@@ -148,7 +151,7 @@ class Mirror:
         self.wait_for(lambda _: self._state.revision >= revision, timeout_s)
 
     def changes(self) -> Changes:
-        """Changes from now on; see `Changes`."""
+        """Return an iterator of future changes; see `Changes`."""
         reader = Changes(self)
         with self._guard:
             self._readers.add(reader)
@@ -213,7 +216,7 @@ class Mirror:
                 return
 
     def _load(self) -> None:
-        """The range as of one revision, in pages."""
+        """Load the whole range page by page, at a single revision."""
         begin, end = key_range(self.prefix, None, prefix=True)
         while True:
             try:
@@ -260,6 +263,9 @@ class Changes:
         return self._taken.pop()
 
     def receive(self, timeout_s: float | None = None) -> list[Change]:
-        """All changes not yet seen, at least one. Raises TimeoutError, RecipeError when closed."""
+        """Wait for unread changes and return all of them.
+
+        Raises TimeoutError, or RecipeError if the mirror is closed.
+        """
         mirror = self._mirror
         return mirror.wait_for(lambda _: self.unseen.take(), timeout_s, "a change")

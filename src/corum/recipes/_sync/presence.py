@@ -47,7 +47,7 @@ class Presence:
             raise SessionExpired("the session has ended") from None
 
     def withdraw(self) -> None:
-        """Delete the key if it is still ours."""
+        """Delete the key if it is still attached to this session's lease."""
         if not self.session.lost:
             shielded(self._delete)
 

@@ -2,11 +2,11 @@
 """Queues for any number of producers and consumers, in any process.
 
 Common guarantees: an item is given to one consumer, once, in order; it is stored like any other key
-and outlives its producer. An item belongs to its consumer from then on: if that dies before it is
-done with it, the item is gone (at most once). For work that must be done, see `tasks`.
-When the answer to a `put` or `get` is lost (Unavailable, DeadlineExceeded), the item may have been
-put, or may be gone; neither is repeated. A `get` that is cancelled takes nothing, but may move an
-item to the end of an Queue. Keys are as of Go's recipes.Queue and PriorityQueue.
+and outlives its producer. An item is lost if its consumer dies while processing it (at-most-once
+delivery). For work that must be done, see `tasks`. When the answer to a `put` or `get` is lost
+(Unavailable, DeadlineExceeded), the item may have been put, or may be gone; neither is repeated. A
+`get` that is cancelled takes nothing, but may move an item to the end of an Queue. Keys are
+the same as in Go's recipes.Queue and PriorityQueue.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ PRIORITY_MAX = 65_535
 
 
 class _Takable:
-    """The common part of all queues: items below a prefix, one of which is due."""
+    """Base class of the queues, which store their items below a prefix."""
 
     def __init__(self, client: Client, name: Bytes) -> None:
         self.client = client
         self._prefix = to_bytes(name) + b"/"
 
     def get(self, timeout_s: float | None = None) -> bytes:
-        """Take the item that is due, waiting for one. Raises TimeoutError."""
+        """Remove and return the next item, waiting for one if necessary. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"an item of the queue {shown(self._prefix)}")
         while True:
             item, revision = self._take()
@@ -49,11 +49,11 @@ class _Takable:
             wait_change(self.client, self._prefix, revision, deadline, prefix=True, deletes=False)
 
     def try_get(self) -> bytes | None:
-        """Take the item that is due; None when there is none."""
+        """Remove and return the next item, or return None if the queue is empty."""
         return (self._take())[0]
 
     def size(self) -> int:
-        """How many items there are now."""
+        """Return the number of items in the queue."""
         return (_count(self.client, self._prefix))[0]
 
     def wait_size(self, fits: Callable[[int], bool], timeout_s: float | None = None) -> int:
@@ -61,12 +61,12 @@ class _Takable:
         return wait_size(self.client, self._prefix, fits, timeout_s)
 
     def _take(self) -> tuple[bytes | None, int]:
-        """The item, or None and the revision at which there was none."""
+        """Take the next item. If the queue is empty, return None and the revision of the read."""
         raise NotImplementedError
 
 
 class Queue(_Takable):
-    """First in, first out, by the order in which the cluster took the items.
+    """A FIFO queue, ordered by when the cluster committed each item.
 
     Guarantees: an item is given to one consumer, at most once, and outlives its producer. An item
     is lost if its consumer dies after taking it.
@@ -77,7 +77,7 @@ class Queue(_Takable):
     def __init__(self, client: Client, name: Bytes) -> None:
         super().__init__(client, name)
         self._guard = Guard()
-        # Items seen at the front. They stay in front: whatever comes later has a larger revision.
+        # Caches the front of the queue. Later items have higher revisions and cannot overtake it.
         self._ahead: deque[KeyValue] = deque()
 
     def put(self, item: Bytes) -> int:
@@ -89,7 +89,7 @@ class Queue(_Takable):
                 return done.header.revision
 
     def peek(self) -> bytes | None:
-        """The oldest item, left where it is."""
+        """Return the oldest item without removing it, or None if the queue is empty."""
         found = self._first(1)
         return found.kvs[0].value if found.kvs else None
 
@@ -111,7 +111,7 @@ class Queue(_Takable):
             return claim(self.client, found)
         except BaseException:
             with self._guard:
-                self._ahead.clear()  # it may still be in front
+                self._ahead.clear()  # the popped item may still be first in the queue
             raise
 
     def _first(self, limit: int) -> RangeResult:
@@ -124,9 +124,9 @@ class PriorityQueue(_Takable):
     """A queue that returns the lowest priority number first, and the oldest item among equals.
 
     Guarantees: an item is given to one consumer, at most once, and outlives its producer. An item
-    is lost if its consumer dies after taking it.
-    Keys are `<name>/<priority, 5 digits>/<number, 16 digits>`; the numbers are given under a key
-    `__<name>/<priority>` that stays, so that they do not restart during a put.
+    is lost if its consumer dies after taking it. Keys are `<name>/<priority, 5 digits>/<number, 16
+    digits>`. A permanent key `__<name>/<priority>` guards the numbering, so that it cannot restart
+    during a put.
     """
 
     def put(self, item: Bytes, priority: int = 0) -> int:
@@ -156,9 +156,9 @@ class PriorityQueue(_Takable):
 
 
 def claim(client: Client, found: KeyValue) -> bool:
-    """Take an item that was seen; False when another consumer was faster.
+    """Claim an item by deleting its key. Returns False if another consumer was faster.
 
-    Cancelled after the item was taken, it puts the item back under its key.
+    If the call is cancelled after the deletion, it puts the item back.
     """
     taken = False
 
@@ -179,10 +179,10 @@ def claim(client: Client, found: KeyValue) -> bool:
 def wait_size(
     client: Client, prefix: bytes, fits: Callable[[int], bool], timeout_s: float | None = None
 ) -> int:
-    """Wait until the number of keys below `prefix` `fits`, and return it. Raises TimeoutError.
+    """Wait until `fits` accepts the number of keys below `prefix`, and return that number.
 
-    Sizes are seen as of whole revisions, one after another; by the time this returns the size may
-    be another one.
+    The count is checked only at revision boundaries, and may have changed by the time this returns.
+    Raises TimeoutError.
     """
     deadline = Deadline(timeout_s, f"a fitting number of keys below {shown(prefix)}")
     while True:
@@ -200,7 +200,7 @@ def wait_size(
 
 
 def _count(client: Client, prefix: bytes) -> tuple[int, int]:
-    """How many keys are below `prefix`, and at which revision."""
+    """Return the number of keys below `prefix` and the revision of that count."""
     done = client.txn([], [get(prefix, prefix=True, count_only=True)])
     found = done.results[0]
     assert isinstance(found, RangeResult), "a range answers a range"

@@ -19,7 +19,7 @@ __all__ = ["Background", "Guard", "Notifier", "caller_id", "shielded", "sleep"]
 
 
 def caller_id() -> int:
-    """The running thread, or greenlet."""
+    """Return the id of the current thread or greenlet."""
     return threading.get_ident()
 
 

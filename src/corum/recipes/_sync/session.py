@@ -48,13 +48,16 @@ class Session:
     A lost session stays `lost` until it is opened again, so that no holder misses the loss. Locks
     that are acquired meanwhile use a replacement lease, which ends when this session is closed.
 
-    One session may be shared by all threads (tasks) and recipes of a program, not by its forked
-    children: there it is `lost`, with all that is held on it, and closing it does nothing. The
-    parent goes on holding; a child opens a session of its own.
+    One session may be shared by all threads (tasks) and recipes of a program, but not by forked
+    children. In a child, the session and its locks count as `lost`, and closing it does nothing.
+    The parent keeps its locks; the child must open its own session.
     """
 
     def __init__(self, client: Client, ttl_s: int = TTL_S) -> None:
-        """ttl_s: how long others wait when this process dies. The lease is granted by `open`."""
+        """Create a session; `open` grants its lease.
+
+        If this process dies, others wait up to `ttl_s` seconds for its keys to expire.
+        """
         require_real_time(client)
         self.client = client
         self._ttl_s = ttl_s
@@ -94,11 +97,11 @@ class Session:
         try:
             self.close()
         except (Unavailable, DeadlineExceeded):
-            pass  # nobody answers; the lease runs out by itself
+            pass  # the cluster is unreachable; the lease expires anyway
 
     @property
     def lease_id(self) -> int:
-        """Id of the lease, for keys of your own that shall end with the session."""
+        """The lease id. Attach your own keys to it to have them deleted with the session."""
         return self._granted().lease_id
 
     @property
@@ -107,7 +110,7 @@ class Session:
 
     @property
     def lost(self) -> bool:
-        """Whether the lease is gone, or must be taken to be, or the session was closed."""
+        """Whether the session is closed, or its lease has or may have expired."""
         return self._ended or self._granted().lost
 
     @property
@@ -116,7 +119,7 @@ class Session:
         return self._lease is not None and self._lease.is_left
 
     def wait_lost(self, timeout_s: float | None = None) -> None:
-        """Return when the session has ended. Raises TimeoutError."""
+        """Wait until the session has ended. Raises TimeoutError."""
         seen = self._end.version
         if not (self._ended or self.is_left):
             with Deadline(timeout_s, "the end of the session"):
@@ -199,7 +202,7 @@ class Session:
             self._end_lease(lease)
 
     def check(self) -> None:
-        """Raises SessionExpired."""
+        """Raise SessionExpired if the session has ended or belongs to the parent process."""
         if self.is_left:
             raise SessionExpired(
                 "the session belongs to the process that forked this one: open another one here"
@@ -208,7 +211,7 @@ class Session:
             raise SessionExpired("the session has ended")
 
     def watch(self, key: Bytes, **options: Any) -> Watch:
-        """A watch that is closed when the session ends; read it with `events_of`."""
+        """Return a watch that is closed when the session ends; read it with `events_of`."""
         watch = self.client.watch(key, **options)
         with self._guard:
             self._watches.add(watch)
@@ -226,7 +229,7 @@ class Session:
         return events
 
     def reserve(self, prefix: bytes) -> bytes:
-        """A key `<prefix><lease id in hex>` that no other thread of this session uses.
+        """Reserve a key `<prefix><lease id in hex>` that no other thread of this session uses.
 
         The first key has the same name as in Go's recipes, for compatibility. While it is in use,
         further keys get a numeric suffix. Release a key with `withdraw`.

@@ -72,7 +72,7 @@ class Standing(Generic[T]):
         self.close()
 
     def close(self) -> None:
-        """Give it up. Idempotent; nothing happens in a forked child, as the parent holds it."""
+        """Withdraw the registration or candidacy. Idempotent; does nothing in a forked child."""
         with self._guard:
             self._closed = True
             session = self._session
@@ -85,7 +85,7 @@ class Standing(Generic[T]):
 
     @property
     def held(self) -> T | None:
-        """The `Registration` or `Election` that holds now; None while nothing is held."""
+        """The active `Registration` or won `Election`, or None while there is none."""
         session = self._session
         return self._held if session is not None and not session.lost else None
 

@@ -31,17 +31,16 @@ if TYPE_CHECKING:
     from corum.client.results import Event, KeyValue
     from corum.recipes._sync.session import Session
 
-AHEAD_KEYS = 100  # oldest tasks looked at, at once
+AHEAD_KEYS = 100  # unclaimed tasks fetched per read
 
 
 class Tasks:
     """Tasks under a name: `<name>/todo/<id>`, `<name>/claims/<id>`, `<name>/done/<id>`.
 
-    Guarantees: a task is stored until it has a result. It is worked at by one live worker at a
-    time; when that one's session ends, another one gets it (at least once), so work should be such
-    that beginning it twice does no harm. It has exactly one result: a worker that has lost its
-    claim cannot `finish`. Tasks are begun in the order of their submission.
-    The result stays until `forget`.
+    Guarantees: a task is stored until it has a result. One live worker processes it at a time. If
+    that worker's session ends, another worker gets the task (at-least-once delivery), so the work
+    should be idempotent. It has exactly one result: a worker that has lost its claim cannot
+    `finish`. Tasks are begun in the order of their submission. The result stays until `forget`.
     """
 
     def __init__(self, client: Client, name: Bytes) -> None:
@@ -62,7 +61,7 @@ class Tasks:
         return (self.client.txn(absent, [make])).succeeded
 
     def wait(self, task_id: str, timeout_s: float | None = None) -> bytes:
-        """The result of a task, when it is there. Raises TimeoutError."""
+        """Wait for a task to finish and return its result. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"the result of task {task_id}")
         key = self._done + task_id.encode()
         while True:
@@ -80,7 +79,7 @@ class Tasks:
     def take(self, session: Session, timeout_s: float | None = None) -> Task:
         """Claim the oldest unclaimed task, waiting until there is one. Raises TimeoutError.
 
-        Use it as a context manager: left without `finish`, it is given back.
+        Use the task as a context manager: leaving the block without `finish` releases the claim.
         """
         deadline = Deadline(timeout_s, f"a task of {shown(self._all)}")
         while True:
@@ -129,7 +128,7 @@ class Tasks:
 
 
 class Task:
-    """A task that this session works at: `content`, and `finish` with a result."""
+    """A claimed task. Process its `content`, then call `finish` with the result."""
 
     def __init__(self, tasks: Tasks, session: Session, kv: KeyValue) -> None:
         self.session = session
@@ -148,11 +147,11 @@ class Task:
 
     @property
     def fence(self) -> int:
-        """A number that grows with every worker that takes the task; see `locks`."""
+        """The fencing token, which increases each time a worker claims the task; see `locks`."""
         return self._claimed
 
     def condition(self) -> Condition:
-        """A transaction condition that holds while we have the claim."""
+        """Return a transaction condition that holds while this worker has the claim."""
         return create_revision(self._claim) == self._claimed
 
     def __enter__(self) -> Task:
@@ -162,7 +161,7 @@ class Task:
         self.give_back()
 
     def finish(self, result: Bytes = b"") -> None:
-        """Finish the task and deliver its result. Raises NotHeld when another one has the task."""
+        """Finish the task and deliver its result. Raises NotHeld if the claim was lost."""
         client = self.session.client
         change = [delete(self._todo), delete(self._claim), put(self._done, result)]
         if not self._claimed or not client.txn([self.condition()], change):

@@ -42,12 +42,14 @@ class Place:
         return self.session.lost or self.session.lease_id != self.lease_id
 
     def condition(self) -> Condition:
-        """A transaction condition that holds while we have this place."""
+        """Return a transaction condition that holds while this key is in the queue."""
         return create_revision(self.key) == self.revision
 
 
 class WaitQueue:
-    """Queues keys below `own`. A key is admitted when fewer than `limit` below `ahead` are older.
+    """A queue of waiters, each with a key below the prefix `own`.
+
+    A waiter is admitted when the prefix `ahead` has fewer than `limit` keys older than its own.
 
     Invariant: `enter` either returns a place or leaves no key behind, however it ends.
     """
@@ -60,7 +62,10 @@ class WaitQueue:
         self._limit = limit
 
     def enter(self, content: bytes, deadline: Deadline) -> Place:
-        """Wait for one's turn. Raises TimeoutError, SessionExpired, ClientError."""
+        """Join the queue and wait to be admitted.
+
+        Raises TimeoutError, SessionExpired, ClientError.
+        """
         self._session.check()
         key = self._session.reserve(self._own)
         try:
@@ -90,7 +95,7 @@ class WaitQueue:
         return None
 
     def leave(self, place: Place) -> None:
-        """Give the place up, also when the caller is being cancelled."""
+        """Leave the queue, even if the caller is being cancelled."""
         shielded(place.session.withdraw, self._own, place.key)
 
     def _put(self, key: bytes, content: bytes) -> tuple[Place, bool]:
@@ -115,9 +120,9 @@ class WaitQueue:
         return Place(key, found.kvs[0].create_revision, self._session, lease), False
 
     def _look(self, place: Place) -> tuple[tuple[KeyValue, ...], int]:
-        """The keys of `ahead` older than ours, newest first, and the revision seen.
+        """Return the keys ahead of `place`, newest first, and the revision of the read.
 
-        All of them if more than one may hold, else at most one.
+        If the limit is 1, only the immediate predecessor is returned.
         """
         older = get(
             self._ahead,
@@ -144,7 +149,7 @@ class WaitQueue:
             except (Unavailable, DeadlineExceeded):
                 if deadline.left_s() == 0:
                     raise
-                continue  # a waiter outlasts an outage as long as its session does
+                continue  # keep waiting through an outage while the session is alive
             if len(older) < self._limit:
                 return
             try:
@@ -156,13 +161,13 @@ class WaitQueue:
                 pass  # history is gone; look again
 
     def _wait_deleted(self, key: bytes, revision: int, deadline: Deadline) -> None:
-        """Only the next one ahead is watched, so one release wakes one waiter."""
+        """Wait for the predecessor's key to be deleted, so one release wakes only one waiter."""
         watch = self._session.watch(key, revision=revision + 1, puts=False)
         with closing(watch.follows_read()):
             self._session.events_of(watch, deadline)
 
     def _wait_for_place(self, older: set[bytes], revision: int, deadline: Deadline) -> None:
-        """Any of them may go, so all are watched. Events update the count without a new read."""
+        """Watch deletions until fewer than `limit` of the `older` keys remain."""
         watch = self._session.watch(self._ahead, prefix=True, revision=revision + 1, puts=False)
         with closing(watch.follows_read()):
             while len(older) >= self._limit:
