@@ -305,7 +305,7 @@ class Peer:
 
     @property
     def address(self) -> str:
-        """ "127.0.0.1:54321", "[::1]:54321", or "@" for a unix socket."""
+        """The remote address: "127.0.0.1:54321", "[::1]:54321", or "@" for a unix socket."""
 
     @property
     def tls(self) -> bool: ...
@@ -380,7 +380,7 @@ class Transport:
     # The inbox -------------------------------------------------------------------------------
 
     def poll(self, timeout_ms: int, events_max: int) -> list[tuple[Any, ...]]:
-        """At most `events_max` events, oldest first; [] after `timeout_ms` or when closed.
+        """Return at most `events_max` events, oldest first; [] after `timeout_ms` or when closed.
 
         Owner thread only. -1 waits without end, always without the GIL; signals are handled
         (KeyboardInterrupt passes).
@@ -390,7 +390,7 @@ class Transport:
         """Put `(POSTED, obj)` into the inbox and wake `poll`. The caller must limit its posts."""
 
     def fileno(self) -> int:
-        """A descriptor that is readable while events wait, for asyncio and selectors."""
+        """Return a descriptor that is readable while events wait, for asyncio and selectors."""
 
     def drain_fileno(self) -> None:
         """Make `fileno()` unreadable until the next event; then `poll(0, n)` until empty."""
@@ -406,7 +406,7 @@ class Transport:
         """
 
     def fail(self, batch: Sequence[tuple[int, int, str]], /) -> None:
-        """End gRPC calls with (call, code, text), after what was sent; code 0 is OK."""
+        """End gRPC calls, given as (call, code, text), after their queued messages. 0 is OK."""
 
     def send(self, batch: Sequence[tuple[int, bytes]], /) -> list[int]:
         """Send stream messages, in order; returns the calls that are now over `high_water_bytes`.
@@ -417,7 +417,7 @@ class Transport:
         """
 
     def track(self, call: int, obj: object, /) -> None:
-        """`post(obj)` once the call's answer is sent or the call has ended without one.
+        """Post `obj` once the call's answer is sent or the call has ended without one.
 
         Call it at most once, before answering. For a dead id, `obj` is posted at once.
         """
@@ -431,10 +431,10 @@ class Transport:
     def http_reply(
         self, call: int, status: int, headers: Sequence[tuple[str, str]], body: bytes
     ) -> None:
-        """The whole answer to an HTTP request; Content-Length and Date are added."""
+        """Send a complete HTTP response. Content-Length and Date are added."""
 
     def http_replies(self, batch: Sequence[tuple[int, int, bytes, bytes]], /) -> None:
-        """Whole answers, each (call, status, header lines, body), in one hand-over per batch.
+        """Send a batch of complete HTTP responses, each as (call, status, header lines, body).
 
         The lines are sent as they are ("Name: value\\r\\n" each; see `http_rules.lines_of`):
         the caller vouches for them.
@@ -457,13 +457,13 @@ class Transport:
         """
 
     def http_send(self, call: int, chunk: bytes) -> bool:
-        """A piece of a streamed answer or request; True: wait for `WRITABLE` (see `send`)."""
+        """Send a chunk of a streamed body. If it returns True, wait for `WRITABLE` (see `send`)."""
 
     def http_finish(self, call: int) -> None:
-        """The end of a streamed answer or request."""
+        """End a streamed response or request."""
 
     def http_abort(self, call: int) -> None:
-        """Break a streamed answer or request off: the other side sees it is incomplete."""
+        """Abort a streamed response or request, so that the other side sees it as incomplete."""
 
     def consume(self, call: int, data_bytes: int) -> None:
         """Refill the window for `HTTP_CHUNK` / `RESPONSE_CHUNK` data that has been processed.
@@ -474,7 +474,7 @@ class Transport:
     # Calls of the client ---------------------------------------------------------------------
 
     def stream_send(self, call: int, message: bytes) -> bool:
-        """A message of a client's gRPC stream; True: wait for `WRITABLE` (see `send`)."""
+        """Send a message on a client's gRPC stream. If it returns True, wait for `WRITABLE`."""
 
     def hold(self, call: int, is_held: bool) -> None:
         """Pause or resume a client's gRPC stream. At most its window (1 MiB) arrives while paused.
@@ -483,15 +483,15 @@ class Transport:
         """
 
     def half_close(self, call: int) -> None:
-        """No more messages from this side of a client's gRPC stream."""
+        """Close the sending side of a client's gRPC stream."""
 
     def cancel(self, call: int) -> None:
-        """Give up a client call: no further event for it."""
+        """Cancel a client call. No further events are delivered for it."""
 
     # Life cycle ------------------------------------------------------------------------------
 
     def stats(self) -> dict[str, int]:
-        """Counters since the start and gauges now.
+        """Return the cumulative counters and the current gauges.
 
         Counters: grpc_received_bytes, grpc_sent_bytes (frames and headers of gRPC connections),
         http_received_bytes, http_sent_bytes, accepted, accept_errors (mostly: no descriptors left),
@@ -547,12 +547,12 @@ class Channel:
         metadata: Sequence[tuple[str, str]] = ...,
         timeout_ms: int = 0,
     ) -> int:
-        """Like `unary`, answered by one `RESPONSE` or `RESPONSE_END` event."""
+        """Start a unary call and return its id. One `RESPONSE` or `RESPONSE_END` event follows."""
 
     def start_unaries(
         self, batch: Sequence[tuple[str, bytes, Sequence[tuple[str, str]], int]], /
     ) -> list[int]:
-        """`start_unary` for each (path, message, metadata, timeout_ms), in one hand-over."""
+        """Start a batch of unary calls, each given as (path, message, metadata, timeout_ms)."""
 
     def start_stream(
         self, path: str, metadata: Sequence[tuple[str, str]] = ..., timeout_ms: int = 0
@@ -570,7 +570,7 @@ class Channel:
         body: bytes | None = ...,
         timeout_ms: int = 0,
     ) -> int:
-        """An HTTP/1.1 request; RESPONSE_HEAD, RESPONSE_CHUNK ..., RESPONSE_END follow.
+        """Start an HTTP/1.1 request. RESPONSE_HEAD, RESPONSE_CHUNK ..., RESPONSE_END follow.
 
         `body` None: stream it with `Transport.http_send` and `http_finish`. A failure is a
         RESPONSE_END with code 14 (connection), 4 (deadline) or 13 (not HTTP). `cancel` ends it.
@@ -590,7 +590,10 @@ class LogWriter:
 
     def __new__(cls, transport: Transport, queue_max: int = 64) -> LogWriter: ...
     def submit(self, token: int, fd: int, data: bytes, sync: bool) -> None:
-        """Append at the descriptor's offset; `LOG_SYNCED` follows. TransportError when full."""
+        """Queue a write at the descriptor's offset, which `LOG_SYNCED` will confirm.
+
+        Raises TransportError if the queue is full.
+        """
 
     def write_now(self, fd: int, data: bytes, sync: bool) -> int:
         """Like `submit`, but on the caller's thread, without the GIL. Returns the nanoseconds
@@ -609,7 +612,7 @@ class LogWriter:
 
 @final
 class Records:
-    """A repeated field of a protobuf message, decoded without an object for each of its messages.
+    """Decodes a repeated protobuf field into tuples, without creating message objects.
 
     `fields`: number and kind ("bytes", or "int" for varints that are signed) of up to 8 fields.
     """
@@ -618,17 +621,20 @@ class Records:
         cls, number: int, fields: Sequence[tuple[int, Literal["bytes", "int"]]]
     ) -> Records: ...
     def decode(self, message: bytes) -> tuple[list[tuple[Any, ...]], bytes]:
-        """(records, the rest of the message unchanged). A record is a tuple of its fields in the
-        order they were named in, absent ones b"" or 0. Raises ValueError for broken messages."""
+        """Return the records and the message's remaining bytes.
+
+        Each record is a tuple in the order of `fields`, with b"" or 0 for absent ones. Raises
+        ValueError for a malformed message.
+        """
 
 def check_key_pair(cert_file: str, key_file: str) -> None:
     """Raise ValueError, with the file and the cause, unless the pair can be used."""
 
 def crc32c(data: bytes, crc: int = 0, /) -> int:
-    """CRC-32C (Castagnoli) of `data`, continuing from the value `crc`."""
+    """Return the CRC-32C (Castagnoli) of `data`, continuing from the value `crc`."""
 
 def crc32c_chain(parts: Sequence[bytes], crc: int, /) -> list[int]:
-    """The running value after each part."""
+    """Return the running CRC after each part."""
 
 def log_records(image: bytes, at: int, crc: int, /) -> tuple[bytes, bytes, int, int]:
     """Scan log records from `at` until one is incomplete or breaks the CRC chain.

@@ -41,14 +41,14 @@ class Address(NamedTuple):
         return self.scheme.startswith("unix")
 
     def url(self, scheme: str) -> str:
-        """The address as a URL, with `scheme` if it has none of its own."""
+        """Return the address as a URL, with `scheme` if it has none of its own."""
         if self.is_unix:
             return f"{self.scheme}://{self.host}"
         return f"{self.scheme or scheme}://{bracketed(self.host)}:{self.port}"
 
 
 def bracketed(host: str) -> str:
-    """The host as it stands in a URL: IPv6 addresses in brackets."""
+    """Format a host for a URL, putting an IPv6 address in brackets."""
     return f"[{host}]" if ":" in host else host
 
 
@@ -64,7 +64,7 @@ def split(given: str | Iterable[str]) -> list[str]:
     texts = [given] if isinstance(given, str) else given
     words: list[str] = []
     for text in texts:
-        is_path = tidied(text).startswith("unix")  # which may hold blanks
+        is_path = tidied(text).startswith("unix")  # a socket's path may contain spaces
         words += text.split(",") if is_path else _BETWEEN.split(text)
     return [found for found in map(tidied, words) if found]
 
@@ -116,7 +116,7 @@ def _parted(place: str) -> tuple[str, str]:
 
 
 def is_ipv6(host: str) -> bool:
-    """Is it an IPv6 address, with or without a zone?"""
+    """Whether `host` is an IPv6 address, with or without a zone."""
     import socket
 
     try:

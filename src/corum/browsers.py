@@ -24,7 +24,7 @@ Place = tuple[str, str, int]
 
 
 def is_browser(headers: Container[str]) -> bool:
-    """Does a request with these headers (lower-case names) come from a browser?
+    """Whether a request with these lower-case header names comes from a browser.
 
     Node's `fetch` sends Accept-Language, too, and the fetch mode without the site.
     """
@@ -34,8 +34,9 @@ def is_browser(headers: Container[str]) -> bool:
 
 
 def foreign_origin(headers: Mapping[str, str], allowed: Iterable[str]) -> str:
-    """The origin of the page that a request comes from, if it is neither the server's own (as the
-    `Host` header names it) nor among the `allowed` URLs; else "".
+    """Return the request's origin if it is foreign, or "".
+
+    An origin is foreign unless it matches the `Host` header or one of the `allowed` URLs.
 
     Without an `Origin` header a page cannot read the answer, and changes nothing.
     """
@@ -47,7 +48,7 @@ def foreign_origin(headers: Mapping[str, str], allowed: Iterable[str]) -> str:
 
 
 def is_among(origin: str, urls: Iterable[str]) -> bool:
-    """Is an origin that of one of these URLs? Browsers leave default ports out, flags do not."""
+    """Whether `origin` matches one of these URLs, with or without explicit default ports."""
     place = place_of(origin)
     return place is not None and any(place == place_of(url) for url in urls)
 

@@ -42,17 +42,17 @@ _HTTP: Final = (200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501,
 
 
 def code_name(code: int) -> str:
-    """Go's name of a gRPC code ("InvalidArgument"); "Code(42)" for one that does not exist."""
+    """Return Go's name for a gRPC code, such as "InvalidArgument", or "Code(42)" if unknown."""
     return _CODE_NAMES[code] if 0 <= code < len(_CODE_NAMES) else f"Code({code})"
 
 
 def http_status(code: int) -> int:
-    """The JSON gateway's HTTP status for a gRPC code."""
+    """Return the JSON gateway's HTTP status for a gRPC code."""
     return _HTTP[code] if 0 <= code < len(_HTTP) else 500
 
 
 class EtcdError(Exception):
-    """A refusal that goes to the client as it is: gRPC status `code` with description `text`."""
+    """An error that is sent to the client unchanged, as gRPC status `code` with message `text`."""
 
     code: int = UNKNOWN
     text: str = ""
@@ -92,7 +92,7 @@ def _etcd(name: str, code: int, text: str) -> type[EtcdError]:
 
 
 def by_text(text: str) -> type[EtcdError] | None:
-    """The kind whose text this is, byte for byte; None for any other text."""
+    """Return the error class with exactly this text, or None."""
     return _BY_TEXT.get(text)
 
 
@@ -111,7 +111,8 @@ COMPACTED = _etcd("COMPACTED", OUT_OF_RANGE, "mvcc: required revision has been c
 FUTURE_REV = _etcd("FUTURE_REV", OUT_OF_RANGE, "mvcc: required revision is a future revision")
 NO_SPACE = _etcd("NO_SPACE", RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
 REQUEST_TOO_LARGE = _etcd("REQUEST_TOO_LARGE", INVALID_ARGUMENT, "request is too large")
-# Declared ResourceExhausted; servers answer Unknown, because they return the client-side error.
+# etcd declares this as ResourceExhausted, but its servers send Unknown, because they return the
+# client-side form of the error.
 TOO_MANY_REQUESTS = _etcd("TOO_MANY_REQUESTS", UNKNOWN, "too many requests")
 
 # Leases and watches.
@@ -123,7 +124,7 @@ WATCH_CANCELED = _etcd("WATCH_CANCELED", CANCELLED, "watch canceled")
 # Membership.
 MEMBER_EXIST = _etcd("MEMBER_EXIST", FAILED_PRECONDITION, "member ID already exist")
 PEER_URL_EXIST = _etcd("PEER_URL_EXIST", FAILED_PRECONDITION, "Peer URLs already exists")
-# Declared FailedPrecondition; Unknown on the wire, as TOO_MANY_REQUESTS.
+# etcd declares this as FailedPrecondition, but sends Unknown, as for TOO_MANY_REQUESTS.
 MEMBER_NOT_ENOUGH_STARTED = _etcd(
     "MEMBER_NOT_ENOUGH_STARTED",
     UNKNOWN,
@@ -224,7 +225,7 @@ CONTEXT_DEADLINE_EXCEEDED = _etcd(
     "CONTEXT_DEADLINE_EXCEEDED", DEADLINE_EXCEEDED, "context deadline exceeded"
 )
 
-# Texts without etcd's prefix, as they reach the wire from below the RPC layer.
+# Errors from below the RPC layer, whose texts lack the "etcdserver:" prefix.
 DEADLINE_PASSED = _kind("DEADLINE_PASSED", DEADLINE_EXCEEDED, "context deadline exceeded")
 CLIENT_CANCELED = _kind("CLIENT_CANCELED", CANCELLED, "context canceled")
 NO_PASSWORD_USER = _kind(

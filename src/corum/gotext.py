@@ -40,7 +40,7 @@ class GoSyntaxError(ValueError):
 
 
 def parse_bool(text: str) -> bool:
-    """`strconv.ParseBool`."""
+    """Parse a boolean like Go's `strconv.ParseBool`."""
     if text in _TRUE:
         return True
     if text in _FALSE:
@@ -49,12 +49,12 @@ def parse_bool(text: str) -> bool:
 
 
 def parse_int(text: str, base: int = 10) -> int:
-    """`strconv.ParseInt(text, base, 64)`; base 0 takes 0x, 0o, 0b and underscores."""
+    """Parse like Go's 64-bit `strconv.ParseInt`. Base 0 accepts 0x, 0o, 0b and underscores."""
     return _parse_int(text, base, "ParseInt", -INT64_MAX - 1, INT64_MAX)
 
 
 def parse_uint(text: str, base: int = 10) -> int:
-    """`strconv.ParseUint(text, base, 64)`."""
+    """Parse like Go's 64-bit `strconv.ParseUint`."""
     return _parse_int(text, base, "ParseUint", 0, UINT64_MAX)
 
 
@@ -94,7 +94,7 @@ def _detect_base(digits: str) -> tuple[int, str]:
 
 
 def parse_duration(text: str) -> int:
-    """`time.ParseDuration` in nanoseconds: "1h15m30.918s", "300ms", "-1.5h", "0"."""
+    """Parse a duration such as "1h15m30.9s" into nanoseconds, like Go's `time.ParseDuration`."""
     bad = GoSyntaxError(f"time: invalid duration {quote(text)}")
     rest = text[1:] if text[:1] in ("+", "-") and text else text
     if rest == "0":
@@ -136,7 +136,7 @@ def _take_unit(text: str) -> tuple[str, str]:
 
 
 def format_duration(ns: int) -> str:
-    """`time.Duration.String`: "1h0m0s", "1m0.5s", "3.456314ms", "0s"."""
+    """Format nanoseconds like Go's `time.Duration.String`: "1h0m0s", "3.456314ms", "0s"."""
     if ns == 0:
         return "0s"
     sign, ns = ("-", -ns) if ns < 0 else ("", ns)
@@ -159,7 +159,7 @@ def _decimal(number: int, scale: int) -> str:
 
 
 def quote(text: str | bytes) -> str:
-    """`strconv.Quote`: double quotes, Go's escapes, bytes that are not UTF-8 as \\xNN."""
+    """Quote like Go's `strconv.Quote`. Bytes that are not UTF-8 become \\xNN."""
     if isinstance(text, bytes):
         text = text.decode("utf-8", "surrogateescape")
     return '"' + "".join(_quoted_rune(rune) for rune in text) + '"'
@@ -180,7 +180,7 @@ def _quoted_rune(rune: str) -> str:
 
 
 def unquote(text: str) -> bytes:
-    """The bytes of a double-quoted Go string; GoSyntaxError "invalid syntax" otherwise."""
+    """Decode a double-quoted Go string into bytes. Raises GoSyntaxError if it is invalid."""
     bad = GoSyntaxError("invalid syntax")
     if len(text) < 2 or text[0] != '"' or text[-1] != '"':
         raise bad
@@ -220,7 +220,7 @@ def _unescape(body: str, at: int, bad: GoSyntaxError) -> tuple[bytes, int]:
 
 
 def human_bytes(number: int) -> str:
-    """Sizes as Go's commands print them, in powers of 1000: "20 kB", "2.1 GB", "9 B"."""
+    """Format a size as Go's commands do, in powers of 1000: "20 kB", "2.1 GB", "9 B"."""
     if number < 10:
         return f"{number} B"
     units = ("B", "kB", "MB", "GB", "TB", "PB", "EB")

@@ -44,8 +44,10 @@ class Lease:
         self.ttl_s = ttl_s
         self.remaining_s = remaining_s  # as of the last checkpoint; 0: the whole TTL
         self.keys: dict[bytes, None] = {}
-        """A dict keeps the order of the puts. Where that is the order of the keys, sorting 100,000
-        takes 5 ms instead of 100 ms."""
+        """The attached keys, in a dict because it keeps insertion order.
+
+        If the keys were put in sorted order, sorting 100,000 takes 5 ms instead of 100 ms.
+        """
         self.deadline_ns: int | None = None
         self.queued_ns: int | None = None  # time of its valid entry in the deadline heap
         self.checkpoint_due_ns: int | None = None
@@ -55,7 +57,7 @@ class Lessor:
     """All leases of one member."""
 
     def __init__(self, min_ttl_s: int, *, persist_checkpoints: bool = True) -> None:
-        """Shorter TTLs are raised to `min_ttl_s` silently, zero and negative ones too.
+        """Create a lessor that silently raises every shorter TTL to `min_ttl_s`, even 0 or less.
 
         `persist_checkpoints`: write remaining TTLs into the bucket, so that they survive a restart
         (as etcd does from 3.6 on).
@@ -67,7 +69,7 @@ class Lessor:
         self._lease_of: dict[bytes, LeaseId] = {}
         self._deadlines: list[tuple[int, LeaseId]] = []  # may hold stale entries, see _queue
         self._checkpoints: list[tuple[int, LeaseId]] = []
-        self._renewed: dict[LeaseId, None] = {}  # their checkpoints are to be reset to 0
+        self._renewed: dict[LeaseId, None] = {}  # renewed leases whose checkpoints must be reset
 
     def __contains__(self, lease_id: LeaseId) -> bool:
         return lease_id in self._leases
@@ -120,21 +122,20 @@ class Lessor:
         self._lease_of[key] = lease_id
 
     def detach(self, key: bytes) -> None:
-        """`key` was deleted or put without a lease."""
+        """Detach `key` from its lease after it was deleted or put without one."""
         before = self._lease_of.pop(key, None)
         if before is not None:
             self._leases[before].keys.pop(key, None)
 
     def lease_of(self, key: bytes) -> LeaseId:
-        """The lease `key` is attached to; 0 when there is none."""
+        """Return the lease `key` is attached to; 0 when there is none."""
         return self._lease_of.get(key, LeaseId(0))
 
     def checkpoint(self, lease_id: LeaseId, remaining_s: int, now_ns: int) -> bool:
-        """Set the remaining time as the primary saw it; 0 resets it. True when `persist` has to
-        write it.
+        """Record the remaining TTL that the primary reported; 0 resets it to the full TTL.
 
-        Deadlines do not move: the next primary starts from it. A lease that is gone meanwhile is
-        ignored, as in etcd.
+        Returns whether the caller must persist the lease. The deadline does not change; the next
+        primary starts from this TTL. A lease that no longer exists is ignored, as in etcd.
         """
         lease = self._leases.get(lease_id)
         if lease is None:
@@ -147,14 +148,14 @@ class Lessor:
     # -- persistence: bucket `lease` -----------------------------------------------------------
 
     def persist(self, lease_id: LeaseId) -> tuple[bytes, bytes]:
-        """(key, value) of the bucket's entry as it is to be written now."""
+        """Encode the lease's current state as a (key, value) row for the `lease` bucket."""
         lease = self._find(lease_id)
         return bucket_key(lease_id), encode_lease(lease_id, lease.ttl_s, lease.remaining_s)
 
     def restore(
         self, entries: Iterable[tuple[bytes, bytes]], attachments: Mapping[bytes, LeaseId]
     ) -> None:
-        """Start over, as a follower, from the bucket's entries and the lease of each live key.
+        """Stop being the primary, and reload all leases from their rows and `attachments`.
 
         A key whose lease does not exist is attached to nothing, as in etcd.
         """
@@ -211,7 +212,7 @@ class Lessor:
         return lease.ttl_s
 
     def is_due(self, lease_id: LeaseId, now_ns: int) -> bool:
-        """On the primary: has the lease run out, so that its revocation is under way?"""
+        """Whether the lease has expired and awaits revocation. Only the primary returns True."""
         deadline_ns = self._find(lease_id).deadline_ns
         return deadline_ns is not None and deadline_ns <= now_ns
 
@@ -236,10 +237,10 @@ class Lessor:
         return due
 
     def checkpoints_due(self, now_ns: int, limit: int) -> list[tuple[LeaseId, int]]:
-        """(lease, remaining seconds) to propose as checkpoints, at most `limit`.
+        """Return at most `limit` checkpoints to propose, as (lease, remaining seconds).
 
-        Leases renewed since their last checkpoint come with 0: the checkpoint must not outlive the
-        renewal. Long ones come every 5 minutes.
+        A lease that was renewed since its last checkpoint gets 0, which clears that checkpoint.
+        Long leases get a checkpoint every 5 minutes.
         """
         due: list[tuple[LeaseId, int]] = [(each, 0) for each in list(self._renewed)[:limit]]
         for lease_id, _ in due:
@@ -262,11 +263,11 @@ class Lessor:
     # -- reading -------------------------------------------------------------------------------
 
     def ttl(self, lease_id: LeaseId) -> int:
-        """Granted TTL in seconds. Raises LEASE_NOT_FOUND."""
+        """Return the granted TTL in seconds. Raises LEASE_NOT_FOUND."""
         return self._find(lease_id).ttl_s
 
     def remaining(self, lease_id: LeaseId, now_ns: int) -> int:
-        """Seconds until the lease expires, truncated; negative when overdue.
+        """Return the seconds until the lease expires, truncated; negative when overdue.
 
         On members other than the primary, this is the time with which the next primary would start.
         Raises LEASE_NOT_FOUND.
@@ -278,7 +279,7 @@ class Lessor:
         return left_ns // NS_PER_S if left_ns >= 0 else -(-left_ns // NS_PER_S)
 
     def keys(self, lease_id: LeaseId) -> list[bytes]:
-        """Attached keys, sorted. Raises LEASE_NOT_FOUND."""
+        """Return the attached keys, sorted. Raises LEASE_NOT_FOUND."""
         return sorted(self._find(lease_id).keys)
 
     def leases(self) -> list[LeaseId]:
@@ -286,7 +287,7 @@ class Lessor:
         return [lease.id for lease in self._by_deadline()]
 
     def all(self) -> list[Lease]:
-        """All leases in no order."""
+        """Return all leases, in no particular order."""
         return list(self._leases.values())
 
     # -- inside --------------------------------------------------------------------------------
@@ -359,7 +360,7 @@ class Lessor:
             count += 1
             if count <= EXPIRIES_PER_SECOND:
                 continue
-            # A lease that is already n seconds behind the window's start needs n seconds less.
+            # Subtract the time by which this deadline is already later than the window's start.
             delay_ns = NS_PER_S * count // EXPIRIES_PER_SECOND - (left_ns - base_ns)
             next_ns = base_ns + delay_ns
             self._extend(lease, now_ns, extend_ns + delay_ns)
@@ -369,17 +370,17 @@ class Lessor:
 
 
 def bucket_key(lease_id: LeaseId) -> bytes:
-    """The key in bucket `lease`: the id, eight bytes, big endian. Ids may be negative."""
+    """Encode a lease id as its key in the `lease` bucket: eight bytes, signed, big endian."""
     return lease_id.to_bytes(8, "big", signed=True)
 
 
 def encode_lease(lease_id: LeaseId, ttl_s: int, remaining_s: int) -> bytes:
-    """leasepb.Lease: ID (1), TTL (2), RemainingTTL (3); zeros are left out."""
+    """Encode a leasepb.Lease: ID (1), TTL (2), RemainingTTL (3); zeros are left out."""
     return int_field(1, lease_id) + int_field(2, ttl_s) + int_field(3, remaining_s)
 
 
 def decode_lease(data: bytes) -> tuple[LeaseId, int, int]:
-    """(id, TTL, remaining TTL) of a leasepb.Lease. Raises ValueError on anything else."""
+    """Decode a leasepb.Lease into (id, TTL, remaining TTL). Raises ValueError if malformed."""
     numbers = [0, 0, 0]
     for field, kind, start, _ in fields(data):
         if kind != VARINT or field > len(numbers):

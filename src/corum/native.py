@@ -18,7 +18,7 @@ PACKAGE: Final = os.path.dirname(__file__)
 FOLDER: Final = os.path.join(PACKAGE, "_compiled", EXTENSION_SUFFIXES[0].split(".")[1])
 """Named after the interpreter's ABI, such as cpython-311-x86_64-linux-gnu."""
 MANIFEST: Final = "sources.txt"
-"""A line for each source: its checksum, and its path in the package."""
+"""The file that lists each compiled source's checksum and path, one per line."""
 
 
 def checksum(source: str) -> str:
@@ -28,7 +28,7 @@ def checksum(source: str) -> str:
 
 
 def is_current(folder: str) -> bool:
-    """Whether the folder holds modules that were compiled from the sources as they are."""
+    """Whether the folder holds modules that were compiled from the current sources."""
     try:
         with open(os.path.join(folder, MANIFEST)) as manifest:
             lines = [line.split() for line in manifest]
@@ -45,7 +45,7 @@ def is_used() -> bool:
 
 
 class Finder:
-    """An entry of `sys.meta_path`. Clients import no compiled module and so check no source."""
+    """An import hook for compiled modules. Clients import none, so they skip the checksums."""
 
     def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
         """Return how to load the compiled module of this name; None leaves it to Python."""

@@ -31,7 +31,7 @@ class Etcd:
     def __init__(self, endpoint: str, member: Member | None = None) -> None:
         self.endpoint = endpoint
         self.member = member
-        self._v2_index = 0  # of the v2 store when it was empty, 0: not known yet
+        self._v2_index = 0  # the v2 store's index when it was empty; 0 if unknown
 
     @property
     def host(self) -> str:

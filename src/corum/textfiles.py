@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 _MARKS: Final = (
     (b"\xef\xbb\xbf", "utf-8"),
-    (b"\xff\xfe\0\0", "utf-32-le"),  # begins as the mark of UTF-16 does
+    (b"\xff\xfe\0\0", "utf-32-le"),  # must precede UTF-16, whose mark is a prefix of this one
     (b"\0\0\xfe\xff", "utf-32-be"),
     (b"\xff\xfe", "utf-16-le"),
     (b"\xfe\xff", "utf-16-be"),
@@ -37,7 +37,7 @@ class TextError(ValueError):
 
 
 def decode(data: bytes) -> str:
-    """The text without its byte-order mark; line ends stay as they are. Raises TextError."""
+    """Decode text, dropping its byte-order mark and keeping its line endings. Raises TextError."""
     mark, encoding = encoding_of(data)
     try:
         return data[len(mark) :].decode(encoding)
@@ -54,10 +54,9 @@ def decode(data: bytes) -> str:
 
 
 def encoding_of(data: bytes) -> tuple[bytes, str]:
-    """The byte-order mark, if there is one, and the encoding, which is UTF-8 unless marked.
+    """Return the byte-order mark, or b"", and the encoding, which defaults to UTF-8.
 
-    UTF-16 without a mark is known by its zeros: a text in UTF-8 does not begin with one character
-    and a zero.
+    UTF-16 without a mark is recognized by zeros in its first bytes, which UTF-8 text does not have.
     """
     for mark, encoding in _MARKS:
         if data.startswith(mark):

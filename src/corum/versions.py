@@ -19,7 +19,7 @@ CORUM_VERSION: Final = "0.1.0"
 
 @value
 class Emulated:
-    """One etcd minor as its clients see it."""
+    """The client-visible behaviour of one minor version of etcd."""
 
     minor: str  # "3.7"
     server: str  # the full version in /version, Status and X-Server-Version
@@ -53,14 +53,14 @@ def go_version() -> str:
 
 
 def os_arch() -> tuple[str, str]:
-    """Operating system and machine under Go's names ("linux", "amd64")."""
+    """Return the operating system and machine under Go's names ("linux", "amd64")."""
     machine = os.uname().machine
     names = {"x86_64": "amd64", "aarch64": "arm64", "i686": "386", "armv7l": "arm"}
     return sys.platform, names.get(machine, machine)
 
 
 def version_text(emulated: Emulated) -> str:
-    """The four lines of `etcd --version`."""
+    """Return the output of `etcd --version`."""
     system, machine = os_arch()
     return (
         f"etcd Version: {emulated.server}\n"

@@ -18,14 +18,14 @@ KEY_BYTES: Final = 32
 
 
 class PasswordCache:
-    """An entry expires `ttl_ns` after it was last added; 0 turns the cache off."""
+    """A cache whose entries expire `ttl_ns` after they were last added. 0 disables it."""
 
     def __init__(self, key: bytes, ttl_ns: int, entries_max: int = ENTRIES_MAX) -> None:
         self._key = key
         self._ttl_ns = ttl_ns
         self._entries_max = entries_max
         self._entries: OrderedDict[bytes, tuple[int, frozenset[bytes]]] = OrderedDict()
-        """(expiry, matching hashes) by digest, the first to expire first."""
+        """Maps a digest to (expiry, matching hashes), in order of expiry."""
 
     def digest(self, user: str, check: CheckPasswords) -> bytes:
         parts = (bytes_of(user), bytes_of(check.password), *check.password_hashes)

@@ -28,16 +28,16 @@ _BYTES_MAX: Final = 72
 
 
 def check_length(password: str) -> None:
-    """Raises PASSWORD_TOO_LONG for a new password that bcrypt would cut."""
+    """Raise PASSWORD_TOO_LONG for a new password that bcrypt would truncate."""
     if len(password.encode()) > _BYTES_MAX:
         raise errors.PASSWORD_TOO_LONG()
 
 
 @value
 class CheckPassword:
-    """Does `password` belong to `password_hash`? Done for auth revision `revision`.
+    """A job that checks `password` against `password_hash`, read at auth revision `revision`.
 
-    When the store's revision has changed meanwhile, the answer is stale: ask again.
+    If the auth revision changes in the meantime, the check must be repeated.
     """
 
     password: str
@@ -68,7 +68,7 @@ class CheckPasswords:
 
 @value
 class HashPassword:
-    """A new hash of `password`, as Go's bcrypt writes it ($2a$)."""
+    """A job that hashes `password` in the format of Go's bcrypt ($2a$)."""
 
     password: str
     cost: int = COST_DEFAULT
@@ -87,14 +87,14 @@ class HashPassword:
 
 
 def pack_hash(password_hash: bytes) -> str:
-    """The hash in the form of the field `hashedPassword`."""
+    """Return the hash in the form of the field `hashedPassword`."""
     return b64encode(password_hash).decode()
 
 
 def unpack_hash(text: str) -> bytes:
-    """Inverse of `pack_hash`. Raises NO_PASSWORD_USER for other texts, as etcd.
+    """Decode a `hashedPassword` field. Raises NO_PASSWORD_USER if it is invalid, as in etcd.
 
-    Go's decoder passes over line ends, so this one has to.
+    Line breaks are ignored, as Go's decoder ignores them.
     """
     try:
         return b64decode(text.replace("\r", "").replace("\n", ""), validate=True)

@@ -40,12 +40,12 @@ class Permission:
 
 
 class KeyRanges:
-    """A union of ranges as disjoint intervals in order; neighbours that touch are one."""
+    """A union of key ranges, stored as sorted, disjoint intervals. Adjacent ones are merged."""
 
     __slots__ = ("_ends", "_given", "_reversed", "_starts")
 
     def __init__(self, ranges: Iterable[tuple[bytes, bytes]]) -> None:
-        """Empty ranges cover nothing."""
+        """Merge `ranges`, ignoring empty ones."""
         self._starts: list[bytes] = []
         self._ends: list[bytes | None] = []  # exclusive; None: no end
         self._given = [_interval(one) for one in ranges]
@@ -64,7 +64,7 @@ class KeyRanges:
             self._ends.append(end)
 
     def covers(self, key: bytes, range_end: bytes = b"") -> bool:
-        """Every key of the range is covered.
+        """Whether every key of the range is covered.
 
         An empty range needs its key to be covered; see `reversed_ranges` for one whose end is
         before its key.
@@ -79,7 +79,7 @@ class KeyRanges:
         return range_end != FROM_KEY and range_end <= end and end != b""
 
     def _end_after(self, key: bytes) -> bytes | None:
-        """End of the interval that holds `key`; b"" when there is no such interval."""
+        """Return the end of the interval that holds `key`, or b"" if there is no such interval."""
         at = bisect_right(self._starts, key) - 1
         if at < 0:
             return b""

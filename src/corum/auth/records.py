@@ -28,7 +28,7 @@ class User:
     no_password: bool = False
 
     def encode(self) -> bytes:
-        """name (1), password (2), roles (3), options (4, always present)."""
+        """Encode the fields name (1), password (2), roles (3) and options (4, always present)."""
         name = bytes_of(self.name)
         return (
             (bytes_field(1, name) if name else b"")
@@ -46,7 +46,7 @@ class Role:
     permissions: tuple[Permission, ...] = ()
 
     def encode(self) -> bytes:
-        """name (1), keyPermission (2)."""
+        """Encode the fields name (1) and keyPermission (2)."""
         name = bytes_of(self.name)
         return (bytes_field(1, name) if name else b"") + b"".join(
             [bytes_field(2, encode_permission(each)) for each in self.permissions]
@@ -54,7 +54,7 @@ class Role:
 
 
 def encode_permission(permission: Permission) -> bytes:
-    """permType (1), key (2), range_end (3); empty fields are left out."""
+    """Encode the fields permType (1), key (2) and range_end (3), omitting empty ones."""
     return (
         int_field(1, permission.kind)
         + (bytes_field(2, permission.key) if permission.key else b"")
@@ -94,14 +94,14 @@ def decode_role(data: bytes) -> Role:
 
 
 def _contents(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """(field, content) of the length-delimited fields."""
+    """Yield (field number, content) for each length-delimited field."""
     for field, kind, start, end in fields(data):
         if kind == BYTES:
             yield field, data[start:end]
 
 
 def _number(data: bytes, wanted: int) -> int:
-    """The varint field `wanted`; 0 when absent."""
+    """Return the value of the varint field `wanted`, or 0 if it is absent."""
     for field, kind, start, _ in fields(data):
         if field == wanted and kind == VARINT:
             return read_varint(data, start)[0]

@@ -1,4 +1,4 @@
-"""Permission for a range whose end is before its key, which holds no key at all.
+"""Checks permissions for an empty range whose end is before its key.
 
 etcd's answer depends on the shape of the red-black tree of the user's grants: its search stops at
 any grant that lies between the end and the key. Members must agree on what a committed transaction
@@ -29,7 +29,7 @@ class _Grant:
         self.right: _Grant | None = None
 
     def precedes(self, other: _Grant) -> bool:
-        """Ordered by start, then by end."""
+        """Whether this grant sorts before `other`, by start and then by end."""
         if self.start != other.start:
             return self.start < other.start
         return self.end is not None and (other.end is None or self.end < other.end)
@@ -45,7 +45,7 @@ class ReversedRanges:
         _measure(self._root)
 
     def allow(self, key: bytes, end: bytes) -> bool:
-        """Does etcd find a grant for [key, end), where `end` is before `key`?"""
+        """Whether etcd finds a grant for [key, end), where `end` is before `key`."""
         pending = [self._root]
         while pending:
             grant = pending.pop()
@@ -85,7 +85,7 @@ class ReversedRanges:
                 top.is_red = True
                 grant = top
                 continue
-            if grant is (parent.right if is_left else parent.left):  # the inner one
+            if grant is (parent.right if is_left else parent.left):  # the inner grandchild
                 self._rotate(parent, to_left=is_left)
                 grant, parent = parent, grant
             parent.is_red, top.is_red = False, True
@@ -94,7 +94,7 @@ class ReversedRanges:
         self._root.is_red = False
 
     def _rotate(self, down: _Grant, *, to_left: bool) -> None:
-        """`down` changes places with its right child, or with the left one."""
+        """Rotate the subtree at `down` to the left or to the right."""
         up = down.right if to_left else down.left
         assert up is not None, "there is a child to come up"
         inner = up.left if to_left else up.right

@@ -40,11 +40,11 @@ class TokenHolder(Protocol):
     """The token provider, which the store notifies when tokens become invalid."""
 
     def forget_user(self, user: str) -> None:
-        """The user's tokens are no longer valid."""
+        """Invalidate the user's tokens."""
         ...
 
     def forget_all(self) -> None:
-        """Authentication was turned off."""
+        """Invalidate all tokens."""
         ...
 
 
@@ -82,7 +82,10 @@ class AuthStore:
     # -- on and off ----------------------------------------------------------------------------
 
     def enable(self) -> None:
-        """Needs user root with role root. A second time is a no-op; the revision stays."""
+        """Enable authentication, which requires a user root with the role root.
+
+        Idempotent. The auth revision does not change.
+        """
         if self.enabled:
             return
         root = self._users.get(ROOT)
@@ -94,7 +97,7 @@ class AuthStore:
         self._backend.put(schema.AUTH, _ENABLED_KEY, b"\x01")
 
     def disable(self) -> None:
-        """All simple tokens become invalid."""
+        """Disable authentication and invalidate all simple tokens."""
         if not self.enabled:
             return
         self.enabled = False
@@ -105,7 +108,7 @@ class AuthStore:
     # -- users ---------------------------------------------------------------------------------
 
     def user_add(self, name: str, password_hash: bytes, *, no_password: bool = False) -> None:
-        """Raises USER_EMPTY, USER_ALREADY_EXIST."""
+        """Add a user. Raises USER_EMPTY, USER_ALREADY_EXIST."""
         if not name:
             raise errors.USER_EMPTY()
         if name in self._users:
@@ -115,7 +118,10 @@ class AuthStore:
         self._advance()
 
     def user_delete(self, name: str) -> None:
-        """Raises USER_NOT_FOUND; INVALID_AUTH_MGMT for root while enabled."""
+        """Delete a user.
+
+        Raises USER_NOT_FOUND, or INVALID_AUTH_MGMT for root while authentication is enabled.
+        """
         if self.enabled and name == ROOT:
             raise errors.INVALID_AUTH_MGMT()
         self._user(name)
@@ -134,7 +140,10 @@ class AuthStore:
         self._tokens.forget_user(name)
 
     def user_grant_role(self, name: str, role: str) -> None:
-        """Role root need not exist. A role held already is a no-op. Raises ..._NOT_FOUND."""
+        """Grant a role, unless the user has it already.
+
+        The role root need not exist. Raises USER_NOT_FOUND, ROLE_NOT_FOUND.
+        """
         user = self._user(name)
         if role != ROOT:
             self._role(role)
@@ -145,7 +154,11 @@ class AuthStore:
         self._advance()
 
     def user_revoke_role(self, name: str, role: str) -> None:
-        """Raises USER_NOT_FOUND, ROLE_NOT_GRANTED, INVALID_AUTH_MGMT (root from root)."""
+        """Revoke a role from a user.
+
+        Raises USER_NOT_FOUND, ROLE_NOT_GRANTED, or INVALID_AUTH_MGMT if the user root would lose
+        the role root while authentication is enabled.
+        """
         if self.enabled and name == role == ROOT:
             raise errors.INVALID_AUTH_MGMT()
         user = self._user(name)
@@ -155,7 +168,7 @@ class AuthStore:
         self._advance()
 
     def user_get(self, name: str) -> list[str]:
-        """The user's roles. Raises USER_NOT_FOUND."""
+        """Return the user's roles. Raises USER_NOT_FOUND."""
         return list(self._user(name).roles)
 
     def user_list(self) -> list[str]:
@@ -165,23 +178,23 @@ class AuthStore:
         return name in self._users
 
     def is_root(self, name: str) -> bool:
-        """Has this user role root?"""
+        """Whether the user has the role root."""
         user = self._users.get(name)
         return user is not None and ROOT in user.roles
 
     def has_password(self, name: str) -> bool:
-        """Raises USER_NOT_FOUND."""
+        """Whether the user may log in with a password. Raises USER_NOT_FOUND."""
         return not self._user(name).no_password
 
     def password_hash(self, name: str) -> bytes:
-        """b"" for users that are not there or have no password."""
+        """Return the user's password hash, or b"" for an unknown or passwordless user."""
         user = self._users.get(name)
         return b"" if user is None or user.no_password else user.password_hash
 
     # -- roles ---------------------------------------------------------------------------------
 
     def role_add(self, name: str) -> None:
-        """Raises ROLE_EMPTY, ROLE_ALREADY_EXIST."""
+        """Add a role. Raises ROLE_EMPTY, ROLE_ALREADY_EXIST."""
         if not name:
             raise errors.ROLE_EMPTY()
         if name in self._roles:
@@ -260,8 +273,10 @@ class AuthStore:
         return CheckPassword(password, user.password_hash, self.revision)
 
     def may_have_token(self, name: str) -> None:
-        """Check the user when an Authenticate is applied; the password was checked before. Raises
-        as `password_check`."""
+        """Check the user when an Authenticate entry is applied.
+
+        The password was checked before the proposal. Raises AUTH_NOT_ENABLED, AUTH_FAILED.
+        """
         if not self.enabled:
             raise errors.AUTH_NOT_ENABLED()
         user = self._users.get(name)
@@ -307,8 +322,7 @@ class AuthStore:
             raise errors.AUTH_PERMISSION_DENIED()
 
     def check_user_get(self, who: Identity, name: str) -> None:
-        """Admins may look at any user, and users at themselves (as in etcd, anonymous callers at no
-        one)."""
+        """Allow admins to read any user, and other users to read only themselves."""
         if who.user != name:
             self.check_admin(who)
 
@@ -321,7 +335,7 @@ class AuthStore:
     # -- inside --------------------------------------------------------------------------------
 
     def _checked(self, who: Identity) -> Access | None:
-        """The user's access; None when nothing is to be checked (auth off, or role root)."""
+        """Return the user's permitted ranges, or None if auth is off or the user has role root."""
         if not self.enabled:
             return None
         if who.revision == 0:

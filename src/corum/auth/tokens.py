@@ -40,7 +40,7 @@ class TokenOptions:
 
 
 def parse_options(text: str) -> TokenOptions:
-    """Raises TokenOptionsError with etcd's text."""
+    """Parse `--auth-token`. Raises TokenOptionsError with etcd's message."""
     kind, *pairs = text.split(",")
     options: dict[str, str] = {}
     for pair in pairs:
@@ -69,7 +69,7 @@ _UNITS_NS: Final = {"ns": 1, "us": 1_000, "ms": 1_000_000, "s": NS_PER_S, "m": 6
 
 
 def _seconds(text: str) -> int:
-    """A Go duration with one unit or several ("10m", "1h30m") in whole seconds; "" = default."""
+    """Parse a Go duration such as "1h30m" into seconds. Empty text gives the default TTL."""
     if not text:
         return JWT_TTL_S
     parts = re.findall(r"(\d+)(ns|us|ms|s|m|h)", text)
@@ -80,7 +80,7 @@ def _seconds(text: str) -> int:
 
 
 class SimpleTokens:
-    """`<16 letters>.<index of the log entry that assigned it>`; alive while it is used.
+    """Tokens of the form `<16 letters>.<log index>`, which expire when unused for their TTL.
 
     Every member that applied the Authenticate entry knows the token. One that gets the token
     before it applied that entry has to wait for it, see `index_of`. Newer Go members name the
@@ -109,7 +109,7 @@ class SimpleTokens:
         return token
 
     def identify(self, token: str, revision: int, now_ns: int) -> Identity | None:
-        """The user of a token, at the store's current `revision`. Renews the token's lifetime."""
+        """Return the token's identity at auth revision `revision`, and renew its lifetime."""
         user = self._users.get(token)
         if user is None and (index := index_of(token)) is not None:
             token = f"{token.partition('.')[0]}.{index + 1}"
@@ -150,8 +150,7 @@ class SimpleTokens:
 
 
 def draw_prefix(rng: Random) -> str:
-    """The random half of a simple token. `rng` must be an unpredictable random source outside of
-    tests."""
+    """Generate a simple token's random prefix. Outside tests, `rng` must be unpredictable."""
     return "".join(rng.choices(_LETTERS, k=PREFIX_LETTERS))
 
 
@@ -169,8 +168,10 @@ def index_of(token: str) -> int | None:
 
 
 def _keys(sign_method: str, public: bytes, private: bytes | None) -> tuple[Any, Any]:
-    """The keys to sign with (None: this member cannot sign) and to verify with. Raises
-    TokenOptionsError."""
+    """Load the signing key (None without a private key) and the verification key.
+
+    Raises TokenOptionsError.
+    """
     import jwt
     from cryptography.x509 import load_pem_x509_certificate
 
@@ -198,9 +199,10 @@ class JwtTokens:
     def __init__(
         self, sign_method: str, public_key: bytes, private_key: bytes | None, ttl_s: int
     ) -> None:
-        """Keys as PEM, the public one also as a certificate; one of them is enough.
+        """Load the PEM keys, at least one of which is required.
 
-        For HMAC the secret is the private key. Without a private key: verify only.
+        The public key may be a certificate. For HMAC, the private key is the secret. Without a
+        private key, tokens can only be verified.
         """
         if sign_method not in SIGN_METHODS:
             raise TokenOptionsError("auth: invalid auth signature method")
@@ -213,7 +215,7 @@ class JwtTokens:
                 raise TokenOptionsError("auth: public and private keys don't match")
 
     def assign(self, user: str, revision: int, now_s: int) -> str:
-        """A token for `user`, good until the auth revision moves or the TTL is over."""
+        """Sign a token for `user`, valid until it expires or the auth revision changes."""
         import jwt
 
         if self._signing_key is None:
@@ -224,7 +226,7 @@ class JwtTokens:
         return jwt.encode(claims, self._signing_key, algorithm=self._method)
 
     def identify(self, token: str, now_s: int) -> Identity | None:
-        """The user and the auth revision of a token; None if it is forged, broken or expired."""
+        """Return the token's identity, or None if it is forged, malformed or expired."""
         import jwt
 
         try:

@@ -32,14 +32,14 @@ class BackendCorrupt(BackendError):
 
 
 class Reader(Protocol):
-    """One bucket, seen at one moment (view) or as it is now (the loop's `Bucket`)."""
+    """Read access to one bucket, either in a point-in-time view or in the live backend."""
 
     def get(self, key: bytes, /) -> bytes | None:
-        """The value of `key`. Keys may have any length."""
+        """Return the value of `key`. Keys may have any length."""
         ...
 
     def get_many(self, keys: Sequence[bytes], /) -> list[bytes | None]:
-        """The values of `keys`, in their order; the fast way to fetch thousands."""
+        """Return the values of `keys` in the same order. Faster than `get` for many keys."""
         ...
 
     def get_some(self, keys: list[bytes], size_bytes: int, /) -> list[bytes]:
@@ -47,33 +47,35 @@ class Reader(Protocol):
         ...
 
     def range(self, start: bytes = b"", end: bytes | None = None, limit: int = 0) -> list[Row]:
-        """Rows with start <= key < end, ascending; `end` None = to the last, `limit` 0 = all."""
+        """Return the rows in [start, end) in key order. `end` None and `limit` 0 mean unbounded."""
         ...
 
     def first(self, start: bytes, end: bytes, /) -> Row | None:
-        """The first row of a range."""
+        """Return the first row of a range."""
         ...
 
     def values(
         self, start: bytes, end: bytes | None, limit: int
     ) -> tuple[list[bytes], bytes | None]:
         """Return about `limit` values from the start of the range, at a third of the cost of rows.
-        The second item is where to go on, or None when the range is at its end."""
+
+        Also returns the key to continue at, or None at the end of the range.
+        """
         ...
 
     def keys(self, start: bytes, end: bytes | None, limit: int) -> tuple[list[bytes], bytes | None]:
-        """Like `values`, for the keys alone."""
+        """Return about `limit` keys from the start of the range, and the key to continue at."""
         ...
 
     def count(self, start: bytes, end: bytes | None, limit: int) -> tuple[int, bytes | None]:
-        """Number of keys in the range, but looks at `limit` rows at most.
+        """Count the keys in the range, examining at most `limit` rows.
 
-        The second item is where to go on, or None when the range is at its end.
+        Also returns the key to continue at, or None at the end of the range.
         """
         ...
 
     def last(self) -> Row | None:
-        """The row with the greatest key."""
+        """Return the row with the greatest key."""
         ...
 
     def scan(
@@ -100,17 +102,17 @@ class Bucket(Reader, Protocol):
         ...
 
     def entries(self) -> int:
-        """Rows committed; O(1). Pending and sealed ones are not counted."""
+        """Return the number of committed rows, without pending and sealed ones, in O(1)."""
         ...
 
 
 class Batch(Protocol):
-    """All that was pending at one `seal`; immutable."""
+    """An immutable set of writes: those that were pending when `seal` was called."""
 
     operations: int
 
     def write(self) -> BackendError | None:
-        """Worker thread: write as one transaction and sync it. None = durable.
+        """Write and sync the batch as one transaction, in a worker. Return None on success.
 
         An error leaves the file as it was; the batch stays sealed (and readable on the loop), and
         may be written again.
@@ -138,8 +140,11 @@ class View(Protocol):
 
 
 class DefragmentJob(Protocol):
-    """Rewrites the file without holes. `run` in a worker; then `Backend.defragmented(job)` on
-    the loop; then `free` in a worker, always."""
+    """A job that rewrites the file without its free pages.
+
+    Call `run` in a worker, then `Backend.defragmented` on the loop, and finally `free` in a worker,
+    even after a failure.
+    """
 
     def run(self) -> BackendError | None: ...
 
@@ -149,7 +154,7 @@ class DefragmentJob(Protocol):
 
 
 class Backend(Protocol):
-    """See the module's docstring. One per member."""
+    """A member's storage. The module's docstring says which thread may call which method."""
 
     commit_ns: int
     """How long the last successful `Batch.write` took."""
@@ -164,7 +169,7 @@ class Backend(Protocol):
     `own_pending_max` entries. Only set it if the rows that a crash then loses can be rebuilt."""
 
     def bucket(self, name: str, /) -> Bucket:
-        """The bucket `name` of `schema.BUCKETS`."""
+        """Return the bucket `name` of `schema.BUCKETS`."""
         ...
 
     def get(self, bucket: str, key: bytes, /) -> bytes | None: ...
@@ -179,7 +184,7 @@ class Backend(Protocol):
 
     @property
     def takes_overlay(self) -> bool:
-        """Whether `overlay` may be called: only a few may wait to be written."""
+        """Whether `overlay` may be called. The number of uncommitted overlays is limited."""
         ...
 
     def overlay(self, overlay: Overlay) -> None:
@@ -214,11 +219,11 @@ class Backend(Protocol):
         ...
 
     def committed(self, batch: Batch) -> None:
-        """The batch is durable: reads take its data from the file from now on."""
+        """Record that the batch is durable, so that reads take its rows from the file."""
         ...
 
     def view(self) -> View:
-        """Raises TOO_MANY_REQUESTS while `Thresholds.views_max` views are open."""
+        """Open a view. Raises TOO_MANY_REQUESTS while `Thresholds.views_max` views are open."""
         ...
 
     def expire_views(self, now_ns: int, *, is_nearly_full: bool) -> None:

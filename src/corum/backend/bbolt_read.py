@@ -75,14 +75,14 @@ class Database:
         return self._meta.high_water * self.page_bytes
 
     def bucket(self, name: bytes) -> Bucket | None:
-        """The top-level bucket `name`, or None."""
+        """Return the top-level bucket `name`, or None."""
         for found in self.buckets():
             if found.name == name:
                 return found
         return None
 
     def buckets(self) -> Iterator[Bucket]:
-        """All top-level buckets, by name."""
+        """Yield all top-level buckets, sorted by name."""
         for page in self._leaves(self._page(self._meta.root)):
             for flags, name, value in leaf_elements(page):
                 if not flags & NESTED or len(value) < BUCKET.size:
@@ -90,7 +90,7 @@ class Database:
                 yield Bucket(self, name, value)
 
     def _find_meta(self) -> Meta:
-        """The newest of the valid metas; the second one's place depends on the page size."""
+        """Return the newest valid meta page. The second one's offset depends on the page size."""
         found = self._read_meta(0)
         sizes = [found.page_bytes] if found else [512 << shift for shift in range(8)]
         for size in sizes:
@@ -120,7 +120,7 @@ class Database:
         return meta if meta.page_bytes >= 512 else None
 
     def _page(self, number: int) -> Page:
-        """The header of page `number`, checked."""
+        """Read and validate the header of page `number`."""
         if not 2 <= number < self._meta.high_water:
             raise BboltError(f"page {number} is outside the file")
         start = number * self.page_bytes
@@ -133,7 +133,7 @@ class Database:
         return page._replace(stop=stop)
 
     def _leaves(self, page: Page) -> Iterator[Page]:
-        """The leaf pages below `page`, from left to right."""
+        """Yield the leaf pages below `page`, from left to right."""
         left = self._meta.high_water
         stack = [iter((page,))]
         while stack:
@@ -179,7 +179,7 @@ class Bucket:
         return page_at(self._value, BUCKET.size, 0)
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of `key`, or None."""
+        """Return the value of `key`, or None."""
         page = self._top()
         for _ in range(_DEPTH_MAX):
             if page.kind == LEAF:
@@ -190,7 +190,7 @@ class Bucket:
         raise BboltError(f"page {page.id} is part of a cycle")
 
     def last(self) -> Row | None:
-        """The row with the greatest key, or None."""
+        """Return the row with the greatest key, or None."""
         page = self._top()
         for _ in range(_DEPTH_MAX):
             if page.kind == LEAF:
@@ -199,7 +199,7 @@ class Bucket:
         raise BboltError(f"page {page.id} is part of a cycle")
 
     def scan(self) -> Iterator[list[Row]]:
-        """All rows ascending, a leaf page at a time."""
+        """Yield all rows in key order, one leaf page at a time."""
         before: bytes | None = None
         for page in self._database._leaves(self._top()):
             rows = leaf_rows(page, self.name, before)
@@ -209,7 +209,7 @@ class Bucket:
 
 
 def page_at(image: bytes | mmap, start: int, number: int) -> Page:
-    """The page whose header is at `start`; ends with the image."""
+    """Parse the page header at `start`. The returned page extends to the end of `image`."""
     try:
         id_, kind, count, _ = HEADER.unpack_from(image, start)
     except StructError:
@@ -220,7 +220,7 @@ def page_at(image: bytes | mmap, start: int, number: int) -> Page:
 
 
 def leaf_elements(page: Page) -> list[tuple[int, bytes, bytes]]:
-    """Flags, key and value of each element."""
+    """Return the flags, key and value of each element."""
     image, at, stop = page.image, page.start + HEADER_BYTES, page.stop
     if at + page.elements * ELEMENT_BYTES > stop:
         raise BboltError(f"page {page.id} has {page.elements} elements, more than fit")
@@ -238,7 +238,7 @@ def leaf_elements(page: Page) -> list[tuple[int, bytes, bytes]]:
 
 
 def leaf_rows(page: Page, bucket: bytes, before: bytes | None) -> list[Row]:
-    """Key and value of each element of a leaf of `bucket`, whose keys so far end with `before`."""
+    """Return the rows of a leaf page, checking that they are sorted and follow the key `before`."""
     elements = leaf_elements(page)
     rows = [(key, value) for flags, key, value in elements if not flags]
     if len(rows) < len(elements):
@@ -249,7 +249,7 @@ def leaf_rows(page: Page, bucket: bytes, before: bytes | None) -> list[Row]:
 
 
 def _branches(page: Page) -> list[tuple[bytes, int]]:
-    """Smallest key and page of each child."""
+    """Return the smallest key and page of each child."""
     image, at, stop = page.image, page.start + HEADER_BYTES, page.stop
     if not page.elements or at + page.elements * ELEMENT_BYTES > stop:
         raise BboltError(f"page {page.id} has {page.elements} children")

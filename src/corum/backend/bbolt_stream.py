@@ -39,7 +39,7 @@ _SPAN: Final = Struct("<HQQ")
 
 
 class Span(NamedTuple):
-    """A bucket's pages: from `first` up to before `end`."""
+    """The page range [first, end) that holds one bucket."""
 
     name: bytes
     first: int
@@ -47,7 +47,7 @@ class Span(NamedTuple):
 
 
 def mark_of(spans: Sequence[Span]) -> bytes:
-    """The mark in page 0, which starts at `MARK_AT`; empty if it does not fit."""
+    """Encode `spans` as the marker for page 0. Return b"" if it does not fit."""
     parts = [_COUNT.pack(len(spans))]
     for span in spans:
         parts += (_SPAN.pack(len(span.name), span.first, span.end), span.name)
@@ -57,7 +57,7 @@ def mark_of(spans: Sequence[Span]) -> bytes:
 
 
 def spans_of(head: bytes) -> list[Span] | None:
-    """The spans named by the mark in the first `HEAD_BYTES` of a file; None without a mark."""
+    """Decode the spans from a file's first `HEAD_BYTES`. Return None without a valid marker."""
     at = MARK_AT + len(_MARK)
     if head[MARK_AT:at] != _MARK:
         return None
@@ -81,7 +81,7 @@ class Arrival:
     def __init__(self, spans: Sequence[Span]) -> None:
         self._spans = list(spans)
         self._at = 0
-        """The span that is being read; behind the last one the catalog follows."""
+        """The index of the span being read. The catalog follows the last span."""
         self._page = 0
         self._rest = b""
         self._last_key: bytes | None = None
@@ -90,7 +90,10 @@ class Arrival:
         self._whole = False
 
     def feed(self, *pieces: bytes) -> Iterator[tuple[bytes, list[Row]]]:
-        """Bucket and rows, ascending, of the pages that are complete. Raises BboltError."""
+        """Parse more bytes, and yield (bucket, sorted rows) for complete pages.
+
+        Raises BboltError.
+        """
         data = b"".join((self._rest, *pieces))
         start, size = 0, len(data)
         waiting: list[Row] = []

@@ -23,7 +23,7 @@ _SCAN_ROWS: Final = 64
 
 
 def image_of(view: View) -> Image:
-    """The bbolt file of a view's buckets. Worker thread; keep the view open until it is sent."""
+    """Plan a bbolt file of the view, in a worker. Keep the view open until the file is sent."""
     return Image([source_of(view, name) for name in schema.ETCD_BUCKETS])
 
 
@@ -70,7 +70,7 @@ class Filling:
         self._rows = self._bytes = 0
 
     def add(self, name: str, rows: Sequence[Row]) -> bool:
-        """Take rows of bucket `name`; True: time to commit."""
+        """Add rows to the bucket `name`. Return True when the batch should be committed."""
         self._backend.bucket(name).pending.update(rows)
         self._rows += len(rows)
         self._bytes += sum([len(value) for _, value in rows])

@@ -65,7 +65,7 @@ Child = tuple[bytes, int]  # smallest key, page
 class Image:
     """A planned bbolt file: the first pass over the sources has fixed its layout and size.
 
-    The buckets' names must differ. Either pass takes as long as reading all rows: worker thread.
+    Bucket names must be unique. Both passes read all rows, so run them in a worker thread.
     """
 
     size: int
@@ -94,7 +94,7 @@ class Image:
         self.size = self._high_water * PAGE_BYTES
 
     def chunks(self, least_bytes: int = _CHUNK_BYTES) -> Iterator[bytes]:
-        """The file from its first byte to its last, in pieces of `least_bytes` or a little more.
+        """Yield the whole file in pieces of about `least_bytes`.
 
         Raises BboltError if a source does not yield what it did the first time.
         """
@@ -114,7 +114,7 @@ class Image:
         yield b"".join(parts)
 
     def _meta(self, number: int) -> bytes:
-        """Both metas name the same root, so it does not matter which one a reader prefers."""
+        """Encode meta page `number`. Both name the same root, so a reader may use either."""
         root = self._layout.next
         meta = Meta(MAGIC, VERSION, PAGE_BYTES, 0, root, 0, NO_FREELIST, self._high_water, number)
         body = META_BODY.pack(*meta)
@@ -135,11 +135,11 @@ class _BranchPlan(NamedTuple):
 
 
 class _Layout:
-    """Gives pages their rows and numbers, one bucket after the other; both passes run it."""
+    """Assigns rows and page numbers to pages, bucket by bucket. Both passes use it."""
 
     def __init__(self) -> None:
         self.next = 2  # number of the next page
-        self.roots: list[int] = []  # of the buckets so far
+        self.roots: list[int] = []  # the root page of each finished bucket
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, _Layout) and (self.next, self.roots) == (other.next, other.roots)
@@ -147,7 +147,7 @@ class _Layout:
     __hash__ = None  # pyright: ignore[reportAssignmentType]  # mutable
 
     def pages(self, source: Source) -> Iterator[_LeafPlan | _BranchPlan]:
-        """The pages of one bucket as they follow each other, each branch after its children."""
+        """Yield the pages of one bucket in file order, each branch after its children."""
         levels = [_Level()]
         for rows, used in _leaf_groups(source.scan()):
             number = self._take(used)
@@ -208,7 +208,7 @@ class _Level:
         return full
 
     def rest(self) -> list[list[Child]]:
-        """The last one or two pages. None of them has a single child."""
+        """Group the remaining children into one or two pages, each with at least two children."""
         children = self.children
         self.children = []
         if self._fit == len(children) or len(children) < 4:
@@ -217,7 +217,7 @@ class _Level:
 
 
 def _leaf_groups(lists: Iterable[Sequence[Row]]) -> Iterator[tuple[list[Row], int]]:
-    """Rows for one leaf page each, and the bytes they take; one empty group if there are none.
+    """Yield the rows and byte size of each leaf page. An empty bucket has one empty page.
 
     A row that is larger than a page gets one of its own, with overflow.
     """
@@ -235,7 +235,7 @@ def _leaf_groups(lists: Iterable[Sequence[Row]]) -> Iterator[tuple[list[Row], in
 
 
 def _render(page: _LeafPlan | _BranchPlan) -> list[bytes]:
-    """A page in parts, so that values are copied once, when a piece of the file is joined."""
+    """Encode a page as a list of parts, so that values are copied only when a chunk is joined."""
     match page:
         case _LeafPlan(number, rows):
             if len(rows) > 1 and is_unordered(rows):
@@ -281,14 +281,14 @@ def _pages(used: int) -> int:
 
 
 def write_database(path: Path, image: Image) -> None:
-    """The bare file, synced, mode 0600. Raises OSError, and then leaves an incomplete file."""
+    """Write and sync the file (mode 0600) without a trailer. An OSError leaves it incomplete."""
     _write(path, image.chunks())
 
 
 def write_snapshot(path: Path, image: Image) -> None:
-    """The file as `etcdctl snapshot save` leaves it: with the SHA-256 of it as trailer.
+    """Write the file with a SHA-256 trailer, as `etcdctl snapshot save` does.
 
-    Written as `<path>.part`, synced, renamed: it is there whole or not at all. Raises OSError.
+    The write is atomic: `<path>.part` is synced and then renamed. Raises OSError.
     """
     part = path.with_name(path.name + ".part")
     _write(part, with_trailer(image.chunks()))
@@ -296,7 +296,7 @@ def write_snapshot(path: Path, image: Image) -> None:
 
 
 def with_trailer(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """The chunks, and at last the SHA-256 of all of them."""
+    """Yield the chunks, followed by their SHA-256 digest."""
     digest = hashlib.sha256()
     for chunk in chunks:
         digest.update(chunk)

@@ -24,7 +24,7 @@ from corum.backend.lmdb_view import CommittedFile, LmdbView
 from corum.values import GIB
 
 MARK: Final = b"corum: a backend as it is, 1\n"
-"""No bbolt file begins like this: the number of its first page is 0."""
+"""The start of a copy. No bbolt file matches it, because those start with page number 0."""
 PIECE_BYTES: Final = 1 << 20
 _HEAD: Final = Struct("<BII")
 """Head of a frame: its type, its length, its CRC-32C."""
@@ -35,8 +35,10 @@ _ROW: Final = Struct("<Hi")
 
 
 def copy_of(view: LmdbView, file: CommittedFile, meta: Mapping[bytes, bytes]) -> Iterator[bytes]:
-    """A copy of everything in the view, with these rows in its meta bucket. Runs in a worker
-    thread. Raises OSError."""
+    """Yield a copy of the view, with `meta` added to its meta bucket.
+
+    Runs in a worker thread. Raises OSError.
+    """
     yield MARK
     while piece := file.read(PIECE_BYTES):
         yield _HEAD.pack(_FILE, len(piece), crc32c(piece))
@@ -82,16 +84,19 @@ class Copy:
         self._file = path.open("wb")
         self._head = b""
         self._head_bytes = len(MARK)
-        """Bytes of the current head: first the mark, then the head of each frame."""
+        """The expected size of the next header: `MARK` first, then frame headers."""
         self._kind = _FILE
         self._left = self._checksum = self._crc = 0
-        """Bytes still missing of the frame that is arriving."""
+        """`_left` is the number of bytes of the current frame that have yet to arrive."""
         self._rows: list[bytes] = []
         self._above: list[tuple[str, Data]] = []
         """Uncommitted rows, bounded by the sender's memory."""
 
     def feed(self, pieces: Sequence[bytes]) -> None:
-        """The next bytes, from the mark on. Raises BackendCorrupt, OSError."""
+        """Process the next bytes of the copy, which starts with `MARK`.
+
+        Raises BackendCorrupt, OSError.
+        """
         for piece in pieces:
             at = 0
             while at < len(piece):

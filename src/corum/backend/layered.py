@@ -1,4 +1,4 @@
-"""The part that both backends share: reads and writes of the loop, and how they become batches.
+"""The code that both backends share: reads, pending writes, and sealing them into batches.
 
 A backend adds the committed layer: where it is, and how a batch gets there. No I/O here.
 """
@@ -16,7 +16,7 @@ from corum.backend.thresholds import Thresholds
 from corum.backend.views import Views
 
 OVERLAYS_MAX: Final = 4
-"""Overlays that may wait to be written, or be on their way to the disk: each slows reads down."""
+"""The maximum number of uncommitted overlays. Each one slows reads down."""
 
 
 class LayeredBackend(ABC):
@@ -109,7 +109,7 @@ class LayeredBackend(ABC):
 
     @abstractmethod
     def _batch(self, sealed: dict[str, Data], overlays: Sequence[Overlay]) -> Batch:
-        """The operations that write the overlays, and then these rows, by bucket."""
+        """Create a batch that writes the overlays and then the sealed rows."""
 
     def flush_own(self) -> None:
         self._own_due = True
@@ -127,7 +127,7 @@ class LayeredBackend(ABC):
 
     @property
     def _is_busy(self) -> bool:
-        """Is a batch being written, or the file rewritten?"""
+        """Whether a batch is being written or the file is being defragmented."""
         return self._in_flight is not None or self._defragmenting is not None
 
     def _read_index(self) -> None:
@@ -151,5 +151,5 @@ class LayeredBackend(ABC):
 
 
 def operations(batch: Mapping[str, Data]) -> int:
-    """Distinct keys that a batch writes."""
+    """Count the distinct keys that a batch writes."""
     return sum(map(len, batch.values()))

@@ -29,7 +29,7 @@ _CHUNK: Final = 1_000  # rows merged at a time when the caller sets no limit
 
 
 class Get(Protocol):
-    """Returns the value of a key, which is not empty."""
+    """A function that looks up a non-empty key."""
 
     def __call__(self, key: bytes, /) -> bytes | None: ...
 
@@ -70,11 +70,11 @@ class Overlay(Protocol):
         ...
 
     def over(self, name: str, base: Base, /) -> Base:
-        """The rows of a bucket with the changes applied. Any thread."""
+        """Return the bucket's rows with the changes applied. May be called from any thread."""
         ...
 
     def rows(self, name: str, base: Base, /) -> Iterator[Data]:
-        """The changed rows, a few at a time, for a worker that writes them."""
+        """Yield the changed rows in chunks, for the worker that writes them."""
         ...
 
 
@@ -122,7 +122,7 @@ class SortedKeys:
 
 
 class LayeredReader:
-    """Reads of one bucket through all its layers; the newest layer that knows a key decides."""
+    """Reads one bucket through all its layers. The newest layer that has a key wins."""
 
     __slots__ = ("_base", "_pending_keys", "_sealed", "_sealed_keys", "pending")
 
@@ -145,7 +145,7 @@ class LayeredReader:
 
     @property
     def layers(self) -> tuple[Data, Data]:
-        """The layers above the committed rows, the newest last."""
+        """The sealed and the pending rows, which take precedence over the committed ones."""
         return self._sealed, self.pending
 
     def get(self, key: bytes) -> bytes | None:
@@ -164,7 +164,7 @@ class LayeredReader:
             return found
         gaps = [at for at, value in enumerate(found) if value is None]
         older = [keys[at] for at in gaps]
-        if not self.pending.keys().isdisjoint(older):  # deleted
+        if not self.pending.keys().isdisjoint(older):  # some keys have pending deletions
             gaps = [at for at in gaps if keys[at] not in self.pending]
             older = [keys[at] for at in gaps]
         if self._sealed:
@@ -277,7 +277,7 @@ class LayeredReader:
                 yield list(zip(keys, values, strict=False))
 
     def _slices(self, start: bytes, end: bytes | None) -> list[_Slice]:
-        """The rows of a range in the layers above the committed one, the newest last."""
+        """Locate the range in the sealed and then the pending layer, omitting empty results."""
         found: list[_Slice] = []
         for data, ordered in (
             (self._sealed, self._sealed_keys),
@@ -294,7 +294,10 @@ class LayeredReader:
     def _merge(
         self, slices: list[_Slice], start: bytes, end: bytes | None, rows: int
     ) -> tuple[list[Row], bytes | None]:
-        """About `rows` rows from `start` on, and where to go on (None: the range is done)."""
+        """Merge about `rows` rows of all layers.
+
+        Return them and the next key, or None at the end.
+        """
         below = self._base.range(start, end, rows)
         bound = below[-1][0] if len(below) == rows else None
         parts, bound = _cut(slices, bound, rows)
@@ -332,7 +335,7 @@ def _cut(
 
 
 class LayeredBucket(LayeredReader):
-    """The loop's bucket: reads as above, writes into `pending`."""
+    """A writable bucket, owned by the loop. Writes go to `pending`."""
 
     __slots__ = ()
 
@@ -346,7 +349,7 @@ class LayeredBucket(LayeredReader):
         return self._base.entries()
 
     def seal(self) -> Data:
-        """Pending becomes sealed; the caller sees to it that nothing is sealed yet."""
+        """Seal the pending rows and return them. The previous batch must be committed."""
         assert not self._sealed, "a batch is already on its way to the disk"
         self._sealed, self._sealed_keys = self.pending, self._pending_keys
         self.pending = {}
@@ -371,7 +374,7 @@ class LayeredBucket(LayeredReader):
         self._sealed_keys = SortedKeys(self._sealed)
 
     def frozen(self, base: Base) -> LayeredReader:
-        """The rows of this bucket that a view sees above the committed rows `base`."""
+        """Return a point-in-time reader of this bucket's uncommitted rows on top of `base`."""
         pending, sealed = self.pending.copy(), self._sealed
         keys = self._pending_keys.of_copy(pending), self._sealed_keys.of_copy(sealed)
         return LayeredReader(base, pending, sealed, *keys)

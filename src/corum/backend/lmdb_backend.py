@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from lmdb import Environment, Transaction
 
 COPIES_AS: Final = f"lmdb-{lmdb.version()[0]}.{lmdb.version()[1]}-{sys.byteorder}-{sys.maxsize:x}"
-"""LMDB's files differ between kinds of machines."""
+"""The format name for copies. It includes the platform, because LMDB files are not portable."""
 _PINNING_COMMITS: Final = 4
 """If the file grows while a reader is this many commits behind, that reader is the cause."""
 
@@ -148,7 +148,10 @@ class LmdbBackend(LayeredBackend):
         thresholds: Thresholds = DEFAULT,
         durable: bool = True,
     ) -> None:
-        """With `durable` False, only `close` syncs. Suits a file that is useless if partial."""
+        """Open the file.
+
+        With `durable` False only `close` syncs, which suits a file that is discarded after a crash.
+        """
         super().__init__(thresholds)
         self.path: Final = Path(path)
         self.databases: dict[str, Any] = {}
@@ -261,7 +264,10 @@ class LmdbBackend(LayeredBackend):
         self._read_index()
 
     def _replace(self, path: Path) -> None:
-        """Make `path` our file. The old one stays mapped: unmapping gigabytes takes long."""
+        """Rename `path` over the database file.
+
+        The old file stays mapped, because unmapping gigabytes is slow.
+        """
         self._txn.abort()
         os.replace(path, self.path)
         # The old file's lock table must not be shared with the new one.
@@ -296,7 +302,7 @@ class LmdbBackend(LayeredBackend):
         self._load()
 
     def _load(self) -> None:
-        """Begin to read the file."""
+        """Start a read transaction and point the buckets at it."""
         self._txn: Transaction = self.env.begin()
         self._size = self._measure()
         self._grown_at = 0

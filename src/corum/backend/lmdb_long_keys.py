@@ -36,7 +36,7 @@ _BIRTH_BYTES: Final = 16
 
 
 class LongKeys:
-    """The rows with long keys, by bucket. Once it is read from, only a `copy` may be changed."""
+    """The rows with long keys, by bucket. Once readers use an instance, change only a `copy`."""
 
     def __init__(self) -> None:
         self._buckets: dict[str, SortedRows] = {}

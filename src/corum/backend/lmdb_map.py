@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from lmdb import Environment
 
 MAP_BYTES: Final = 1_024 * GIB
-"""Address space, which costs neither memory nor disk: the file grows page by page."""
+"""The default map size. It takes only address space; the file grows page by page."""
 READERS_MAX: Final = 1_024
 """Reader slots, for the backend's views and for other processes."""
 _GROWTH_BYTES_MIN: Final = 64 * MIB

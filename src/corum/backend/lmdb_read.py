@@ -60,7 +60,7 @@ def check_rows(path: Path, rows_max: int) -> None:
 
 
 class LmdbFile:
-    """One state of the file at `path`, for as long as it is open. A context manager.
+    """A point-in-time, read-only view of the file at `path`. A context manager.
 
     Raises BackendError when it cannot be read.
     """
@@ -79,7 +79,7 @@ class LmdbFile:
         return (self._env.info()["last_pgno"] + 1) * self._env.stat()["psize"]
 
     def buckets(self) -> Iterator[LmdbBucket]:
-        """etcd's buckets that are there, by name."""
+        """Yield the file's etcd buckets, sorted by name."""
         long_keys = LongKeys()
         if (side := self._rows(OF_OTHERS)) is not None:
             long_keys.load(OF_OTHERS, side.range(b"", None, 0))
@@ -128,11 +128,11 @@ class LmdbBucket:
         self._rows = rows
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of `key`, or None."""
+        """Return the value of `key`, or None."""
         return self._rows.get(key)
 
     def scan(self) -> Iterator[list[Row]]:
-        """All rows ascending, in lists."""
+        """Yield all rows in key order, in batches."""
         start = b""
         while batch := self._rows.range(start, None, _BATCH_ROWS):
             start = batch[-1][0] + b"\0"

@@ -21,7 +21,7 @@ _META_BYTES: Final = 200
 
 
 class CommittedFile:
-    """An LMDB file as one read transaction sees it, and for as long as that is open.
+    """The bytes of an LMDB file as a read transaction sees them. Valid while it is open.
 
     LMDB copies pages on write and does not reuse those that a reader may need. Only the two meta
     pages are overwritten in place, alternately. This transaction's meta page is therefore read
@@ -49,7 +49,7 @@ class CommittedFile:
         return cls(fd, 2 * meta, os.fstat(fd).st_size)
 
     def read(self, size: int) -> bytes:
-        """The next bytes; empty at the end. Raises OSError."""
+        """Return the next bytes; empty at the end. Raises OSError."""
         first, self._first = self._first, b""
         found = os.read(self._fd, min(size - len(first), self._left))
         self._left -= len(found)
@@ -72,7 +72,7 @@ class LmdbView(LayeredView):
         overlays: Sequence[Overlay],
         buckets: Mapping[str, LayeredBucket],
     ) -> None:
-        """`long_keys` are those in the transaction; `overlays` are not in it."""
+        """Create a view. `long_keys` must match `txn`; `overlays` are those not committed in it."""
         self._source: tuple[Environment, Transaction] | None = env, txn
         self._long_keys = long_keys
         self._overlays = overlays

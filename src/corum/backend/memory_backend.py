@@ -94,7 +94,7 @@ class MemoryBackend(LayeredBackend):
         return _Batch(self.disk, sealed, overlays)
 
     def base(self, name: str) -> Base:
-        """The committed rows of a bucket, with the overlays."""
+        """Return the committed rows of a bucket, with the overlays."""
         return self._overlaid(name, self.disk.bases[name])
 
     def committed(self, batch: Batch) -> None:

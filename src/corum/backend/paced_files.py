@@ -20,7 +20,7 @@ FREE_BYTES: Final = 16 * MIB
 def write_synced(
     fd: int, produce: Callable[[int], None], sync: Callable[[int], None] = system.sync
 ) -> None:
-    """Copy to `fd` what `produce` writes to the descriptor that it gets, and sync all of it."""
+    """Call `produce` with a pipe's descriptor, and copy its output to `fd`, syncing in steps."""
     from concurrent.futures import ThreadPoolExecutor
 
     source, sink = os.pipe()

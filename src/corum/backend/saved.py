@@ -1,4 +1,4 @@
-"""A database file of either kind, to be read: etcd's bbolt or our LMDB."""
+"""Read-only access to a database file in either format: etcd's bbolt or corum's LMDB."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ class SavedBucket(Protocol):
     name: bytes
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of `key`, or None."""
+        """Return the value of `key`, or None."""
         ...
 
     def scan(self) -> Iterator[list[Row]]:
-        """All rows ascending, in lists; none of them is empty."""
+        """Yield all rows in key order, in non-empty batches."""
         ...
 
 
 class Saved(Protocol):
-    """An open file. Its context closes it."""
+    """An open database file. A context manager."""
 
     @property
     def size(self) -> int:
@@ -34,7 +34,7 @@ class Saved(Protocol):
         ...
 
     def buckets(self) -> Iterator[SavedBucket]:
-        """All buckets of etcd's, by name."""
+        """Yield the file's etcd buckets, sorted by name."""
         ...
 
     def __enter__(self) -> Saved: ...
@@ -48,7 +48,7 @@ def open_saved(path: Path) -> Saved:
 
 
 def value_in(saved: Saved, bucket: str, key: bytes) -> bytes | None:
-    """One value of one bucket."""
+    """Return the value of `key` in `bucket`, or None if either is missing."""
     name = bucket.encode()
     found = next((each for each in saved.buckets() if each.name == name), None)
     return None if found is None else found.get(key)

@@ -53,7 +53,7 @@ STORAGE_VERSION: Final = b"storageVersion"
 SCHEDULED_COMPACT: Final = b"scheduledCompactRev"
 FINISHED_COMPACT: Final = b"finishedCompactRev"
 SKIPPED_ENTRIES: Final = b"skippedEntries"
-"""Ours: see server/writes/skipped_entries.py. Go etcd ignores it."""
+"""A key that only corum uses (see server/writes/skipped_entries.py). Go etcd ignores it."""
 
 # These keys may differ between members with the same state, so Hash leaves them out.
 UNHASHED_META: Final = frozenset((CONSISTENT_INDEX, TERM, STORAGE_VERSION))
@@ -62,12 +62,12 @@ _U64: Final = Struct(">Q")
 
 
 def u64(number: int) -> bytes:
-    """Eight bytes, big endian: consistent index, term, lease id, auth revision."""
+    """Encode an index, term, lease id or auth revision as eight big-endian bytes."""
     return _U64.pack(number)
 
 
 def from_u64(data: bytes | None) -> int:
-    """Inverse of `u64`; 0 for an absent value, as etcd reads it."""
+    """Decode eight big-endian bytes. An absent value is 0, as in etcd."""
     if data is None:
         return 0
     assert len(data) == 8, f"u64 of {len(data)} bytes"

@@ -20,7 +20,10 @@ class Thresholds:
     """Index rows that may wait in memory (about 15 MB). Each dirties a page of its own, so the
     more are committed together, the fewer bytes compete with the log's syncs."""
     unindexed_bytes_max: int = 64 * MIB
-    """KeyValues that may be committed without their index rows; a start after a crash reads all."""
+    """Bytes of KeyValues that may be committed before their index rows.
+
+    After a crash, the next start reads all of them again.
+    """
     views_max: int = 256
     """Views that may be open at once."""
     view_idle_ns: int = 600 * NS_PER_S
@@ -38,7 +41,7 @@ class Thresholds:
     segment_rows: int = 128
     """Index rows in a new segment of `KeyCounts`."""
     spare_segments: int = 64
-    """Segments that are allowed however few rows there are."""
+    """The number of `KeyCounts` segments allowed regardless of the number of rows."""
     journal_keys_max: int = 100_000
     """A worker's count is discarded when more keys changed while it ran."""
     page_counts_max: int = 1_000
@@ -52,7 +55,7 @@ class Thresholds:
     large_answers_bytes: int = 128 * MIB
     """The budget for workers' answers that are being built or are unread."""
     waiting_reads_max: int = 1_024
-    """Reads of one client that may wait for the loop, and again for a worker."""
+    """The maximum number of one client's reads in each queue: the loop's and the workers'."""
     stalled_answer_ms: int = 5_000
     """While reads wait for memory, an answer is dropped when it is not read for this long."""
 
@@ -64,11 +67,11 @@ class Thresholds:
     slice_changes: int = 1_000
     """Changes read in one catch-up step (etcd's watchBatchMaxRevs)."""
     slice_stream_bytes: int = MIB
-    """Sent to one stream in one catch-up step."""
+    """Bytes sent to one stream in one catch-up step."""
     slice_bytes: int = 8 * MIB
-    """Sent to all streams in one catch-up step."""
+    """Bytes sent to all streams in one catch-up step."""
     notify_bytes: int = 64 * MIB
-    """Sent in one notification; the remaining watchers catch up in steps."""
+    """Bytes sent in one notification. The remaining watchers catch up in steps."""
     response_bytes: int = MIB
     """Several revisions share a response up to about this size (clients often accept 4 MiB)."""
     compaction_delay_ns: int = 3 * NS_PER_S
@@ -76,10 +79,13 @@ class Thresholds:
 
     # ---- the log
     log_bytes_max: int = 16 * MIB
-    """Entries between two snapshots, unless a snapshot is larger."""
+    """Bytes of log entries that trigger a snapshot, unless the snapshot itself is larger."""
     catch_up_bytes_max: int = 128 * MIB
-    """Entries kept before a snapshot for disconnected followers. Connected ones are waited for up
-    to `--snapshot-catchup-entries`: under load, a snapshot might never bring them up to date."""
+    """Bytes of log entries kept before a snapshot, for disconnected followers.
+
+    Connected followers get up to `--snapshot-catchup-entries` entries regardless of size, because
+    under load they might never catch up from snapshots alone.
+    """
 
 
 DEFAULT: Final = Thresholds()

@@ -32,11 +32,11 @@ _NEVER_EMPTY: Final = frozenset(
         *("log-format", "log-level", "log-outputs", "logger"),
     )
 )
-"""An empty value, which templates leave for an unset variable, selects the default."""
+"""Flags for which an empty value, as templates leave for unset variables, means the default."""
 
 
 def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
-    """The settings of `etcd argv...` (without the program's name).
+    """Build a Config from the arguments, without the program's name, and the environment.
 
     Raises ConfigError, HelpWanted, VersionWanted.
     """
@@ -127,7 +127,7 @@ def _from_environment(
 
 
 def _modern(values: Mapping[str, Any], notes: list[Note]) -> dict[str, Any]:
-    """`values` with old spellings replaced by the flags that took their place."""
+    """Return `values` with deprecated flags translated to their replacements."""
     modern = {name: found for name, found in values.items() if name in FLAGS}
     gates = dict(modern.get("feature-gates", ()))
     for old in [name for name in values if name in ALIASES]:

@@ -1,4 +1,4 @@
-"""Old spellings of flags: experimental names, flags of etcd 2 and 0.4, ignored left-overs."""
+"""Deprecated flags: experimental names, flags of etcd 2 and 0.4, and ignored ones."""
 
 from __future__ import annotations
 
@@ -91,4 +91,4 @@ IGNORED: Final = frozenset(
         *("test.coverprofile", "test.outputdir"),
     )
 )
-"""Flags of etcd 0.4 and of test binaries: taken without a value, warned about, without effect."""
+"""Flags of etcd 0.4 and of test binaries. They take no value and only cause a warning."""

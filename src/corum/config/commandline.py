@@ -28,7 +28,7 @@ class Words:
 
 
 def kind_of(name: str) -> Kind | None:
-    """The kind of a flag under any of its names; None for a flag that does not exist."""
+    """Return the kind of a flag under any of its names; None for a flag that does not exist."""
     if name in FLAGS:
         return FLAGS[name].kind
     if name in ALIASES:
@@ -37,7 +37,10 @@ def kind_of(name: str) -> Kind | None:
 
 
 def read(argv: Sequence[str]) -> Words:
-    """The words after the program's name. Raises ConfigError (exit code 2) or HelpWanted."""
+    """Parse the arguments after the program's name.
+
+    Raises ConfigError (exit code 2), HelpWanted.
+    """
     values: dict[str, Any] = {}
     ignored: list[str] = []
     at = 0

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 
 class ConfigError(Exception):
-    """The settings cannot be used; `text` is etcd's, `exit_code` the process's.
+    """The settings are invalid. `text` is etcd's message, and `exit_code` the exit status.
 
-    `usage`: a mistake in writing flags, to be shown with the usage on stderr. Otherwise it is
-    logged as etcd does ("failed to verify flags").
+    With `usage`, the error is in the flag syntax and is printed to stderr with the usage text.
+    Otherwise it is logged as in etcd ("failed to verify flags").
     """
 
     def __init__(self, text: str, *, usage: bool = False) -> None:

@@ -31,7 +31,7 @@ class YamlError(ValueError):
 
 
 class _Loader(yaml.SafeLoader):
-    """Leaves numbers, dates and booleans as texts."""
+    """A YAML loader that leaves numbers, dates and booleans as strings."""
 
 
 _Loader.yaml_implicit_resolvers = {
@@ -41,8 +41,8 @@ _Loader.yaml_implicit_resolvers = {
 
 
 def load(text: str) -> list[Entry]:
-    """The entries of a document that is a map, or empty. Raises YamlError."""
-    if text.lstrip().startswith("{"):  # JSON, whose strings have no tabs
+    """Parse a document, which must be a map or empty, into its entries. Raises YamlError."""
+    if text.lstrip().startswith("{"):  # in JSON, literal tabs occur only outside strings
         text = text.replace("\t", " ")
     try:
         loader = _Loader(text)

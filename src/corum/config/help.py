@@ -31,7 +31,7 @@ _SHOWN: Final = {"data-dir": "${name}.etcd", "feature-gates": ""}
 
 
 def help_text() -> str:
-    """Usage, then every flag with its default, in groups; each is $ETCD_... in the environment."""
+    """Return the `--help` text: the usage, then each group's flags with their defaults."""
     parts = [USAGE]
     for group, flags in groupby(FLAGS.values(), key=lambda flag: flag.group):
         parts.append(f"\n{group}:\n")

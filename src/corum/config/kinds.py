@@ -25,9 +25,9 @@ class Kind:
     name: str
     """The name in the documentation: "duration", "bool", ..."""
     parse: Callable[[str], Any]
-    """The value; raises BadValue."""
+    """Parses a flag's text into its value. Raises BadValue."""
     show: Callable[[Any], str] = str
-    """A value as `--help` prints it."""
+    """Formats a value for `--help`."""
 
 
 def _parse_bool(text: str) -> bool:
@@ -115,7 +115,7 @@ LEVELS: Final = ("debug", "info", "warn", "error", "dpanic", "panic", "fatal")
 
 
 def choice(*words: str, empty: str = "") -> Kind:
-    """One of a few words, in any case. An empty value stands for `empty`, if given."""
+    """Return a kind that accepts one of `words`, ignoring case. Empty text means `empty`."""
 
     def parse(text: str) -> str:
         text = text or empty

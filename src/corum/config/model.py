@@ -74,7 +74,7 @@ class _Group:
         return declared
 
     def idle(self, default: T, kind: Kind, meaning: str) -> T:
-        """A flag that is accepted for compatibility with etcd and has no effect."""
+        """Declare a flag that is accepted for compatibility with etcd and has no effect."""
         text = f"{meaning} No effect in corum."
         declared: Any = _Declared(self.title, kind, default, text, is_idle=True)
         return declared

@@ -141,8 +141,10 @@ def _timing(config: Config) -> None:
 
 
 def compaction_retention(config: Config) -> int:
-    """The history that auto-compaction keeps: nanoseconds (periodic) or revisions (revision); 0:
-    all."""
+    """Return how much history auto-compaction keeps; 0 means all.
+
+    The unit is nanoseconds in periodic mode, and revisions in revision mode.
+    """
     mode, text = config.auto_compaction_mode, config.auto_compaction_retention
     if mode not in ("periodic", "revision"):
         raise ConfigError(f"unknown auto-compaction-mode {gotext.quote(mode)}")

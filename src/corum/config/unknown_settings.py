@@ -20,8 +20,7 @@ if TYPE_CHECKING:
 Note = tuple[str, str, Mapping[str, object]]
 
 LIKENESS: Final = 0.6
-"""How much an unknown key must resemble a known one to be named as its likely meaning (`difflib`'s
-ratio)."""
+"""The minimum similarity (`difflib`'s ratio) at which a known key is suggested."""
 SURE: Final = 0.8
 """How much an unknown key must resemble a security setting to stop the start."""
 SURE_MAP: Final = 0.9
@@ -68,7 +67,7 @@ def _note(
     shown = f"{above}: {entry.key}" if above else entry.key
     if isinstance(entry.given, list):
         nearest = _section(entry.key)
-        for inner in entry.given:  # which may be security settings
+        for inner in entry.given:  # the nested keys may be security settings
             _note(path, nearest, inner, values, entry.key)
     else:
         flag, likeness = _meant(section, entry.key)
@@ -112,7 +111,7 @@ def _meant(section: str, key: str) -> tuple[str, float]:
 
 
 def _place(flag: str) -> str:
-    """How a file sets a flag: "client-cert-auth below client-transport-security"."""
+    """Describe a flag's place in the file, such as "key-file below peer-transport-security"."""
     if flag not in ONLY_IN_MAPS:
         return flag
     return next(

@@ -19,7 +19,7 @@ class BadUrl(ValueError):
 
 
 def parse_list(text: str) -> tuple[str, ...]:
-    """The comma separated URLs of `text`, each once, sorted; raises BadUrl for a bad one."""
+    """Parse comma-separated URLs, sorted and without duplicates. Raises BadUrl."""
     return tuple(sorted({check(word) for word in split(text) or [""]}))
 
 
@@ -69,7 +69,7 @@ def host_port(netloc: str) -> tuple[str, str] | None:
 
 
 def host_of(url: str) -> str:
-    """The host of a checked URL; "" for a unix socket."""
+    """Return the host of a checked URL; "" for a unix socket."""
     parts = _split(url)
     found = None if parts.scheme.startswith("unix") else host_port(parts.netloc)
     return found[0] if found else ""
@@ -86,14 +86,14 @@ def refuse_unbindable(urls: tuple[str, ...]) -> None:
 
 
 def refuse_empty_host(urls: tuple[str, ...]) -> None:
-    """Advertised URLs must name a host. Raises BadUrl for the first that does not."""
+    """Raise BadUrl for the first advertised URL without a host."""
     for url in urls:
         if not url.startswith("unix") and not host_of(url):
             raise BadUrl(f"unexpected empty host ({url})")
 
 
 def is_ip(host: str) -> bool:
-    """Is `host` an IPv4 or IPv6 address (a zone is tolerated)?"""
+    """Whether `host` is an IPv4 or IPv6 address, with or without a zone."""
     try:
         ip_address(host)
     except ValueError:

@@ -27,7 +27,7 @@ _TLS: Final = {
     "client-cert-auth": "client-cert-auth",
     "trusted-ca-file": "trusted-ca-file",
     "auto-tls": "auto-tls",
-    "ca-file": "trusted-ca-file",  # of etcd 3.3 and older
+    "ca-file": "trusted-ca-file",  # the name in etcd 3.3 and older
 }
 MAPS: Final[dict[str, dict[str, str]]] = {
     "client-transport-security": {
@@ -66,7 +66,7 @@ MAPS: Final[dict[str, dict[str, str]]] = {
         "password": "discovery-password",
     },
 }
-"""Map in the file -> its key -> the flag that it sets."""
+"""For each nested map in the file, the flag that each of its keys sets."""
 ONLY_IN_MAPS: Final = frozenset(flag for keys in MAPS.values() for flag in keys.values())
 _SPELLINGS: Final = {"experimental-snapshot-catch-up-entries": "snapshot-catchup-entries"}
 _SECURE: Final = ("cert", "key", "cacert", "insecure-transport", "insecure-skip-tls-verify")
@@ -75,18 +75,18 @@ _INNER: Final[dict[str, Collection[str]]] = {
     "secure": (*_SECURE, "insecure-skip-verify"),
     "auth": ("username", "password"),
 }
-"""Maps within discovery-config that only group its keys, and which ones."""
+"""The maps that may be nested in discovery-config, and the keys that each accepts."""
 _FLOAT: Final = re.compile(r"[-+]?[0-9]+(\.[0-9]*([eE]\+?[0-9]{1,2})?|[eE]\+?[0-9]{1,2})")
 _BLANKS: Final = re.compile(
     rf"^[ {ODD_BLANKS}-]*(?:[\w.-]+[ {ODD_BLANKS}]*:[ {ODD_BLANKS}]*)?", re.MULTILINE
 )
-"""Where a line has blanks that are not part of a value: before its key, around the colon."""
+"""Matches the whitespace before a line's key and around its colon."""
 _BLANKS_BEHIND: Final = re.compile(
     rf"[ {ODD_BLANKS}]+(?=[\r\n]|\Z)|^[^\"'#\r\n]*[{ODD_BLANKS}] *(?=#)", re.MULTILINE
 )
 """Whitespace after a value: at the end of the line, or before a comment."""
 _CURLY: Final = re.compile("[“”„«»](.*)[“”«»]|[‘’‚](.*)[‘’]", re.DOTALL)
-"""Quotes of word processors around a whole value."""
+"""Matches a value enclosed in typographic quotes."""
 _YES: Final = {"yes": True, "y": True, "on": True, "no": False, "n": False, "off": False}
 
 
@@ -98,7 +98,7 @@ class FileSettings:
         """Flag name -> value, of a flag's type."""
         self.lines: dict[str, int] = {}
         self.unknown: list[tuple[str, Entry]] = []
-        """("client-transport-security" or "", a key in it that sets nothing)."""
+        """Unknown entries, each with the name of its enclosing map, or "" at the top level."""
         self.repeated: list[tuple[str, Any, int, int]] = []
         """(flag, overridden value, its line, the line that overrides it)."""
 
@@ -112,7 +112,7 @@ class FileSettings:
             self.values[name], self.lines[name] = found, line
 
     def place_of(self, path: str, complaint: str) -> str:
-        """The file and the lines of the settings that a complaint names, by flag or by value."""
+        """Return the path and lines of the settings whose flag or value is in `complaint`."""
         lines = [
             self.lines[name]
             for name, found in self.values.items()
@@ -198,7 +198,7 @@ def _set(found: FileSettings, flag: str, entry: Entry) -> None:
 
 
 def _convert(entry: Entry, kind: Kind) -> Any:
-    """A YAML value as a flag's value; raises BadValue naming the line and the key."""
+    """Convert an entry to a flag's value. Raises BadValue with the line and the key."""
     try:
         return convert(kind, entry.given)
     except BadValue as error:
@@ -208,7 +208,7 @@ def _convert(entry: Entry, kind: Kind) -> Any:
 
 
 def convert(kind: Kind, given: Given) -> Any:
-    """A scalar or a sequence of scalars as a flag's value; raises BadValue."""
+    """Convert a scalar or a sequence of scalars to a flag's value. Raises BadValue."""
     if isinstance(given, tuple):
         items = [item for item in given if isinstance(item, str)]
         if len(items) < len(given):

@@ -20,7 +20,7 @@ FIRST_TERM: Final = 1
 
 
 class BootstrapError(Exception):
-    """The flags do not make a cluster; the text is etcd's."""
+    """The flags do not describe a valid cluster. The message matches etcd's."""
 
 
 class WasRemoved(BootstrapError):
@@ -38,7 +38,7 @@ class AlreadyBootstrapped(BootstrapError):
 
 
 class ClusterFull(BootstrapError):
-    """Discovery has no place left; `cluster` lists the registered members."""
+    """The discovered cluster is already full. `cluster` lists the registered members."""
 
     def __init__(self, cluster: str) -> None:
         super().__init__("failed to join discovery cluster (discovery: cluster is full)")
@@ -61,9 +61,9 @@ def static(
     advertised: Sequence[str],
     resolve: Resolve = str,
 ) -> FirstList:
-    """A new cluster from `--initial-cluster`; raises BootstrapError with etcd's words.
+    """Build a new cluster's member list from `--initial-cluster`. Raises BootstrapError.
 
-    `resolve` turns the host names of URLs into addresses, asked only where texts differ.
+    `resolve` replaces a URL's host name with its address. It is called only if the URLs differ.
     """
     members: dict[str, Member] = {}
     seen: set[str] = set()
@@ -128,5 +128,5 @@ def _quoted(urls: Sequence[str]) -> str:
 
 
 def render(initial_cluster: Mapping[str, Sequence[str]]) -> str:
-    """`a=http://x,b=http://y` of a map, by name as etcd does."""
+    """Format a cluster as `a=http://x,b=http://y`, sorted by name as in etcd."""
     return ",".join(sorted(f"{n}={u}" for n, urls in initial_cluster.items() for u in urls))

@@ -49,11 +49,11 @@ class Member:
 
     @property
     def started(self) -> bool:
-        """A member has a name once it has published itself through the log."""
+        """Whether the member has published its name through the log."""
         return self.name != ""
 
     def to_json(self, *, promote: bool | None = None) -> bytes:
-        """Go's JSON of a member, the form of the backend and of a change's context."""
+        """Encode the member as etcd's JSON, for the backend or a configuration change's context."""
         out: JsonObject = {"id": self.id, "peerURLs": self.peer_urls}
         if self.is_learner:
             out["isLearner"] = True
@@ -86,7 +86,7 @@ def _texts(found: Any) -> list[str]:
 
 
 def member_id(peer_urls: Iterable[str], token: str, unix_time_s: int | None = None) -> MemberId:
-    """The id of a member with these URLs; runtime additions mix in the time (rpc §7)."""
+    """Return the id of a member with these URLs; runtime additions mix in the time (rpc §7)."""
     text = "".join(sorted(peer_urls)) + token
     if unix_time_s is not None:
         text += str(unix_time_s)
@@ -94,13 +94,13 @@ def member_id(peer_urls: Iterable[str], token: str, unix_time_s: int | None = No
 
 
 def cluster_id(ids: Iterable[int]) -> ClusterId:
-    """The id of the cluster that began with these members."""
+    """Return the id of the cluster that began with these members."""
     raw = b"".join(i.to_bytes(8, "big") for i in sorted(ids))
     return ClusterId(int.from_bytes(hashlib.sha1(raw).digest()[:8], "big"))
 
 
 class Members:
-    """The list as of the last applied entry."""
+    """The cluster's members as of the last applied entry."""
 
     def __init__(self, cluster: ClusterId, local: MemberId, members: Iterable[Member] = ()) -> None:
         self.cluster = cluster
@@ -124,13 +124,13 @@ class Members:
 
     @property
     def is_learner(self) -> bool:
-        """Is the local member a learner?"""
+        """Whether the local member is a learner."""
         me = self.by_id.get(self.local)
         return me is not None and me.is_learner
 
     @property
     def voters(self) -> list[Member]:
-        """Members that vote, by id."""
+        """The voting members, sorted by id."""
         return [m for m in self if not m.is_learner]
 
     # ---- changes, in the order of the log
@@ -157,7 +157,7 @@ class Members:
         self._check_urls(member)
 
     def get(self, member: int) -> Member:
-        """The member with this id; raises MEMBER_NOT_FOUND for an unknown or removed one."""
+        """Return the member with this id; raises MEMBER_NOT_FOUND for an unknown or removed one."""
         found = self.by_id.get(member)
         if found is None or member in self.removed:
             raise errors.MEMBER_NOT_FOUND()
@@ -169,7 +169,7 @@ class Members:
             raise errors.PEER_URL_EXIST()
 
     def add(self, member: Member) -> Writes:
-        """Add a checked member."""
+        """Add a member that has passed `check_add`."""
         self.by_id[member.id] = member
         return [self._row(member)]
 
@@ -186,7 +186,7 @@ class Members:
         return [self._row(found)]
 
     def remove(self, member: int) -> Writes:
-        """Remove for good: the id never comes back."""
+        """Remove a member permanently. Its id cannot be used again."""
         self.by_id.pop(member, None)
         self.removed.add(member)
         key = b"%x" % member
@@ -202,7 +202,7 @@ class Members:
         return [self._row(found)]
 
     def set_version(self, version: str) -> Writes:
-        """The cluster version, `3.7.0`-like."""
+        """Set the cluster version, such as `3.7.0`."""
         self.version = version
         return [(CLUSTER_BUCKET, VERSION_KEY, version.encode())]
 
@@ -224,7 +224,7 @@ class Members:
         removed: Iterable[tuple[bytes, bytes]],
         cluster: Iterable[tuple[bytes, bytes]],
     ) -> None:
-        """Take over the rows of the three buckets."""
+        """Load the state from the rows of the three membership buckets."""
         for _, row in members:
             member = Member.from_json(row)
             self.by_id[member.id] = member
@@ -239,7 +239,7 @@ class Members:
     # ---- strict reconfiguration (etcd: `--strict-reconfig-check`)
 
     def quorum_survives_add(self) -> bool:
-        """Would started voters still be a quorum with one more, not yet started, voter?"""
+        """Whether the started voters remain a quorum after adding a voter that has not started."""
         voters = self.voters
         started = sum(m.started for m in voters)
         if started == 1 and len(voters) == 1:
@@ -247,13 +247,13 @@ class Members:
         return started >= (len(voters) + 1) // 2 + 1
 
     def quorum_survives_remove(self, member: int) -> bool:
-        """Would started voters still be a quorum without `member`?"""
+        """Whether the started voters remain a quorum without `member`."""
         voters = [m for m in self.voters if m.id != member]
         if not voters:
             return False
         return sum(m.started for m in voters) >= len(voters) // 2 + 1
 
     def quorum_survives_promote(self) -> bool:
-        """Would started voters still be a quorum after promoting a running learner?"""
+        """Whether the started voters remain a quorum after promoting a running learner."""
         voters = self.voters
         return sum(m.started for m in voters) + 1 >= (len(voters) + 1) // 2 + 1

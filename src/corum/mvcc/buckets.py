@@ -1,4 +1,4 @@
-"""The loop's buckets of one store, and the index rows that follow from a stored revision.
+"""Holds a store's buckets, and derives index rows from stored revisions.
 
 `write` inlines the same steps for speed. These versions index revisions afterwards: those of an
 imported etcd database, or those whose index rows a crash lost.
@@ -58,8 +58,11 @@ class Buckets:
         self.counts: Final = KeyCounts(thresholds)
 
     def supersede_tombstone(self, record: bytes, main: int, compacted: int) -> tuple[int, int]:
-        """Move a deleted key's tombstone and last put to the history when it is written again at
-        `main`, unless the put is `compacted`. Returns the key's birth, main and sub."""
+        """Move a deleted key's tombstone and last put to the history, for a new put at `main`.
+
+        The last put's value is deleted if the tombstone is at or before `compacted`. Returns the
+        key's birth revision as (main, sub).
+        """
         stone, last = record[STONE], record[LAST_STORED]
         put_main, _, put_sub, _, _, _, _, *birth = RECORD.unpack_from(record, LAST)
         self.dead.pending[stone] = None
@@ -95,7 +98,7 @@ class Buckets:
         record = RECORD.pack(main, b"_", sub, False, create, version, lease, *birth)
         if dead:
             self.dead.put(stored, kv)
-            # without an earlier put, the tombstone's own record without a version
+            # If no earlier put is stored, the tombstone's own record (version 0) takes its place.
             record = stored + (last or record)
         self.current.put(key, record)
         if lease:

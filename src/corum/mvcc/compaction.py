@@ -73,7 +73,7 @@ class Compaction:
         return self.done
 
     def _dead(self, limit: int) -> bytes | None:
-        """Remove the last put of deleted keys; if the tombstone is compacted, the key too."""
+        """Remove deleted keys' last puts, and also their tombstones if those are compacted."""
         reads, buckets = self._store.reads, self._store.buckets
         kept = stored_key(self.revision, 0)
         rows = buckets.dead.range(self._at, stored_key(self.revision + 1, 0), limit)

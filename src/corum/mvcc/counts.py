@@ -19,7 +19,10 @@ from itertools import chain
 from corum.backend.thresholds import Thresholds
 
 Walk = Callable[[bytes, bytes | None, int], tuple[int, bytes | None]]
-"""(start, end, rows): live keys among about the next `rows` index rows, and where to go on."""
+"""A function (start, end, rows) that counts the live keys in about `rows` index rows.
+
+It returns the count and the key to continue at.
+"""
 
 
 class OverBudget(Exception):
@@ -45,7 +48,7 @@ class KeyCounts:
         return len(self._fences) > 1 or self._lent is not None
 
     def changed(self, keys: Sequence[bytes], by: int) -> None:
-        """These keys, in order, were created (`by` 1) or deleted (-1)."""
+        """Record that these sorted keys were created (`by` is 1) or deleted (`by` is -1)."""
         if self._lent is not None:
             self._journal.append((keys, by))
             self._journaled += len(keys)
@@ -62,7 +65,7 @@ class KeyCounts:
     def count(
         self, start: bytes, end: bytes | None, walk: Walk, *, live: int, dead: int, budget: int
     ) -> int:
-        """Live keys in [start, end); the whole index has `live` and `dead` ones.
+        """Count the live keys in [start, end). `live` and `dead` are the whole index's totals.
 
         With `budget`, raises OverBudget rather than walk over more than about that many rows.
         """

@@ -49,7 +49,7 @@ Put = tuple[bytes, bytes]
 
 @value
 class GuardedPut:
-    """Compares and at most one put in each branch; at least one branch has a put."""
+    """A transaction with at most one put in each branch, and at least one put in total."""
 
     checks: list[Check]
     success: Put | None

@@ -76,14 +76,14 @@ class HashKvJob:
     def __init__(
         self, view: View, reads: ReadView, revision: int, *, compacts: bool = False
     ) -> None:
-        """`compacts`: the hash is that of a compaction to `revision`, which comes next."""
+        """Prepare the job. With `compacts`, it hashes for an upcoming compaction to `revision`."""
         self._view = view
         self._reads = reads
         self._revision = revision
         self._compacts = compacts
 
     def run(self) -> HashKv:
-        """Worker thread."""
+        """Compute the hash and close the view. Runs in a worker thread."""
         try:
             return HashKv(self._hash(), self._reads.compacted, self._revision)
         finally:
@@ -109,7 +109,7 @@ class HashKvJob:
         return crc
 
     def _keeps_any(self) -> bool:
-        """Does etcd find anything that a compaction to the revision would keep?
+        """Whether etcd would keep any row in a compaction to the hashed revision.
 
         A key deleted at exactly that revision counts only in a compaction's hash, whether or not it
         was put again.

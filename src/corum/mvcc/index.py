@@ -35,7 +35,8 @@ Row = tuple[bytes, bytes]
 # main, `_`, sub (together the stored key), dead, create, version, lease, birth's main and sub.
 RECORD: Final = Struct(">QcQ?QQqQQ")
 """Layout of the record of a live key. A deleted key's record has its `STONE` in front of that."""
-HISTORY: Final = Struct(">QQQQ")  # key: birth main and sub, inverted main and sub
+# key of a history row: the birth (main, sub), then the inverted revision (main, sub)
+HISTORY: Final = Struct(">QQQQ")
 _INVERTED: Final = Struct(">QQ")
 LEASE: Final = Struct(">q")
 NO_LEASE: Final = bytes(8)
@@ -52,11 +53,11 @@ BIRTH: Final = slice(-16, None)
 
 # Where things are in a dead key's record.
 STONE: Final = slice(0, 18)  # the tombstone's stored key
-LAST: Final = 18  # the record of the put that it ended, from here on
+LAST: Final = 18  # offset of the record of the key's last put
 LAST_STORED: Final = slice(18, 35)
 
 # Where things are in a row of the history.
-ENDED: Final = slice(17, 25)  # main of what came next, tombstone or put
+ENDED: Final = slice(17, 25)  # main revision of the next tombstone or put
 ENDED_BY: Final = slice(17, -8)  # the tombstone's stored key, or nothing
 NEXT: Final = slice(-8, None)
 
@@ -82,13 +83,13 @@ class Index:
         self.history = bucket(schema.HISTORY)
 
     def get(self, key: bytes) -> bytes | None:
-        """The newest record of `key`, dead or alive."""
+        """Return the newest record of `key`, even if the key is deleted."""
         return self.current.get(key)
 
     def at(self, record: bytes, revision: int) -> bytes | None:
-        """Stored key of the newest put or tombstone up to `revision` of the record's key.
+        """Return the stored key of this key's newest put or tombstone up to `revision`.
 
-        None when the key did not exist yet, or no longer (compaction has been there).
+        Returns None if the key did not exist yet, or compaction has removed that revision.
         """
         bound = MAIN.pack(revision)
         if record[DEAD]:

@@ -1,4 +1,4 @@
-"""Deleting very many keys at once: their tombstones and index rows are computed when they are read.
+"""Deletes many keys at once, computing their tombstones and index rows on demand.
 
 Writing these rows takes several microseconds a key, and nobody may see half of them. But all of
 them follow from the keys in order: the n-th key has the n-th sub-revision, its tombstone holds the
@@ -24,7 +24,7 @@ _CHUNK: Final = 1_000
 
 
 class LargeDeletion:
-    """An `Overlay`: the keys `keys`, in order, are deleted from (main, sub) on."""
+    """An `Overlay` that deletes the sorted `keys` at consecutive revisions from (main, sub)."""
 
     buckets: Sequence[str] = (schema.CURRENT, schema.KEY, schema.DEAD)
 
@@ -36,11 +36,11 @@ class LargeDeletion:
         self.last: Final = self._stone(len(keys) - 1)
 
     def over(self, name: str, base: Base) -> Base:
-        """See `Overlay`."""
+        """Return the bucket's rows with the deletion applied."""
         return _Records(self, base) if name == schema.CURRENT else _Tombstones(self, base)
 
     def rows(self, name: str, base: Base) -> Iterator[Data]:
-        """See `Overlay`."""
+        """Yield the bucket's changed rows in chunks."""
         for at in range(0, len(self._keys), _CHUNK):
             if name != schema.CURRENT:
                 yield dict(self._numbered(at, at + _CHUNK))
@@ -52,7 +52,7 @@ class LargeDeletion:
     # ---- records of keys
 
     def record(self, key: bytes, record: bytes) -> bytes:
-        """The record of `key`, whose record was `record` before the deletion."""
+        """Return the index record of `key` after the deletion, given its previous `record`."""
         keys = self._keys
         if record[DEAD] or not keys[0] <= key <= keys[-1]:
             return record
@@ -60,7 +60,7 @@ class LargeDeletion:
         return self._stone(at) + record if keys[at] == key else record
 
     def applied(self, rows: list[Row]) -> list[Row]:
-        """Rows of keys and records, ascending, as they are after the deletion."""
+        """Apply the deletion to sorted (key, record) rows, and return the result."""
         keys = self._keys
         if not rows or rows[-1][0] < keys[0] or rows[0][0] > keys[-1]:
             return rows
@@ -83,26 +83,26 @@ class LargeDeletion:
         return list(zip(stones, encode_tombstones(keys), strict=True))
 
     def tombstone(self, stored: bytes) -> bytes | None:
-        """The value of one tombstone, if it is of this deletion."""
+        """Return the value of the tombstone `stored`, or None if it is not from this deletion."""
         if not self.first <= stored <= self.last:
             return None
         at = int.from_bytes(stored[SUB], "big") - self._sub
         return encode_tombstones(self._keys[at : at + 1])[0] if self._stone(at) == stored else None
 
     def tombstones(self, start: bytes, end: bytes | None, limit: int) -> list[Row]:
-        """The first `limit` tombstones in a range; 0: all."""
+        """Return the first `limit` tombstones in a range, or all of them if `limit` is 0."""
         low = self._from(start)
         high = len(self._keys) if end is None else self._from(end)
         return self._numbered(low, min(high, low + limit) if limit else max(low, high))
 
     def tombstone_keys(self, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
-        """The stored keys of the first `limit` tombstones in a range."""
+        """Return the stored keys of the first `limit` tombstones in a range."""
         low = self._from(start)
         high = len(self._keys) if end is None else self._from(end)
         return stored_tombstones(self._main, self._sub + low, max(0, min(high - low, limit)))
 
     def _from(self, stored: bytes) -> int:
-        """Number of the first tombstone at or behind `stored`."""
+        """Return the position of the first tombstone at or after `stored`."""
         if stored <= self.first:
             return 0
         return bisect_left(range(len(self._keys)), stored, key=self._stone)
@@ -144,7 +144,7 @@ class _Records:
 
 
 class _Tombstones:
-    """`key` and `_dead`: the tombstones follow all rows that are there, since they are newer."""
+    """The `key` or `_dead` bucket with the tombstones added. They sort after all existing rows."""
 
     __slots__ = ("_base", "_deletion")
 

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable
 
 Mark = tuple[int, bytes, bytes, int]
-"""(revision, end of the range or b"" for the last key, key, how many keys are alive from it on)"""
+"""(revision, end, start, number of live keys in [start, end)). An empty end is unbounded."""
 
 
 class PageCounts:
@@ -32,7 +32,7 @@ class PageCounts:
         return PageCounts(self._marks_max, self._marks.copy())
 
     def remember(self, revision: int, start: bytes, end: bytes | None, count: int) -> None:
-        """`count` keys of [start, end) are alive at `revision`, which is complete."""
+        """Cache the number of live keys in [start, end) at `revision`, which must be complete."""
         if end is not None and end <= start:
             return  # `count` subtracts from a mark, which is only right for keys before the end
         mark = (revision, end or b"", start, count)
@@ -47,7 +47,7 @@ class PageCounts:
     def count(
         self, revision: int, start: bytes, end: bytes | None, walk: Callable[[bytes, bytes], int]
     ) -> int | None:
-        """Keys of [start, end) alive at `revision`; None when nothing is known of that range.
+        """Count the live keys in [start, end) at `revision`, or return None on a cache miss.
 
         `walk(start, end)` counts the keys between `start` and the nearest remembered key: none for
         the next page, a few pages when other members have served those in between.

@@ -55,11 +55,11 @@ _FIELDS: Final[dict[int, Callable[[bytes], bytes]]] = {
     BY_MOD: itemgetter(MOD),
 }
 _STEP_MIN: Final = 16
-_COUNT_DISCOUNT: Final = 8  # counting keys costs so much less than fetching them
+_COUNT_DISCOUNT: Final = 8  # counting a key is this many times cheaper than fetching it
 PIECE_BYTES: Final = 1 << 20
 """Bytes of KeyValues that a worker copies at once."""
 BUDGET_KEY_BYTES: Final = 4_096
-"""A read with a budget may fetch this much for each key of the budget."""
+"""Bytes that a read may fetch for each key of its budget."""
 _SAMPLE_BYTES: Final = 64 << 10
 _SAMPLE_KEYS: Final = 16
 _ESTIMATE_KEYS: Final = 8_000
@@ -71,7 +71,7 @@ T = TypeVar("T")
 
 @value
 class RangeOptions:
-    """RangeRequest without its key and end, field by field; zero means off."""
+    """The fields of a RangeRequest other than key and range_end. Zero means unset."""
 
     revision: int = 0
     limit: int = 0
@@ -105,7 +105,7 @@ EVERYTHING: Final = RangeOptions()
 
 @value
 class RangeResult:
-    """`kvs`: stored KeyValue bytes; `count`: keys in the range whatever the limit and filters."""
+    """The result of a range. `kvs` holds encoded KeyValues; `count` ignores limit and filters."""
 
     kvs: list[bytes]
     count: int
@@ -114,7 +114,7 @@ class RangeResult:
 
 
 def bounds(key: bytes, end: bytes) -> tuple[bytes, bytes | None]:
-    """[start, end) of a request's key and range_end; end None = to the last key."""
+    """Convert a request's key and range_end to [start, end). An end of None is unbounded."""
     if not end:
         return key, key + b"\0"
     return key, None if end == b"\0" else end
@@ -165,14 +165,14 @@ class ReadView:
             self.counts.changed(keys, -1)
 
     def get(self, key: bytes) -> bytes | None:
-        """KeyValue of `key` now."""
+        """Return the current encoded KeyValue of `key`, or None."""
         record = self.index.get(key)
         if record is None or record[DEAD]:
             return None
         return self.key.get(record[STORED])
 
     def describe(self, key: bytes) -> KeyValue:
-        """The numbers of `key` now, without its value, from the index alone; zeros when absent."""
+        """Return the key's current revisions, version and lease from the index; zeros if absent."""
         record = self.index.get(key)
         if record is None or record[DEAD]:
             return KeyValue(key)
@@ -180,7 +180,7 @@ class ReadView:
         return KeyValue(key, create, main, version, b"", lease)
 
     def kv_at(self, key: bytes, revision: int) -> bytes | None:
-        """KeyValue of `key` as of `revision`; None when absent then, or not retained."""
+        """Return the encoded KeyValue of `key` at `revision`, or None if absent or compacted."""
         if revision < self.retained:
             return None
         record = self.index.get(key)
@@ -192,7 +192,10 @@ class ReadView:
         return self.key.get(stored)
 
     def check_revision(self, revision: int) -> None:
-        """Raises COMPACTED or FUTURE_REV; a revision <= 0 means the newest."""
+        """Raise COMPACTED or FUTURE_REV if `revision` is unreadable.
+
+        Zero or less means the newest.
+        """
         if revision > self.revision:
             raise errors.FUTURE_REV()
         if 0 < revision < self.compacted:
@@ -206,7 +209,7 @@ class ReadView:
         *,
         budget: int = 0,
     ) -> RangeResult:
-        """KeyValues of `key`, or of [key, end), as `options` say.
+        """Read `key`, or the range [key, end), according to `options`.
 
         With `budget`, raises OverBudget rather than look at more than about that many keys.
         """
@@ -298,7 +301,7 @@ class ReadView:
         rest: bytes | None,
         budget: int,
     ) -> int:
-        """Keys in [start, end), of which `found` come before `rest`."""
+        """Count the keys in [start, end), given that `found` of them come before `rest`."""
         if rest is None:
             return found
         if at:
@@ -312,7 +315,7 @@ class ReadView:
         return self.pages.count(at, start, end, lambda a, b: self._count_past(a, b, at, budget))
 
     def _checked(self, revision: int) -> int:
-        """The past revision to read at, 0 for the present."""
+        """Validate `revision` and return it, or 0 if it means the current revision."""
         if revision <= 0:
             return 0
         self.check_revision(revision)
@@ -333,7 +336,7 @@ class ReadView:
     def _records(
         self, start: bytes, end: bytes | None, at: int, step: int
     ) -> tuple[list[bytes], bytes | None]:
-        """Like `_alive`, but yields the records alone."""
+        """Scan like `_alive`, but return the records without their keys."""
         if at:
             rows, rest = self._alive(start, end, at, step)
             return [record for _, record in rows], rest
@@ -376,8 +379,10 @@ class ReadView:
         limit: int,
         budget: int,
     ) -> tuple[list[T], bytes | None]:
-        """The first `limit` or so keys alive at `at` (0 = all), from `read` (`_alive` or
-        `_records`), and the key to continue at."""
+        """Collect about `limit` keys (0: all) that are alive at revision `at`.
+
+        `read` is `_alive` or `_records`. Returns its results and the key to continue at.
+        """
         found: list[T] = []
         looked = 0
         rest: bytes | None = start
@@ -394,7 +399,7 @@ class ReadView:
         return found, rest
 
     def _as_of(self, rows: list[Row], revision: int) -> list[Row]:
-        """The rows with the records they had at `revision`, without those not alive then."""
+        """Return the rows as they were at `revision`, omitting keys that did not exist then."""
         out: list[Row] = []
         bound = MAIN.pack(revision)
         for row in rows:
@@ -428,7 +433,7 @@ class ReadView:
     def _count_by_changes(
         self, start: bytes, end: bytes | None, at: int, budget: int
     ) -> int | None:
-        """Count at a past revision: the keys of now, corrected by the changes since.
+        """Count the keys at a past revision by adjusting the current count for later changes.
 
         Returns None if counting one by one is faster.
         """
@@ -460,7 +465,7 @@ class ReadView:
         return count
 
     def _count_past(self, start: bytes, end: bytes | None, at: int, budget: int) -> int:
-        """Keys in [start, end) at a past revision, one by one."""
+        """Count the keys in [start, end) at a past revision by checking each one."""
         number = looked = 0
         after = MAIN.pack(at + 1)
         rest: bytes | None = start
@@ -488,7 +493,7 @@ class ReadView:
     def _finish(
         self, found: list[Row], options: RangeOptions, budget: int
     ) -> tuple[list[bytes], bool]:
-        """Sort, cut and fetch."""
+        """Sort and limit the rows. Return their KeyValues and whether the limit left any out."""
         order, target, limit = options.sort_order, options.sort_target, options.limit
         descend = order == DESCEND
         if target == BY_VALUE:
@@ -510,7 +515,7 @@ class ReadView:
         return self.fetch([record for _, record in found], budget), more
 
     def fetch(self, records: list[bytes], budget: int = 0) -> list[bytes]:
-        """The KeyValues that these records point to.
+        """Return the KeyValues that these records point to.
 
         With a `budget` of keys, raises OverBudget as soon as the whole looks too large for it.
         """
@@ -525,7 +530,7 @@ class ReadView:
         return kvs
 
     def pieces(self, records: list[bytes]) -> Iterator[list[bytes]]:
-        """Like `fetch`, in lists that end after `PIECE_BYTES`."""
+        """Yield the records' KeyValues in lists of about `PIECE_BYTES`."""
         chunk = self.thresholds.chunk_keys
         for at in range(0, len(records), chunk):
             keys = [record[STORED] for record in records[at : at + chunk]]

@@ -1,4 +1,4 @@
-"""Making the index from the `key` bucket: after taking over or restoring a database of etcd's.
+"""Builds the index from the `key` bucket after an etcd database is imported or restored.
 
 Reads every revision once, in order, and writes in committed batches, so it needs little memory and
 may be interrupted: the mark that the index is complete comes last.
@@ -16,7 +16,7 @@ from corum.mvcc.revision import MAIN, main_of
 
 _BATCH_ROWS: Final = 10_000
 _SCAN_ROWS: Final = 64
-"""Read at once: rows of a megabyte each are possible, and their values are not kept."""
+"""Rows read at a time. The number is small because each row may hold a megabyte."""
 
 
 def needs_index(backend: Backend) -> bool:
@@ -28,7 +28,7 @@ def needs_index(backend: Backend) -> bool:
 
 
 class Indexing:
-    """Makes the index of a backend that has none, from revisions as they come, oldest first."""
+    """Builds a backend's index incrementally, from revisions in ascending order."""
 
     def __init__(self, backend: Backend) -> None:
         backend.defer_own = False
@@ -43,7 +43,7 @@ class Indexing:
         self._backend.put(schema.INDEX_META, INDEXED_KEY, MAIN.pack(main_of(rows[-1][0])))
 
     def finish(self) -> None:
-        """All revisions were added; the next commit makes the index complete."""
+        """Mark the index as complete. The mark is written with the next commit."""
         self._backend.put(schema.INDEX_META, LAYOUT_KEY, LAYOUT)
 
 

@@ -30,23 +30,23 @@ Change = tuple[int, bytes, bytes | None]
 
 
 def stored_key(main: int, sub: int) -> bytes:
-    """The `key` bucket's key of a put at (main, sub); a tombstone's has `TOMBSTONE` behind it."""
+    """Encode (main, sub) as a put's key in the `key` bucket. Tombstones append `TOMBSTONE`."""
     return _REVISION.pack(main, b"_", sub)
 
 
 def stored_tombstone(main: int, sub: int) -> bytes:
-    """The stored key of a tombstone at (main, sub)."""
+    """Return the stored key of a tombstone at (main, sub)."""
     return _STONE.pack(main, b"_", sub, TOMBSTONE)
 
 
 def stored_tombstones(main: int, sub: int, number: int) -> list[bytes]:
-    """The stored keys of `number` tombstones from (main, sub) on."""
+    """Return the stored keys of `number` tombstones from (main, sub) on."""
     subs = range(sub, sub + number)
     return list(map(_STONE.pack, repeat(main), repeat(b"_"), subs, repeat(TOMBSTONE)))
 
 
 def from_stored_key(stored: bytes) -> tuple[int, int]:
-    """(main, sub), of a put's or a tombstone's key."""
+    """Decode the stored key of a put or tombstone into (main, sub)."""
     main, _, sub = _REVISION.unpack(stored[:REVISION_BYTES])
     return main, sub
 
@@ -60,7 +60,7 @@ def is_tombstone(stored: bytes) -> bool:
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """(number, position behind it); numbers from 2**63 on are not folded to negative ones."""
+    """Return the unsigned varint at `at` and the offset after it."""
     number = data[at]
     at += 1
     if number >= 0x80:
@@ -91,7 +91,7 @@ class KeyValue:
 def encode_kv(
     key: bytes, create_revision: int, mod_revision: int, version: int, data: bytes, lease: int
 ) -> bytes:
-    """A live key's KeyValue; fields that are zero or empty are left out, as Go does."""
+    """Encode a live key's KeyValue, omitting zero and empty fields as Go does."""
     size = len(key)
     mod = varint(mod_revision)
     return b"".join(
@@ -113,7 +113,7 @@ def encode_kv(
 
 
 def encode_tombstones(keys: Sequence[bytes]) -> list[bytes]:
-    """The stored values of deletions: KeyValues with the key alone."""
+    """Encode each key's tombstone value, which is a KeyValue with only the key set."""
     heads = {size: b"\n" + varint(size) for size in set(map(len, keys))}
     if len(heads) == 1:
         (head,) = heads.values()
@@ -122,7 +122,7 @@ def encode_tombstones(keys: Sequence[bytes]) -> list[bytes]:
 
 
 def key_of(kv: bytes) -> bytes:
-    """The key of an encoded KeyValue, which is its first field."""
+    """Return the key of an encoded KeyValue, which is its first field."""
     if not kv:  # the row that Go's `etcdutl snapshot restore --bump-revision` writes
         return b""
     assert kv[0] == 0x0A, f"KeyValue begins with {kv[0]:#x}, not with its key"
@@ -134,8 +134,10 @@ def key_of(kv: bytes) -> bytes:
 
 
 def index_fields(kv: bytes) -> tuple[bytes, int, int, int]:
-    """Return the fields that the index keeps: key, create revision, version and lease. The value,
-    of which there may be a megabyte, is passed over; a tombstone has the key alone."""
+    """Decode the fields that the index keeps: key, create revision, version and lease.
+
+    The value is skipped because it may be large. A tombstone has only the key.
+    """
     key = key_of(kv)
     create = version = lease = 0
     at, end = len(key) + 1, len(kv)
@@ -157,7 +159,7 @@ def index_fields(kv: bytes) -> tuple[bytes, int, int, int]:
 
 
 def decode_kv(kv: bytes) -> KeyValue:
-    """The fields of an encoded KeyValue, in whatever order they come."""
+    """Decode a KeyValue, whose fields may be in any order."""
     key = data = b""
     create = mod = version = lease = 0
     at, end = 0, len(kv)

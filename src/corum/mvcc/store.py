@@ -39,7 +39,7 @@ def _nothing() -> None:
 
 
 class RangeJob:
-    """A range that is too big for the loop. `run` in a worker, then `Store.finish` on the loop."""
+    """A range too large for the loop. Call `run` in a worker, then `Store.finish` on the loop."""
 
     __slots__ = ("_reads", "_view", "counts", "end", "key", "next_key", "options", "result")
 
@@ -57,7 +57,7 @@ class RangeJob:
         """The start of the next page, if there is one."""
 
     def run(self) -> RangeResult:
-        """Worker thread."""
+        """Read the range and close the view. Runs in a worker thread."""
         try:
             self.result = self._reads.range(self.key, self.end, self.options)
             self.next_key = _next_key(self.options, self.result)
@@ -137,7 +137,7 @@ class Store:
 
     @property
     def keys_total(self) -> int:
-        """Keys alive now."""
+        """The current number of live keys."""
         return self.reads.live
 
     def _restore(self) -> None:
@@ -179,13 +179,13 @@ class Store:
     # ---- reads
 
     def get(self, key: bytes) -> bytes | None:
-        """Stored KeyValue of `key` now."""
+        """Return the current encoded KeyValue of `key`, or None."""
         return self.reads.get(key)
 
     def range(
         self, key: bytes, end: bytes = b"", options: RangeOptions = EVERYTHING
     ) -> RangeResult:
-        """KeyValues of `key`, or of [key, end) (`end` b"\\0": from `key` on), however many.
+        """Read `key` or [key, end), without a budget. An `end` of b"\\0" is unbounded.
 
         Raises COMPACTED, FUTURE_REV.
         """
@@ -217,7 +217,7 @@ class Store:
         return view, self._reads_of(view, self.buckets.counts.lend() if counting else None)
 
     def finish(self, job: RangeJob) -> RangeResult | None:
-        """The result of a job that has run, failed (None) or was given up; call it once."""
+        """Return a job's result, or None if it failed or was abandoned. Call it once per job."""
         result = job.result
         self.buckets.counts.take_back(job.counts, failed=result is None)
         if result is not None:
@@ -242,7 +242,7 @@ class Store:
             pages.remember(revision, next_key, stop, result.count - options.limit)
 
     def kv_at(self, key: bytes, revision: int) -> bytes | None:
-        """Stored KeyValue of `key` as of `revision`; None when absent then, or compacted."""
+        """Return the encoded KeyValue of `key` at `revision`, or None if absent or compacted."""
         return self.reads.kv_at(key, revision)
 
     def changes_since(self, revision: int, limit: int) -> list[Change]:
@@ -254,7 +254,7 @@ class Store:
         return changes_of(self.reads.key, revision, position, limit)
 
     def leased_keys(self) -> Iterator[tuple[int, bytes]]:
-        """(lease, key) of every live key with a lease, to rebuild the lessor at start."""
+        """Yield (lease, key) for every live key with a lease, to rebuild the lessor at start."""
         for rows in self.buckets.leased.scan():
             for _, row in rows:
                 yield LEASE.unpack_from(row)[0], row[LEASE.size :]
@@ -294,24 +294,27 @@ class Store:
     # ---- hashes
 
     def hash_kv(self, revision: int = 0) -> HashKvJob:
-        """HashKV up to `revision` (0: now), for a worker. Raises COMPACTED, FUTURE_REV."""
+        """Prepare a HashKV job up to `revision` (0: current). Raises COMPACTED, FUTURE_REV."""
         self.reads.check_revision(revision)
         view = self.backend.view()
         return HashKvJob(view, self._reads_of(view), revision or self.revision)
 
     def hash_compaction(self, revision: int) -> HashKvJob:
-        """HashKV of a compaction to `revision`, to be asked for before `compact`: it covers all
-        that was written since the compaction before. Raises what `compact` will raise."""
+        """Prepare the HashKV job for a compaction to `revision`.
+
+        Call it before `compact`, whose errors it also raises. The hash covers all writes since the
+        previous compaction.
+        """
         self._check_compaction(revision)
         view = self.backend.view()
         return HashKvJob(view, self._reads_of(view), revision, compacts=True)
 
     def hash(self) -> HashJob:
-        """Hash of the whole backend, for a worker."""
+        """Prepare a job that hashes the whole backend in a worker."""
         return HashJob(self.backend.view())
 
     def _reads_of(self, view: View, counts: KeyCounts | None = None) -> ReadView:
-        """A reader of `view`, which was just made, for another thread."""
+        """Create a worker's reader for `view`, which must have just been opened."""
         counts = KeyCounts(self.thresholds) if counts is None else counts
         live, dead = self.reads.live, self.reads.dead
         reads = ReadView(view.bucket, counts, live, dead, self.thresholds)
@@ -321,7 +324,7 @@ class Store:
 
 
 def _next_key(options: RangeOptions, result: RangeResult) -> bytes | None:
-    """Where the page after this one begins, None if there is none or they are not in key order."""
+    """Return the next page's start key, or None for a last, sorted or filtered page."""
     return key_of(result.kvs[-1]) + b"\0" if result.more and options.plain else None
 
 

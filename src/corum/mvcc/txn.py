@@ -45,14 +45,14 @@ TARGET_VALUE: Final = 3
 TARGET_LEASE: Final = 4
 
 ABSENT: Final = KeyValue(b"")
-"""The values that a key which does not exist is compared with."""
+"""The KeyValue that compares use for a missing key."""
 
 _SORT_ORDERS: Final = frozenset(range(3))
 _SORT_TARGETS: Final = frozenset(range(5))
 
 
 class RangeLike(Protocol):
-    """RangeRequest."""
+    """The fields of a RangeRequest that this module reads."""
 
     key: bytes
     range_end: bytes
@@ -69,7 +69,7 @@ class RangeLike(Protocol):
 
 
 class PutLike(Protocol):
-    """PutRequest."""
+    """The fields of a PutRequest that this module reads."""
 
     key: bytes
     value: bytes
@@ -80,7 +80,7 @@ class PutLike(Protocol):
 
 
 class DeleteLike(Protocol):
-    """DeleteRangeRequest."""
+    """The fields of a DeleteRangeRequest that this module reads."""
 
     key: bytes
     range_end: bytes
@@ -88,7 +88,7 @@ class DeleteLike(Protocol):
 
 
 class CompareLike(Protocol):
-    """Compare."""
+    """The fields of a Compare that this module reads."""
 
     result: int
     target: int
@@ -102,7 +102,7 @@ class CompareLike(Protocol):
 
 
 class OpLike(Protocol):
-    """RequestOp."""
+    """The fields of a RequestOp that this module reads."""
 
     @property
     def request_range(self) -> RangeLike: ...
@@ -116,7 +116,7 @@ class OpLike(Protocol):
 
 
 class TxnLike(Protocol):
-    """TxnRequest."""
+    """The fields of a TxnRequest that this module reads."""
 
     @property
     def compare(self) -> Sequence[CompareLike]: ...
@@ -128,7 +128,7 @@ class TxnLike(Protocol):
 
 @value
 class PutResult:
-    """`prev`: the KeyValue before, when it was asked for and there was one.
+    """The result of a put. `prev` is the previous KeyValue, if requested and present.
 
     `revision` is for the response's header.
     """
@@ -139,10 +139,9 @@ class PutResult:
 
 @value
 class DeleteResult:
-    """`prevs`: the KeyValues before, when they were asked for.
+    """The result of a delete. `prevs` holds the deleted KeyValues, if requested.
 
-    `revision` is for the response's header: the one before, as long as the transaction has not
-    written anything.
+    `revision` goes into the response header. It advances only once the transaction has written.
     """
 
     deleted: int
@@ -152,9 +151,9 @@ class DeleteResult:
 
 @value
 class TxnResult:
-    """One response for each operation of the branch that was taken; None for one without request.
+    """The result of a transaction, with a response for each operation of the chosen branch.
 
-    etcd leaves the header of a nested one empty.
+    An empty operation gets None. etcd leaves the header of a nested transaction empty.
     """
 
     succeeded: bool
@@ -199,7 +198,7 @@ class Plan:
 
 def plan_of(request: TxnLike) -> Plan:
     """Convert `request` to a Plan without validating it."""
-    # Slices are lists. A loop over protobuf's own container ends by raising an IndexError.
+    # Slice into lists: iterating a protobuf container ends with a costly IndexError.
     return Plan(request.compare[:], _steps(request.success[:]), _steps(request.failure[:]))
 
 
@@ -224,7 +223,7 @@ def _steps(ops: Sequence[OpLike]) -> list[Step]:
 
 
 def check_range(request: RangeLike) -> None:
-    """Raises EMPTY_KEY (an empty key), INVALID_SORT_OPTION."""
+    """Validate a range request. Raises EMPTY_KEY, INVALID_SORT_OPTION."""
     if not request.key:
         raise errors.EMPTY_KEY()
     if request.sort_order not in _SORT_ORDERS or request.sort_target not in _SORT_TARGETS:
@@ -250,7 +249,7 @@ def check_stream(request: RangeLike) -> None:
 
 
 def check_put(request: PutLike) -> None:
-    """Raises EMPTY_KEY, VALUE_PROVIDED, LEASE_PROVIDED."""
+    """Validate a put request. Raises EMPTY_KEY, VALUE_PROVIDED, LEASE_PROVIDED."""
     if not request.key:
         raise errors.EMPTY_KEY()
     if request.ignore_value and request.value:
@@ -260,7 +259,7 @@ def check_put(request: PutLike) -> None:
 
 
 def check_delete(request: DeleteLike) -> None:
-    """Raises EMPTY_KEY."""
+    """Validate a delete request. Raises EMPTY_KEY."""
     if not request.key:
         raise errors.EMPTY_KEY()
 
@@ -321,7 +320,7 @@ class _Writes:
 
 
 def _check_writes(steps: list[Step]) -> _Writes:
-    """No key may be put twice, or put and deleted, on any way through the operations.
+    """Raise DUPLICATE_KEY if any execution path puts a key twice, or puts and deletes it.
 
     The two branches of a nested transaction exclude each other, so they may put the same key.
     """
@@ -375,7 +374,7 @@ def has_put(plan: Plan) -> bool:
 
 
 def choose(reads: ReadView, plan: Plan, budget: int = 0) -> list[bool]:
-    """Which branch is taken: of the transaction, then of those nested in it, depth first.
+    """Evaluate the compares. Return whether each transaction succeeds, nested ones depth first.
 
     With `budget`, raises OverBudget if a comparison concerns more keys than that.
     """
@@ -480,7 +479,7 @@ def _check_revision(reads: ReadView, revision: int) -> None:
 def apply_txn(
     write: Write, request: TxnLike | Plan, lease_exists: Callable[[int], bool]
 ) -> TxnResult:
-    """Choose, check, execute; raises what `check_apply` raises, before anything is written.
+    """Apply a transaction. The errors of `check_apply` are raised before anything is written.
 
     Serves read-only transactions too: then `write.end()` has no changes.
     """
@@ -491,7 +490,7 @@ def apply_txn(
 
 
 def read(reads: ReadView, plan: Plan, budget: int = 0) -> TxnResult:
-    """A transaction that `is_read_only`; raises what `check_apply` raises.
+    """Execute a read-only transaction. Raises the errors of `check_apply`.
 
     With `budget`, raises OverBudget rather than look at more than about that many keys.
     """
@@ -510,7 +509,7 @@ def read(reads: ReadView, plan: Plan, budget: int = 0) -> TxnResult:
 
 
 def execute(write: Write, plan: Plan, path: Iterator[bool]) -> TxnResult:
-    """The operations of the branches that `path` names, in order, on one revision."""
+    """Execute the branches chosen in `path`. All their writes share one main revision."""
     succeeded = next(path)
     responses: list[RangeResult | PutResult | DeleteResult | TxnResult | None] = []
     for kind, asked in plan.success if succeeded else plan.failure:
@@ -528,14 +527,17 @@ def execute(write: Write, plan: Plan, path: Iterator[bool]) -> TxnResult:
 
 
 def apply_put(write: Write, request: PutLike, lease_exists: Callable[[int], bool]) -> PutResult:
-    """A put alone; raises EMPTY_KEY, LEASE_NOT_FOUND, KEY_NOT_FOUND before anything is written."""
+    """Check and apply a single put.
+
+    Raises EMPTY_KEY, LEASE_NOT_FOUND or KEY_NOT_FOUND before anything is written.
+    """
     put = Put(request)
     _check_put_applies(write.reads, put, lease_exists)
     return execute_put(write, put)
 
 
 def execute_put(write: Write, request: Put) -> PutResult:
-    """A put that was checked."""
+    """Execute a put that has already been checked."""
     key, data, lease = request.key, request.value, request.lease
     if request.ignore_value or request.ignore_lease:
         # The key existed when the transaction was checked, but a delete to the last key in the same
@@ -551,7 +553,7 @@ def execute_put(write: Write, request: Put) -> PutResult:
 
 
 def execute_delete(write: Write, request: DeleteLike) -> DeleteResult:
-    """A delete; cannot fail."""
+    """Execute a delete, which cannot fail."""
     if not request.prev_kv:
         number = write.delete_all(request.key, request.range_end)
         return DeleteResult(number, [], write.revision)
@@ -560,7 +562,7 @@ def execute_delete(write: Write, request: DeleteLike) -> DeleteResult:
 
 
 def range_options(request: RangeLike) -> RangeOptions:
-    """A RangeRequest without its key and end."""
+    """Extract the options of a RangeRequest."""
     return RangeOptions(
         request.revision,
         request.limit,

@@ -65,7 +65,7 @@ class Tally:
         self._is_exact = True
 
     def add(self, key: bytes, size_bytes: int, is_live: bool, versions: int) -> None:
-        """Count a row. `versions`: the number of its key's rows if it is the newest, else 0."""
+        """Count a row. `versions` is the key's total number of rows for its newest row, else 0."""
         end = key.rfind(self._query.separator, self._start)
         sizes = self._sizes.get(key[: end + 1]) or self._sizes_for(key)
         if is_live:

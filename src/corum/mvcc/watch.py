@@ -74,7 +74,7 @@ class History(Protocol):
         ...
 
     def changes_since(self, revision: int, limit: int, /) -> Sequence[Change]:
-        """Changes with main revision >= `revision` in (main, sub) order.
+        """Return the changes from main revision `revision` on, in (main, sub) order.
 
         Never ends within a revision. May end early, after about `limit` changes or whatever size
         in bytes is sensible; it is empty only when nothing is left. Raises LongRevision.
@@ -84,11 +84,14 @@ class History(Protocol):
     def changes_of(
         self, revision: int, position: bytes, limit: int, /
     ) -> tuple[Sequence[Change], bytes]:
-        """The next part of a long revision, and the position after it; empty at both ends."""
+        """Return the next part of a long revision, and the position after it.
+
+        The position is empty before the first part and after the last.
+        """
         ...
 
     def kv_at(self, key: bytes, revision: int, /) -> bytes | None:
-        """Stored KeyValue of `key` as of `revision`; None when absent then, or compacted."""
+        """Return the encoded KeyValue of `key` at `revision`, or None if absent or compacted."""
         ...
 
 
@@ -114,7 +117,7 @@ class WatchHub:
         asked for fragments. `between()` is called during a long `notify`, to send heartbeats.
         """
         self.revision = store.revision
-        """Everything up to here has been handed out to the synced watchers."""
+        """The revision up to which synced watchers have been notified."""
         self.events_total = 0
         """Events handed out so far, counted once per watcher."""
         self._store = store
@@ -140,7 +143,7 @@ class WatchHub:
 
     @property
     def has_work(self) -> bool:
-        """`sync_slice` has something to do: call it soon."""
+        """Whether `sync_slice` has work to do and should be called soon."""
         return self._unsynced.has_work or bool(self._ready) or self._long is not None
 
     @property
@@ -161,7 +164,7 @@ class WatchHub:
     def open(
         self, stream: int, now_ns: int, progress_interval_ns: int, client: object = None
     ) -> None:
-        """A Watch call began. The interval carries its jitter already (10 min + up to 10 %)."""
+        """Register a new Watch call. The progress interval must already include its jitter."""
         assert stream not in self._streams, f"stream {stream} opened twice"
         made = self._streams[stream] = Stream(stream, now_ns, progress_interval_ns, client)
         heappush(self._timers, (made.progress_due_ns, stream))
@@ -170,7 +173,7 @@ class WatchHub:
             heapify(self._timers)
 
     def close(self, stream: int) -> None:
-        """The call ended, for whatever reason; its watchers vanish without an answer."""
+        """Remove a stream whose call has ended, and drop its watchers without a response."""
         closed = self._streams.pop(stream, None)
         if closed is None:
             return
@@ -181,13 +184,13 @@ class WatchHub:
             self._set_blocked(closed, False)
 
     def blocked(self, stream: int) -> None:
-        """The transport's queue of `stream` is over its high-water mark: send it no events."""
+        """Stop sending events to a stream whose transport queue is over the high-water mark."""
         found = self._streams.get(stream)
         if found is not None and not found.blocked:
             self._set_blocked(found, True)
 
     def unblocked(self, stream: int) -> None:
-        """The queue drained (WRITABLE): its watchers may catch up."""
+        """Let a stream's watchers catch up after its transport queue has drained (WRITABLE)."""
         found = self._streams.get(stream)
         if found is None or not found.blocked:
             return
@@ -214,7 +217,7 @@ class WatchHub:
         prev_kv: bool = False,
         fragment: bool = False,
     ) -> Output:
-        """A WatchCreateRequest that passed authorization; the answer is its `created` response."""
+        """Create a watcher for an authorized request, and return its `created` response."""
         self._follow()
         owner = self._streams[stream]
         key = key or b"\0"
@@ -250,7 +253,7 @@ class WatchHub:
         return [(stream, self._response(wire.id_field(wire.INVALID_ID), body))]
 
     def watched(self, stream: int) -> list[tuple[int, bytes, bytes]]:
-        """(id, key, range end) of a stream's watchers, as they were asked for."""
+        """Return (id, key, range end) for each of a stream's watchers, as in their requests."""
         found = self._streams.get(stream)
         watchers = () if found is None else found.watchers.values()
         ends = {None: b"", b"": b"\0"}
@@ -274,7 +277,7 @@ class WatchHub:
         return out
 
     def progress(self, stream: int) -> Output:
-        """A WatchProgressRequest: answered (with id -1) once all watchers of it are synced.
+        """Answer a WatchProgressRequest, with id -1, once all the stream's watchers are synced.
 
         While some are behind, any number of requests gets one answer. As in etcd, there is none on
         a stream without watchers, or with one that is LOST or waits for its first revision: the
@@ -291,12 +294,12 @@ class WatchHub:
     # -- store changes and timers ---------------------------------------------------------------
 
     def notify(self, revision: int, changes: Sequence[Change]) -> Output:
-        """The store went forward to `revision` by `changes` (of one or of many revisions).
+        """Notify synced watchers of `changes`, which advanced the store to `revision`.
 
         One call for everything that was applied at once is cheapest: watchers get one response.
         """
         out: Output = []
-        if changes and changes[0][0] <= self.revision:  # the idle hub had followed the store
+        if changes and changes[0][0] <= self.revision:  # `_follow` already skipped these revisions
             changes = [change for change in changes if change[0] > self.revision]
         if changes and len(self._index):
             assert changes[-1][0] <= revision, f"change {changes[-1][0]} > revision {revision}"
@@ -323,7 +326,7 @@ class WatchHub:
         )
 
     def sync_slice(self) -> Output:
-        """One bounded step of catching up for the next client, and others that need its changes."""
+        """Run one bounded catch-up step for the next client and any that need the same changes."""
         self._follow()
         out: Output = []
         for stream in self._ready:
@@ -357,7 +360,7 @@ class WatchHub:
         return out
 
     def tick(self, now_ns: int) -> Output:
-        """Progress notifications that are due."""
+        """Return the progress notifications that are due."""
         self._follow()
         out: Output = []
         timers = self._timers
@@ -378,7 +381,7 @@ class WatchHub:
         return out
 
     def restored(self, store: History) -> None:
-        """The store was replaced by a snapshot: every synced watcher goes on from where it was."""
+        """Switch to a store restored from a snapshot. Watchers resume at their next revision."""
         since = self.revision + 1
         self._store = store
         self.revision = max(store.revision, self.revision)
@@ -400,7 +403,7 @@ class WatchHub:
         self._unsynced.count_blocked(stream.client, change)
 
     def _follow(self) -> None:
-        """Without synced or future watchers, a jump to the store's revision misses nothing."""
+        """Skip to the store's revision if no synced or future watcher could miss an event."""
         if self.idle:
             self.revision = max(self.revision, self._store.revision)
 
@@ -416,7 +419,7 @@ class WatchHub:
             self._unsynced.push(watcher)
 
     def _take_out(self, watcher: Watcher) -> None:
-        """Remove from whatever structure holds it; the watcher is GONE."""
+        """Remove a watcher from its group or queue, and mark it as GONE."""
         state = watcher.state
         watcher.state = GONE
         if state == SYNCED:
@@ -439,7 +442,7 @@ class WatchHub:
             self._index.discard(group)
 
     def _fall_behind(self, watcher: Watcher, since: int) -> None:
-        """SYNCED -> UNSYNCED: it has everything before `since` and nothing from there on."""
+        """Mark a synced watcher as UNSYNCED, to resume at revision `since`."""
         assert watcher.state == SYNCED
         self._leave_group(watcher)
         watcher.next = since
@@ -514,7 +517,7 @@ class WatchHub:
     def _choose(
         self, queues: list[RevisionQueue], low: int, high: int, limit: int, out: Output
     ) -> list[Watcher]:
-        """Take up to `limit` watchers (0: all) that go on at a revision from `low` to `high`."""
+        """Dequeue up to `limit` watchers (0: all) whose next revision is in [low, high]."""
         chosen: list[Watcher] = []
         for queue in queues:
             while (watcher := self._next_unsynced(queue, out)) and low <= watcher.next <= high:
@@ -549,8 +552,7 @@ class WatchHub:
     def _catch_up(
         self, chosen: Iterable[Watcher], changes: Sequence[Change], high: int, out: Output
     ) -> None:
-        """Bring these watchers to `high + 1`, or leave them where they are if the byte limit is
-        reached."""
+        """Send these watchers their events up to `high`. Requeue those beyond the byte limit."""
         scratch = RangeIndex()
         ranged = [(watcher, scratch.group(watcher.key, watcher.end)) for watcher in chosen]
         matched = scratch.match(changes)
@@ -584,7 +586,7 @@ class WatchHub:
             self._advance(watcher, high, out)
 
     def _advance(self, watcher: Watcher, revision: int, out: Output) -> None:
-        """Note that a watcher that is behind has everything up to `revision`."""
+        """Record that a lagging watcher has received all events up to `revision`."""
         watcher.next = revision + 1
         watcher.stream.behind -= 1
         self._place(watcher)

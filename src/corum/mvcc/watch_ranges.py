@@ -1,4 +1,4 @@
-"""Which watched ranges hold a key: exact keys, prefixes, open ends and everything else.
+"""Finds the watched ranges that contain a key.
 
 Watchers of the same range share one `Group`, so the index holds distinct ranges only. A lookup
 costs one dict access for exact keys, one per *distinct prefix length* for prefixes (so a million
@@ -15,22 +15,22 @@ from corum.mvcc.revision import Change
 from corum.mvcc.watch_streams import Group
 
 LEAF_MAX: Final = 16
-"""Intervals that are scanned one by one before they become a tree."""
+"""The maximum number of new intervals that are scanned linearly before a tree is built."""
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """First key after all keys that begin with `prefix`; b"" when there is none."""
+    """Return the first key after all keys that begin with `prefix`; b"" when there is none."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes((stem[-1] + 1,)) if stem else b""
 
 
 def prefix_of(key: bytes, end: bytes) -> bool:
-    """[key, end) is exactly the set of keys that begin with `key`."""
+    """Whether [key, end) is exactly the set of keys with the prefix `key`."""
     return end == prefix_end(key)
 
 
 class RangeIndex:
-    """Ranges as etcd writes them: end None = the key alone, b"" = all keys from it on."""
+    """An index of watched ranges. An end of None means a single key; b"" means unbounded."""
 
     __slots__ = ("_exact", "_from", "_from_starts", "_intervals", "_lengths", "_prefix", "_spans")
 
@@ -89,7 +89,7 @@ class RangeIndex:
     def match_in_chunks(
         self, changes: Sequence[Change], size: int, between: Callable[[], None]
     ) -> dict[Group, list[int]]:
-        """Like `match`, and calls `between()` after every `size` of very many changes."""
+        """Match like `match`, calling `between()` after each chunk of `size` changes."""
         if len(changes) <= size:
             return self.match(changes)
         matched: dict[Group, list[int]] = {}
@@ -117,7 +117,7 @@ class RangeIndex:
         return hits
 
     def _match_only(self, changes: Sequence[Change]) -> dict[Group, list[int]]:
-        """`match` with a single group: the usual case of a lone watcher that catches up."""
+        """Match against the only group. This is the fast path for one watcher catching up."""
         for table in (self._exact, self._prefix, self._from, self._spans):
             for group in table.values():
                 low, end = group.key, group.end
@@ -131,7 +131,7 @@ class RangeIndex:
         return {}
 
     def covering(self, key: bytes) -> list[Group]:
-        """Groups of ranges (not of single keys) that hold `key`."""
+        """Return the groups whose range contains `key`, except single-key groups."""
         found: list[Group] = []
         if self._prefix:
             size = len(key)
@@ -162,7 +162,7 @@ class RangeIndex:
 
 
 class Intervals:
-    """Stabbing queries over half-open intervals that come and go.
+    """A mutable set of half-open intervals that finds those containing a key.
 
     A short list of static trees, each more than twice as large as the next (Bentley and Saxe's
     logarithmic method): an insertion merges the small ones, so it costs O(log n) amortized, a
@@ -229,7 +229,10 @@ class _Tree:
         self.highest = self._fill(0, len(self.groups))
 
     def _fill(self, low: int, high: int) -> bytes:
-        """Largest end in [low, high), stored at its middle; b"" when empty. Depth is log2 n."""
+        """Compute the largest end in [low, high), store it at the midpoint, and return it.
+
+        Returns b"" for an empty range. The recursion depth is log2 n.
+        """
         if low >= high:
             return b""
         middle = (low + high) // 2

@@ -1,7 +1,6 @@
-"""Watchers, the streams that own them, the groups that watch the same range, and the queue of those
-that wait for a revision.
+"""Data structures of the watch hub: watchers, streams, groups and revision queues.
 
-Only bookkeeping that one object can do alone; which state follows which is decided in `watch`.
+The state transitions are in `watch`.
 """
 
 from __future__ import annotations
@@ -154,7 +153,7 @@ class RevisionQueue:
         return heappop(self._heap)[2]
 
     def forget(self) -> None:
-        """One of the queued watchers has changed its state elsewhere."""
+        """Record that a queued watcher has changed state, which makes its heap entry stale."""
         self._gone += 1
         if self._gone * 2 > len(self._heap) + 64:
             self._heap = [entry for entry in self._heap if entry[2].state == self._state]

@@ -9,7 +9,7 @@ from typing import TypeAlias
 from corum.mvcc.watch_streams import UNSYNCED, RevisionQueue, Watcher
 
 Lane: TypeAlias = tuple[object, bool]
-"""A client, and whether its watchers fell behind rather than starting in the past."""
+"""(client, was_synced): watchers that fell behind queue apart from those starting in the past."""
 
 
 class CatchUpTurns:
@@ -44,7 +44,7 @@ class CatchUpTurns:
         self._drop_if_empty(lane)
 
     def forget(self, watcher: Watcher) -> None:
-        """A queued watcher has changed its state elsewhere."""
+        """Remove a queued watcher whose state has already been changed."""
         lane = _lane_of(watcher)
         self._queues[lane].forget()
         self._drop_if_empty(lane)

@@ -1,4 +1,4 @@
-"""WatchResponse bytes by hand: an event is encoded once and shared by all its receivers.
+"""Encodes WatchResponses by hand, so that each event is encoded once for all its receivers.
 
     WatchResponse = header (1) · watch_id (2) · created (3) · canceled (4) · compact_revision (5)
                     · cancel_reason (6) · fragment (7) · events (11)
@@ -34,7 +34,7 @@ _CANCELED: Final = b"\x20\x01"
 
 
 def id_field(watch_id: int) -> bytes:
-    """Field 2; nothing at all for id 0."""
+    """Encode the `watch_id` field (2), which is omitted for id 0."""
     return b"\x10" + varint(watch_id) if watch_id else b""
 
 
@@ -57,7 +57,7 @@ def canceled_body(compact_revision: int = 0, reason: str = "") -> bytes:
 
 
 def encode_event(change: Change, previous: bytes | None = None) -> bytes:
-    """Field 11 of a response: tag, length, Event."""
+    """Encode a change as an `events` field (11), including its tag and length."""
     main, key, stored = change
     if stored is None:
         kv = b"\x0a" + varint(len(key)) + key + b"\x18" + varint(main)
@@ -70,9 +70,9 @@ def encode_event(change: Change, previous: bytes | None = None) -> bytes:
 
 
 def is_creation(change: Change) -> bool:
-    """A put whose stored KeyValue says create_revision == mod_revision.
+    """Whether the change is a put that created its key (create_revision == mod_revision).
 
-    Reads only the fields before them: key (1), create_revision (2), as the store writes them.
+    Relies on the store writing key (1) and create_revision (2) as the first fields.
     """
     main, key, stored = change
     if stored is None:
@@ -120,7 +120,7 @@ class EventBatch:
         self._with_previous: dict[int, bytes] = {}
 
     def bodies(self, hits: Sequence[int], form: int) -> list[bytes]:
-        """Response bodies for these changes, in order; none when the filters leave nothing."""
+        """Encode the response bodies for the changes at `hits`. Filters may leave none."""
         hits = self._wanted(hits, form)
         encode = self._encode_with_previous if form & PREV_KV else self._encode
         if len(hits) == 1:
@@ -181,7 +181,7 @@ class EventBatch:
         return event
 
     def _runs(self, hits: Sequence[int], events: list[bytes]) -> list[list[bytes]]:
-        """Cut between revisions, never within one, where a response would get too long."""
+        """Split the events into responses of bounded size, never within a revision."""
         if self._changes[hits[0]][0] == self._changes[hits[-1]][0]:
             return [events]
         runs: list[list[bytes]] = []

@@ -40,7 +40,7 @@ from corum.mvcc.revision import (
 NOTHING_KNOWN: Final[Mapping[bytes, bytes | None]] = {}
 
 LeaseChange = tuple[bytes, int, int]
-"""(key, lease it was attached to, lease it is attached to now); 0 = none. They differ."""
+"""(key, old lease, new lease) for a key whose lease changed. 0 means no lease."""
 
 
 class Written(Protocol):
@@ -72,7 +72,7 @@ class Write:
     )
 
     def __init__(self, store: Written, *, listed: bool) -> None:
-        """`listed`: whether `end` has to list the changes."""
+        """Begin a transaction. With `listed`, `end` returns its changes."""
         self._store = store
         self._listed = listed
         self.reads = store.reads
@@ -89,17 +89,17 @@ class Write:
         return self._main if self._sub else self._main - 1
 
     def get(self, key: bytes) -> bytes | None:
-        """KeyValue of `key`, earlier writes of this transaction included."""
+        """Return the KeyValue of `key`, taking this transaction's writes into account."""
         return self.reads.get(key)
 
     def kv(self, record: bytes) -> bytes:
-        """The KeyValue of a record that `put` or `delete_range` returned."""
+        """Return the KeyValue of a record that `put` or `delete_range` returned."""
         kv = self._buckets.key.get(record[STORED])
         assert kv is not None, f"no revision {record[STORED].hex()}"
         return kv
 
     def kvs(self, records: list[bytes]) -> list[bytes]:
-        """Like `kv`, for any number of records."""
+        """Return the KeyValues of index records, calling `between` between chunks."""
         kvs: list[bytes] = []
         for piece in self.reads.pieces(records):
             if kvs:
@@ -120,9 +120,9 @@ class Write:
             reads.revision = before
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> bytes | None:
-        """Set `key`; returns the previous record, for `kv`, or None when there was none.
+        """Set `key` and return its previous index record (see `kv`), or None if it is new.
 
-        That the lease exists is for the caller to check.
+        The caller must check that the lease exists.
         """
         main, sub, buckets = self._main, self._sub, self._buckets
         self._sub = sub + 1
@@ -259,8 +259,10 @@ class Write:
             self.lease_changes.append((key, LEASE.unpack(record[LEASE_ID])[0], 0))
 
     def _write_tombstones(self, keys: list[bytes], olds: list[bytes]) -> None:
-        """Put tombstones on keys that are alive in these records. It works column by column for
-        speed: shared parts are made once, and each bucket is updated once."""
+        """Write tombstones for live `keys`, whose index records are `olds`.
+
+        For speed, shared parts are built once and each bucket is updated once.
+        """
         main, buckets = self._main, self._buckets
         stones = stored_tombstones(main, self._sub, len(keys))
         self._sub += len(keys)
@@ -285,10 +287,10 @@ class Write:
 def put_alone(
     store: Written, key: bytes, value: bytes, known: Mapping[bytes, bytes | None] = NOTHING_KNOWN
 ) -> tuple[Change, int]:
-    """A transaction that is one put without lease: its change, and the lease the key had (0: none).
+    """Apply one put without a lease. Return its change and the key's previous lease, or 0.
 
-    This is `begin`, `put` and `end` in one step, for the most common write. `known`: records that
-    the caller has just looked up.
+    This combines `begin`, `put` and `end` for the most common write. `known` holds index records
+    that the caller has just looked up.
     """
     reads, buckets = store.reads, store.buckets
     main = reads.revision + 1

@@ -30,7 +30,10 @@ _FIXED_SIZE: Final = {1: 8, 5: 4}
 
 
 def encode(change: ConfChange | ConfChangeV2) -> tuple[EntryType, bytes]:
-    """Entry type and data for `change`. An empty V2 change (leave joint) has empty data."""
+    """Return the entry type and data for `change`.
+
+    An empty V2 change (leave joint) has empty data.
+    """
     if isinstance(change, ConfChange):
         data = _uint(1, change.id) + _uint(2, change.type) + _uint(3, change.node_id)
         if change.context:
@@ -47,7 +50,7 @@ def encode(change: ConfChange | ConfChangeV2) -> tuple[EntryType, bytes]:
 
 
 def decode(entry: Entry) -> ConfChange | ConfChangeV2:
-    """The change in a configuration entry. Raises ConfChangeCorrupt."""
+    """Decode the change in a configuration entry. Raises ConfChangeCorrupt."""
     try:
         if entry.type == EntryType.CONF_CHANGE:
             return _decode_v1(entry.data)

@@ -48,7 +48,7 @@ class Configuration:
         return bool(self.outgoing)
 
     def voters(self) -> frozenset[int]:
-        """All members that vote."""
+        """Return all members that vote."""
         return self.incoming | self.outgoing
 
     def conf_state(self) -> ConfState:
@@ -81,7 +81,7 @@ class Membership:
 
     configuration: Configuration
     progress: dict[int, Progress]
-    new_progress: Callable[[bool], Progress]  # argument: is a learner
+    new_progress: Callable[[bool], Progress]  # takes whether the member is a learner
 
 
 def apply(membership: Membership, change: ConfChangeV2) -> Membership:
@@ -114,7 +114,7 @@ def simple(membership: Membership, changes: Iterable[ConfChangeSingle]) -> Membe
 def enter_joint(
     membership: Membership, changes: Iterable[ConfChangeSingle], *, auto_leave: bool
 ) -> Membership:
-    """Let the present voters be the outgoing half and alter the incoming one.
+    """Enter a joint configuration, with the current voters as the outgoing half.
 
     Raises ConfChangeRefused.
     """
@@ -131,7 +131,7 @@ def enter_joint(
 
 
 def leave_joint(membership: Membership) -> Membership:
-    """Let the incoming half decide alone. Raises ConfChangeRefused."""
+    """Leave the joint configuration, keeping the incoming voters. Raises ConfChangeRefused."""
     if not membership.configuration.is_joint:
         raise ConfChangeRefused("can't leave a non-joint config")
     draft = _Draft(membership)
@@ -162,7 +162,7 @@ def restore(state: ConfState, new_progress: Callable[[bool], Progress]) -> Membe
 
 
 class _Draft:
-    """A configuration being altered."""
+    """A mutable copy of a configuration, to which changes are applied."""
 
     __slots__ = (
         "auto_leave",
@@ -244,7 +244,7 @@ class _Draft:
 
 
 def _checked(membership: Membership) -> Membership:
-    """The same membership. Asserts the invariants that the rest of the package relies on."""
+    """Assert the invariants that the package relies on, and return `membership`."""
     conf = membership.configuration
     everybody = conf.voters() | conf.learners
     assert everybody == membership.progress.keys(), f"progress does not fit {conf}"

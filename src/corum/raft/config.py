@@ -64,7 +64,7 @@ class Config:
     step_down_on_removal: bool = False
 
     def validate(self) -> None:
-        """Raises ValueError for settings that no member can run with."""
+        """Raise ValueError for settings that no member can run with."""
         if not NO_MEMBER < self.id < 2**64 - 2:
             raise ValueError(f"member id {self.id} is reserved or out of range")
         if self.heartbeat_ticks <= 0:

@@ -112,7 +112,7 @@ def _hear_leader(raft: Raft, msg: Message) -> None:
 
 
 def _on_timeout_now(raft: Raft, msg: Message) -> None:
-    """The leader wants us to take over: campaign at once, without a pre-vote."""
+    """Campaign at once, without a pre-vote, because the leader is transferring leadership."""
     raft.hup(transfer=True)
 
 

@@ -67,8 +67,8 @@ def _heartbeats(raft: Raft, context: bytes) -> None:
     committed = raft.log.committed
     for member in raft.peers:
         progress = raft.progress[member]
-        # Never beyond the follower's acknowledged entries: the rest of its log may come from
-        # another leader.
+        # Cap the commit index at the follower's acknowledged entries: the rest of its log may come
+        # from another leader.
         commit = min(progress.match, committed)
         raft.send(Message(MessageType.HEARTBEAT, to=member, commit=commit, context=context))
         progress.sent_commit = commit
@@ -134,7 +134,7 @@ def append(raft: Raft, entries: Sequence[Entry]) -> bool:
 
 
 def _check_conf_change(raft: Raft, entry: Entry) -> None:
-    """Let one change at a time into the log; another one becomes an empty NORMAL entry.
+    """Replace a configuration change with an empty entry if it is invalid or another is pending.
 
     This uses the configuration as applied here, which may be behind the log.
     """

@@ -41,7 +41,7 @@ class Log:
     )
 
     def __init__(self, storage: LogStorage, applying_bytes_max: int) -> None:
-        """Everything before the first stored index counts as committed and applied."""
+        """Treat all entries before the first stored index as committed and applied."""
         self.storage = storage
         self.unstable = Unstable(storage.last_index() + 1)
         before = storage.first_index() - 1
@@ -65,7 +65,10 @@ class Log:
         return self.unstable.last_index
 
     def first_index(self) -> int:
-        """First index whose entry is here; the term of the one before is known too."""
+        """Return the index of the first available entry.
+
+        The preceding entry's term is known too.
+        """
         snapshot = self.unstable.snapshot
         return self.storage.first_index() if snapshot is None else snapshot.index + 1
 
@@ -75,7 +78,7 @@ class Log:
         return term
 
     def term(self, index: int) -> int | None:
-        """Term of the entry at `index`; None if it was compacted or is not there yet."""
+        """Return the term of the entry at `index`; None if it was compacted or is not there yet."""
         unstable = self.unstable
         place = index - unstable.offset
         if place >= 0:
@@ -87,7 +90,10 @@ class Log:
         return self.storage.term(index)
 
     def slice(self, lo: int, hi: int, bytes_max: int = NO_LIMIT) -> list[Entry]:
-        """Entries lo <= index < hi that fit `bytes_max`, but at least one. Raises Compacted."""
+        """Return the entries in [lo, hi) that fit `bytes_max`, but at least one.
+
+        Raises Compacted.
+        """
         assert lo <= hi <= self.last_index + 1, f"slice {lo}..{hi} of a log with {self}"
         if lo < self.first_index():
             raise Compacted(f"index {lo} is before the first one, {self.first_index()}")
@@ -109,11 +115,11 @@ class Log:
         return stored + tail
 
     def matches(self, index: int, term: int) -> bool:
-        """Is the entry at `index` of `term`?"""
+        """Whether the entry at `index` has this term."""
         return self.term(index) == term
 
     def is_up_to_date(self, index: int, term: int) -> bool:
-        """Is a log that ends with `term`/`index` at least as complete as this one (Raft §5.4.1)?"""
+        """Whether a log ending at `term`/`index` is at least as up to date (Raft §5.4.1)."""
         last = self.last_term()
         return term > last or (term == last and index >= self.last_index)
 
@@ -147,7 +153,7 @@ class Log:
     def accept(
         self, prev_index: int, prev_term: int, entries: Sequence[Entry], commit: int
     ) -> int | None:
-        """Take a leader's entries after `prev_term`/`prev_index` (Raft §5.3, AppendEntries).
+        """Append a leader's entries after `prev_term`/`prev_index` (Raft §5.3, AppendEntries).
 
         Returns the last index that is now known to agree with the leader, or None if the preceding
         entry does not match. Entries that we have already are left alone, so that a late message
@@ -164,7 +170,7 @@ class Log:
         return last
 
     def commit_to(self, index: int) -> None:
-        """Everything up to `index` is committed; never goes back."""
+        """Advance the commit index to `index`. A lower index is ignored."""
         if index > self.committed:
             if index > self.last_index:
                 raise LogLost(

@@ -17,7 +17,8 @@ _KINDS = frozenset({MessageType.APP, MessageType.APP_RESP})
 def merged(messages: Sequence[Message]) -> list[Message]:
     """Return `messages` with redundant appends and acknowledgements merged."""
     out: list[Message] = []
-    last: dict[tuple[int, MessageType], int] = {}  # place in `out` of the last of its kind
+    # (recipient, type) -> position in `out` of the last such message
+    last: dict[tuple[int, MessageType], int] = {}
     for message in messages:
         kind = message.type
         if kind in _KINDS:

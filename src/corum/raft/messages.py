@@ -18,13 +18,13 @@ NO_MEMBER: Final = 0
 """The member id for no known leader or no vote."""
 INDEX_MAX: Final = 2**64 - 1
 APPEND_THREAD: Final = 2**64 - 1
-"""`Message.to` of storage-append work and `sender` of its answer (asynchronous storage writes)."""
+"""The id of the thread that appends entries, with asynchronous storage writes."""
 APPLY_THREAD: Final = 2**64 - 2
-"""`Message.to` of storage-apply work and `sender` of its answer (asynchronous storage writes)."""
+"""The id of the thread that applies entries, with asynchronous storage writes."""
 NO_LIMIT: Final = 2**63 - 1
 """The size in bytes that means unlimited."""
 ENTRY_OVERHEAD_BYTES: Final = 24
-"""Counted for each entry beside its data: an upper bound of raftpb's tags and varints."""
+"""Bytes counted per entry in addition to its data: an upper bound of raftpb's overhead."""
 CAMPAIGN_TRANSFER: Final = b"CampaignTransfer"
 """`Message.context` of a vote request that the old leader asked for (diss. §3.10)."""
 
@@ -81,16 +81,16 @@ class Role(IntEnum):
 
 
 class Entry:
-    """One slot of the replicated log.
+    """One entry of the replicated log.
 
-    The proposer fills `type`, `data` and `request`; the leader sets `term` and `index` when it
-    appends; after that nothing but `request` may change. The very object that was proposed on a
-    leader goes through log, `Ready.entries` and `Ready.committed_entries`.
+    The proposer sets `type`, `data` and `request`. The leader sets `term` and `index` when it
+    appends the entry; after that, only `request` may change. On the leader, the proposed object
+    itself appears in the log, in `Ready.entries` and in `Ready.committed_entries`.
 
-    `request` is whatever the proposer wants to find again at apply (the decoded call). It is
-    never written nor sent; entries from other members have None. Code that passes messages between
-    members of one process without encoding them must drop it. Set it to None after apply, since the
-    log keeps the entry until it is compacted.
+    `request` holds the decoded call, so that the proposer need not decode it again at apply. It is
+    never stored or sent, so entries from other members have None. Code that passes messages between
+    members in one process without encoding them must drop it. Set it to None after apply, because
+    the log keeps the entry until it is compacted.
     """
 
     __slots__ = ("data", "index", "request", "term", "type")
@@ -110,7 +110,7 @@ class Entry:
         self.request = request
 
     def __eq__(self, other: object) -> bool:
-        """Equal as replicated: `request` is not compared."""
+        """Compare the replicated fields, which exclude `request`."""
         if not isinstance(other, Entry):
             return NotImplemented
         return (self.term, self.index, self.type, self.data) == (
@@ -127,7 +127,7 @@ class Entry:
 
 
 def payload_bytes(entries: Sequence[Entry]) -> int:
-    """Bytes of data in `entries`, without overhead (limits of inflights and uncommitted size)."""
+    """Return the total size of the entries' data, without encoding overhead."""
     return sum([len(entry.data) for entry in entries])
 
 
@@ -162,7 +162,7 @@ class ConfState:
     auto_leave: bool = False
 
     def equivalent(self, other: ConfState) -> bool:
-        """The same configuration, whatever the order of ids."""
+        """Whether both describe the same configuration, ignoring the order of ids."""
         return _normal(self) == _normal(other)
 
 
@@ -278,7 +278,7 @@ class RaftError(Exception):
 
 
 class ProposalDropped(RaftError):
-    """No entry of the batch was or will be appended, for `reason`. Safe to propose again."""
+    """The whole batch was refused for `reason`. It is safe to propose it again."""
 
     def __init__(self, reason: str) -> None:
         super().__init__("raft proposal dropped")

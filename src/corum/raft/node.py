@@ -95,7 +95,7 @@ class Ready:
     hard_state: HardState | None = None  # changed: persist BEFORE sending messages
     entries: Sequence[Entry] = ()  # persist BEFORE sending; replace the stored tail
     snapshot: Snapshot | None = None  # persist and apply BEFORE the entries and committed entries
-    messages: Sequence[Message] = ()  # see the two ways above
+    messages: Sequence[Message] = ()  # the module's docstring says when they may be sent
     read_states: Sequence[ReadState] = ()  # answer once applied >= read_state.index
     committed_entries: Sequence[Entry] = ()  # already durable; apply in order
     must_sync: bool = False  # False: the write may stay in the page cache
@@ -158,11 +158,11 @@ class RawNode:
     # Inputs
 
     def tick(self) -> None:
-        """One unit of time has passed."""
+        """Advance the logical clock by one tick."""
         self.raft.tick()
 
     def step(self, msg: Message) -> None:
-        """Take a message from a peer, or an answer of a storage thread.
+        """Process a message from a peer or a response from a storage thread.
 
         The driver vouches for `sender`: a message from the network never has a thread's id.
 
@@ -181,7 +181,7 @@ class RawNode:
         self.raft.step(msg)
 
     def heartbeats(self) -> list[Message]:
-        """Messages that keep others from electing while this leader is busy. Changes no state."""
+        """Return heartbeats that prevent elections while this leader is busy. Changes no state."""
         raft = self.raft
         committed, send = raft.log.committed, MessageType.HEARTBEAT
         return [
@@ -196,15 +196,15 @@ class RawNode:
         ]
 
     def campaign(self) -> None:
-        """Start an election now, unless leader or not allowed to."""
+        """Start an election, unless this member is the leader or is not eligible."""
         self.raft.step(Message(MessageType.HUP))
 
     def propose(self, entries: list[Entry]) -> None:
-        """Propose a batch: all of it, in order, or nothing.
+        """Propose a batch of entries, which is appended in order or not at all.
 
-        On the leader the very objects are appended (the list is not kept); elsewhere copies
-        without `request` are forwarded, with no promise that they arrive. Raises ProposalDropped.
-        A configuration change that must not be started now becomes an empty NORMAL entry.
+        The leader appends the entry objects themselves, but does not keep the list. A follower
+        forwards copies without `request`, which may be lost. A configuration change that cannot
+        start now becomes an empty NORMAL entry. Raises ProposalDropped.
         """
         assert entries, "an empty batch"
         raft = self.raft
@@ -220,7 +220,7 @@ class RawNode:
         return entry
 
     def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
-        """Apply a committed change (`conf_entry.decode` of its entry), when its turn comes.
+        """Apply a committed change (see `conf_entry.decode`). Call it in log order.
 
         Must be called for each committed configuration entry, or not at all if the application
         rejects it. Raises ConfChangeRefused if the log holds an impossible change.
@@ -250,16 +250,15 @@ class RawNode:
         self.raft.step(Message(MessageType.FORGET_LEADER))
 
     def report_unreachable(self, member: int) -> None:
-        """A message to `member` was lost: probe it before sending more."""
+        """Report that a message to `member` was lost, so that the leader probes it again."""
         self.raft.step(Message(MessageType.UNREACHABLE, sender=member))
 
     def report_snapshot(self, member: int, ok: bool) -> None:
-        """A snapshot's transfer to `member` ended. Without this report the follower gets no more
-        entries."""
+        """Report the end of a snapshot transfer. Until then, `member` gets no more entries."""
         self.raft.step(Message(MessageType.SNAP_STATUS, sender=member, reject=not ok))
 
     def bootstrap(self, peers: Sequence[tuple[int, bytes]]) -> None:
-        """Begin a new cluster of (id, context): ADD_NODE entries 1..n at term 1, committed.
+        """Start a new cluster with a committed ADD_NODE entry for each (id, context), at term 1.
 
         Every initial member must be given the same list in the same order. They come out as
         committed entries to be applied, like later ones.
@@ -269,7 +268,7 @@ class RawNode:
     # Outputs
 
     def has_ready(self) -> bool:
-        """Is there anything in the next Ready?"""
+        """Whether `ready` would return any work."""
         raft = self.raft
         log = raft.log
         if raft.messages or raft.after_append or raft.read_states:
@@ -282,7 +281,10 @@ class RawNode:
         return raft.log.committed != hard.commit or raft.term != hard.term or raft.vote != hard.vote
 
     def ready(self) -> Ready:
-        """Take the pending work. With synchronous writes `advance` must come before the next."""
+        """Return the pending work.
+
+        With synchronous writes, call `advance` before calling it again.
+        """
         assert self._outstanding is None, "ready() before advance() of the one before"
         raft = self.raft
         unstable = raft.log.unstable
@@ -314,7 +316,7 @@ class RawNode:
         return ready
 
     def advance(self, ready: Ready) -> None:
-        """`ready` is done: persisted, sent, applied. Not with asynchronous storage writes."""
+        """Report that `ready` was persisted, sent and applied. Only for synchronous writes."""
         assert not self._async, "advance() with asynchronous storage writes"
         assert ready is self._outstanding, "advance() with another Ready than the last"
         self._outstanding = None
@@ -324,7 +326,7 @@ class RawNode:
             self.raft.step(msg)
 
     def status(self) -> Status:
-        """A copy of the state; costs a few microseconds per peer on the leader."""
+        """Return a copy of the state; costs a few microseconds per peer on the leader."""
         raft = self.raft
         progress = raft.progress if raft.role == Role.LEADER else {}
         return Status(

@@ -1,4 +1,4 @@
-"""One follower as the leader sees it, and how much may be on the way to it.
+"""Tracks the leader's replication progress and flow control for one follower.
 
 PROBE      its log is not known: one append message per heartbeat or answer
 REPLICATE  it follows: messages are sent ahead of the answers, up to the inflight limits
@@ -26,7 +26,7 @@ class ProgressState(IntEnum):
 
 
 class Inflights:
-    """Append messages sent and not answered: last index and payload bytes of each, oldest first."""
+    """A queue of unacknowledged append messages, with each one's last index and data size."""
 
     __slots__ = ("_bytes", "_bytes_max", "_messages_max", "_queue")
 
@@ -94,7 +94,7 @@ class Progress:
         self.sent_commit = 0
         self.pending_snapshot = 0  # index of the snapshot under way, only in SNAPSHOT
         self.recent_active = False  # heard from since the last check-quorum
-        self.silent_ticks = 0  # since it was last heard from
+        self.silent_ticks = 0  # ticks since the follower's last response
         self.paused_until_answer = False  # a probe is out, or the inflights are full
         self.inflights = inflights
         self.is_learner = is_learner
@@ -146,7 +146,7 @@ class Progress:
         return self.state == ProgressState.SNAPSHOT or self.paused_until_answer
 
     def sent(self, count: int, size: int) -> None:
-        """An append message with `count` entries of `size` bytes went out."""
+        """Record that an append message with `count` entries and `size` bytes was sent."""
         if self.state == ProgressState.REPLICATE:
             if count:
                 self.next += count

@@ -1,4 +1,4 @@
-"""Arithmetic of majorities and of two majorities that must agree (joint consensus, diss. §4.3)."""
+"""Quorum calculations for simple and joint configurations (diss. §4.3)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class VoteResult(IntEnum):
 
 
 def committed_index(voters: Collection[int], acked: Mapping[int, int]) -> int:
-    """Highest index stored by a majority of these voters (Raft §5.3).
+    """Return the highest index stored by a majority of these voters (Raft §5.3).
 
     `acked` may lack voters (they count as 0) and hold learners (ignored). An empty voter set
     returns INDEX_MAX, so that in a joint configuration the other half decides.
@@ -59,7 +59,7 @@ def vote_result(voters: Collection[int], votes: Mapping[int, bool]) -> VoteResul
 def joint_committed_index(
     incoming: Collection[int], outgoing: Collection[int], acked: Mapping[int, int]
 ) -> int:
-    """Highest index stored by a majority of both halves; `outgoing` is empty when not joint."""
+    """Return the highest index stored by a majority of both halves. `outgoing` may be empty."""
     index = committed_index(incoming, acked)
     return min(index, committed_index(outgoing, acked)) if outgoing else index
 
@@ -67,7 +67,7 @@ def joint_committed_index(
 def joint_vote_result(
     incoming: Collection[int], outgoing: Collection[int], votes: Mapping[int, bool]
 ) -> VoteResult:
-    """Won if both halves are won, lost if one is lost."""
+    """Return WON if both halves won the vote, LOST if either lost it, else PENDING."""
     results = (vote_result(incoming, votes), vote_result(outgoing, votes))
     if VoteResult.LOST in results:
         return VoteResult.LOST

@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     Handlers = dict[MessageType, Callable[["Raft", Message], None]]
 
 _EXTENSION_TIMEOUTS_MAX = 2
-"""Election timeouts by which a slow write of the own vote can extend an election."""
+"""The maximum extension of an election, in timeouts, while the candidate persists its vote."""
 _SCAN_BYTES_MAX = 1024 * 1024
 """Bytes read at a time when scanning committed entries for configuration changes."""
 
@@ -78,10 +78,10 @@ class Roles:
 
 
 class Raft:
-    """The state machine under RawNode. `step` and `tick` go in, the outboxes and the log come out.
+    """The state machine behind RawNode. `step` and `tick` update the log and the outboxes.
 
-    `configuration`, `progress` and `peers` always belong together (`switch`). `progress` is only
-    meaningful on the leader, but every member keeps it for its keys.
+    `switch` keeps `configuration`, `progress` and `peers` consistent. The values of `progress`
+    matter only on the leader; other members use its keys as the list of members.
     """
 
     __slots__ = (
@@ -136,13 +136,14 @@ class Raft:
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self._randomized_ticks = config.election_ticks
-        self.acknowledged = 0  # last index that this term's leader was told of
+        self.acknowledged = 0  # last index acknowledged to this term's leader
         # Leader only.
         self.lead_transferee = NO_MEMBER
         self.uncommitted_bytes = 0  # data appended and not applied; an estimate after elections
         self.pending_conf_index = 0  # no other change is proposed before this one is applied
         self.pending_reads = PendingReads()
-        self.postponed_reads: list[Message] = []  # until the first commit of the own term
+        # reads that wait until this leader has committed an entry of its term
+        self.postponed_reads: list[Message] = []
 
         hard_state, conf_state = storage.initial_state()
         self._restore(hard_state, conf_state)
@@ -199,7 +200,7 @@ class Raft:
         # The log may contain a configuration change of an earlier leader. Waiting until all its
         # entries are applied is simpler than searching for one.
         self.pending_conf_index = self.log.last_index
-        # An entry of the own term must be committed before older ones count (Raft §5.4.2).
+        # Entries of older terms are committed only along with one of this term (Raft §5.4.2).
         appended = self._roles.leader_append(self, [Entry()])
         assert appended, "the empty entry has no size to be refused for"
 
@@ -261,7 +262,7 @@ class Raft:
     # Messages
 
     def step(self, msg: Message) -> None:
-        """Take one message: first the rules about terms (Raft §5.1), then the role's."""
+        """Process a message: check its term (Raft §5.1), then call the current role's handler."""
         if msg.term > self.term:
             if not self._follow_higher_term(msg):
                 return
@@ -319,7 +320,7 @@ class Raft:
             self.applied_snapshot(msg.snapshot)
 
     def send(self, msg: Message) -> None:
-        """Put `msg` into the outbox it belongs to, with our id and (mostly) our term.
+        """Fill in the sender and term of `msg`, and queue it in the appropriate outbox.
 
         Vote messages come with the term they are about; proposals and read requests, which are
         only passed on, have none.
@@ -340,7 +341,7 @@ class Raft:
 
     @property
     def is_promotable(self) -> bool:
-        """May we be elected? Voters may, unless a snapshot waits to be applied."""
+        """Whether this member may campaign: it is a voter and has no snapshot to apply."""
         own = self.progress.get(self.id)
         return own is not None and not own.is_learner and self.log.unstable.snapshot is None
 
@@ -381,7 +382,7 @@ class Raft:
             )
 
     def record_vote(self, member: int, granted: bool) -> VoteResult:
-        """Count an answer; the first one of a member is the one that counts."""
+        """Record a vote and return the result so far. Only a member's first vote counts."""
         self.votes.setdefault(member, granted)
         conf = self.configuration
         return joint_vote_result(conf.incoming, conf.outgoing, self.votes)
@@ -418,7 +419,7 @@ class Raft:
                 return
 
     def applied_snapshot(self, snapshot: Snapshot) -> None:
-        """`snapshot` is durable and is the application's state now."""
+        """Record that `snapshot` has been persisted and applied."""
         self.log.unstable.stable_snapshot_to(snapshot.index)
         self.applied_to(snapshot.index, 0)
 

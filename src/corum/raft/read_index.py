@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from corum.raft.messages import Message
 
 PENDING_READS_MAX: Final = 4096
-"""Requests waiting on one leader. Further ones are dropped, and their senders retry."""
+"""The maximum number of pending reads. Further ones are dropped, and their senders retry."""
 
 
 class PendingRead:
@@ -49,7 +49,7 @@ class PendingReads:
         return True
 
     def acknowledge(self, member: int, context: bytes) -> dict[int, bool]:
-        """`member` answered a heartbeat with `context`. Returns the confirmations so far."""
+        """Record a heartbeat response, and return the confirmations for `context` so far."""
         read = self._reads.get(context)
         if read is None:
             return {}
@@ -68,5 +68,5 @@ class PendingReads:
         return released
 
     def newest_context(self) -> bytes:
-        """The context of the newest waiting request, or b"" if none waits."""
+        """Return the context of the newest waiting request, or b"" if none waits."""
         return next(reversed(self._reads), b"")

@@ -31,7 +31,7 @@ class StorageError(RaftError):
 
 
 class Compacted(StorageError):
-    """The index is before the first one kept: a follower that needs it gets a snapshot."""
+    """The index has been compacted, so a follower that needs it gets a snapshot."""
 
 
 class Unavailable(StorageError):
@@ -50,15 +50,21 @@ class LogStorage(Protocol):
     """The durable part of the log. Raft only reads it, between two calls of the driver."""
 
     def initial_state(self) -> tuple[HardState, ConfState]:
-        """The hard state and the configuration at the last start."""
+        """Return the hard state and the configuration at the last start."""
         ...
 
     def entries(self, lo: int, hi: int, bytes_max: int = NO_LIMIT) -> list[Entry]:
-        """Entries lo <= index < hi that fit `bytes_max`, at least one. Raises Compacted."""
+        """Return the entries in [lo, hi) that fit `bytes_max`, but at least one.
+
+        Raises Compacted.
+        """
         ...
 
     def term(self, index: int) -> int:
-        """Term of `index`, also of the one before the first. Raises Compacted, Unavailable."""
+        """Return the term of the entry at `index`.
+
+        The term just before the first index is known too. Raises Compacted, Unavailable.
+        """
         ...
 
     def first_index(self) -> int: ...
@@ -74,9 +80,9 @@ class LogStorage(Protocol):
         ...
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)  # the tests of Raft have some
+@mypyc_attr(allow_interpreted_subclasses=True)  # the Raft tests subclass it
 class MemoryStorage:
-    """A LogStorage in a list. Entries go in and come out by identity.
+    """A LogStorage backed by a list. It stores and returns entries without copying them.
 
     Invariant: `_entries[i].index == _before + 1 + i`; `_before` is the last compacted index (0 in
     a new log), `_before_term` its term.
@@ -89,7 +95,7 @@ class MemoryStorage:
 
     def __init__(self) -> None:
         self.appended_bytes = 0
-        """Payload of all entries that ever came in."""
+        """Total data size of all entries ever appended."""
         self._before = 0
         self._before_term = 0
         self._entries: list[Entry] = []
@@ -203,7 +209,7 @@ class MemoryStorage:
 
 
 def fitting(entries: list[Entry], start: int, stop: int, bytes_max: int) -> list[Entry]:
-    """The longest run of `entries[start:stop]` within `bytes_max`, but at least one entry.
+    """Return the longest run of `entries[start:stop]` within `bytes_max`, but at least one entry.
 
     Measures only what it returns (and at most a chunk more): a follower that is far behind must
     not cost the leader a walk over the whole log for each message.

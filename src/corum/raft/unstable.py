@@ -31,7 +31,7 @@ class Unstable:
         return self.offset + len(self.entries) - 1
 
     def has_next(self) -> bool:
-        """Anything to be written that is not being written already?"""
+        """Whether there are entries or a snapshot whose write has not started yet."""
         if self.snapshot is not None and not self.snapshot_in_progress:
             return True
         return self.offset_in_progress <= self.last_index
@@ -66,9 +66,9 @@ class Unstable:
         self.offset_in_progress = min(self.offset_in_progress, first)
 
     def stable_to(self, index: int, term: int) -> None:
-        """The entry `term`/`index` and those before are durable: forget them here.
+        """Drop the entries up to `term`/`index`, which have become durable.
 
-        Ignored if that is not the entry here any more: it was replaced while it was written.
+        Does nothing if that entry was replaced while it was being written.
         """
         count = index + 1 - self.offset
         if not 0 < count <= len(self.entries) or self.entries[count - 1].term != term:
@@ -81,7 +81,7 @@ class Unstable:
         self.offset_in_progress = max(self.offset_in_progress, self.offset)
 
     def stable_snapshot_to(self, index: int) -> None:
-        """The snapshot at `index` is durable and applied; a newer one stays."""
+        """Drop the snapshot at `index`, which is durable and applied. A newer one is kept."""
         if self.snapshot is not None and self.snapshot.index == index:
             self.snapshot = None
             self.snapshot_in_progress = False

@@ -16,7 +16,7 @@ from typing import Final
 
 QUEUE_MAX: Final = 20_000
 GATHER_S: Final = 0.05
-"""Lines of this interval are written together: waking a thread for each would slow the loop."""
+"""How long lines are batched. Waking the thread for each line would slow the loop."""
 CLOSE_S: Final = 5.0
 """How long a member that stops waits for its last lines."""
 FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
@@ -26,10 +26,10 @@ Record = dict[str, object]
 
 
 class AuditFile:
-    """Takes records from one thread, the member's loop."""
+    """Writes audit records in the background. Only the member's loop may call `write`."""
 
     def __init__(self, path: str) -> None:
-        """Raises OSError for a path that cannot be written to."""
+        """Open the file and start the writer thread. Raises OSError if the path is not writable."""
         self._path = path
         self._fd = os.open(path, FLAGS, MODE)
         self._queue: Queue[Record | None] = Queue(QUEUE_MAX)

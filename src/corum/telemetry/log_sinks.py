@@ -34,24 +34,25 @@ class RotationError(ValueError):
 
 @value
 class Rotation:
-    """lumberjack's settings."""
+    """Log rotation settings, as in lumberjack, the library that etcd uses."""
 
     size_bytes_max: int
-    age_days_max: int  # 0: any
-    backups_max: int  # 0: all
+    age_days_max: int  # 0: no age limit
+    backups_max: int  # 0: keep all
     local_time: bool
     compress: bool
 
 
 def read_rotation(text: str) -> Rotation:
-    """The JSON of --log-rotation-config-json; raises RotationError."""
+    """Parse the JSON of --log-rotation-config-json. Raises RotationError."""
     try:
         loaded: Any = json.loads(text)
     except ValueError as error:
         raise RotationError(_go_words(text, error)) from None
     if not isinstance(loaded, dict):
         raise RotationError("json: cannot unmarshal it into a Go value of type embed.logRotation")
-    given = {name.lower(): found for name, found in cast("dict[str, Any]", loaded).items()}  # as Go
+    # Go matches JSON field names case-insensitively.
+    given = {name.lower(): found for name, found in cast("dict[str, Any]", loaded).items()}
     for name, kind in (("maxsize", int), ("maxage", int), ("maxbackups", int)):
         if not isinstance(given.get(name, 0), kind):
             raise RotationError(f"json: cannot unmarshal {name}: a number is needed")
@@ -93,7 +94,7 @@ class PlainFile(Sink):
 
 
 class RotatingFile(PlainFile):
-    """A file that is set aside when it has grown: `etcd-2026-11-21T10-13-57.524.log`."""
+    """A log file that is renamed at its size limit, as in `etcd-2026-11-21T10-13-57.524.log`."""
 
     def __init__(self, path: str, rotation: Rotation) -> None:
         os.makedirs(os.path.dirname(path) or ".", mode=0o755, exist_ok=True)
@@ -118,7 +119,8 @@ class RotatingFile(PlainFile):
         except OSError:
             os.rename(aside, self.path)
             raise
-        # Other threads may be writing: a closed number could be reused for a data file.
+        # Keep the descriptor open for other writing threads: once closed, its number could be
+        # reused for a data file.
         os.dup2(new, self._fd, inheritable=False)
         os.close(new)
         self._size_bytes = 0
@@ -150,7 +152,7 @@ class RotatingFile(PlainFile):
 
 
 class Journal(Sink):
-    """systemd's journal by its native protocol; lines go to stderr where there is none."""
+    """Writes to systemd's journal with its native protocol, or to stderr if that fails."""
 
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -169,7 +171,7 @@ class Journal(Sink):
 
 
 def stderr_is_journal() -> bool:
-    """Does systemd say ($JOURNAL_STREAM) that our stderr is the journal anyway?"""
+    """Whether stderr is connected to the journal, according to $JOURNAL_STREAM."""
     device, _, inode = os.environ.get("JOURNAL_STREAM", "").partition(":")
     if not (device.isdigit() and inode.isdigit()):
         return False

@@ -44,7 +44,7 @@ class _Log:
 
 
 def timestamp(wall_ns: int) -> str:
-    """RFC 3339 with microseconds, UTC: "2026-11-21T10:13:57.524262Z"."""
+    """Format a time as RFC 3339 in UTC with microseconds: "2026-11-21T10:13:57.524262Z"."""
     seconds, rest_ns = divmod(wall_ns, 1_000_000_000)
     moment = time.gmtime(seconds)
     clock = f"{moment.tm_hour:02}:{moment.tm_min:02}:{moment.tm_sec:02}.{rest_ns // 1000:06}"
@@ -81,7 +81,7 @@ def _items(found: Any) -> Iterable[Any]:
 
 
 def json_line(record: Record) -> str:
-    """One record as zap's JSON encoder writes it."""
+    """Format a record as zap's JSON encoder does."""
     parts = [f'{{"level":"{record.level}","ts":"{timestamp(record.wall_ns)}"']
     if record.logger:
         parts.append(f'"logger":{encode_basestring(record.logger)}')
@@ -92,7 +92,7 @@ def json_line(record: Record) -> str:
 
 
 def console_line(record: Record) -> str:
-    """One record as zap's console encoder writes it: columns apart by tabs, fields as JSON."""
+    """Format a record as zap's console encoder does: tab-separated, with the fields as JSON."""
     columns = [timestamp(record.wall_ns), record.level]
     if record.logger:
         columns.append(record.logger)
@@ -129,7 +129,7 @@ _log = _Log()
 
 
 class Logger:
-    """A part of the program that logs; `name`, unless empty, appears as zap's "logger"."""
+    """A component's logger. A non-empty `name` appears in each record's "logger" field."""
 
     __slots__ = ("_bound", "name")
 
@@ -138,7 +138,7 @@ class Logger:
         self._bound = bound or {}
 
     def bind(self, **fields: object) -> Logger:
-        """A logger whose records all carry these fields first."""
+        """Return a logger whose records all carry these fields first."""
         return Logger(self.name, {**self._bound, **fields})
 
     def info(self, message: str, /, **fields: object) -> None:
@@ -190,7 +190,7 @@ def write(record: Record) -> None:
 
 
 def get(name: str = "") -> Logger:
-    """The logger of a part; "" for most of the program."""
+    """Return a logger with this name. Most of the program uses the unnamed one."""
     return Logger(name)
 
 
@@ -201,7 +201,7 @@ def configure(
     outputs: tuple[str, ...] = ("default",),
     rotation: str | None = None,
 ) -> None:
-    """Set level, format and outputs; `rotation` is lumberjack's JSON for the one file there is.
+    """Set the level, format and outputs. `rotation` is the log file's rotation settings as JSON.
 
     Raises OSError for a file that cannot be opened; the log then stays what it was.
     """

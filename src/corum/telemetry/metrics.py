@@ -200,7 +200,7 @@ class Disk:
         )
 
     def observe_snapshot(self, encoding_ns: int, syncing_ns: int, whole_ns: int) -> None:
-        """A `.snap` file was saved."""
+        """Record the durations of saving a `.snap` file."""
         self.snap_save_marshalling_duration_seconds.observe_ns(encoding_ns)
         self.snap_fsync_duration_seconds.observe_ns(syncing_ns)
         self.snap_save_total_duration_seconds.observe_ns(whole_ns)
@@ -382,7 +382,7 @@ class GrpcProxy:
 
 
 class Grpc:
-    """`grpc_server_*` per method and code: plain lists, indexed as the transport counts methods."""
+    """The `grpc_server_*` metrics, kept in lists indexed by the transport's method number."""
 
     def __init__(self, methods: Sequence[tuple[str, str]], *, extensive: bool = False) -> None:
         """`methods`: (path, "unary" | "server_stream" | "client_stream" | "bidi").
@@ -394,7 +394,7 @@ class Grpc:
         self.received = [0] * size
         self.sent = [0] * size
         self.handled = [[0] * _CODES for _ in range(size)]
-        """handled[method][code]."""
+        """The number of finished calls, indexed by method and then by status code."""
         self.handling = [Histogram(_GRPC) for _ in range(size)] if extensive else []
         self._labels = [_grpc_labels(path, kind) for path, kind in methods]
 
@@ -444,12 +444,12 @@ class Metrics:
         self.grpc: Grpc | None = None
 
     def serve_grpc(self, methods: Sequence[tuple[str, str]], *, extensive: bool = False) -> Grpc:
-        """Add the metrics of a gRPC server; once."""
+        """Add the metrics of a gRPC server. May be called only once."""
         assert self.grpc is None, "a member has one gRPC server"
         self.grpc = Grpc(methods, extensive=extensive)
         self.registry.collect(self.grpc.lines)
         return self.grpc
 
     def text(self) -> str:
-        """Everything in Prometheus's exposition format."""
+        """Render all metrics in Prometheus's exposition format."""
         return self.registry.text()

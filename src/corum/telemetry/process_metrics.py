@@ -83,7 +83,7 @@ def fd_limit() -> int:
 
 
 def _memory_pages() -> tuple[int, int]:
-    """(virtual, resident)."""
+    """Return the process's virtual and resident memory, in pages."""
     words = read_proc("self/statm").split()
     return (int(words[0]), int(words[1])) if len(words) > 1 else (0, 0)
 
@@ -97,7 +97,7 @@ def _start_time_s() -> float:
 
 
 def _network_octets() -> tuple[float, float]:
-    """(received, sent) in this network namespace, as Go's client reports it."""
+    """Return the bytes received and sent in this network namespace, as Go's client does."""
     rows = [row.split() for row in read_proc("self/net/netstat").splitlines()]
     for names, values in pairwise(rows):
         if names[:1] == ["IpExt:"] and "InOctets" in names and values[:1] == ["IpExt:"]:

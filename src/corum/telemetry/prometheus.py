@@ -30,7 +30,7 @@ class Counter:
         """
 
     def add(self, amount: float = 1) -> None:
-        """Grow by `amount` >= 0."""
+        """Add `amount`, which must not be negative for a counter."""
         self.value += amount
 
     def samples(self, name: str, labels: str) -> Iterable[str]:
@@ -50,13 +50,13 @@ class Gauge(Counter):
 
 
 class Histogram:
-    """How many observations fell below each of its bounds, and their sum."""
+    """Counts observations in buckets, and tracks their sum."""
 
     __slots__ = ("bounds", "counts", "sum")
     TYPE: ClassVar[str] = "histogram"
 
     def __init__(self, bounds: Sequence[float]) -> None:
-        """`bounds`: upper ends (inclusive), ascending, without infinity."""
+        """Create buckets with these inclusive, ascending upper bounds. Infinity is implied."""
         self.bounds = tuple(bounds)
         self.counts = [0] * (len(self.bounds) + 1)
         self.sum: float = 0.0
@@ -67,11 +67,11 @@ class Histogram:
         self.sum += amount * times
 
     def observe_ns(self, nanoseconds: int, times: int = 1) -> None:
-        """`observe` for a metric in seconds."""
+        """Record a duration given in nanoseconds, for a metric whose unit is seconds."""
         self.observe(nanoseconds * _NS, times)
 
     def samples(self, name: str, labels: str) -> Iterable[str]:
-        """Its lines: cumulative buckets, sum, count."""
+        """Yield the lines for the cumulative buckets, the sum and the count."""
         prefix = f"{labels}," if labels else ""
         total = 0
         for bound, count in zip((*self.bounds, inf), self.counts, strict=True):
@@ -95,7 +95,7 @@ class Family(Generic[M]):
         self._make = make
 
     def labels(self, *values: str) -> M:
-        """The child with these values, in the order of `label_names`."""
+        """Return the child with these values, in the order of `label_names`."""
         child = self.children.get(values)
         if child is None:
             assert len(values) == len(self.label_names), f"{values} for {self.label_names}"
@@ -107,7 +107,7 @@ class Family(Generic[M]):
         self.children.clear()
 
     def samples(self, name: str) -> Iterable[str]:
-        """The lines of every child, ordered by label values; labels ordered by name."""
+        """Yield every child's lines, sorted by label values. Labels are sorted by name."""
         order = sorted(range(len(self.label_names)), key=self.label_names.__getitem__)
         for values in sorted(self.children):
             pairs = (f'{self.label_names[at]}="{_escaped(values[at])}"' for at in order)
@@ -164,7 +164,7 @@ class Registry:
         return made
 
     def alias(self, name: str, of: Counter, kind: str = "counter") -> None:
-        """A second (older) name for a counter or gauge."""
+        """Expose a counter or gauge under an additional, older name."""
         self._add(name, kind, "Older name.", of)
 
     def collect(self, lines: Callable[[], Iterable[str]]) -> None:
@@ -172,11 +172,11 @@ class Registry:
         self._collectors.append(lines)
 
     def declared(self) -> dict[str, tuple[str, str, Any]]:
-        """Name -> (kind, meaning, the metric or Family)."""
+        """Return (kind, help text, metric or Family) for each declared name."""
         return dict(self._metrics)
 
     def text(self) -> str:
-        """Everything in the exposition format; a family without children is left out."""
+        """Render all metrics in the exposition format, omitting families without children."""
         lines: list[str] = []
         for name, (kind, meaning, metric) in sorted(self._metrics.items()):
             with_labels = isinstance(metric, Family)
@@ -190,12 +190,12 @@ class Registry:
 
 
 def header(name: str, kind: str, meaning: str) -> tuple[str, str]:
-    """The two lines before a metric's samples."""
+    """Return the HELP and TYPE lines that precede a metric's samples."""
     return f"# HELP {name} {meaning}", f"# TYPE {name} {kind}"
 
 
 def exponential(start: float, factor: float, count: int) -> tuple[float, ...]:
-    """`count` bounds: start, start·factor, start·factor², ...; multiplied up as in Go."""
+    """Return `count` exponential bucket bounds, computed by repeated multiplication as in Go."""
     bounds: list[float] = []
     for _ in range(count):
         bounds.append(start)
@@ -204,7 +204,7 @@ def exponential(start: float, factor: float, count: int) -> tuple[float, ...]:
 
 
 def go_float(number: float) -> str:
-    """A number as Go prints it with 'g' and the shortest precision: "8.388608e+06", "+Inf"."""
+    """Format a number like Go's 'g' with the shortest precision: "8.388608e+06", "+Inf"."""
     if isinf(number):
         return "+Inf" if number > 0 else "-Inf"
     if number == int(number) and abs(number) < 1_000_000:

@@ -9,7 +9,7 @@ class Sink:
     """An output for formatted log lines."""
 
     def write(self, line: bytes, level: str) -> None:
-        """Take one line, newline included; must not raise OSError."""
+        """Write one line, which includes its newline. Must not raise OSError."""
         raise NotImplementedError
 
     def close(self) -> None:

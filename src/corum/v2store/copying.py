@@ -18,16 +18,16 @@ _NS: Final = 1_000_000_000
 
 @value
 class Copied:
-    """One file."""
+    """A v2 file that is to be copied to a v3 key."""
 
-    path: str  # as clients know it
+    path: str  # without the store's internal prefix
     value: str
-    index: int  # of its last change
+    index: int  # the file's modified index
     expire_ns: int  # unix time; 0: never
 
 
 def of_tree(root: Node, prefix: str) -> list[Copied]:
-    """All files below `root`, hidden ones too; `prefix` is cut off their paths."""
+    """Return all files below `root`, hidden ones too; `prefix` is cut off their paths."""
     found: list[Copied] = []
     stack = [(root, 0)]
     while stack:
@@ -42,7 +42,7 @@ def of_tree(root: Node, prefix: str) -> list[Copied]:
 
 
 def of_json(root: Mapping[str, Any]) -> list[Copied]:
-    """All files in the `node` of a recursive get; hidden ones are not in such an answer."""
+    """Return the files in the `node` of a recursive get, which omits hidden ones."""
     found: list[Copied] = []
     stack: list[tuple[Mapping[str, Any], int]] = [(root, 0)]
     while stack:

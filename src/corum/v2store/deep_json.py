@@ -78,7 +78,7 @@ def _blank(text: str, at: int) -> int:
 
 
 def _name(text: str, at: int) -> tuple[str, int]:
-    """The name of an object's next field, and where its value begins."""
+    """Parse an object's next field name; return it and the offset of its value."""
     if text[at : at + 1] != '"':
         raise json.JSONDecodeError("Expecting property name", text, at)
     name, at = _scalar(text, at)

@@ -85,7 +85,7 @@ class V2Error(Exception):
         return _STATUS.get(self.code, 400)
 
     def to_json(self, prefix: str = "") -> str:
-        """The body (etcd adds a newline), the cause without the internal `prefix`."""
+        """Return the response body, without a newline. `prefix` is stripped from the cause."""
         cause = self.cause.removeprefix(prefix)
         middle = f',"cause":{quote(cause)}' if cause else ""
         return (

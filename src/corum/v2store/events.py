@@ -22,7 +22,7 @@ _VALUE_LEFT_OUT: Final = frozenset((SET, CREATE, UPDATE, COMPARE_AND_SWAP))
 
 
 class NodeView:
-    """A permanent file as clients see it, at one moment. Not changed once it can be seen."""
+    """An immutable view of a file without a TTL, as clients see it."""
 
     __slots__ = ("created_index", "expire_ns", "key", "modified_index", "value")
 
@@ -40,7 +40,7 @@ class NodeView:
         self.created_index = created_index
 
     def to_json_almost(self, prefix: str) -> str:
-        """etcd's field order; `prefix` is cut off the keys; strings still need `escape_rest`."""
+        """Return etcd's JSON with `prefix` stripped from keys. The result needs `escape_rest`."""
         return (
             f'{{"key":{encode_basestring(self.key.removeprefix(prefix))}'
             f',"value":{encode_basestring(self.value or "")}'
@@ -56,7 +56,7 @@ class FullView(NodeView):
     def __init__(
         self, key: str, value: str | None, modified_index: int, created_index: int
     ) -> None:
-        """`value` None is not shown; a file's empty value is ""."""
+        """Create a view. A `value` of None is omitted from the JSON, but an empty one is not."""
         super().__init__(key, value, modified_index, created_index)
         self.directory = False
         self.ttl_s = 0
@@ -134,11 +134,11 @@ class Event:
 
     @property
     def created(self) -> bool:
-        """The answer's status is 201."""
+        """Whether the operation created a node, so that the HTTP status is 201."""
         return self.action == CREATE or (self.action == SET and self.prev_node is None)
 
     def to_json(self, prefix: str = "", *, no_value: bool = False) -> str:
-        """The body for a client (etcd adds a newline). `no_value`: noValueOnSuccess=true."""
+        """Return the response body, without a newline. `no_value` is noValueOnSuccess=true."""
         if no_value and self.action in _VALUE_LEFT_OUT:
             return f'{{"action":"{self.action}"}}'
         node, before = self.node, self.prev_node
@@ -148,13 +148,13 @@ class Event:
         return escape_rest(text + "}")
 
     def to_saved_json(self) -> str:
-        """The event as a snapshot holds it: full keys, and whether it was a refresh."""
+        """Encode the event for a snapshot, with full keys and the refresh flag."""
         text = self.to_json()
         return text[:-1] + ',"refresh":true}' if self.refresh else text
 
 
 def load_event(data: JsonObject) -> Event:
-    """The inverse of `to_saved_json`. Raises KeyError, TypeError, ValueError on other things."""
+    """Decode an event of a snapshot. Raises KeyError, TypeError or ValueError if malformed."""
     node = _load_view(data["node"])
     event = Event(data["action"], node, node.modified_index)
     if data.get("prevNode") is not None:

@@ -31,7 +31,7 @@ _REPLACEMENTS: Final = {
 
 
 def quote(text: str) -> str:
-    """A JSON string."""
+    """Encode `text` as a JSON string with Go's escapes."""
     return escape_rest(encode_basestring(text))
 
 
@@ -63,7 +63,7 @@ def _replace(match: re.Match[str]) -> str:
 
 
 def format_time(ns: int) -> str:
-    """Unix nanoseconds as RFC 3339 in UTC; 0 is the zero time."""
+    """Format Unix nanoseconds as RFC 3339 in UTC. 0 becomes Go's zero time."""
     if not ns:
         return ZERO_TIME
     seconds, fraction = divmod(ns, _NS)
@@ -82,7 +82,7 @@ _TIME: Final = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[
 
 
 def parse_time(text: str) -> int:
-    """Unix nanoseconds of an RFC 3339 time with any offset. Raises ValueError."""
+    """Parse an RFC 3339 time with any offset into Unix nanoseconds. Raises ValueError."""
     match = _TIME.fullmatch(text)
     if match is None:
         raise ValueError(f"not a time: {text!r}")

@@ -28,7 +28,7 @@ class EventHistory:
         self.size = 0
         self.front = 0
         self.back = 0
-        self.start_index = 0  # of the oldest event kept; 0: none
+        self.start_index = 0  # index of the oldest event kept, or 0 if there is none
         self.last_index = 0
 
     def add(self, event: Event) -> None:
@@ -52,7 +52,10 @@ class EventHistory:
             yield event
 
     def scan(self, key: str, recursive: bool, since: int, store_index: int) -> Event | None:
-        """The first event from index `since` on that concerns `key`. Raises 401 when it is gone."""
+        """Return the first event for `key` from index `since` on.
+
+        Raises error 401 if that index is no longer in the history.
+        """
         if since < self.start_index:
             cause = f"the requested history has been cleared [{self.start_index}/{since}]"
             raise V2Error(errors.EVENT_INDEX_CLEARED, cause, store_index)
@@ -86,8 +89,8 @@ def _concerns(event: Event, key: str, below: str | None) -> bool:
 class Waiter:
     """One `wait=true` request. The server takes its events and closes it.
 
-    `start_index` is the store's index when it began (X-Etcd-Index). `removed`: no event will follow
-    those in `events`; a stream's answer ends then, and the client starts over.
+    `start_index` is the store's index when the request began (X-Etcd-Index). Once `removed` is set,
+    no more events are added: a streamed response ends, and the client starts over.
     """
 
     __slots__ = ("events", "key", "recursive", "removed", "since", "start_index", "stream")
@@ -110,7 +113,7 @@ class Waiter:
 
 
 class WaiterHub:
-    """All waiters by the path they wait at, and the history."""
+    """Holds the event history and all waiters, indexed by their watched path."""
 
     def __init__(self) -> None:
         self.history = EventHistory()
@@ -125,7 +128,7 @@ class WaiterHub:
         return self._waiters.keys()
 
     def take_notified(self) -> list[Waiter]:
-        """Waiters with new events, or that were removed, since the last call."""
+        """Return the waiters that got events or were removed since the last call."""
         notified = list(self._notified)
         self._notified.clear()
         return notified
@@ -199,7 +202,7 @@ class WaiterHub:
 
 
 def _prefixes(key: str) -> Iterable[str]:
-    """ "/", "/a", "/a/b" for "/a/b"."""
+    """Yield the ancestors of `key`, then the key: "/", "/a", "/a/b"."""
     yield "/"
     at = key.find("/", 1)
     while at > 0:
@@ -210,7 +213,7 @@ def _prefixes(key: str) -> Iterable[str]:
 
 
 def _below(path: str) -> str:
-    """The prefix of all paths below this one."""
+    """Return the prefix of all paths below this one."""
     return f"{path}/" if path != "/" else path
 
 

@@ -24,7 +24,7 @@ class Request:
     recursive: bool = False
     sorted: bool = False
     refresh: bool = False
-    time_ns: int = 0  # of SYNC
+    time_ns: int = 0  # the expiry cutoff of a SYNC request
 
 
 def apply(store: Store, request: Request, now_ns: int) -> Event | V2Error | None:
@@ -71,7 +71,7 @@ def _perform(store: Store, request: Request, now_ns: int) -> Event | None:
 
 
 def _put(store: Store, request: Request, now_ns: int) -> Event:
-    """prevExist decides first, then prevValue and prevIndex, else it is a plain set."""
+    """Apply a PUT as a create, compare-and-swap, update or set, depending on its conditions."""
     compares = request.prev_index > 0 or request.prev_value != ""
     if request.prev_exist is False:
         return store.create(

@@ -33,7 +33,7 @@ PIECE_CHARACTERS: Final = 64 * 1024
 
 
 class Captured:
-    """A store at one moment. One thread encodes it."""
+    """A point-in-time copy of a store, which one worker thread can encode."""
 
     __slots__ = ("_characters", "_directories", "_events", "_root", "_tail")
 
@@ -50,7 +50,7 @@ class Captured:
         )
 
     def encode(self) -> bytes:
-        """The bytes that etcd would write. Raises ValueError beyond `PATHS_CHARACTERS_MAX`."""
+        """Encode the store as etcd does. Raises ValueError beyond `PATHS_CHARACTERS_MAX`."""
         if self._characters > PATHS_CHARACTERS_MAX:
             raise ValueError(
                 f"v2 keys so deep that their paths have {self._characters} characters, "
@@ -69,7 +69,7 @@ class Captured:
         yield "]" + self._tail
 
     def _node_texts(self) -> Iterator[str]:
-        """JSON of all nodes, in pieces that still need `escape_rest`."""
+        """Yield the JSON of all nodes, in pieces that still need `escape_rest`."""
         text, nodes = self._opened(self._root, "/")
         levels = [("/", nodes)]
         comma = ""
@@ -131,8 +131,10 @@ def recover(store: Store, data: bytes) -> None:
 
 
 def _copies(root: Directory) -> tuple[dict[Directory, tuple[int, list[Node]]], int]:
-    """The mutable parts of each directory, which are its expiry and its list of nodes, and the
-    number of characters in the paths of all directories. Files never change."""
+    """Copy each directory's expiry and list of children.
+
+    Files are immutable and need no copy. Also returns the total length of the directories' paths.
+    """
     copies: dict[Directory, tuple[int, list[Node]]] = {}
     todo = [(root, 0)]
     characters = 0

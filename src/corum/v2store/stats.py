@@ -26,7 +26,7 @@ _NAMES: Final = {
     COMPARE_AND_DELETE: "compareAndDelete",
 }
 
-# etcd counts these refusals as successes; measured, and kept, since the counters are replicated.
+# etcd counts these errors as successes. corum does too, because the counters are replicated.
 _COUNTED_AS_SUCCESS: Final = {
     DELETE: (ROOT_READ_ONLY,),
     UPDATE: (ROOT_READ_ONLY, NOT_FILE),
@@ -36,7 +36,7 @@ _COUNTED_AS_SUCCESS: Final = {
 
 
 class Stats:
-    """Successes and failures by action, expirations, and the waiters when last asked for."""
+    """Counts of successes and failures by action, of expirations, and of waiters."""
 
     def __init__(self, saved: Mapping[str, int] | None = None) -> None:
         saved = saved or {}

@@ -31,11 +31,13 @@ from corum.v2store.stats import Stats
 from corum.v2store.tree import Directory, File, Node, Tree, clean
 
 YEAR_2000_NS: Final = 946_684_800_000_000_000
-"""An expiry before this is taken for "never" at creation."""
+"""A node that is created with an expiry before this time never expires."""
 
 COMPONENTS_MAX: Final = 256
-"""Parts of a path that our client port accepts, because JSON readers give up beyond that. The store
-itself has no such limit: Go etcd has none, and every member must apply what Go etcd proposes."""
+"""The maximum path depth that the client port accepts; JSON parsers fail on deeper trees.
+
+The store has no such limit: Go etcd has none, and every member must apply what it proposes.
+"""
 
 _ALL_LEVELS: Final = 1 << 30
 
@@ -64,7 +66,7 @@ class Store:
     # -- reading -------------------------------------------------------------------------------
 
     def get(self, path: str, *, recursive: bool, ordered: bool, now_ns: int) -> Event:
-        """The node; of a directory its children, or with `recursive` everything below.
+        """Read a node. A directory includes its children, or its subtree with `recursive`.
 
         Raises 100, 104, and 300 for a tree so deep that its paths would fill the memory.
         """
@@ -83,9 +85,10 @@ class Store:
             raise V2Error(errors.RAFT_INTERNAL, str(error), self.index) from None
 
     def watch(self, path: str, *, recursive: bool, stream: bool, since: int) -> Waiter:
-        """Wait for the first event from index `since` on (0: the next). Raises 401.
+        """Register a waiter for events from index `since` on (0: the next). Raises error 401.
 
-        Its events come with `take_notified`; one from the history is there at once.
+        `hub.take_notified` returns the waiter once it has events, immediately if the history has
+        one.
         """
         waiter = Waiter(
             clean(path), since or self.index + 1, self.index, recursive=recursive, stream=stream
@@ -94,7 +97,7 @@ class Store:
         return waiter
 
     def stats_json(self) -> str:
-        """Body of /v2/stats/store."""
+        """Return the body of /v2/stats/store."""
         self.stats.counts["watchers"] = self.hub.count
         return self.stats.to_json()
 
@@ -139,8 +142,10 @@ class Store:
         expire_ns: int = 0,
         now_ns: int,
     ) -> Event:
-        """Create a node; an existing one is error 105. `unique`: a child named by the new index, in
-        20 digits."""
+        """Create a node, or raise error 105 if it exists.
+
+        With `unique`, create a child of `path` whose name is the new index, padded to 20 digits.
+        """
         if unique:
             path = f"{path}/{self.index + 1:020d}"
         try:
@@ -256,7 +261,7 @@ class Store:
         *,
         replace: Node | None,
     ) -> Event:
-        """A new node, a directory when `value` is None; all refusals come before any change."""
+        """Create a file, or a directory if `value` is None. An error leaves the tree unchanged."""
         self._refuse_roots(path)
         if replace is not None and replace.children is not None:
             raise V2Error(errors.NOT_FILE, path, self.index)
@@ -278,7 +283,10 @@ class Store:
         return Event(action, node.view(now_ns), self.index, previous)
 
     def _make_parent(self, path: str) -> Directory:
-        """The directory of a new node; raises 104, and 105 if the node is there already."""
+        """Create a new node's missing parents and return its directory.
+
+        Raises error 104 if a parent is a file, and 105 if the node exists.
+        """
         folder, _, name = path.rpartition("/")
         try:
             parent = self.tree.make_dirs(folder, self.index)
@@ -293,7 +301,10 @@ class Store:
     def _change(
         self, action: str, node: Node, value: str, expire_ns: int, now_ns: int, *, refresh: bool
     ) -> Event:
-        """New value (kept on refresh) and expiry. A directory keeps its index, as in etcd."""
+        """Set a node's expiry and, unless refreshing, its value.
+
+        A directory keeps its modified index, as in etcd.
+        """
         previous = node.view(now_ns)
         self.index += 1
         view: NodeView

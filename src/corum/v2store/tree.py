@@ -1,4 +1,4 @@
-"""The tree of nodes and the order in which they expire. No events, no rules about requests.
+"""The tree of v2 nodes and their expiry order. Events and request rules are in `store`.
 
 A Go member with TLS admits paths with thousands of parts. So no function here is recursive, and
 directories do not store their paths, whose total size would be quadratic.
@@ -21,7 +21,7 @@ deep tree much larger than the tree: one path of 23,000 one-letter parts reaches
 
 
 def clean(path: str) -> str:
-    """The absolute path without empty, `.` and `..` components (Go's path.Clean("/" + path))."""
+    """Normalize to an absolute path, like Go's path.Clean("/" + path)."""
     if path[:1] == "/" and "//" not in path and "/." not in path and path[-1] != "/":
         return path  # the common case
     parts: list[str] = []
@@ -40,7 +40,7 @@ def join(folder: str, name: str) -> str:
 
 
 def ttl_s(expire_ns: int, now_ns: int) -> int:
-    """Seconds until a node expires, rounded up; negative when overdue, 0 for permanent nodes."""
+    """Return the seconds until expiry, rounded up: negative if overdue, 0 if permanent."""
     return -((now_ns - expire_ns) // _NS) if expire_ns else 0
 
 
@@ -55,7 +55,7 @@ class File(NodeView):
     def __init__(
         self, key: str, index: int, parent: Directory, value: str, expire_ns: int = 0
     ) -> None:
-        """The caller puts it among the parent's children."""
+        """Create a file. The caller adds it to the parent's children."""
         self.key = key
         self.name = key.rpartition("/")[2]
         self.created_index = index
@@ -66,7 +66,7 @@ class File(NodeView):
         self.children: None = None
 
     def view(self, now_ns: int) -> NodeView:
-        """The file as clients see it."""
+        """Return the file as clients see it."""
         expire_ns = self.expire_ns
         if not expire_ns:
             return self
@@ -84,7 +84,7 @@ class Directory:
     value: Final = None
 
     def __init__(self, name: str, index: int, parent: Directory | None) -> None:
-        """The caller puts it among the parent's children."""
+        """Create a directory. The caller adds it to the parent's children."""
         self.name = name
         self.created_index = index
         self.modified_index = index
@@ -94,7 +94,7 @@ class Directory:
 
     @property
     def key(self) -> str:
-        """Its path, put together from names."""
+        """The directory's path, built from the names of its ancestors."""
         names: list[str] = []
         node, parent = self, self.parent
         while parent is not None:
@@ -105,7 +105,7 @@ class Directory:
         return "/".join(names) or "/"
 
     def view(self, now_ns: int, *, levels: int = 0, ordered: bool = False) -> FullView:
-        """The directory as clients see it, with `levels` levels of visible nodes in it.
+        """Return the directory as clients see it, with `levels` levels of visible nodes in it.
 
         Raises OverflowError beyond `PATHS_CHARACTERS_MAX`.
         """
@@ -147,12 +147,12 @@ Node: TypeAlias = File | Directory
 
 
 def bytes_of_name(node: Node) -> bytes:
-    """The key by which etcd sorts the nodes of a directory."""
+    """Return the key by which etcd sorts the nodes of a directory."""
     return node.name.encode("utf-8", "surrogateescape")
 
 
 class Tree:
-    """All nodes, and those that will expire in the order in which they do."""
+    """The tree of all nodes, with an expiry queue for those that have a TTL."""
 
     def __init__(self, namespaces: tuple[str, ...]) -> None:
         self.root = Directory("", 0, None)
@@ -162,9 +162,10 @@ class Tree:
             self.root.children[name] = Directory(name, 0, self.root)
 
     def find(self, path: str, index: int) -> Node:
-        """The node at a clean path. Raises 100 (first missing part), 104 (a file on the way).
+        """Return the node at a normalized path.
 
-        `index`: the store's index, for the error.
+        Raises error 100 for a missing component, and 104 if a parent is a file. The error carries
+        `index`, the store's index.
         """
         node: Node = self.root
         names = iter(path.split("/"))
@@ -196,16 +197,16 @@ class Tree:
         return node
 
     def holds(self, path: str) -> bool:
-        """Whether there is something at a clean path."""
+        """Whether a node exists at a normalized path."""
         try:
             return self.find_or_none(path, 0) is not None
         except V2Error:
             return False
 
     def make_dirs(self, path: str, index: int) -> Directory:
-        """The directory at a clean path, made with all its missing parents at `index` + 1.
+        """Return the directory at a normalized path, creating missing ones at `index` + 1.
 
-        Raises 104 when a part of it is a file; nothing has been made then.
+        Raises error 104, without creating anything, if a component is a file.
         """
         node = self.root
         for name in path.split("/")[1:]:
@@ -231,7 +232,7 @@ class Tree:
             self.expiry.update(node)
 
     def remove(self, node: Node) -> None:
-        """Take out a node with all below it."""
+        """Remove a node and its subtree."""
         assert node.parent is not None
         assert node.parent.children[node.name] is node
         del node.parent.children[node.name]
@@ -244,7 +245,7 @@ class Tree:
                 each.children.clear()  # so that a stale heap entry does not keep the subtree alive
 
     def paths(self, top: Node) -> Iterator[str]:
-        """The paths of a node and all nodes below it, hidden ones included."""
+        """Yield the paths of a node and all nodes below it, hidden ones included."""
         todo = [(top, top.key)]
         while todo:
             node, path = todo.pop()
@@ -258,7 +259,7 @@ class Tree:
 
 
 class ExpiryQueue:
-    """Nodes with a TTL, the earliest first and equal ones by path: the same on every member.
+    """Nodes with a TTL, ordered by expiry and then by path, identically on every member.
 
     Each node has at most one valid heap entry; stale ones are removed lazily.
     """
@@ -274,7 +275,7 @@ class ExpiryQueue:
         return len(self._live)
 
     def update(self, node: Node) -> None:
-        """`node.expire_ns` is new or has changed."""
+        """Schedule, reschedule or cancel a node's expiry according to `node.expire_ns`."""
         if not node.expire_ns:
             self._live.pop(node, None)
             return
@@ -289,7 +290,7 @@ class ExpiryQueue:
         self._live.pop(node, None)
 
     def due(self, cutoff_ns: int) -> Node | None:
-        """The next node that expires at or before `cutoff_ns`; it stays until it is forgotten."""
+        """Return the first node that has expired at `cutoff_ns`, without dequeuing it."""
         heap = self._heap
         while heap:
             expire_ns, _, number, node = heap[0]

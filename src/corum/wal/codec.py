@@ -26,7 +26,7 @@ class CodecError(ValueError):
 
 @value
 class WalSnapshot:
-    """The log's note that a `.snap` file of this index and term exists; (0, 0) begins every log."""
+    """A WAL record that refers to a `.snap` file. Every log begins with one for (0, 0)."""
 
     index: int = 0
     term: int = 0
@@ -34,7 +34,7 @@ class WalSnapshot:
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """The number at `at` and the offset behind it. Raises CodecError when cut off or too long."""
+    """Return the varint at `at` and its end offset. Raises CodecError if it is malformed."""
     number = shift = 0
     try:
         while shift < 70:
@@ -50,7 +50,7 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 def fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
-    """Field numbers and values: int for varints and fixed ones, bytes for length-delimited ones."""
+    """Yield (field number, value). Length-delimited values are bytes, all others are ints."""
     at, end = 0, len(data)
     while at < end:
         tag, at = read_varint(data, at)
@@ -90,7 +90,7 @@ def numbers_and_bytes(data: bytes) -> tuple[dict[int, int], dict[int, bytes]]:
 
 
 def encode_entry(entry: Entry) -> bytes:
-    """raftpb.Entry, as in the log and in messages between members."""
+    """Encode a raftpb.Entry, as in the log and in messages between members."""
     return encode_entries((entry,))[0]
 
 
@@ -118,9 +118,9 @@ def encode_entries(entries: Sequence[Entry]) -> list[bytes]:
 
 
 def decode_entry(data: bytes) -> Entry:
-    """Inverse of `encode_entry`. Raises ValueError."""
+    """Decode a raftpb.Entry. Raises ValueError."""
     try:
-        if data[0] == 8 and data[2] == 16:  # as etcd up to 3.6 and we write it
+        if data[0] == 8 and data[2] == 16:  # the layout of corum and of etcd up to 3.6
             term, at = read_varint(data, 3)
             if data[at] == 24:
                 index, at = read_varint(data, at + 1)
@@ -138,12 +138,12 @@ def decode_entry(data: bytes) -> Entry:
 
 
 def encode_hard_state(state: HardState) -> bytes:
-    """raftpb.HardState."""
+    """Encode a raftpb.HardState."""
     return b"\x08%b\x10%b\x18%b" % (varint(state.term), varint(state.vote), varint(state.commit))
 
 
 def decode_hard_state(data: bytes) -> HardState:
-    """Inverse of `encode_hard_state`."""
+    """Decode a raftpb.HardState."""
     numbers, _ = numbers_and_bytes(data)
     return HardState(term=numbers.get(1, 0), vote=numbers.get(2, 0), commit=numbers.get(3, 0))
 
@@ -152,7 +152,7 @@ def decode_hard_state(data: bytes) -> HardState:
 
 
 def encode_conf_state(state: ConfState) -> bytes:
-    """raftpb.ConfState: ids unpacked, in the given order; `auto_leave` always written."""
+    """Encode a raftpb.ConfState: ids unpacked, in the given order; `auto_leave` always written."""
     groups = (
         (b"\x08", state.voters),
         (b"\x10", state.learners),
@@ -164,7 +164,7 @@ def encode_conf_state(state: ConfState) -> bytes:
 
 
 def decode_conf_state(data: bytes) -> ConfState:
-    """Inverse of `encode_conf_state`; packed ids are accepted too."""
+    """Decode a raftpb.ConfState, with packed or unpacked ids."""
     groups: dict[int, list[int]] = {1: [], 2: [], 3: [], 4: []}
     auto_leave = False
     for field, item in fields(data):
@@ -187,7 +187,7 @@ def decode_conf_state(data: bytes) -> ConfState:
 
 
 def encode_wal_snapshot(snapshot: WalSnapshot) -> bytes:
-    """walpb.Snapshot."""
+    """Encode a walpb.Snapshot."""
     head = b"\x08%b\x10%b" % (varint(snapshot.index), varint(snapshot.term))
     if snapshot.conf_state is None:
         return head
@@ -196,14 +196,14 @@ def encode_wal_snapshot(snapshot: WalSnapshot) -> bytes:
 
 
 def decode_wal_snapshot(data: bytes) -> WalSnapshot:
-    """Inverse of `encode_wal_snapshot`."""
+    """Decode a walpb.Snapshot."""
     numbers, parts = numbers_and_bytes(data)
     conf = decode_conf_state(parts[3]) if 3 in parts else None
     return WalSnapshot(numbers.get(1, 0), numbers.get(2, 0), conf)
 
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:
-    """raftpb.Snapshot, as in `.snap` files and in messages between members."""
+    """Encode a raftpb.Snapshot, as in `.snap` files and in messages between members."""
     conf = encode_conf_state(snapshot.conf_state)
     meta = b"\x0a%b%b\x10%b\x18%b" % (
         varint(len(conf)),
@@ -218,7 +218,7 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
 
 
 def decode_snapshot(data: bytes) -> Snapshot:
-    """Inverse of `encode_snapshot`."""
+    """Decode a raftpb.Snapshot."""
     _, parts = numbers_and_bytes(data)
     numbers, meta = numbers_and_bytes(parts.get(2, b""))
     return Snapshot(
@@ -233,18 +233,18 @@ def decode_snapshot(data: bytes) -> Snapshot:
 
 
 def encode_metadata(node_id: int, cluster_id: int) -> bytes:
-    """etcdserverpb.Metadata: whose log this is."""
+    """Encode an etcdserverpb.Metadata, which names the log's member and cluster."""
     return b"\x08%b\x10%b" % (varint(node_id), varint(cluster_id))
 
 
 def decode_metadata(data: bytes) -> tuple[int, int]:
-    """Member id and cluster id. Inverse of `encode_metadata`."""
+    """Decode an etcdserverpb.Metadata into (member id, cluster id)."""
     numbers, _ = numbers_and_bytes(data)
     return numbers.get(1, 0), numbers.get(2, 0)
 
 
 def encode_conf_change(change: ConfChange) -> bytes:
-    """raftpb.ConfChange, the data of a configuration-change entry."""
+    """Encode a raftpb.ConfChange, the data of a configuration-change entry."""
     head = b"\x08%b\x10%b\x18%b" % (
         varint(change.id),
         VARINTS[change.type],

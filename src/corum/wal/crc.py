@@ -13,7 +13,7 @@ __all__ = ["crc32c", "crc32c_chain", "log_records"]
 
 @cache
 def _table() -> list[int]:
-    """Values of all bytes for the reflected polynomial 0x82F63B78 (RFC 3720 §B.4)."""
+    """Build the lookup table for the reflected polynomial 0x82F63B78 (RFC 3720 §B.4)."""
     table: list[int] = []
     for number in range(256):
         value = number
@@ -24,7 +24,7 @@ def _table() -> list[int]:
 
 
 def slow_crc32c(data: bytes, crc: int = 0, /) -> int:
-    """CRC-32C of `data`, continuing from the value `crc`; about 60 ns per byte."""
+    """Return the CRC-32C of `data`, continuing from the value `crc`; about 60 ns per byte."""
     table = _table()
     crc ^= 0xFFFFFFFF
     for byte in data:
@@ -33,7 +33,7 @@ def slow_crc32c(data: bytes, crc: int = 0, /) -> int:
 
 
 def slow_crc32c_chain(parts: Sequence[bytes], crc: int, /) -> list[int]:
-    """The running value after each part."""
+    """Return the running CRC after each part."""
     values: list[int] = []
     for part in parts:
         crc = slow_crc32c(part, crc)
@@ -42,7 +42,7 @@ def slow_crc32c_chain(parts: Sequence[bytes], crc: int, /) -> list[int]:
 
 
 def no_log_records(image: bytes, at: int, crc: int, /) -> tuple[bytes, bytes, int, int]:
-    """Fallback that scans nothing, so that `records.decode` checks each record itself."""
+    """Scan nothing, so that `records.decode` checks each record in Python instead."""
     return b"", b"", at, crc
 
 

@@ -41,11 +41,11 @@ class DataDir:
         self.wal = wal_dir if wal_dir is not None else self.member / "wal"
         self.backend = self.snap / "db.lmdb"
         self.bbolt = self.snap / "db"
-        """The backend of a Go etcd whose directory this was."""
+        """The database file left by a Go etcd that used this directory before."""
         self._lock_fd: int | None = None
 
     def contents(self) -> Contents:
-        """The kind of data in this directory. An absent directory is empty."""
+        """Return the kind of data in this directory. An absent directory is empty."""
         try:
             names = set(os.listdir(self.path))
         except FileNotFoundError:
@@ -120,7 +120,8 @@ def _purge(directory: Path, suffix: str, keep: int, *, spare_locked: bool) -> li
         if spare_locked and not _is_free(path):
             break
         path.unlink(missing_ok=True)
-        sync_directory(directory)  # or the next sync of the log waits until all of them are freed
+        # Sync after each file, or the next WAL sync would wait until all of them are freed.
+        sync_directory(directory)
         removed.append(path)
     return removed
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 class WalError(Exception):
-    """The log cannot be read or written; the text says why, with etcd's words where it has some."""
+    """The log cannot be read or written. The message matches etcd's where there is one."""
 
 
 class WalCorrupt(WalError):
@@ -38,7 +38,7 @@ class DataDirLocked(WalError):
 
 
 class WalFilesMissing(WalError):
-    """No segment, a gap between the segments' numbers, or none that holds the wanted index."""
+    """There is no segment, the sequence has a gap, or no segment holds the requested index."""
 
 
 class SnapshotNotFound(WalError):

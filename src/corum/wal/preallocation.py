@@ -1,4 +1,4 @@
-"""Disk space for a segment before it is needed.
+"""Preallocates and zeroes disk space for a WAL segment.
 
 Syncing a write into pages that were written before takes about 30 % less time than into pages that
 are only reserved (230 against 330 µs for 8 kB, ext4), because the file's extents do not change. But
@@ -17,7 +17,7 @@ from corum.system import sync_data
 from corum.values import KIB, MIB
 
 FIRST_BYTES: Final = 256 * KIB
-"""Zeroed at once, so that the first writes find them."""
+"""Bytes that are zeroed when a segment is opened, for its first writes."""
 
 AHEAD_BYTES: Final = 8 * MIB
 """How far ahead of the log zeros are written."""
@@ -29,12 +29,12 @@ _ZEROS: Final = bytes(SLICE_BYTES)
 
 
 class ZeroAhead:
-    """Zeroes a file from `start` towards `end`, never where the log already writes.
+    """Zeroes a file from `start` towards `end`, staying ahead of the log's writes.
 
-    The log's owner calls `passed` before it hands out bytes to write; a worker calls `run`. The
-    lock makes a write wait for the slice that is in its way; then the rest begins behind it.
+    The log's owner calls `passed` before each write, and a worker calls `run`. If a write overlaps
+    the slice being zeroed, the lock makes it wait, and zeroing resumes after the write's end.
 
-    It opens the file separately, because the kernel reports a failed write-back only once per open
+    The file is opened separately, because the kernel reports a failed write-back only once per open
     file, and the log's own sync must see that error.
     """
 
@@ -56,7 +56,7 @@ class ZeroAhead:
         )
 
     def passed(self, offset: int) -> None:
-        """The log is about to write up to `offset`."""
+        """Record that the log is about to write up to `offset`, so that zeroing skips that part."""
         self._log = offset
         # `_position` only grows, so an outdated value costs at most an unneeded lock, never data.
         if offset > self._position:

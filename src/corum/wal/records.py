@@ -46,10 +46,7 @@ _HEAD: Final = [b"\x08%b\x10" % VARINTS[kind] for kind in range(8)]
 
 
 def encode(records: Sequence[tuple[int, bytes]], crc: int) -> tuple[bytes, int]:
-    """The frames of (kind, data) records that follow a record with the running value `crc`.
-
-    Returns them with the running value behind them.
-    """
+    """Encode (kind, data) records, continuing from `crc`. Return the frames and the new CRC."""
     values = crc32c_chain([data for _, data in records], crc)
     out: list[bytes] = []
     for (kind, data), crc in zip(records, values, strict=True):  # noqa: PLR1704
@@ -74,7 +71,7 @@ def encode(records: Sequence[tuple[int, bytes]], crc: int) -> tuple[bytes, int]:
 
 
 def batch(hard_state: HardState | None, entries: Sequence[Entry]) -> list[tuple[int, bytes]]:
-    """The records that persist one Ready: the entries, then the hard state."""
+    """Return the records that persist one Ready: the entries, then the hard state."""
     records = [(ENTRY, data) for data in encode_entries(entries)]
     if hard_state is not None:
         records.append((STATE, encode_hard_state(hard_state)))
@@ -89,7 +86,7 @@ def encode_batch(
 
 
 def encode_crc(crc: int) -> bytes:
-    """The frame that begins a segment: no data, only the running value."""
+    """Encode the first frame of a segment, which holds only the running CRC."""
     record = _HEAD[CRC] + varint(crc)
     odd = len(record) & 7
     return _U64.pack(len(record) | _PADDED[odd]) + record + _PADDING[odd]
@@ -124,19 +121,19 @@ class Segment:
         self.notes = array("Q")
         """Offsets of all other records, in order."""
         self.end = 0
-        """Offset behind the last good record."""
+        """The end offset of the last valid record."""
         self.crc = crc
         """The running CRC at `end`."""
         self.fault: Fault | None = None
 
     def frame(self, offset: int) -> Frame:
-        """The record at one of the offsets."""
+        """Parse the record at `offset`."""
         start = offset + FRAME_ALIGN
         length: int = _U64.unpack_from(self.image, offset)[0] & _LENGTH_MASK
         return offset, *_parse(self.image[start : start + length])
 
     def kind(self, offset: int) -> int:
-        """The type of the record at this offset: its first field, as etcd and corum write it."""
+        """Return the type of the record at `offset`, usually without parsing the whole record."""
         tag, kind = self.image[offset + FRAME_ALIGN : offset + FRAME_ALIGN + 2]
         return kind if tag == _HEAD[0][0] else self.frame(offset)[1]
 
@@ -147,7 +144,7 @@ class Segment:
 
 
 def decode(image: bytes, crc: int, *, is_last: bool) -> Segment:
-    """Read a segment's bytes and check them against the running value `crc` (0: unknown yet).
+    """Parse a segment and verify its checksums, continuing from `crc` (0 if unknown).
 
     Only the last segment of a log can be torn; in others a cut-off record is damage like any other.
     """
@@ -203,13 +200,13 @@ def _read_frame(image: bytes, at: int) -> tuple[Frame | None, int, Fault | None]
 
 
 def _parse(record: bytes) -> tuple[int, int, bytes]:
-    """Kind, CRC and data of a walpb.Record."""
+    """Return the kind, CRC and data of a walpb.Record."""
     if len(record) > 10:
         head: int = _U64.unpack_from(record)[0]
         size, at = record[9], 10
         if size > 127 and record[10] < 128:
             size, at = size & 127 | record[10] << 7, 11
-        # Almost all records: fields in order, a CRC of five bytes, data below 16 KiB.
+        # Fast path for most records: fields in order, a five-byte CRC, and data below 16 KiB.
         if head & _USUAL_MASK == _USUAL and record[8] == 26 and at + size == len(record):
             crc = head >> 24 & 0x7F | head >> 25 & 0x3F80 | head >> 26 & 0x1FC000
             return head >> 8 & 0xFF, crc | head >> 27 & 0xFE00000 | head >> 56 << 28, record[at:]

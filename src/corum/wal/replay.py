@@ -43,18 +43,21 @@ class Replay:
     metadata: bytes  # etcdserverpb.Metadata: the ids of member and cluster
     hard_state: HardState
     entries: list[Entry]  # contiguous, the first is the snapshot's index + 1
-    last_index: int  # of the last entry found, or of a later snapshot; names the next segment
+    last_index: int  # the last entry's index, or a later snapshot's; used to name the next segment
     crc: int
     end: int  # bytes used of the last segment
 
 
 def segment_path(directory: Path, sequence: int, first_index: int) -> Path:
-    """Where etcd puts segment `sequence`."""
+    """Return the path of a segment, named as in etcd."""
     return directory / f"{sequence:016x}-{first_index:016x}.wal"
 
 
 def segment_names(directory: Path) -> list[SegmentName]:
-    """The segments in order; other files are ignored. Raises WalFilesMissing for a gap or none."""
+    """Return the segments in order; other files are ignored.
+
+    Raises WalFilesMissing for a gap or none.
+    """
     try:
         matches = [_NAME.fullmatch(name) for name in sorted(os.listdir(directory))]
     except FileNotFoundError:
@@ -128,7 +131,7 @@ class _Reader:
         """
 
     def read(self, path: Path, segment: records.Segment) -> None:
-        """Take in the records of one segment, checked already."""
+        """Process the records of one segment, whose checksums have been verified."""
         entries: dict[int, Entry] = {}
         offset = 0
         try:
@@ -234,7 +237,7 @@ def _newest_first(directory: Path) -> Iterator[records.Segment]:
 
 
 def valid_snapshots(directory: Path) -> list[WalSnapshot]:
-    """Snapshots that the log knows and that are committed, oldest first."""
+    """Return the log's committed snapshot records, oldest first."""
     found = [one for group in snapshots_in(_newest_first(directory)) for one in group]
     return found[::-1]
 
@@ -242,7 +245,7 @@ def valid_snapshots(directory: Path) -> list[WalSnapshot]:
 def newest_snapshot(
     directory: Path, files: SnapshotFiles, *, rename: bool = True
 ) -> Snapshot | None:
-    """See `SnapshotFiles.newest`; reads no segment that is older than its record."""
+    """Load the newest intact, committed snapshot, reading no segment older than its record."""
     for known in snapshots_in(_newest_first(directory)):
         snapshot = files.newest(known, rename=rename)
         if snapshot is not None:

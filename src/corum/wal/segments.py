@@ -44,17 +44,17 @@ _NO_STATE: Final = HardState()
 
 
 class Write(NamedTuple):
-    """Bytes that belong at the current offset of `fd`, which stays open until the next cut is done.
+    """Bytes to write at the current offset of `fd`, which stays open until the next cut is done.
 
-    Writes happen in the order in which they were prepared, each wholly, before anything else is
-    done with the log.
+    The caller must complete the writes in the order in which they were prepared, before it does
+    anything else with the log.
     """
 
     fd: int
     data: bytes
     sync: bool
     end: int
-    """Offset behind the last byte."""
+    """The file offset after this write."""
 
 
 class Wal:
@@ -100,7 +100,7 @@ class Wal:
         snapshot: WalSnapshot | None = None,
         segment_bytes: int = SEGMENT_BYTES,
     ) -> Wal:
-        """A new log in `directory` (mode 0700), durable when this returns; it must not exist.
+        """Create and sync a new log in `directory` (mode 0700), which must not exist yet.
 
         Creation is atomic, even across a power failure. So pass a new member's initial records
         here: its first configuration changes, or the record of a restored snapshot.
@@ -177,7 +177,7 @@ class Wal:
     def save(
         self, hard_state: HardState | None, entries: Sequence[Entry], must_sync: bool
     ) -> Write | None:
-        """The bytes that persist these, entries first; None if there is nothing to write."""
+        """Prepare the write of the entries, then the hard state. Return None if there are none."""
         if hard_state == _NO_STATE:
             hard_state = None
         if hard_state is not None:
@@ -190,7 +190,7 @@ class Wal:
         return self._prepare(data, crc, must_sync)
 
     def save_snapshot(self, snapshot: WalSnapshot) -> Write:
-        """Record that a `.snap` file for `snapshot` is on disk (it must be, synced)."""
+        """Prepare the record of a snapshot, whose `.snap` file must already be synced."""
         record = (records.SNAPSHOT, encode_wal_snapshot(snapshot))
         data, crc = records.encode([record], self._crc)
         # The entries that a leader's snapshot covers were never written here. The next segment
@@ -212,7 +212,7 @@ class Wal:
 
     @property
     def offset(self) -> int:
-        """Bytes of the segment in use."""
+        """The number of bytes used in the current segment."""
         return self._offset
 
     def drop_unsynced(self, offset: int) -> None:
@@ -227,11 +227,14 @@ class Wal:
 
     @property
     def cut_due(self) -> bool:
-        """The segment is full: cut when no write is under way."""
+        """Whether the segment is full and should be cut once no write is in progress."""
         return self._offset >= self.segment_bytes
 
     def begin_cut(self) -> Cut:
-        """Plan the next segment. All prepared writes are done; no new ones until `finish_cut`."""
+        """Plan the next segment.
+
+        Prepared writes must be done, and none may start before `finish_cut`.
+        """
         assert self._cut is None, "two cuts at once"
         segment, fd = self._held[-1]
         sequence, first_index = segment.sequence + 1, self._last_index + 1
@@ -252,7 +255,7 @@ class Wal:
         return self._cut
 
     def finish_cut(self, cut: Cut) -> None:
-        """`cut.run()` is over. If it returned None, the new segment is written to from now on."""
+        """Switch to the new segment if `cut.run()` succeeded, and allow writes again."""
         assert cut is self._cut, "not the cut that was begun"
         self._cut = None
         if cut.fd is None:
@@ -264,7 +267,7 @@ class Wal:
         self._ahead = ZeroAhead(cut.segment.path, self._offset, self.segment_bytes)
 
     def cut(self) -> None:
-        """`begin_cut`, `run`, `finish_cut` on the spot. Raises OSError; the log stays as it was."""
+        """Start the next segment synchronously. Raises OSError, leaving the log unchanged."""
         cut = self.begin_cut()
         error = cut.run()
         self.finish_cut(cut)
@@ -309,12 +312,12 @@ class Wal:
 
 
 class Cut:
-    """The end of one segment and the beginning of the next, as one job for a worker thread."""
+    """A worker's job that finishes the current segment and creates the next one."""
 
     fd: int | None = None
     """Descriptor of the new segment, locked; None until `run` succeeded."""
     ended_old = False
-    """All of the old segment is on the disk."""
+    """Whether the old segment has been truncated and synced."""
     failed_sync = False
     """Set when the contents of the disk are uncertain. The cut must not be repeated, and the member
     stops."""

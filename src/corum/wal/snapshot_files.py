@@ -37,13 +37,13 @@ class SnapshotBroken(WalError):
 
 
 def encode_file(snapshot: Snapshot) -> bytes:
-    """The content of a `.snap` file."""
+    """Encode a snapshot as the content of a `.snap` file."""
     data = encode_snapshot(snapshot)
     return b"\x08%b\x12%b%b" % (varint(crc32c(data)), varint(len(data)), data)
 
 
 def decode_file(content: bytes) -> Snapshot:
-    """Inverse of `encode_file`. Raises SnapshotBroken."""
+    """Decode the content of a `.snap` file. Raises SnapshotBroken."""
     try:
         numbers, parts = numbers_and_bytes(content)
         if not parts.get(2) or not numbers.get(1):
@@ -56,7 +56,7 @@ def decode_file(content: bytes) -> Snapshot:
 
 
 class SnapshotFiles:
-    """The `.snap` and `.snap.db` files of one directory. Its calls block: worker thread."""
+    """The `.snap` and `.snap.db` files of a directory. Calls block, so use a worker thread."""
 
     def __init__(
         self,
@@ -68,15 +68,18 @@ class SnapshotFiles:
         self._observe = observe
 
     def path(self, term: int, index: int) -> Path:
-        """Where the snapshot after the entry at `index` is or will be."""
+        """Return the path of the snapshot file for this term and index."""
         return self.directory / f"{term:016x}-{index:016x}.snap"
 
     def database_path(self, index: int) -> Path:
-        """Where a backend received from another member waits for its snapshot to be applied."""
+        """Return the path at which a received backend is kept until its snapshot is applied."""
         return self.directory / f"{index:016x}.snap.db"
 
     def save(self, snapshot: Snapshot) -> Path:
-        """Write and sync it; then record it in the log. Raises OSError, leaving nothing behind."""
+        """Write and sync the snapshot's file.
+
+        The caller then records it in the log. Raises OSError, leaving no partial file.
+        """
         began_ns = time.monotonic_ns()
         content = encode_file(snapshot)
         encoded_ns = time.monotonic_ns()
@@ -99,14 +102,14 @@ class SnapshotFiles:
         return path
 
     def load(self, path: Path) -> Snapshot:
-        """The snapshot in one file. Raises SnapshotBroken that names it, OSError."""
+        """Read a snapshot file. Raises OSError, or SnapshotBroken with the file's name."""
         try:
             return decode_file(path.read_bytes())
         except SnapshotBroken as error:
             raise SnapshotBroken(f"{error} (file {path})") from error
 
     def newest(self, known: Sequence[WalSnapshot], *, rename: bool = True) -> Snapshot | None:
-        """The newest whole snapshot that the log knows (`valid_snapshots`), or None.
+        """Load the newest intact snapshot among `known` (see `valid_snapshots`), if any.
 
         Broken files are passed over, and renamed to `<name>.broken` unless `rename` is False.
         """
@@ -135,14 +138,14 @@ class SnapshotFiles:
         return removed
 
     def _names(self) -> list[tuple[Path, int, int]]:
-        """Path, term and index by name, newest first."""
+        """Return (path, term, index) for each snapshot file, newest first."""
         names = sorted(os.listdir(self.directory), reverse=True)
         matches = [match for match in map(_NAME.fullmatch, names) if match is not None]
         return [(self.directory / m[0], int(m[1], 16), int(m[2], 16)) for m in matches]
 
 
 def sync_directory(directory: Path) -> None:
-    """Make names created, renamed and removed there durable."""
+    """Sync a directory, so that file creations, renames and removals in it are durable."""
     fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
         with naming(directory):
