@@ -78,7 +78,10 @@ class OpenCall:
     __slots__ = ("changes", "message", "meta", "method", "user")
 
     def __init__(self, method: str, message: bytes, meta: Meta, user: str, changes: bool) -> None:
-        """`method`: a gRPC path, or verb and path of a v2 request. `user` "": looked up later."""
+        """`method` is a gRPC path, or a v2 request's verb and path.
+
+        An empty `user` is looked up later.
+        """
         self.method = method
         self.message = message
         self.meta = meta
@@ -103,15 +106,15 @@ class Audit:
     # ---- requests
 
     def note(self, call: int, path: str, message: bytes, meta: Meta) -> None:
-        """A gRPC request, or a message of a stream, has arrived."""
+        """Start tracking a gRPC request or stream message."""
         changes = path not in READS
-        user = self._user(meta) if changes else ""  # a change can end its own token
+        user = self._user(meta) if changes else ""  # the change may invalidate its own token
         self._note(call, OpenCall(path, message, meta, user, changes))
 
     def note_v2(
         self, call: int, verb: str, path: str, headers: Mapping[str, str], peer: object
     ) -> None:
-        """A request of the v2 API begins."""
+        """Start tracking a v2 request."""
         header = headers.get("authorization", "")
         meta = http_meta(header, peer)
         is_basic = header.partition(" ")[0].lower() == BASIC
@@ -237,7 +240,7 @@ class Audit:
 
 
 def changes_of(request: Any, response: Any) -> Iterator[dict[str, object]]:
-    """Keys that a transaction wrote; without a response, all that it may write."""
+    """Yield a transaction's writes. Without a response, yield those of both branches."""
     if response is None:
         taken = [*request.success, *request.failure]
     else:
@@ -254,7 +257,7 @@ def changes_of(request: Any, response: Any) -> Iterator[dict[str, object]]:
 
 
 def fields_of(message: Any) -> dict[str, object]:
-    """The fields of a request that the audit log shows: no values and no secrets."""
+    """Return the fields of a request that the audit log shows: no values and no secrets."""
     found: dict[str, object] = {}
     for field, content in message.ListFields():
         if isinstance(content, str | bytes):
@@ -271,7 +274,7 @@ def fields_of(message: Any) -> dict[str, object]:
 
 
 def shown(text: str | bytes) -> str:
-    """A key, name or path for the log."""
+    """Decode and truncate a key, name or path for the log."""
     if isinstance(text, bytes):
         text = text[: 4 * TEXT_MAX].decode("utf-8", "backslashreplace")
     return text if len(text) <= TEXT_MAX else text[:TEXT_MAX] + "…"

@@ -39,7 +39,7 @@ class PeerPort(Protocol):
 
     @property
     def peer_events(self) -> PeerEvents | None:
-        """None until `meet_peers` is called."""
+        """The handler of peer events, or None until `meet_peers` is called."""
         ...
 
     def meet_peers(self) -> PeerEvents:
@@ -63,7 +63,7 @@ class HttpPort(Protocol):
     ) -> None: ...
 
     def chunk(self, call: int, data: bytes, /) -> bool:
-        """Take bytes of a websocket. Returns False if the call is no websocket."""
+        """Handle bytes received on a websocket. Return False for other calls."""
         ...
 
     def writable(self, call: int, /) -> bool:

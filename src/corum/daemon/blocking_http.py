@@ -42,9 +42,9 @@ def ask(
     tls: _transport.ClientTls | None = None,
     local_address: str | None = None,
 ) -> Answer | None:
-    """One request, on a transport that does nothing else; None when there was no answer.
+    """Send one request and return its response, or None if there was none.
 
-    `timeout_ms` 0 waits without end.
+    The transport must not be used for anything else. A `timeout_ms` of 0 disables the timeout.
     """
     asked = ask_all(transport, verb, [url], target, body, headers, timeout_ms, tls, local_address)
     return next(asked, (0, None))[1]
@@ -61,7 +61,7 @@ def ask_all(
     tls: _transport.ClientTls | None = None,
     local_address: str | None = None,
 ) -> Iterator[tuple[int, Answer]]:
-    """Ask several URLs at once. Yields (place in `urls`, answer) in the order of the answers."""
+    """Send a request to all URLs in parallel. Yield (index in `urls`, response) as each arrives."""
     calls: dict[int, tuple[int, _Collecting]] = {}
     # A channel closes with its last reference, so all are kept until the answers are in.
     channels = [

@@ -45,12 +45,12 @@ class Booted:
 def new_members(
     initial_cluster: Mapping[str, Sequence[str]], token: str, name: str, advertised: Sequence[str]
 ) -> bootstrap.FirstList:
-    """The first list of a static cluster; raises BootstrapError."""
+    """Return the initial member list of a static cluster. Raises BootstrapError."""
     return bootstrap.static(initial_cluster, token, name, advertised)
 
 
 def first_entries(first: bootstrap.FirstList) -> tuple[HardState, list[Entry]]:
-    """The log of a new cluster: a committed configuration change per member."""
+    """Build a new cluster's hard state and log: one committed configuration change per member."""
     entries: list[Entry] = []
     for index, member in enumerate(first.members, 1):
         change = raftpb.ConfChange(
@@ -62,7 +62,7 @@ def first_entries(first: bootstrap.FirstList) -> tuple[HardState, list[Entry]]:
 
 
 def metadata(member: int, cluster: int) -> bytes:
-    """The log's first record: the ids of the member and the cluster."""
+    """Encode the log's first record: the ids of the member and the cluster."""
     return etcdserver.Metadata(NodeID=member, ClusterID=cluster).SerializeToString()
 
 
@@ -81,13 +81,13 @@ def create(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGME
 
 
 def join(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGMENT_BYTES) -> Booted:
-    """A new member of a cluster that runs already: an empty log, which the leader will fill."""
+    """Create an empty log for a member that joins a running cluster. The leader will fill it."""
     wal = Wal.create(data.wal, metadata(first.local, first.cluster), segment_bytes=segment_bytes)
     return Booted(Members(first.cluster, first.local), MemoryStorage(), wal, True)
 
 
 def in_memory(first: bootstrap.FirstList) -> Booted:
-    """A new member without a log on disk."""
+    """Create a new member without a log on disk."""
     state, entries = first_entries(first)
     storage = MemoryStorage()
     storage.append(entries)
@@ -115,7 +115,8 @@ def restart(
         repair(data.wal)
         # The repair may have cut off the snapshot's record, which was not synced then.
         wal, snapshot = _open_newest(data, files, segment_bytes)
-    # After the repair: the backend must not get ahead of a log without a record of the snapshot.
+    # Do this only after the repair. If that removed the snapshot's record, installing the snapshot
+    # would put the backend ahead of the log.
     if snapshot is not None and snapshot.index > received_databases.consistent_index(backend):
         try:
             received_databases.take_over(files.database_path(snapshot.index), backend, snapshot)
@@ -155,7 +156,7 @@ def _check_log(data: DataDir, booted: Booted, applied: int) -> None:
 def _open_newest(
     data: DataDir, files: SnapshotFiles, segment_bytes: int
 ) -> tuple[Wal, Snapshot | None]:
-    """The log, opened at the newest snapshot that it knows; raises WalError."""
+    """Open the log at its newest recorded snapshot, and return both. Raises WalError."""
     snapshot = newest_snapshot(data.wal, files)
     start = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
     return Wal.open(data.wal, start, segment_bytes=segment_bytes), snapshot

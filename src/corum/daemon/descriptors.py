@@ -41,7 +41,7 @@ def raise_limit() -> None:
 
 
 def connections_max() -> int:
-    """How many clients may be connected at once; raises TooFew."""
+    """Return the limit on client connections, or 0 for no limit. Raises TooFew."""
     limit = fd_limit()
     if limit == resource.RLIM_INFINITY:
         return 0

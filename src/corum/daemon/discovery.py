@@ -1,7 +1,7 @@
-"""Gets a new cluster's member list from a discovery service, by v2 keys of another etcd.
+"""Gets a new cluster's member list from a discovery service, using etcd's v2 protocol.
 
-    <url>/_config/size      how many members, put there by whoever made the token
-    <url>/<member id>       `name=url,name=url` of each that registered; the first `size` are in
+    <url>/_config/size      the cluster size, set when the token is created
+    <url>/<member id>       `name=url,name=url` of each member; the first `size` form the cluster
 
 A member registers once and waits until the others have registered. From then on it does not need
 the service. A member that registered and then lost its data cannot use the same token again,
@@ -29,7 +29,7 @@ BACKOFF_EXPONENT_MAX: Final = 8
 
 
 def failed(reason: str) -> BootstrapError:
-    """etcd's message when joining by a discovery service fails."""
+    """Build etcd's error for a failed discovery."""
     return BootstrapError(f"failed to join discovery cluster ({reason})")
 
 
@@ -62,7 +62,7 @@ class Discovery:
         self._connections = Connections(proxy_for=lambda origin: proxy or _system_proxy(origin))
 
     def size(self) -> int:
-        """How many members there will be; raises BootstrapError."""
+        """Return the expected cluster size. Raises BootstrapError."""
         answer = self._ask("GET", "/_config/size")
         if answer.status == 404:
             raise failed("discovery: size key not found")
@@ -84,7 +84,7 @@ class Discovery:
             raise failed("discovery: bad discovery endpoint")
 
     def registered(self, size: int, member: int) -> Registered:
-        """The listed members in the order of registration, at most `size` of them."""
+        """Return the listed members in the order of registration, at most `size` of them."""
         answer = self._ask("GET", "")
         if answer.status == 404:
             raise failed("discovery: token not found")
@@ -168,12 +168,12 @@ def join(url: str, name: str, peer_urls: Sequence[str], proxy: str, logger: Logg
 
 
 def entry(name: str, peer_urls: Sequence[str]) -> str:
-    """The text that a member registers for itself: a part of `--initial-cluster`."""
+    """Encode the text that a member registers for itself: a part of `--initial-cluster`."""
     return ",".join(f"{name}={url}" for url in peer_urls)
 
 
 def full(members: Sequence[str]) -> ClusterFull:
-    """All places are taken by `members`."""
+    """Build the error for a cluster that `members` have already filled."""
     return ClusterFull(",".join(members))
 
 
@@ -184,6 +184,6 @@ def _check_names(members: Sequence[str]) -> None:
 
 
 def cluster(url: str, proxy: str, logger: Logger) -> str:
-    """The members registered under `url`, for a process that is no member."""
+    """Return the members registered under `url`, without registering. Used by the proxy."""
     service = Discovery(url, proxy, logger)
     return ",".join(service.registered(service.size(), 0).members)

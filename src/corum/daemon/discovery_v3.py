@@ -1,10 +1,10 @@
-"""A cluster's first list from a discovery service: etcd's v3 protocol, plain keys of another etcd.
+"""Gets a new cluster's member list from a discovery service, using etcd's v3 protocol.
 
-    /_etcd/registry/<token>/_config/size        how many members, put there by an operator
-    /_etcd/registry/<token>/members/<id>        `name=url,name=url`, one for each that registered
+    /_etcd/registry/<token>/_config/size        the cluster size, set by an operator
+    /_etcd/registry/<token>/members/<id>        `name=url,name=url` of each registered member
 
-The first `size` by creation are in. A member registers, waits until the others have, and goes on
-without the service from then on.
+The first `size` members to register form the cluster. Each waits until all have registered, and
+does not need the service afterwards.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class Registry:
         self._members = f"/_etcd/registry/{token}/members"
 
     def size(self) -> int:
-        """How many members there will be; raises BootstrapError."""
+        """Return the expected cluster size. Raises BootstrapError."""
         request = requests.range_request(self._size)
         found = self._ask("get the cluster size", lambda: self._call(methods.RANGE, request))
         if not found.kvs:
@@ -165,7 +165,7 @@ def join(options: Options, token: str, name: str, peer_urls: Sequence[str], logg
 
 
 def _check_place(found: Registered, member: int, size: int, *, is_registered: bool) -> None:
-    """Raises ClusterFull when others took all the places."""
+    """Raise ClusterFull if `size` other members registered first."""
     if member in found.ids[:size]:
         return
     if is_registered or len(found.ids) >= size:

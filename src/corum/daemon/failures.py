@@ -1,4 +1,4 @@
-"""The last log line of a member that cannot start or go on: what failed, and what to do."""
+"""Builds the fatal log line of a failing member, with the error and a remedy."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def fields(error: BaseException) -> dict[str, str]:
 
 
 def _in_words(error: BaseException) -> str:
-    """The error in words. For a file its name comes first, without Python's error number."""
+    """Format an error for operators. A file error starts with the path and omits the errno."""
     if isinstance(error, OSError) and error.filename and error.strerror:
         return f"{error.filename}: {error.strerror.lower()}"
     return str(error) or repr(error)

@@ -75,7 +75,7 @@ def _as_learner(local: int, stored: list[Member], unapplied: list[Entry]) -> Mem
 
 
 def members_after(snapshot: Snapshot | None, entries: list[Entry]) -> set[int]:
-    """Voters and learners, as the log has it."""
+    """Return the ids of all voters and learners after applying `entries` to `snapshot`."""
     members: set[int] = set()
     if snapshot is not None:
         members = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}

@@ -116,7 +116,7 @@ def rules_of(config: Config) -> Rules:
 
 
 def auto_compaction_of(config: Config) -> Callable[[], Policy] | None:
-    """Creates the compaction policy that the flags ask for; None for none."""
+    """Return a factory for the auto-compaction policy, or None if it is disabled."""
     retention = compaction_retention(config)
     if retention == 0:
         return None
@@ -126,9 +126,9 @@ def auto_compaction_of(config: Config) -> Callable[[], Policy] | None:
 
 
 def tokens_of(config: Config) -> SimpleTokens | JwtTokens:
-    """The kind of tokens that --auth-token asks for.
+    """Create the token provider that --auth-token selects.
 
-    Raises TokenOptionsError for what cannot be used, OSError for unreadable key files.
+    Raises TokenOptionsError for invalid options, and OSError for unreadable key files.
     """
     options = parse_options(config.auth_token)
     if options.kind == "simple":
@@ -139,7 +139,7 @@ def tokens_of(config: Config) -> SimpleTokens | JwtTokens:
 
 
 def _local_address(config: Config) -> str | None:
-    """With the gate SetMemberLocalAddr: the first routable IP address in the peer URLs."""
+    """Return the first routable IP address in the peer URLs, if SetMemberLocalAddr is enabled."""
     if config.features["SetMemberLocalAddr"]:
         for url in config.initial_advertise_peer_urls:
             with suppress(ValueError):

@@ -1,7 +1,6 @@
-"""The first member list of a member without a log: from its flags, a discovery service, DNS, or the
-members that run already.
+"""Finds the initial member list, from flags, a discovery service, DNS or running members.
 
-None of these is asked if the member has run before.
+A member that already has a log skips this step.
 """
 
 from __future__ import annotations
@@ -22,7 +21,9 @@ if TYPE_CHECKING:
 
 
 def of_flags(settings: Settings, config: Config, logger: Logger) -> Settings:
-    """`settings` with the list that the flags or a service give; may wait for other members.
+    """Return `settings` with the initial cluster filled in.
+
+    Discovery may wait for other members.
 
     Raises BootstrapError, ClusterFull.
     """
@@ -70,7 +71,7 @@ def check_version(found: str | None, own: str) -> None:
 
 
 def first_list(settings: Settings, tls: _transport.ClientTls | None, logger: Logger) -> FirstList:
-    """The members of the cluster that this one begins or joins; raises BootstrapError."""
+    """Return the members of the cluster to create or join. Raises BootstrapError."""
 
     def unknown(url: str, problem: str) -> None:
         logger("warn", "failed to resolve URL Host", url=url, error=problem, retry_interval="1s")

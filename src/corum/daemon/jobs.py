@@ -11,7 +11,7 @@ from typing import Final, Protocol, TypeAlias
 from corum import system
 
 WORKERS: Final = 3
-"""One for commits, which must never wait behind a big read; two for everything else."""
+"""One worker is reserved for commits, so they never wait behind a large read."""
 LOGIN_WORKERS: Final = 2
 LOGIN_NICENESS: Final = 10
 """bcrypt is CPU-bound, so its threads run at a lower priority than the loop."""
@@ -27,10 +27,10 @@ class Poster(Protocol):
 
 
 class Jobs:
-    """`start(run, done)`: `run()` in a worker, then `done(result)` on the loop.
+    """Runs `run()` in a worker thread, then calls `done(result)` on the loop.
 
-    The loop gets a `POSTED` event with `(done, result)` and makes the call. An exception of `run`
-    is the result. The callers bound the work: one commit, one snapshot, `JOBS_MAX` ranges.
+    The result reaches the loop as a `POSTED` event. If `run` raises, the exception is the result.
+    Callers limit the queued work: one commit, one snapshot, `JOBS_MAX` ranges.
     """
 
     def __init__(self, transport: Poster, name: str) -> None:
@@ -48,7 +48,7 @@ class Jobs:
             thread.start()
 
     def start(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
-        """Queue `run` behind other work of its kind."""
+        """Queue `run` for the general-purpose workers."""
         self._queue.put((run, done))
 
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
@@ -56,7 +56,7 @@ class Jobs:
         self._urgent.put((run, done))
 
     def start_login(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
-        """Queue `run` on threads for passwords; the first one starts them. Called by the loop."""
+        """Queue `run` for the password workers, starting them on first use. Call it on the loop."""
         if not self._login_threads:
             self._login_threads = [
                 threading.Thread(target=self._check, name=f"{self._name}-login-{n}", daemon=True)

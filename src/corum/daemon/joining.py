@@ -39,7 +39,7 @@ def join(
     tls: _transport.ClientTls | None = None,
     local_address: str | None = None,
 ) -> FirstList:
-    """The cluster as its members know it, checked against the flags; raises BootstrapError.
+    """Fetch the member list and check it against the flags. Raises BootstrapError.
 
     `version`: the newest cluster version that this member understands.
     """
@@ -131,8 +131,10 @@ def ask_members(
 def cluster_version(
     urls: Sequence[str], tls: _transport.ClientTls | None, local_address: str | None = None
 ) -> str | None:
-    """The cluster's version, from the first of `urls` that answers; None if none does, or if it is
-    not decided."""
+    """Return the cluster version from the first URL that answers.
+
+    Return None if no URL answers or the version is not decided yet.
+    """
     with _transport.Transport() as transport:
         for _, answer in ask_all(
             transport,

@@ -1,4 +1,4 @@
-"""A member's life from its opened log to its last commit: start, turns, snapshots, removal, stop.
+"""Starts a member, runs its turns, and handles snapshots, removal and shutdown.
 
 There is no I/O here and nothing blocks. `runtime.Runtime` supplies sockets, files and clocks, and
 the simulator supplies simulated ones, so both run the same code.
@@ -42,7 +42,8 @@ LINGER_NS: Final = 100 * NS_PER_MS
 """After a handover, the old leader forwards messages for this long."""
 FINISH_POLL_MS: Final = 5
 FINISH_POLLS: Final = 2
-"""Consecutive turns without an open call; the transport starts refusing with a delay."""
+"""Shutdown waits for this many consecutive turns without an open call, because the transport takes
+a moment to start refusing new ones."""
 LAST_COMMIT_NS: Final = 5 * NS_PER_S
 """A stopping member waits this long for a backend commit that is under way."""
 LAST_COMMIT_POLL_MS: Final = 100
@@ -123,7 +124,7 @@ class LifeCycle(ABC, Generic[T]):
         self._others = [each for each in first.members if each.id != first.local]
 
     def _make_node(self, config: NodeConfig, booted: Booted, *, pre_vote: bool) -> None:
-        """Raises BootstrapError if this member must not run in its cluster."""
+        """Create the node. Raises BootstrapError if this member was removed or is too old."""
         members, storage = booted.members, booted.storage
         if members.local in members.removed:
             raise WasRemoved(REMOVED)
@@ -227,10 +228,10 @@ class LifeCycle(ABC, Generic[T]):
         self._stop_wanted = True
 
     def _finish_calls(self) -> Turns:
-        """Take no new call, and go on until those that were taken are answered.
+        """Refuse new calls, and keep running until the accepted ones are answered.
 
-        A call that is left without an answer may have been carried out, so no client may repeat it.
-        GOAWAY refuses requests that were not read yet, and clients retry them elsewhere.
+        A client cannot safely retry an unanswered call, because it may have taken effect. GOAWAY
+        refuses requests that were not read yet, and clients retry those elsewhere.
         """
         now_ns = self.clock_ns
         until_ns = now_ns() + self.node.config.finish_ms * NS_PER_MS
@@ -289,7 +290,7 @@ class LifeCycle(ABC, Generic[T]):
         (self.peer_events or self.meet_peers()).send(messages)
 
     def meet_peers(self) -> Peers:
-        """Create the peer port's state on first use; a lone member does without."""
+        """Create the peer links on first use. A single-member cluster does not need them."""
         if self.peer_events is None:
             self.peers = self.peer_events = self._make_peers()
             for member in self._others:

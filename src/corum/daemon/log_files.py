@@ -54,7 +54,7 @@ class Snapshots(Protocol):
     def save(self, snapshot: Snapshot, /) -> object: ...
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator has one
+@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator subclasses this
 class LogFiles:
     """Implements the `Log` and `SnapshotStore` ports on files. Used by the loop thread only."""
 
@@ -69,7 +69,10 @@ class LogFiles:
         logger: Logger = _silent,
         metrics: Disk | None = None,
     ) -> None:
-        """`sync` False: `--unsafe-no-fsync`. `metrics`: None if nobody looks at them."""
+        """`sync` is False for `--unsafe-no-fsync`.
+
+        Without `metrics`, measurements are discarded.
+        """
         self.wal = wal
         self._snapshots = snapshots
         self._recording: dict[int, tuple[int, Callable[[], None]]] = {}
@@ -103,7 +106,7 @@ class LogFiles:
 
     @property
     def ready(self) -> bool:
-        """Would a write start now?"""
+        """Whether a write would start immediately."""
         return not (self._cutting or self._failed or self._saving)
 
     @property
@@ -168,7 +171,7 @@ class LogFiles:
         return True
 
     def save(self, snapshot: Snapshot) -> None:
-        """Worker thread: write and sync the `.snap` file."""
+        """Write and sync the `.snap` file. Runs in a worker, and raises OSError."""
         self._snapshots.save(snapshot)
 
     def save_and_record(self, snapshot: Snapshot) -> None:
@@ -186,7 +189,7 @@ class LogFiles:
         self._resume()
 
     def record(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
-        """Note the snapshot in the log, then give up segments that only hold older entries."""
+        """Record the snapshot in the log, then release segments that hold only older entries."""
         if self._later or not self.ready:
             self._later.append(lambda: self.record(snapshot, done))
             return
@@ -196,7 +199,7 @@ class LogFiles:
         self._submit(self._token, self.wal.save_snapshot(note))
 
     def synced(self, token: int, error: OSError | None, took_ns: int) -> bool:
-        """A submitted write ended; False: it failed and is repeated, or the member stops."""
+        """Handle a finished write. False means it failed: it is retried, or the member stops."""
         self._in_flight -= 1
         self.finished_total += 1
         write = self._under_way.pop(token)
@@ -241,7 +244,7 @@ class LogFiles:
         self._full = self._full or error
 
     def retry(self, now_ns: int) -> None:
-        """Every second while the disk is full: try again, in order."""
+        """Retry the failed writes in order, once per second while the disk is full."""
         if not self._full or self._stopped or self._in_flight or now_ns < self._retry_ns:
             return
         self._retry_ns = now_ns + RETRY_NS

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def conflict(stored: Members, config: Config) -> str:
-    """The first difference between the flags and the data directory, or "".
+    """Return the first difference between the flags and the data directory, or "".
 
     Default flag values are ignored, except --name in a cluster of several members. Membership
     changes over time, so member lists conflict only if they share no peer URL.
@@ -41,5 +41,5 @@ def conflict(stored: Members, config: Config) -> str:
 
 
 def described(stored: Members) -> str:
-    """The members as --initial-cluster has them."""
+    """Format the members as an --initial-cluster value."""
     return ",".join(f"{member.name}={url}" for member in stored for url in member.peer_urls)

@@ -1,4 +1,4 @@
-"""The process around a member: from its Config to its exit code.
+"""Runs a member as a process: handles signals, startup errors and the exit code.
 
 On a signal the member shuts down gracefully and then, like etcd, re-raises it (a shell sees 143 for
 SIGTERM). The service manager is notified when the member is ready.
@@ -60,7 +60,7 @@ def has_run(settings: Settings) -> bool:
 
 
 class Daemon:
-    """One process, one member."""
+    """Runs one member as the main program of a process."""
 
     def __init__(self, config: Config, ready: Callable[[Config], None] | None = None) -> None:
         """`ready(config)` is called once the member serves clients."""
@@ -152,7 +152,7 @@ class Daemon:
             signal.signal(number, self._signalled)
 
     def _die_of_signal(self) -> None:
-        """End by the signal that was received, as its sender expects. Does nothing without one."""
+        """Re-raise the received signal, if any, so that the exit status reports it."""
         if self.signal:
             signal.signal(self.signal, signal.SIG_DFL)
             os.kill(os.getpid(), self.signal)
@@ -179,7 +179,7 @@ class Daemon:
             )
 
     def _advise(self, error: Exception) -> None:
-        """Say what to do about a discovery token that cannot be used (again)."""
+        """Log advice if the discovery token is invalid or was already used."""
         token = self.config.discovery or self.config.discovery_token
         if not token or not isinstance(error, BootstrapError):
             return
@@ -198,7 +198,7 @@ class Daemon:
             _log.warn("do not reuse discovery token; generate a new one to bootstrap a cluster")
 
     def _cluster_behind(self) -> str:
-        """The members that --proxy is to forward to, as an `--initial-cluster`."""
+        """Return the members that the proxy forwards to, in `--initial-cluster` format."""
         config = self.config
         if config.discovery:
             from corum.daemon import discovery
@@ -297,7 +297,7 @@ class Daemon:
 
 
 def notify(state: str) -> None:
-    """Tell the service manager (sd_notify); nothing when none asked for it."""
+    """Send `state` to the service manager (sd_notify), if NOTIFY_SOCKET is set."""
     path = os.environ.get("NOTIFY_SOCKET")
     if not path:
         return

@@ -1,11 +1,11 @@
-"""Databases of other members and of Go etcd in the data directory, made into our backend.
+"""Converts databases received from peers, or left by Go etcd, into corum backends.
 
-snap/tmp*               being received
-snap/<index>.snap.db    received whole; its snapshot may not be in the log yet
-db.lmdb.received*       being made of it, or of what arrives as a copy or in the order of its keys
-db.lmdb.whole-<index>   made while it arrived; its snapshot may not be in the log yet
-snap/db                 the backend of a Go etcd whose directory this was
-snap/db.taken-over      the same, once it is imported
+snap/tmp*               a database that is being received
+snap/<index>.snap.db    a complete database; its snapshot may not be in the log yet
+db.lmdb.received*       a backend being built, from a complete database or from incoming data
+db.lmdb.whole-<index>   a backend built on the fly; its snapshot may not be in the log yet
+snap/db                 the database of a Go etcd that used this directory before
+snap/db.taken-over      that database, renamed after the import
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Received:
         self._etcd = data.snap / "db"
 
     def create(self) -> Arriving:
-        """A temporary file to write to. Raises OSError."""
+        """Create a temporary file for an incoming database. Raises OSError."""
         fd, name = tempfile.mkstemp(prefix="tmp", dir=self._files.directory)
         return Arriving(fd, Path(name), self._next_path())
 
@@ -97,7 +97,7 @@ class Received:
         return took_ns
 
     def install(self, backend: Any, snapshot: Snapshot) -> None:
-        """The backend that was prepared takes the place of the one in use."""
+        """Replace the active backend with the one prepared for this snapshot."""
         backend.adopt(self._prepared.pop(snapshot.index))
 
     def release(self, index: int) -> None:
@@ -108,7 +108,7 @@ class Received:
             _remove(self._prepared.pop(old))
 
     def forget(self, index: int | None = None) -> None:
-        """Remove backends that were made for snapshots up to `index`, None: for any."""
+        """Delete the backends prepared for snapshots up to `index`, or all if it is None."""
         last = None if index is None else whole_of(self._backend, index).name
         for left in self._backend.parent.glob(whole_of(self._backend, None).name + "*"):
             if last is None or left.name <= last:
@@ -133,7 +133,11 @@ class Received:
 
 
 class Arriving:
-    """An incoming database. Raw copies and ordered images become a backend, others a file."""
+    """An incoming database.
+
+    A raw copy or a key-ordered bbolt image is built into a backend as it arrives. Any other image
+    is saved to a file first.
+    """
 
     def __init__(self, fd: int, path: Path, backend: Path) -> None:
         self.path = path
@@ -144,7 +148,7 @@ class Arriving:
         self.building: Building | Copy | None = None
 
     def write(self, *pieces: bytes) -> None:
-        """The next bytes. Raises OSError, BboltError, BackendError."""
+        """Append the next chunks of the database. Raises OSError, BboltError, BackendError."""
         if self._head is not None:
             data = b"".join((self._head, *pieces))
             self._head = data if len(data) < HEAD_BYTES else None
@@ -207,7 +211,7 @@ class Building:
         self._indexing = Indexing(self._backend)
 
     def feed(self, pieces: Sequence[bytes]) -> None:
-        """The next bytes. Raises BboltError, BackendError."""
+        """Parse the next chunks and store their rows. Raises BboltError, BackendError."""
         for bucket, rows in self._arrival.feed(*pieces):
             name = bucket.decode("utf-8", "backslashreplace")
             if name not in schema.ETCD_BUCKETS:
@@ -250,7 +254,7 @@ def taken_over_index(data: DataDir) -> int:
 
 
 def _index_in(database: Path) -> int:
-    """The consistent index of a bbolt file."""
+    """Return the consistent index of a bbolt file."""
     from corum.backend.saved import open_saved, value_in
 
     with open_saved(database) as saved:
@@ -258,7 +262,7 @@ def _index_in(database: Path) -> int:
 
 
 def _index_of(path: Path) -> int:
-    """The consistent index of a corum backend that is not open."""
+    """Return the consistent index of a corum backend that is not open."""
     from corum.backend.lmdb_backend import LmdbBackend
 
     backend = LmdbBackend(path)
@@ -269,7 +273,7 @@ def _index_of(path: Path) -> int:
 
 
 def made_of(backend: Path) -> Path:
-    """Where a backend is built that will take the place of `backend`."""
+    """Return the path at which a replacement for `backend` is built."""
     return backend.with_name(backend.name + SUFFIX)
 
 
@@ -289,7 +293,9 @@ def _lock_of(path: Path) -> Path:
 
 
 def make(database: Path, path: Path, index: int | None, term: int) -> None:
-    """A backend file at `path` from a bbolt file; `index` None: with the file's own index and term.
+    """Convert a bbolt file to a backend at `path`.
+
+    If `index` is None, the file's own index and term are used.
 
     Raises BboltError, BackendError, OSError.
     """
@@ -312,7 +318,7 @@ def make(database: Path, path: Path, index: int | None, term: int) -> None:
 
 
 def consistent_index(backend: Backend) -> int:
-    """The last entry whose effect the backend holds."""
+    """Return the index of the last entry applied to the backend."""
     return schema.from_u64(backend.get(schema.META, schema.CONSISTENT_INDEX))
 
 

@@ -53,9 +53,9 @@ PURGE_NS: Final = 30_000 * NS_PER_MS
 
 
 class Runtime(LifeCycle[_transport.Transport]):
-    """One member. Made and run by one thread; `stop` may be called from any."""
+    """Runs one member. One thread creates and runs it, but any thread may call `stop`."""
 
-    # The built-in functions themselves: a method around them would add calls to every turn.
+    # Bind the built-in functions directly, because wrapper methods would slow down every turn.
     clock_ns = staticmethod(time.monotonic_ns)  # type: ignore[assignment]
     unix_time_ns = staticmethod(time.time_ns)  # type: ignore[assignment]
 
@@ -206,7 +206,10 @@ class Runtime(LifeCycle[_transport.Transport]):
         return first
 
     def _boot(self, first: FirstList | None) -> boot.Booted:
-        """`first` is the initial member list, or None if a log exists."""
+        """Open the backend and the log.
+
+        `first` is the initial member list, or None on a restart.
+        """
         settings, data = self.settings, self._data
         if data is None:
             assert first is not None

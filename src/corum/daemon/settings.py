@@ -13,7 +13,10 @@ from corum.values import value
 
 @value
 class Settings:
-    """`data_dir` None: everything in memory. Port 0 in a listen URL: any free one."""
+    """A member's settings.
+
+    If `data_dir` is None, all data stays in memory. Port 0 in a listen URL selects a free port.
+    """
 
     node: NodeConfig
     data_dir: str | None
@@ -32,7 +35,7 @@ class Settings:
     local_address: str | None = None
     """The source IP address of connections to other members; None lets the system choose."""
     connections_max: int = 0
-    """Open connections of clients; 0: as many as there are descriptors for."""
+    """Limit on client connections. With 0, only the file descriptor limit applies."""
     streams_max: int = 4_294_967_295
     keepalive_min_time_ms: int = 5_000
     keepalive_interval_ms: int = 7_200_000
@@ -49,7 +52,7 @@ class Settings:
     """Defragment at startup if that frees at least this much; 0: never."""
     metrics_client_cert_auth: bool = False
     audit_log: str = ""
-    """Path; "" for none."""
+    """The path of the audit log, or "" to disable it."""
     space_recovery: str = "auto"
     """Space recovery is enabled unless this is `off`."""
     emulate_version: str = versions.DEFAULT

@@ -14,11 +14,11 @@ from corum.server.node import Node
 from corum.server.writes.skipped_entries import POSITION_PATH, AlreadyApplied, has_applied
 
 TIMEOUT_MS: Final = 2_000
-"""Members that start at the same time do not answer each other."""
+"""A short timeout, because members that start at the same time cannot answer each other yet."""
 
 
 def check(node: Node, tls: _transport.ClientTls | None, local_address: str | None = None) -> None:
-    """Raises AlreadyApplied."""
+    """Raise AlreadyApplied if a reachable member has applied an entry that is to be skipped."""
     wanted = node.committed_entries.skipped.unrecorded
     others = [one for one in node.members if one.id != node.members.local]
     if not wanted or not others:

@@ -59,9 +59,11 @@ class PortTls:
     """Whether peer certificates must match their source address (see `san_check`)."""
 
     def server(self, *, ask_clients: bool = True) -> ServerTls:
-        """Return the TLS settings for listeners. As in etcd, a CA alone makes them demand
-        certificates of clients, as --client-cert-auth does. `ask_clients` False: they never do
-        (metrics listeners)."""
+        """Return the TLS settings for listeners.
+
+        As in etcd, setting a CA implies --client-cert-auth. Metrics listeners can turn client
+        certificates off with `ask_clients`.
+        """
         wanted = ask_clients and bool(self.ca_file or self.client_auth)
         return ServerTls(
             cert_file=self.cert_file,
@@ -98,7 +100,10 @@ def is_secure(url: str) -> bool:
 
 
 def prepare(config: Config, data_dir: str, logger: Logger) -> tuple[PortTls | None, PortTls | None]:
-    """(client port, peer port); None where no certificate is given. Raises TlsError."""
+    """Return the TLS settings of the client port and the peer port.
+
+    Each is None if that port has no certificate. Raises TlsError.
+    """
     fixtures = Path(data_dir) / "fixtures"
     suites = usable_suites(config.cipher_suites, logger)
     # DNS answers can be forged. A member found by DNS must therefore have a certificate for the
@@ -198,7 +203,7 @@ def _check_urls(
 def _auto(
     wanted: bool, urls: Sequence[str], folder: Path, config: Config, logger: Logger
 ) -> tuple[str, str] | None:
-    """The files of a self-made certificate, if the flags ask for one."""
+    """Return the paths of a self-signed certificate and its key, or None unless `wanted`."""
     if not wanted:
         return None
     hosts = [urlsplit(url).hostname or "" for url in urls]
@@ -275,9 +280,9 @@ def check_readable(path: str) -> None:
 
 
 def self_signed(folder: Path, hosts: Sequence[str], years: int, logger: Logger) -> tuple[str, str]:
-    """(certificate, key) files in `folder`: those found there, or new ones for `hosts`.
+    """Return the certificate and key paths in `folder`, generating them for `hosts` if missing.
 
-    P-256 instead of etcd's P-521, which several TLS libraries refuse.
+    The key uses P-256, because several TLS libraries refuse etcd's P-521.
     """
     cert_path, key_path = folder / "cert.pem", folder / "key.pem"
     if cert_path.exists() and key_path.exists():
@@ -304,7 +309,7 @@ def self_signed(folder: Path, hosts: Sequence[str], years: int, logger: Logger) 
 
 
 def _make(hosts: Sequence[str], years: int) -> tuple[bytes, bytes, str]:
-    """(certificate, key, end of validity) for `hosts`, names and addresses; PEM."""
+    """Generate a certificate for `hosts`, and return (PEM certificate, PEM key, expiry time)."""
     from datetime import UTC, datetime, timedelta
     from ipaddress import ip_address
 

@@ -41,7 +41,7 @@ _member_varint: Final = lru_cache(64)(varint)  # ids have 64 bits, which take lo
 
 
 class CodecError(Exception):
-    """Bytes that neither corum nor etcd sends; the connection ends."""
+    """A peer sent malformed data. The connection is closed."""
 
 
 def _entry_head(entry: Entry) -> bytes:
@@ -51,7 +51,7 @@ def _entry_head(entry: Entry) -> bytes:
 
 
 def encode(message: Message) -> bytes:
-    """raftpb.Message as etcd 3.5 writes it."""
+    """Encode a raftpb.Message as etcd 3.5 does."""
     parts = [
         b"\x08%b\x10%b\x18%b\x20%b\x28%b\x30%b"
         % (
@@ -100,7 +100,7 @@ def _encode_snapshot(snapshot: Snapshot) -> bytes:
 
 
 def decode(data: bytes) -> Message:
-    """The message that `data` holds. Raises CodecError."""
+    """Decode a raftpb.Message. Raises CodecError."""
     try:
         found = raftpb.Message.FromString(data)
         return Message(
@@ -149,7 +149,7 @@ def _snapshot(found: Any) -> Snapshot | None:
 
 
 class MessageWriter:
-    """Frames of a `message` stream."""
+    """Encodes the frames of a `message` stream."""
 
     heartbeat: bytes
 
@@ -167,7 +167,10 @@ def frame(body: bytes) -> bytes:
 
 
 class AppWriter:
-    """Frames of a `msgapp` stream; remembers where the last one ended, as its reader does."""
+    """Encodes the frames of a `msgapp` stream.
+
+    Like the reader, it tracks the last term and index.
+    """
 
     def __init__(self) -> None:
         self.heartbeat = bytes((_LINK_HEARTBEAT,))
@@ -229,13 +232,13 @@ class _Gathered:
 
 
 class MessageReader:
-    """A `message` stream's bytes in, messages out; heartbeats of the link are dropped."""
+    """Decodes a `message` stream, dropping link heartbeats."""
 
     def __init__(self) -> None:
         self._gathered = _Gathered()
 
     def feed(self, data: bytes) -> list[Message]:
-        """The messages completed by `data`. Raises CodecError."""
+        """Consume `data` and return the messages that it completes. Raises CodecError."""
         data = self._gathered.add(data)
         at, end, missing = 0, len(data), 1
         messages: list[Message] = []
@@ -254,7 +257,7 @@ class MessageReader:
 
 
 class AppReader:
-    """A `msgapp` stream's bytes in, append messages out."""
+    """Decodes a `msgapp` stream into append messages."""
 
     def __init__(self, local: int, remote: int) -> None:
         self._local = local
@@ -264,7 +267,7 @@ class AppReader:
         self._gathered = _Gathered()
 
     def feed(self, data: bytes) -> list[Message]:
-        """The messages completed by `data`. Raises CodecError."""
+        """Consume `data` and return the messages that it completes. Raises CodecError."""
         data = self._gathered.add(data)
         at, end, missing = 0, len(data), 1
         messages: list[Message] = []

@@ -85,8 +85,11 @@ class Endpoints:
         return _dumps({**versions, "corum": CORUM_VERSION})
 
     def _promote(self, call: int, verb: str, who: str, headers: dict[str, str]) -> None:
-        """Promote a learner for another member's client, who must be an admin here, too (as in etcd
-        3.7). A learner that asks for itself needs no client: an admin has added it."""
+        """Handle a forwarded promotion.
+
+        The client must be an admin, as in etcd 3.7. A learner that requests its own promotion needs
+        no credentials, because an admin added it.
+        """
         reply = self._peers.reply
         if verb != "POST":
             reply(call, 405, "Method Not Allowed\n")
@@ -159,7 +162,7 @@ class Endpoints:
             if isinstance(result, BaseException):
                 self._peers.reply(call, 500, f"{result}\n")
                 return
-            if not result.grantedTTL:  # the remaining time of an overdue lease is negative, too
+            if not result.grantedTTL:  # TTL -1 could also be an overdue lease
                 self._peers.reply(call, 404, "lease not found\n")
                 return
             self._protobuf(call, leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=result))
@@ -211,7 +214,7 @@ class Endpoints:
 
 
 def members_json(members: Members) -> str:
-    """All members as the peer port lists them."""
+    """Encode the member list for the peer port's /members."""
     listed = [member.to_json().decode() for member in members]
     return f"[{','.join(listed)}]\n"
 

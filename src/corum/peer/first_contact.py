@@ -53,7 +53,11 @@ class FirstContact:
                 self._held[sender].append(message)
 
     def _answered(self, sender: int, status: int, body: bytes) -> None:
-        """Raises AlreadyBootstrapped, which ends the member."""
+        """Check the sender's member list, and deliver its held messages.
+
+        Raises AlreadyBootstrapped, which stops this member, if the list shows that it has run
+        before.
+        """
         held, local = self._held.pop(sender), self._peers.identity.local
         if self.is_needed:
             published = _published_members(body) if status == 200 else None

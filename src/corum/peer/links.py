@@ -16,7 +16,7 @@ from corum.server.cluster.peering import Appends, LinkStatistics
 from corum.values import NS_PER_MS
 
 POSTS_MAX: Final = 4
-"""Posts under way to an active member. An inactive one gets one at a time."""
+"""Limit on concurrent POSTs to a reachable member. An unreachable one gets one at a time."""
 POST_QUEUE_MAX: Final = 64
 POST_TIMEOUT_MS: Final = 5_000
 
@@ -77,7 +77,7 @@ class Collected:
     ) -> None:
         self.call = 0
         self.channel = channel
-        """A channel stays open while a call refers to it."""
+        """Keeps the channel open, since it closes with its last reference."""
         self._wire = wire
         self._done = done
         self._status = 0
@@ -120,12 +120,12 @@ class Peer:
         self._posting = 0
         self._posts: deque[Message] = deque()
         self.active_since_ns = 0
-        """0: not reachable."""
+        """When the member became reachable, or 0 if it is unreachable."""
         self.is_corum = False
         """Whether the member has identified itself as corum."""
         self.version = ""
         self.copies_as = ""
-        """The value that the member reported last; see `Identity`."""
+        """The backend format that the member accepts as a raw copy; see `Identity`."""
         self.statistics = LinkStatistics()
 
     # ---- addresses
@@ -143,7 +143,7 @@ class Peer:
         return self._channel
 
     def moved(self, peer_urls: Sequence[str]) -> None:
-        """The member has other URLs now."""
+        """Switch to the member's new peer URLs, if they have changed."""
         if list(peer_urls) == self.peer_urls or not peer_urls:
             return
         self.peer_urls, self._at = list(peer_urls), 0
@@ -174,7 +174,7 @@ class Peer:
         timeout_ms: int,
         done: Callable[[int, Headers, bytes], None],
     ) -> None:
-        """One request; `done(status, headers, body)`, status 0 when it was not answered."""
+        """Send a request and call `done(status, headers, body)`. Status 0 means no response."""
         collected = Collected(self._hub.wire, self.channel, done)
         collected.call = self.channel.http_request(verb, target, headers, body, timeout_ms)
         self._hub.calls[collected.call] = collected

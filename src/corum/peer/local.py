@@ -27,11 +27,11 @@ class MemberObserver(Protocol):
     def member_sent(self, member: int, headers: Mapping[str, str]) -> None: ...
     def knows_version(self, member: int) -> bool: ...
     def version_polled(self) -> None:
-        """This leader has learned the version of another member."""
+        """Report that this leader has learned another member's version."""
         ...
 
     def removed(self) -> None:
-        """Another member reports that this one was removed."""
+        """Handle another member's report that this one was removed."""
         ...
 
 
@@ -43,18 +43,20 @@ class CapturedState:
     v2: Captured
     view: View
     omits_free_pages: bool
-    """A copy of the file would waste time, or the receiver's quota."""
+    """Whether to avoid a raw file copy, whose free pages would waste time or the receiver's
+    quota."""
 
 
 class SnapshotSource(Protocol):
     """Provides the state for a member that is too far behind."""
 
     def capture(self) -> CapturedState | None:
-        """Return the state and keep the log from there on; None if that is not possible now."""
+        """Return the current state and pause log compaction, or None if that is not possible
+        now."""
         ...
 
     def release(self) -> None:
-        """A transfer has ended, so the log may be compacted again."""
+        """Allow log compaction again after a transfer has ended."""
         ...
 
 
@@ -74,10 +76,10 @@ class PrimaryLeases(Protocol):
 
 
 class ClusterRequests(Protocol):
-    """Other requests of members."""
+    """Serves the peer requests that concern neither Raft messages nor leases."""
 
     def position(self) -> object:
-        """How far the log is applied, as a JSON value; see `SkippedEntries`."""
+        """Return the applied index and skipped entries as a JSON value; see `SkippedEntries`."""
         ...
 
     def check_admin(

@@ -33,12 +33,12 @@ from corum.values import TransportEvent
 
 STREAMS: Final = "/raft/stream/"
 REMOTES_MAX: Final = 64
-"""Unknown members that are remembered."""
+"""Limit on tracked members that are not in the member list."""
 UNREADABLE_MAX: Final = 64
 """Addresses whose unreadable messages are counted separately; others share one counter."""
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator has one
+@mypyc_attr(allow_interpreted_subclasses=True)  # the simulator subclasses this
 class Peers:
     """Holds the links to all peers and dispatches their events. Used by the loop thread only."""
 
@@ -51,8 +51,11 @@ class Peers:
         database: DatabaseStore | None,
         look_up: LookUp | None = None,
     ) -> None:
-        """`channels(url)` connects; `advertised`: our peer URLs until the log names them;
-        `database`: where snapshots are received; `look_up`: turns the `san_check` on."""
+        """Create the links to the members in the list.
+
+        `channels(url)` opens a channel. `advertised` are this member's peer URLs until the log has
+        them. `database` stores received snapshots. Passing `look_up` enables `san_check`.
+        """
         config, state, logger = local.config, local.state, local.logger
         self._state = state
         self._members = local.members
@@ -104,7 +107,7 @@ class Peers:
         return me.peer_urls if me is not None else self._advertised
 
     def sync(self) -> None:
-        """Follow the member list."""
+        """Add, update and remove links to match the member list."""
         members = self._members
         for member in members:
             if member.id == members.local:
@@ -140,7 +143,7 @@ class Peers:
         self._remotes[member] = Peer(self, member, peer_urls)
 
     def get(self, member: int) -> Peer | None:
-        """The member, known or remote."""
+        """Return the link to a listed member or a remote, or None."""
         return self._peers.get(member) or self._remotes.get(member)
 
     @property
@@ -155,7 +158,7 @@ class Peers:
         return sum(each.app.attached + each.message.attached for each in every)
 
     def active_since(self, member: int) -> int:
-        """Reachable since when (ns); 0 when it is not."""
+        """Return when the member became reachable, in monotonic ns, or 0 if it is unreachable."""
         peer = self._peers.get(member)
         return peer.active_since_ns if peer is not None else 0
 
@@ -212,7 +215,10 @@ class Peers:
         *,
         verb: str = "POST",
     ) -> None:
-        """Ask a member something; `done(status, body)`, status 0 without an answer."""
+        """Send a request to a member's peer port and call `done(status, body)`.
+
+        The status is 0 if there was no response.
+        """
         peer = self.get(member)
         if peer is None:
             done(0, b"")
@@ -224,7 +230,7 @@ class Peers:
     # ---- what links report
 
     def received(self, messages: list[Message]) -> None:
-        """Messages of another member."""
+        """Deliver messages received from another member."""
         self._receive(messages)
 
     def _receive(self, messages: list[Message]) -> None:
@@ -235,18 +241,18 @@ class Peers:
             self._deliver(messages)
 
     def unreachable(self, member: int) -> None:
-        """A message was lost."""
+        """Count a failed send, and report the member to Raft as unreachable."""
         peer = self._peers.get(member)
         if peer is not None:
             peer.statistics.fail += 1
         self._raft.report_unreachable(member)
 
     def snapshot_ended(self, member: int, ok: bool) -> None:
-        """A snapshot's transfer ended."""
+        """Report the result of a snapshot transfer to Raft."""
         self._raft.report_snapshot(member, ok)
 
     def active(self, member: int, is_active: bool, why: str) -> None:
-        """A member became (un)reachable."""
+        """Log that a member became reachable or unreachable."""
         fields = {"peer-id": f"{member:x}"}
         if is_active:
             self._logged.pop(member, None)
@@ -256,7 +262,7 @@ class Peers:
             self._log("warn", text, error=why, **fields)
 
     def runs(self, member: int, headers: Mapping[str, str]) -> None:
-        """Note the version and addresses in the headers of a member."""
+        """Record a member's version and capabilities from its headers."""
         version = headers.get("x-server-version")
         if version is not None:
             is_corum = "x-corum-version" in headers
@@ -272,7 +278,7 @@ class Peers:
         self._succession.gone(member, self.now_ns)
 
     def we_were_removed(self) -> None:
-        """Another member says that we were removed: stop."""
+        """Stop this member, because another one reports that it was removed."""
         if not self._removed:
             self._removed = True
             self._observer.removed()
@@ -300,7 +306,7 @@ class Peers:
         return self._state.now_ns
 
     def turn(self) -> None:
-        """Once per turn of the loop."""
+        """Run the peer port's timers if they are due. Called once per turn."""
         now_ns = self.now_ns
         if now_ns < self._next_tick_ns:
             return
@@ -318,7 +324,7 @@ class Peers:
     # ---- events of the transport
 
     def event(self, event: TransportEvent) -> None:
-        """Any event of the peer port or of an outgoing request."""
+        """Dispatch an event of the peer port or of an outgoing request."""
         if self._san_check is None or self._san_check.admits(event):
             self._kinds[event[0]](event)
 
@@ -326,25 +332,25 @@ class Peers:
         self._kinds[event[0]](event)
 
     def head(self, event: TransportEvent) -> None:
-        """RESPONSE_HEAD of an outgoing request."""
+        """Handle the response headers of an outgoing request."""
         call = self.calls.get(event[1])
         if call is not None:
             call.head(event[2], event[3], self.now_ns)
 
     def chunk(self, event: TransportEvent) -> None:
-        """RESPONSE_CHUNK of an outgoing request."""
+        """Handle a response chunk of an outgoing request."""
         call = self.calls.get(event[1])
         if call is not None:
             call.chunk(event[2], self.now_ns)
 
     def end(self, event: TransportEvent) -> None:
-        """RESPONSE_END of an outgoing request."""
+        """Handle the end of an outgoing request's response."""
         call = self.calls.pop(event[1], None)
         if call is not None:
             call.end(event[2], event[3], self.now_ns)
 
     def closed(self, call: int) -> bool:
-        """CANCELLED: the reader of our stream is gone. False when the call is unknown."""
+        """Clean up a stream or snapshot that the peer cancelled. Return False for other calls."""
         if self._san_check is not None:
             self._san_check.closed(call)
         found = self._out.pop(call, None)
@@ -356,7 +362,7 @@ class Peers:
         return True
 
     def writable(self, call: int) -> bool:
-        """One of our streams can go on. Returns False if the call is unknown."""
+        """Resume a blocked stream or snapshot transfer. Return False for other calls."""
         found = self._out.get(call)
         if found is not None:
             found[1].writable(self.now_ns)
@@ -364,7 +370,7 @@ class Peers:
         return self.outgoing.writable(call)
 
     def http(self, event: TransportEvent) -> None:
-        """A whole request on a peer listener."""
+        """Route a complete request that arrived on a peer listener."""
         _, call, _, verb, target, headers, body, _ = event
         path = target.partition("?")[0]
         found = dict(headers)
@@ -381,7 +387,7 @@ class Peers:
     def reply(
         self, call: int, status: int, text: str = "", kind: str = "text/plain; charset=utf-8"
     ) -> None:
-        """A short answer; texts of errors end with a newline."""
+        """Send a complete response. An error's `text` should end with a newline."""
         headers = [("X-Etcd-Cluster-Id", f"{self.identity.cluster:x}")]
         if text:
             headers.append(("Content-Type", kind))

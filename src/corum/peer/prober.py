@@ -105,7 +105,7 @@ class Prober:
 
 
 def unix_ns(text: str) -> int:
-    """Nanoseconds since 1970 of a time as Go writes it in JSON (RFC 3339, up to nine decimals).
+    """Parse Go's JSON time format (RFC 3339, up to nine decimals) into Unix nanoseconds.
 
     Raises ValueError.
     """

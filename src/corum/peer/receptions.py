@@ -28,9 +28,12 @@ AHEAD_BYTES: Final = 2 << 20
 RECEIVED_MAX: Final = 2
 """Limit on concurrent incoming snapshots."""
 IDLE_NS: Final = 20 * NS_PER_S
-"""A transfer without data for this long is given up, because a sender that lost power does not
-close its connection. etcd waits 5 s on its peer port; four times that tolerates a sender with a
-slow disk or a paused one, and blocks one of two places meanwhile."""
+"""A transfer is aborted after this long without data, because a sender that lost power never closes
+its connection. etcd waits 5 s.
+
+The longer timeout tolerates a slow or paused sender, at the cost of occupying one of the
+`RECEIVED_MAX` slots.
+"""
 STEP_MAX_NS: Final = NS_PER_S
 """The most idle time that one tick adds, because a paused loop cannot receive data."""
 
@@ -39,7 +42,7 @@ class DatabaseStore(Protocol):
     """Stores received databases. The methods run in a worker and may raise I/O errors."""
 
     def create(self) -> Any:
-        """A new temporary file; `write` takes its next pieces."""
+        """Create a temporary file. Its `write` method appends chunks."""
         ...
 
     def discard(self, file: Any) -> None: ...
@@ -73,7 +76,7 @@ class Incoming:
         self._ticked_ns = peers.now_ns
 
     def open(self, event: TransportEvent) -> None:
-        """HTTP_OPEN of a POST /raft/snapshot."""
+        """Validate a POST /raft/snapshot request, and start receiving its body."""
         _, call, _, verb, _, headers, _ = event
         found = dict(headers)
         refusal = self._peers.identity.refusal(found)
@@ -119,13 +122,13 @@ class Incoming:
         self._receptions.pop(call, None)
 
     def chunk(self, event: TransportEvent) -> None:
-        """HTTP_CHUNK."""
+        """Pass a chunk of a request body to its reception."""
         found = self._receptions.get(event[1])
         if found is not None:
             found.chunk(event[2])
 
     def end(self, event: TransportEvent) -> None:
-        """HTTP_END."""
+        """Notify a reception that its request body is complete."""
         found = self._receptions.get(event[1])
         if found is not None:
             found.end()
@@ -140,7 +143,7 @@ class Incoming:
 
 
 class Reception:
-    """One snapshot on its way in."""
+    """Receives one snapshot."""
 
     def __init__(
         self,
@@ -155,7 +158,7 @@ class Reception:
         over: Callable[[int], None],
     ) -> None:
         self.sender = sender
-        """The sender, as it names itself."""
+        """The member id that the sender claims."""
         self._peers = peers
         self._databases = databases
         self._sink = sink
@@ -194,7 +197,7 @@ class Reception:
             self._refuse(500, "failed to save KV snapshot (its sender sends another one)")
 
     def chunk(self, data: bytes) -> None:
-        """Bytes of the body: first the message, then the database."""
+        """Handle a chunk of the body, which holds the Raft message followed by the database."""
         if self._gone:
             return
         self._idle_ns = 0
@@ -245,14 +248,14 @@ class Reception:
             self._ahead = len(head) - end
 
     def end(self) -> None:
-        """The body is whole."""
+        """Finish saving the database, because the body is complete."""
         self._whole = True
         if self._message is None and not self._gone:
             self._refuse(400, "failed to decode raft message (unexpected EOF)")
         self._write()
 
     def cancelled(self) -> None:
-        """The sender is gone."""
+        """Abort the reception and discard its data."""
         self._gone = True
         self._count(ok=False)
         self._over(self._call)

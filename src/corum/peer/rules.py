@@ -23,7 +23,7 @@ REFUSED: Final = {
     INCOMPATIBLE: "request sent was ignored by remote peer due to server version incompatibility",
     OTHER_CLUSTER: "request sent was ignored by remote peer due to cluster ID mismatch",
 }
-"""Messages for the operator when another member refuses us for this reason."""
+"""Maps a peer's reason for a refusal to the message that is logged."""
 
 Headers = list[tuple[str, str]]
 Refusal = tuple[int, str]
@@ -50,7 +50,10 @@ class Identity:
         return [*found, ("X-Corum-Copies", self.copies_as)] if self.copies_as else found
 
     def headers(self, peer_urls: Sequence[str], to: int | None = None) -> Headers:
-        """Headers of every raft request; `to` is for streams."""
+        """Return the headers for a Raft request.
+
+        Stream requests also pass the recipient as `to`.
+        """
         found = [
             ("X-Server-From", f"{self.local:x}"),
             *self.versions,
@@ -63,7 +66,10 @@ class Identity:
         return found
 
     def refusal(self, headers: Mapping[str, str]) -> Refusal | None:
-        """Why a raft request with these (lower-case) headers is not served."""
+        """Return (status, text) if the sender's version or cluster id is incompatible, else None.
+
+        Header names must be in lower case.
+        """
         theirs = minor(headers.get("x-server-version", OLDEST))
         needed = minor(headers.get("x-min-cluster-version", OLDEST))
         if theirs < minor(MIN_VERSION) or needed > minor(self.server_version):
@@ -97,5 +103,5 @@ def address_of(event: TransportEvent) -> str:
 
 
 def urls(text: str) -> list[str]:
-    """The URLs of an X-PeerURLs header."""
+    """Return the URLs of an X-PeerURLs header."""
     return [url for url in text.split(",") if url.startswith(("http://", "https://", "unix"))]

@@ -26,12 +26,12 @@ KNOWN_MAX: Final = 256
 FITS_NS: Final = 60 * NS_PER_S
 """How long a successful look-up is cached."""
 UNFIT_NS: Final = 5 * NS_PER_S
-"""How long a failed one is cached."""
+"""How long a failed lookup is cached."""
 LOG_NS: Final = 60 * NS_PER_S
 """Minimum interval between log lines about one refused address."""
 
 Origin = tuple[str, tuple[str, ...]]
-"""(address, host names of the certificate)"""
+"""A peer's address and the DNS names in its certificate."""
 LookUp = Callable[[str, Sequence[str], Callable[[str], None]], None]
 """`look_up(address, names, done)` calls `done` on the loop with an error text, empty on a match."""
 
@@ -55,7 +55,7 @@ class SanCheck:
         """Cached (error text, expiry time) by origin."""
         self._held: dict[Origin, list[TransportEvent]] = {}
         self._calls: dict[int, Origin] = {}
-        """Calls whose beginning is held."""
+        """The origin of each call that is held for a DNS lookup."""
         self._logged: dict[str, int] = {}
 
     def admits(self, event: TransportEvent) -> bool:
@@ -76,7 +76,7 @@ class SanCheck:
         return verdict == ""
 
     def closed(self, call: int) -> None:
-        """The caller is gone."""
+        """Drop the held events of a cancelled call."""
         origin = self._calls.pop(call, None)
         if origin is not None:
             self._held[origin] = [each for each in self._held[origin] if each[1] != call]
@@ -134,8 +134,10 @@ class SanCheck:
 
 
 def by_address(host: str, addresses: Sequence[str], names: Sequence[str]) -> str | None:
-    """The verdict without looking names up: "" if the address fits, else the reason; None if names
-    must be looked up."""
+    """Check the address against the IP SANs, without DNS.
+
+    Return "" if it is accepted, an error text if it is refused, or None if a DNS lookup is needed.
+    """
     if not (addresses or names) or not host:  # a unix socket has no IP address
         return ""
     if any(same(host, each) for each in addresses):
@@ -146,12 +148,12 @@ def by_address(host: str, addresses: Sequence[str], names: Sequence[str]) -> str
 
 
 def host_of(address: str) -> str:
-    """ "127.0.0.1" of "127.0.0.1:54321", "::1" of "[::1]:54321"; "" of a unix socket."""
+    """Return the host of "127.0.0.1:54321" or "[::1]:54321", or "" for a unix socket."""
     return address.rpartition(":")[0].strip("[]")
 
 
 def same(one: str, other: str) -> bool:
-    """Are these the same address, however they are written?"""
+    """Whether two strings denote the same IP address."""
     try:
         return _plain(one) == _plain(other)
     except ValueError:

@@ -35,7 +35,7 @@ STALLED_NS: Final = 20 * NS_PER_S
 """A transfer without progress is given up after this time. The time doubles for the next attempt,
 so that a slow link or disk succeeds in the end."""
 STALLED_MAX_NS: Final = 600 * NS_PER_S
-"""The limit of that doubling, and the time for a receiver that confirms it is saving the data."""
+"""The longest stall timeout. It also applies while the receiver confirms that it is saving."""
 RETRY_NS: Final = NS_PER_S // 10
 RETRY_MAX_NS: Final = 2 * NS_PER_S
 """The pause after a failed transfer doubles up to this."""
@@ -44,7 +44,7 @@ FEED_NS: Final = 2 * NS_PER_S
 """Interval at which one byte is sent while the snapshot is prepared: Go etcd hangs up after 5 s of
 silence."""
 SENT_MAX: Final = 16
-"""Snapshots under way from one member."""
+"""Limit on concurrent outgoing snapshots."""
 
 
 @dataclass
@@ -121,7 +121,7 @@ class Outgoing:
                 transfer.ask(now_ns)
 
     def writable(self, call: int) -> bool:
-        """The transfer can go on. Returns False if the call is no transfer."""
+        """Resume a blocked transfer. Return False for other calls."""
         transfer = self._transfers.get(call)
         if transfer is None:
             return False
@@ -160,7 +160,7 @@ class Transfer:
         self._head = b""
         """The encoded Raft message, set by the worker."""
         self._fed = 0
-        """Bytes that were sent in advance."""
+        """The number of bytes of `_head` that `feed` has already sent."""
         self._begun = False
         """Whether the first chunk has been produced."""
         self._fed_ns = peers.now_ns
@@ -187,7 +187,7 @@ class Transfer:
             self._jobs.start(self._produce, self._produced)
 
     def _produce(self) -> tuple[bytes, bool]:
-        """Worker: the next bytes, and whether they are the last."""
+        """Return the next chunk, and whether it is the last. Runs in a worker."""
         if self._pieces is None:
             self._pieces = self._all()
         parts: list[bytes] = []
@@ -247,7 +247,7 @@ class Transfer:
             self._fed += 1
 
     def waited_ns(self, now_ns: int) -> int:
-        """How long the transfer has been waiting for the receiver."""
+        """Return how long the transfer has been waiting for the receiver."""
         return 0 if self._working else now_ns - self.moved_ns
 
     def ask(self, now_ns: int) -> None:
@@ -277,7 +277,7 @@ class Transfer:
         self._peers.wire.consume(self.call, len(data))
 
     def end(self, code: int, text: str, now_ns: int) -> None:
-        """The answer is over."""
+        """Finish the transfer according to the receiver's response."""
         ok = code == 0 and self._status in (200, 204)
         self._finish(ok, text or f"status {self._status}")
 
@@ -295,7 +295,7 @@ class Transfer:
 
 
 def image_at(view: View, snapshot: Snapshot) -> Image:
-    """The bbolt file of a view, its meta bucket as of `snapshot`."""
+    """Build a bbolt image of the view, with the index, term and configuration of `snapshot`."""
     meta = {key: value for rows in view.bucket(schema.META).scan() for key, value in rows}
     meta[schema.CONSISTENT_INDEX] = schema.u64(snapshot.index)
     meta[schema.TERM] = schema.u64(snapshot.term)

@@ -18,8 +18,8 @@ from corum.values import NS_PER_MS, value
 
 QUEUE_MAX: Final = 4_096
 CONSUMED_BYTES: Final = 128 * 1024
-"""The receive window is reopened in steps of this size (a MiB may be under way), because each step
-wakes the transport's thread."""
+"""The 1 MiB receive window is reopened in steps of this size, because each step wakes the
+transport's thread."""
 REDIAL_NS: Final = 100 * NS_PER_MS
 REDIAL_MAX_NS: Final = 500 * NS_PER_MS
 """The pause doubles after each failed dial up to this, which is below an election timeout."""
@@ -93,7 +93,10 @@ class OutStream:
         self.heartbeat(now_ns)
 
     def send(self, messages: Sequence[Message], now_ns: int) -> bool:
-        """Write them all, or queue them while the reader is slow. False: some were dropped."""
+        """Send the messages, or queue them if the stream is blocked.
+
+        Return False if any are dropped.
+        """
         if self.call is None:
             return False
         if self._blocked_ns:
@@ -126,7 +129,7 @@ class OutStream:
         return self._blocked_ns > 0 and now_ns - self._blocked_ns > self._timeouts.write_ns
 
     def closed(self) -> None:
-        """The reader is gone."""
+        """Detach the reader and drop the queued messages."""
         self.call = None
         self._waiting.clear()
         self._blocked_ns = 0
@@ -177,7 +180,7 @@ class InStream:
         self._unconsumed = 0
 
     def tick(self, now_ns: int) -> None:
-        """Dial when it is time to, give up a stream that is silent."""
+        """Redial when the backoff has passed, and close a stream that has timed out."""
         if self.call is None:
             if now_ns >= self._dial_ns:
                 self._heard_ns = now_ns
@@ -187,7 +190,7 @@ class InStream:
             self.end(0, "i/o timeout", now_ns)
 
     def head(self, status: int, headers: Headers, now_ns: int) -> None:
-        """The answer begins."""
+        """Handle the response headers. Status 200 establishes the stream."""
         self._status, self.headers = status, headers
         self._heard_ns = now_ns
         self._unconsumed = 0
@@ -220,7 +223,7 @@ class InStream:
             self._peer.received(messages)
 
     def end(self, code: int, text: str, now_ns: int) -> None:
-        """The answer is over."""
+        """Report the end of the stream, and schedule the next dial."""
         self.call = None
         if self.attached:
             self.attached = False

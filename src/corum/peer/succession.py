@@ -36,7 +36,7 @@ class Succession:
         self._logger = logger
         self._tick_ns = tick_ns
         self._campaign_ns = 0
-        """When to campaign; 0: there is no reason to."""
+        """The time at which to campaign, or 0 if no campaign is scheduled."""
 
     def gone(self, member: int, now_ns: int) -> None:
         """Handle a member that was removed, or whose streams ended and whose address refuses

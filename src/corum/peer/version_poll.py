@@ -52,7 +52,7 @@ class VersionPoll:
 
         def done(status: int, body: bytes) -> None:
             self._asking.discard(member)
-            if not status:  # pause for as long as the failure took, so silence costs few dials
+            if not status:  # wait as long as the failure took, to dial a silent member less often
                 resume_ns = self._peers.now_ns + min(self._peers.now_ns - asked_ns, ASK_NS)
                 self._ask_ns[member] = max(self._ask_ns.get(member, 0), resume_ns)
             peer = self._peers.get(member)
@@ -73,7 +73,7 @@ class VersionPoll:
         self._peers.post(member, "/version", [], b"", TIMEOUT_MS, done, verb="GET")
 
     def all(self) -> list[str] | None:
-        """Every other member's version; None while one is not known."""
+        """Return every other member's version; None while one is not known."""
         known = self._known
         peers = self._peers.peers
         if any(peer.id not in known for peer in peers):

@@ -1,4 +1,4 @@
-"""One node: a turn loop that takes batches of calls to batches of answers.
+"""One node: a turn loop that processes batches of calls and produces batches of answers.
 
 `turn_loop` is the loop, `drive` carries out what Raft asks for, and `node` builds the parts.
 `ports` is all that a node is given, so that the simulator runs the same code. Then:

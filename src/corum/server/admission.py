@@ -1,4 +1,4 @@
-"""The entrance for clients' requests of every protocol: gRPC, JSON gateway, websockets and v2.
+"""Checks client requests of every protocol: gRPC, JSON gateway, websockets and v2.
 
     admit       may this member serve the method now? Runs before the request is decoded.
     client      who calls, and from where?
@@ -73,13 +73,16 @@ class Admission:
         self._free_bytes = self._space.free_bytes()
 
     def admit(self, policy: Policy, message: bytes, meta: Meta) -> None:
-        """Let a request in, or a new stream, whose `message` is empty."""
+        """Check that this member can serve a request or a new stream.
+
+        For a stream, `message` is empty.
+        """
         if not self._serves_all:
             self._check_member(policy, message, meta)
         self.admit_message(policy, message, meta)
 
     def admit_message(self, policy: Policy, message: bytes, meta: Meta) -> None:
-        """Let a message of an admitted stream in."""
+        """Require a valid user for a message that would be expensive to decode."""
         if len(message) > LIGHT_BYTES and not policy.is_cheap:
             self.check_user(policy, meta)
 
@@ -146,7 +149,10 @@ class Admission:
             raise errors.TOO_MANY_REQUESTS()
 
     def check_growth(self, meta: Meta, cost_bytes: int) -> None:
-        """`check_writable` and `Space.admit`, quick while there is no reason to refuse."""
+        """Check that the member is writable and that `cost_bytes` fit in the quota.
+
+        The values cached by `begin_turn` make this cheap in the common case.
+        """
         if not self._writable or meta[HAS_LEADER] is not None:
             self.check_writable(meta)
         if cost_bytes > self._free_bytes:

@@ -1,8 +1,7 @@
-"""Positions in `meta`, the tuple with which the transport describes a caller (see
-`_transport.pyi`).
+"""Indexes into `meta`, the tuple that describes a caller (see `_transport.pyi`).
 
-A tuple, because all calls of a connection that send the same headers share one, and reading it by a
-constant index costs less than any attribute.
+It is a tuple because indexing is cheaper than attribute access. All calls on a connection that send
+the same headers share one instance.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ CONNECTION: Final = 4
 PEER: Final = 5
 """Address and certificate of the client."""
 DEADLINE: Final = 6
-"""Monotonic ns, or None."""
+"""The call's deadline in monotonic ns, or None."""
 
 Meta: TypeAlias = tuple[Any, ...]
 

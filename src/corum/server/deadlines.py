@@ -1,4 +1,4 @@
-"""Deadlines of calls that the transport cannot end itself: those that came as JSON."""
+"""Enforces the deadlines of JSON gateway calls, which the transport does not track."""
 
 from __future__ import annotations
 
@@ -15,13 +15,16 @@ class Deadlines:
         self._open: dict[int, tuple[int, Callable[[], None]]] = {}
 
     def set(self, call: int, timeout_ns: int, end: Callable[[], None]) -> int:
-        """Return the deadline. `end()` runs at the first tick after it, unless forgotten."""
+        """Set and return a call's deadline.
+
+        `end()` runs at the first tick after it, unless `forget` is called.
+        """
         at_ns = self._clock.now_ns + timeout_ns
         self._open[call] = at_ns, end
         return at_ns
 
     def forget(self, call: int) -> None:
-        """The call is over."""
+        """Remove the deadline of a finished call."""
         self._open.pop(call, None)
 
     def tick(self, now_ns: int) -> None:

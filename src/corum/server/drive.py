@@ -1,13 +1,13 @@
 """The driver: turns Raft's output into log writes, messages and applied entries.
 
-One log write is under way at a time. Everything that arrives meanwhile forms the next batch:
-requests of our own clients, those that other members forward to a leader, entries that a leader
-sends. On "synced" the next write starts first, then the finished batch is applied. Messages leave
-once per turn, before anything that takes time.
+One log write is in flight at a time. Everything that arrives meanwhile forms the next batch: local
+requests, forwarded proposals and entries from the leader. When a write is synced, the next one
+starts before the finished batch is applied. Messages are sent before any slow work in a turn.
 
-In a cluster the loop never writes the log itself, because any write can hang. A leader whose
-followers have committed a batch without it proposes the next one without waiting for its own disk.
-A lone member takes a short path for single entries: the loop writes, syncs and answers at once.
+In a cluster the loop never writes the log itself, because any write can hang. If the followers
+commit a batch before the leader has synced it, the leader proposes the next one without waiting for
+its disk. A single-member cluster has a fast path for single entries: the loop writes, syncs and
+answers at once.
 """
 
 from __future__ import annotations
@@ -39,27 +39,28 @@ from corum.server.writes.proposals import Forwarded, Proposals
 from corum.values import MIB, NS_PER_MS
 
 LONE_ENTRIES_MAX: Final = 1
-"""Entries in a write that the loop does itself instead of handing it to the log thread."""
+"""The loop writes batches of up to this many entries itself, bypassing the log thread."""
 LONE_STREAK: Final = 1
-"""Consecutive single-entry writes required first, since more clients may be about to write."""
+"""The loop bypasses the log thread only after this many consecutive single-entry writes, because
+other clients may be about to write."""
 BACKLOG_MAX: Final = 4_096
-"""Batches that may wait for a slow or hanging log."""
+"""Limit on batches that wait for a slow or hanging log."""
 AHEAD_BYTES_MAX: Final = 64 * MIB
 """Size of the entries by which a leader may run ahead of its own disk."""
 SETTLE_NS: Final = 100 * NS_PER_MS
-"""Time that a follower allows a new leader for applying what it has committed."""
+"""How long a follower holds membership changes, so that a new leader can apply earlier entries."""
 EMPTY_WRITE: Final = 0
 """The token of an empty write, which is durable together with the previous one."""
 
 
 class Applies(Protocol):
-    """Gets committed entries."""
+    """Applies committed entries."""
 
     def apply(self, entries: list[Entry]) -> None: ...
 
 
 class Installs(Protocol):
-    """Gets a leader's snapshot."""
+    """Persists and installs snapshots from the leader."""
 
     def keep(self, snapshot: Snapshot) -> None:
         """Persist the snapshot without changing any state."""
@@ -78,7 +79,7 @@ class Follows(Protocol):
 
 
 class Driver:
-    """Fulfils the RawNode's obligations; `pump()` goes on until nothing is left to do."""
+    """Persists, sends and applies the RawNode's output. `pump()` runs until none is left."""
 
     def __init__(
         self,
@@ -92,7 +93,7 @@ class Driver:
         read_confirmed: Callable[[bytes, int], None],
         send: Callable[[list[Message]], None],
     ) -> None:
-        """`read_confirmed(context, index)`: see `Reads.confirmed`; `send`: to other members."""
+        """`read_confirmed` is `Reads.confirmed`, and `send` sends messages to other members."""
         self.raft = raft
         self.storage = storage
         self._state = state
@@ -104,20 +105,22 @@ class Driver:
         self._send = send
         self._local = raft.raft.id
         self._in_flight: deque[tuple[int, list[Message]]] = deque()
-        """Writes under way, by token: the messages that each write fulfils, in order."""
+        """Writes in flight, oldest first, as (token, STORAGE_APPENDs that the write persists)."""
         self._waiting: list[Message] = []
         """STORAGE_APPENDs queued for the next write. Raft's limits on unacknowledged and unapplied
         entries bound the list."""
         self._outgoing: list[Message] = []
-        """Leaves with the next `_flush`."""
+        """Messages that the next `_flush` sends."""
         self._token = 0
         self._streak = 0
         known = storage.initial_state()[0]
         self._promised = (known.term, known.vote)
         """Term and vote as last written."""
         self._unsaved: HardState | None = None
-        """The newest state, if it is not written: a commit index travels with the next write
-        (etcd writes it at once, unsynced)."""
+        """The latest hard state, if it is not written yet.
+
+        A new commit index is deferred to the next write; etcd writes it at once, without a sync.
+        """
         self._was_alone = not raft.raft.peers
         """Whether the member was alone at the last write."""
         self._sync_ns = 0
@@ -128,7 +131,7 @@ class Driver:
 
     @property
     def backlogged(self) -> bool:
-        """Whether so much waits for the log that no more entries may be taken."""
+        """Whether the log's write backlog is too long to accept more entries."""
         return len(self._waiting) + len(self._in_flight) >= BACKLOG_MAX
 
     @property
@@ -180,7 +183,7 @@ class Driver:
         """Keep this member's disk from delaying the clients of other members."""
         raft = self.raft.raft
         if not self.raft.is_leader:
-            self._propose(proposals, with_own=False)  # pass on what it gathered as leader
+            self._propose(proposals, with_own=False)  # forward what it queued while it was leader
         elif (
             raft.peers
             and raft.log.committed == raft.log.last_index
@@ -270,7 +273,8 @@ class Driver:
             else:
                 outgoing.append(message)
         if campaign:
-            # Ask for votes once the own vote is durable, so that a hanging disk wins no election.
+            # Request votes only once this member's own vote is durable, so that it cannot be
+            # elected while its disk hangs.
             append.append(Message(MessageType.STORAGE_APPEND, responses=campaign))
         self._flush()  # send before writing, so that the followers write at the same time
         for message in append:
@@ -316,15 +320,15 @@ class Driver:
 
     @property
     def _vote_unsaved(self) -> bool:
-        """Is there a term or a vote that is not written?"""
+        """Whether the current term or vote has not been written yet."""
         state = self._unsaved
         return state is not None and (state.term, state.vote) != self._promised
 
     def _note_commit(self) -> None:
-        """Write a new commit index without a sync while the log is idle; nothing waits for it.
+        """Write a new commit index without a sync while the log is idle. Nothing waits for it.
 
-        The last member of a cluster has no other source for it (`--force-new-cluster`), nor for
-        the fact that it has become the last one.
+        The last surviving member cannot learn the commit index from a peer. It needs the index for
+        `--force-new-cluster`, and to know that the other members were removed.
         """
         if not self._log.idle or self._vote_unsaved or self._silent:
             return
@@ -396,7 +400,8 @@ def _changes_members(waits: Forwarded) -> bool:
 
 
 def hard_state_of(message: Message) -> HardState | None:
-    """The hard state a STORAGE_APPEND carries in its term, vote and commit; None when unchanged."""
+    """Return the hard state a STORAGE_APPEND carries in its term, vote and commit; None when
+    unchanged."""
     if not (message.term or message.vote or message.commit):
         return None
     return HardState(message.term, message.vote, message.commit)

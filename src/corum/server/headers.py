@@ -29,12 +29,12 @@ class Headers:
         self.bare = b"\x0a" + varint(len(body)) + body
 
     def at(self, revision: int) -> bytes:
-        """The whole field, tag and length included."""
+        """Return the encoded header field for `revision`, including its tag and length."""
         number = varint(revision)
         return self._heads[len(number)] + number + self._tail
 
 
 def revision_only(revision: int) -> bytes:
-    """The header of an operation inside a transaction: only the revision is set."""
+    """Return the header of an operation inside a transaction: only the revision is set."""
     number = varint(revision)
     return b"\x0a" + varint(len(number) + 1) + b"\x18" + number

@@ -33,12 +33,12 @@ CHECKPOINTS_PER_CHECK: Final = 1_000
 
 
 ENDING_MAX: Final = 10_000
-"""Renewals that wait for a revocation."""
+"""Limit on renewals that wait for an expired lease to be revoked."""
 ENDING_NS: Final = 7_000 * NS_PER_MS
 
 
 Renewal = tuple[LeaseId, Asker, int]
-"""(lease, asker, call), see `Leases.renew`."""
+"""The arguments of one `Leases.renew` call."""
 
 
 class Leases:
@@ -65,16 +65,16 @@ class Leases:
         self._checkpoints = checkpoints
         self._next_check_ns = 0
         self.primary = False
-        """This member leads and knows the deadlines."""
+        """Whether this member is the leader, and therefore tracks lease deadlines."""
         self.expired_total = 0
         self.renewed_total = 0
         self._renewals: list[Renewal] = []
-        """Renewals of this turn. One round to the followers confirms all of them."""
+        """The renewals of this turn. One read index confirms all of them."""
         self._renewals_ns = 0
         self._unconfirmed: dict[int, list[Renewal]] = {}
-        """All batches of renewals that wait for their round, by `id`."""
+        """Batches of renewals that wait for a read index, keyed by `id(batch)`."""
         self._ending: list[tuple[int, Renewal]] = []
-        """(deadline, renewal of a lease that is due)."""
+        """Renewals of expired leases that are not revoked yet, each with its deadline."""
 
     def leader_changed(self) -> None:
         """Restart all lease deadlines on becoming leader, and drop them on stepping down."""
@@ -84,7 +84,7 @@ class Leases:
         elif self.primary and not self._state.is_leader:
             self.primary = False
             self.lessor.demote()
-            # Ask the next leader now: while this member's log hangs, no round ends here.
+            # Forward to the next leader now: no read index completes while this member's log hangs.
             for renewals in list(self._unconfirmed.values()):
                 self._renew_all(renewals)
 
@@ -131,7 +131,10 @@ class Leases:
                 asker.renewed(call, lease, ttl_s)
 
     def _extend_unconfirmed(self, now_ns: int) -> None:
-        """Keep leases alive whose renewals wait for this member's disk. No client learns of it."""
+        """Extend leases whose renewals still wait for a read index, without answering the clients.
+
+        Otherwise they could expire while this member's disk is slow.
+        """
         lessor = self.lessor
         for renewals in self._unconfirmed.values():
             for lease, _, _ in renewals:
@@ -160,7 +163,10 @@ class Leases:
                 self._ending.append((deadline_ns, renewal))
 
     def time_to_live(self, request: Any, done: Callable[[Any], None]) -> None:
-        """A LeaseTimeToLiveResponse without header, or the error. Raises TOO_MANY_REQUESTS."""
+        """Call `done` with a LeaseTimeToLiveResponse (without header) or an error.
+
+        Raises TOO_MANY_REQUESTS.
+        """
         if self.primary:
             self._reads.confirm(lambda: self._tell(request, done), done)
         else:

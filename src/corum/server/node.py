@@ -75,7 +75,7 @@ from corum.telemetry.metrics import Metrics
 from corum.values import KIB
 
 FRAGMENT_MARGIN_BYTES = 512 * KIB
-"""A watcher's answers may be longer than the longest request by this much."""
+"""A watch response may exceed the request size limit by this much before it is fragmented."""
 
 
 class Node:
@@ -92,7 +92,7 @@ class Node:
         metrics: Metrics,
         start_ms: int,
     ) -> None:
-        """`start_ms`: unix time, from which request ids count."""
+        """`start_ms` is the Unix time that seeds the request ids."""
         self.config = config
         self.ports = ports
         self.raft = raft

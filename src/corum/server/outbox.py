@@ -34,7 +34,7 @@ class Answers(Protocol):
 
 
 class Converter(Protocol):
-    """A call that is not gRPC itself (the JSON gateway's): takes the answers instead."""
+    """Receives the answers of a JSON gateway call in place of the gRPC transport."""
 
     def prepare(self, parts: Iterable[bytes]) -> int:
         """Encode the answer ahead of `reply`, on any thread, and return the encoded size.
@@ -49,10 +49,10 @@ class Converter(Protocol):
 
 
 class Caller(Protocol):
-    """Code of this process that waits for an answer, in place of a client's call."""
+    """An internal caller that waits for a result in place of a client."""
 
     def fail(self, error: errors.EtcdError, /) -> None:
-        """The request was refused, or its time is up."""
+        """Report that the request was refused or timed out."""
         ...
 
 
@@ -61,8 +61,10 @@ Call: TypeAlias = int | Caller | None
 
 
 class Outbox:
-    """`replies`, `failures`, `messages` and `pages` (whole HTTP answers, see
-    `Transport.http_replies`) are filled by every part and flushed once per turn."""
+    """Holds outgoing answers until they are flushed, once per turn.
+
+    `pages` holds complete HTTP responses (see `Transport.http_replies`).
+    """
 
     __slots__ = ("_observers", "converters", "failures", "messages", "pages", "replies")
 
@@ -79,7 +81,7 @@ class Outbox:
         self._observers.append(observer)
 
     def answer(self, call: int, result: object) -> None:
-        """The result of a proposal: response bytes (or pieces), or the error."""
+        """Queue a call's result: response bytes, a list of response pieces, or an error."""
         if type(result) is bytes:
             self.replies.append((call, result))
         elif type(result) is list:
@@ -106,10 +108,11 @@ class Outbox:
         self.failures.append((call, GRPC_OK, ""))
 
     def flush(self, transport: Answers) -> Sequence[int]:
-        """Hand everything over; cheap when there is nothing.
+        """Pass all queued answers to the transport. This is cheap if there are none.
 
         Returns the streams whose queue is over its high-water mark: they get no more messages until
-        the transport reports them writable."""
+        the transport reports them writable.
+        """
         for observer in self._observers:
             observer(self)
         blocked: list[int] = self._convert() if self.converters else []

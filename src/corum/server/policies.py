@@ -28,7 +28,10 @@ class Policy:
         self.writes = writes
         """The method is refused while the member cannot propose, for example on a full disk."""
         self.despite_corruption = method.startswith((AUTH, CLUSTER))
-        """Repairing a corrupt cluster takes logins and membership changes, as in etcd."""
+        """Whether the method works during a CORRUPT alarm.
+
+        Repair needs logins and membership changes, as in etcd.
+        """
         self.is_local = method in _LOCAL
         self.is_public = method in _PUBLIC
         self.is_cheap = self.is_public or method in _CHEAP
@@ -40,7 +43,7 @@ def _anyone(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
 
 
 def _by_key(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
-    """The service checks each key when it is used, since permissions can change until then."""
+    """Leave the check to the service, because permissions can change before a key is used."""
     return b""
 
 
@@ -78,7 +81,10 @@ def _all_leases(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
 
 
 def _by_step(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
-    """Each step of a lock or election checks its keys. All errors have code Unknown, as in etcd."""
+    """Identify the caller of a lock or election.
+
+    Each step checks its own keys. All errors have the code Unknown, as in etcd.
+    """
     try:
         return authorizer.caller(meta)
     except Postponed:
@@ -156,4 +162,4 @@ POLICIES: Final = {**_policies(_WRITES, True), **_policies(_OTHERS, False)}
 # The v2 API has users of its own, so `api/v2/access` checks its permissions.
 V2: Final = Policy("/v2", _by_key)
 V2_STATUS: Final = Policy("/v2/stats", _by_key)
-"""Reads of the member list and of statistics."""
+"""The policy for reading the v2 member list and statistics."""

@@ -49,25 +49,24 @@ class NodeConfig:
     promotes_itself: bool = False
     """A learner asks to be promoted once it has caught up."""
     recovers_space: bool = False
-    """Free pages of the database count as free space, and this member ends its own NOSPACE
-    alarm."""
+    """Whether free database pages count as free space, and NOSPACE is cleared automatically."""
     server_version: str = "3.7.0"
     cluster_version: str = "3.7.0"
     name: str = "default"
     client_urls: tuple[str, ...] = ()
     reports_storage: bool = True
     peer_read_ns: int = 5_000 * NS_PER_MS
-    """A connection to another member is given up after this time without a byte from it."""
+    """A peer connection is closed after receiving no data for this long."""
     peer_write_ns: int = 5_000 * NS_PER_MS
-    """A connection to another member is given up when it takes no byte for this time."""
+    """A peer connection is closed after being blocked for this long."""
     slow_apply_ns: int = 100 * NS_PER_MS
-    """A batch that takes longer to apply is worth a warning."""
+    """A warning is logged if a batch takes longer than this to apply."""
     slow_request_ns: int = 300 * NS_PER_MS
-    """A request that waits longer for its answer is worth a warning."""
+    """A warning is logged if a request takes longer than this."""
     hurries: bool = False
     """Once the other members are reachable, most of the first election timeout is skipped."""
     auto_compaction: Callable[[], Policy] | None = None
-    """Makes the policy; None: nothing is compacted unless a client asks for it."""
+    """Creates the compaction policy. None disables automatic compaction."""
     tokens: Callable[[], Tokens] = SimpleTokens
     bcrypt_cost: int = COST_DEFAULT
     password_cache_ns: int = 60_000 * NS_PER_MS
@@ -105,27 +104,27 @@ class Clock(Protocol):
     """The clocks of the process."""
 
     def unix_time_ns(self) -> int:
-        """The wall clock, which may jump: for times that are shown, never for durations."""
+        """Return the wall-clock time. It may jump, so never use it for durations."""
         ...
 
     def clock_ns(self) -> int:
-        """The monotonic clock, read again within a turn."""
+        """Return the current monotonic time, which also advances within a turn."""
         ...
 
 
 class Jobs(Protocol):
-    """Work off the loop: `run` in a worker thread, then `done(result)` on the loop."""
+    """Runs `run()` in a worker thread, then calls `done(result)` on the loop."""
 
     def start_urgent(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
         """Like `start`, on a thread that never waits behind big reads."""
         ...
 
     def start_login(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
-        """Like `start`, on threads of their own, so that nothing else waits behind passwords."""
+        """Like `start`, but on dedicated threads, so that password checks delay no other work."""
         ...
 
     def start(self, run: Callable[[], object], done: Callable[[object], None]) -> None:
-        """Queue `run`; an exception of it becomes the result given to `done`."""
+        """Queue `run`. If it raises, `done` receives the exception as the result."""
         ...
 
 
@@ -146,14 +145,15 @@ class Log(Protocol):
 
     @property
     def idle(self) -> bool:
-        """Is nothing being written, and could a write start at once?"""
+        """Whether no write is in flight and a new one could start at once."""
         ...
 
     @property
     def prompt(self) -> bool:
-        """Is the log idle, and was the last sync quick enough for the loop to wait for the next?
+        """Whether the log is idle and its last sync was fast enough to sync on the loop thread.
 
-        A slow disk must not delay heartbeats."""
+        A slow disk must not delay heartbeats.
+        """
         ...
 
     @property
@@ -167,9 +167,10 @@ class Log(Protocol):
         ...
 
     def write(self, token: int, state: HardState | None, entries: list[Entry], sync: bool) -> bool:
-        """Write, at once or when the segment is cut; False when there is nothing to write.
+        """Start a write, or queue it during segment rotation. Return False if it is empty.
 
-        `token` is reported when the write is synced."""
+        `token` is reported when the write is synced.
+        """
         ...
 
     def write_now(
@@ -188,14 +189,14 @@ class Log(Protocol):
 
 
 class SnapshotStore(Protocol):
-    """Where snapshots are kept."""
+    """Persists snapshots and records them in the log."""
 
     def save(self, snapshot: Snapshot) -> None:
-        """Worker thread: write and sync the file. Raises OSError."""
+        """Write and sync the `.snap` file. Runs in a worker, and raises OSError."""
         ...
 
     def save_and_record(self, snapshot: Snapshot) -> None:
-        """`save` in a worker, then `record`. Later writes to the log wait for both."""
+        """Run `save` in a worker, then `record`. Later log writes wait for both."""
         ...
 
     def record(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
@@ -231,15 +232,15 @@ class Ports(Clock, Protocol):
         ...
 
     def published(self) -> None:
-        """The cluster knows this member's name and URLs: it is ready to serve."""
+        """Report that this member's name and URLs are published, so it is ready to serve."""
         ...
 
     def removed(self) -> None:
-        """This member was removed from the cluster: it stops for good."""
+        """Stop permanently, because this member was removed from the cluster."""
         ...
 
     def members_changed(self) -> None:
-        """The member list changed."""
+        """Report a change of the member list."""
         ...
 
     def leaderless(self) -> None:

@@ -1,8 +1,11 @@
-"""Holds calls back until a member that has just started has caught up with its cluster.
+"""Holds calls until a newly started member has caught up with its cluster.
 
-Until then its store may be empty, and it may not know that authentication is on. Applying the entry
-that publishes this start proves that everything committed before the start is applied.
-Bounds: `WAITING_MAX` calls with `WAITING_BYTES_MAX` bytes, each for the request timeout.
+Until then its store may be empty, and it may not know that authentication is on. The member
+publishes its attributes at each start. Once that entry is applied, so is everything committed
+before the start.
+
+At most `WAITING_MAX` calls and `WAITING_BYTES_MAX` bytes are held, each for up to the request
+timeout.
 """
 
 from __future__ import annotations
@@ -39,13 +42,16 @@ class Readiness:
         self._timeout_ns = timeout_ns
         self._started_ns: int | None = None
         self._queues: dict[bool, deque[tuple[int, int, Again]]] = {False: deque(), True: deque()}
-        """(deadline, bytes, callback) in order of arrival, by `is_local`."""
+        """Held calls as (deadline, size, callback), in one queue for each value of `is_local`."""
         self._waiting_bytes = 0
         self.waiting = 0
 
     def is_ready(self, is_local: bool) -> bool:
-        """A stalled member serves local methods. The only voter has missed nothing, and serves
-        all."""
+        """Whether the member can serve a method now.
+
+        Once published, it serves all methods. If it is stalled before that, it serves only local
+        ones, unless it is the only voter and so has missed nothing.
+        """
         state = self._state
         if state.published:
             return True
@@ -71,9 +77,9 @@ class Readiness:
         self._queues[is_local].append((self._state.now_ns + self._timeout_ns, size_bytes, again))
 
     def resume(self, now_ns: int) -> None:
-        """Repeat the calls that can be served, and refuse overdue ones.
+        """Retry the calls that can be served, and refuse overdue ones.
 
-        The error's code is Unavailable: at any other, etcd's clients give up a watch for good.
+        The error has the code Unavailable, because any other makes etcd's clients abandon a watch.
         """
         if self._started_ns is None:
             self._started_ns = now_ns

@@ -1,4 +1,4 @@
-"""The node's knowledge about itself: time, leader, and how far the log is applied."""
+"""The node's shared state: the current time, the leader, and the applied index."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from corum.raft import ConfState, RawNode, Role, Snapshot, SoftState
 
 
 class TurnClock(Protocol):
-    """The time of a turn: everything in it happens at `now_ns`."""
+    """Provides `now_ns`, the time used for everything in the current turn."""
 
     now_ns: int
 
@@ -40,14 +40,16 @@ class NodeState:
     )
 
     def __init__(self, raft: RawNode, snapshot: Snapshot, backend: Backend) -> None:
-        """`snapshot`: the newest one, after which the log is replayed."""
+        """`snapshot` is the newest snapshot. The log is replayed from its index."""
         self._raft = raft
         self.now_ns = 0
         """Monotonic time at which this turn began."""
         self.stopping = False
         self.published = False
-        """Whether this start is published. All earlier entries are applied then, so the users and
-        members are up to date."""
+        """Whether this member has published its attributes since it started.
+
+        If so, all earlier entries are applied, and the users and members are up to date.
+        """
         self.log_full = False
         """The log's disk has no space left: writes are refused until it has."""
         self.backend_full = False
@@ -94,13 +96,13 @@ class NodeState:
         self.is_leader = soft.role == Role.LEADER
 
     def applied(self, index: int, term: int) -> None:
-        """Entries up to this one are applied."""
+        """Record that all entries up to `index` are applied."""
         self.applied_index, self.applied_term = index, term
         if self.replaying and index >= self.first_commit:
             self.replaying = False
 
     def restored(self, snapshot: Snapshot) -> None:
-        """A leader's snapshot has replaced everything."""
+        """Reset the indexes and configuration to those of an installed snapshot."""
         self.consistent_index = snapshot.index
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
         self.conf_state = snapshot.conf_state

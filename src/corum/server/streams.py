@@ -8,7 +8,7 @@ from corum.server.upkeep.maintenance import Downloads
 
 
 class Streams:
-    """Watches, snapshots being downloaded, and calls of several steps (locks, elections)."""
+    """Routes stream events to watches, snapshot downloads, locks and elections."""
 
     def __init__(self, watch: WatchHub, downloads: Downloads) -> None:
         self._watch = watch
@@ -16,7 +16,7 @@ class Streams:
         self.long_calls: dict[int, LongCall] = {}
 
     def blocked(self, call: int) -> None:
-        """The stream's queue is over its high-water mark."""
+        """Pause a stream whose send queue is over its high-water mark."""
         long = self.long_calls.get(call)
         if long is not None:
             long.blocked()
@@ -24,7 +24,7 @@ class Streams:
             self._watch.blocked(call)
 
     def writable(self, call: int) -> None:
-        """A blocked stream may be written to again."""
+        """Resume a blocked stream."""
         long = self.long_calls.get(call)
         if long is not None:
             long.writable()
@@ -32,13 +32,13 @@ class Streams:
             self._watch.unblocked(call)
 
     def gone(self, call: int) -> None:
-        """The client of a call went away."""
+        """Cancel the download or multi-step call of a client that disconnected."""
         self._downloads.cancel(call)
         long = self.long_calls.get(call)
         if long is not None:
             long.gone()
 
     def leaderless(self) -> None:
-        """The member has had no leader for several election timeouts."""
+        """Notify long calls that there has been no leader for several election timeouts."""
         for long in list(self.long_calls.values()):
             long.leaderless()

@@ -37,10 +37,11 @@ class Ticks:
         self.next_ns = 0
 
     def join(self, now_ns: int) -> None:
-        """A leader's heartbeat came in this turn: if the next tick is near, do it now as well.
+        """Align ticks with the leader's heartbeat: if the next tick is near, run it in this turn.
 
         The tick after it is due a little later than the leader's next heartbeat, so a follower with
-        nothing else to do wakes once per interval, not twice."""
+        nothing else to do wakes once per interval, not twice.
+        """
         half_ns = self._interval_ns // 2
         if now_ns >= self.next_ns - half_ns:
             self.next_ns = min(self.next_ns, now_ns)

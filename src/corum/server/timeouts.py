@@ -15,7 +15,7 @@ from corum.server.writes.proposals import Proposals, Waiter
 
 
 class Timeouts:
-    """Looks at all proposals and reads once per tick."""
+    """Checks the deadlines of all proposals and reads once per tick."""
 
     def __init__(
         self,

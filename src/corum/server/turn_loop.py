@@ -61,10 +61,10 @@ class TurnLoop:
     out: Outbox
     transport: Answers
     wants_turn: bool = False
-    """The last turn left work that no event will announce."""
+    """Whether work is left over, so that the next turn must not wait for an event."""
 
     def begin(self, now_ns: int) -> None:
-        """A turn begins at `now_ns` (monotonic)."""
+        """Begin a turn at the monotonic time `now_ns`."""
         self.state.now_ns = now_ns
         self.admission.begin_turn()
 
@@ -106,7 +106,7 @@ class TurnLoop:
         )
 
     def _propose(self, now_ns: int) -> None:
-        """Ask Raft about all reads at once, and decide what is proposed in this turn."""
+        """Request one read index for all queued reads, and decide what to propose in this turn."""
         if self.versions.due(now_ns):
             self.versions.tick(now_ns)
         if self.readiness.waiting or not self.state.published:
@@ -132,7 +132,7 @@ class TurnLoop:
             self.streams.blocked(call)
 
     def wait_ms(self, now_ns: int) -> int:
-        """How long the loop may sleep when nothing arrives."""
+        """Return how long the loop may sleep if no event arrives."""
         wants_turn = self.wants_turn or self.driver.wants_turn or self.ranges.wants_turn
         if wants_turn or self.versions.due(now_ns):
             return 0

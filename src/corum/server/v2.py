@@ -1,8 +1,7 @@
-"""The v2 store of a node: requests through the log, expiry by SYNC, membership mirrored (v2-store
-§12).
+"""Replicates v2 requests, and expires v2 keys through SYNC entries (v2-store §12).
 
-The store is not in the backend: a restart recovers it from the newest `.snap` and replays the log
-from there, entries that the backend has already seen included.
+The v2 store is not kept in the backend. A restart loads it from the newest `.snap` file and replays
+all later entries, including those that the backend already has.
 """
 
 from __future__ import annotations
@@ -30,11 +29,11 @@ from corum.values import NS_PER_MS
 
 SYNC_NS: Final = 500 * NS_PER_MS
 AUTH_PREFIX: Final = "/2"
-"""Where users and roles of the v2 API are."""
+"""The directory that holds the v2 API's users and roles."""
 
 
 class V2:
-    """Owns the store; the API asks it to propose, to read and to wait."""
+    """Owns the v2 store, and proposes and applies its requests."""
 
     def __init__(
         self,
@@ -48,7 +47,7 @@ class V2:
         logger: Logger,
         clock: Clock,
     ) -> None:
-        """`storage`: Raft's, whose entries tell whether the cluster uses v2."""
+        """`storage` is Raft's log, which `Guard` searches for earlier v2 requests."""
         self._state = state
         self.store = store
         self._proposals = proposals
@@ -85,12 +84,12 @@ class V2:
         proposals.queued.append(Entry(0, 0, EntryType.NORMAL, data, waiter))
 
     def apply(self, request: Request) -> Event | V2Error | errors.EtcdError | bytes:
-        """Carry out a committed request; member attributes and versions of 3.5 land here too."""
+        """Apply a committed v2 request. etcd 3.5 also sends member attributes and versions this
+        way."""
         return self._apply(request, repeats=False)
 
     def replay(self, operation: int, request: Any) -> None:
-        """Apply an entry that the backend has already, from before this start: this store is not in
-        the backend."""
+        """Replay an entry into the v2 store only, because the backend already contains it."""
         if operation == V2_REQUEST:
             self._apply(request, repeats=True)
         else:
@@ -126,9 +125,10 @@ _METHODS: Final = {
 
 
 def encode(request: Request, identity: bytes) -> bytes:
-    """etcdserverpb.Request as etcd up to 3.5 writes it: every scalar present (peer-wire §6).
+    """Encode an etcdserverpb.Request with all scalars present, like etcd 3.5 (peer-wire §6).
 
-    By hand: a message class takes six times as long. `identity` is the field of the request's id.
+    This is done by hand because a message class takes six times as long. `identity` is the encoded
+    request id field.
     """
     path, val = request.path.encode("utf-8", "replace"), request.val.encode("utf-8", "replace")
     # Most requests have only a value.
@@ -144,7 +144,7 @@ def encode(request: Request, identity: bytes) -> bytes:
 
 
 def _options(request: Request) -> bytes:
-    """All fields from `dir` on."""
+    """Encode `dir` and all the fields that follow it."""
     prev_value = request.prev_value.encode("utf-8", "replace")
     prev_exist = request.prev_exist
     return b"".join(
@@ -167,12 +167,12 @@ _PLAIN: Final = _options(Request("PUT"))
 
 
 def decode(data: bytes) -> tuple[int, Request]:
-    """(request id, request) of an entry that holds one; raises DecodeError."""
+    """Decode a v2 log entry into (request id, request). Raises DecodeError."""
     return request_of(etcdserver.Request.FromString(data))
 
 
 def request_of(message: Any) -> tuple[int, Request]:
-    """(request id, request) of an etcdserverpb.Request."""
+    """Convert an etcdserverpb.Request to (request id, request)."""
     request = Request(
         _text(message.Method),
         _text(message.Path),

@@ -1,12 +1,12 @@
-"""Decides whether v2 requests may go into the log: etcd 3.6 and newer stop when they find one
-there.
+"""Decides whether v2 requests may enter the log. etcd 3.6 and later crash on them.
 
-`corum.peer` reports the versions of the other members, from the headers of their streams and from
-`/version`. A member that has not been in contact since this start might be such an etcd, too. Just
-after the start, or after it came on the list, requests wait until it is known; later they are
-refused.
-Two kinds are harmless: members that survived a v2 request since they published their address, and
-members that never started while the log holds v2 requests, because they would stop at those.
+`corum.peer` reports the other members' versions, from their stream headers and from `/version`. A
+member that has not been reached since startup might run such an etcd. Requests wait for its version
+for `HOLD_NS` after startup or after it was added, and are refused from then on.
+
+An unknown version is ignored in two cases: a v2 request was applied after the member last published
+its address, or the member has never started and the log already holds v2 requests. A further
+request can do no new harm in either case.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ FIRST_WITHOUT_V2: Final = (3, 6)
 HOLD_NS: Final = 5 * NS_PER_S
 HELD_MAX: Final = 1_000
 V2_ENTRY: Final = b"\x08"
-"""The first byte of a v2 request in the log, its id; entries of v3 have no field 1."""
+"""The first byte of a v2 entry: the tag of its id (field 1). v3 entries lack that field."""
 
 
 class Guard:
-    """While `open` is true, requests need no further check."""
+    """Holds or refuses unsafe v2 requests. While `open` is true, they need no check."""
 
     def __init__(
         self,
@@ -58,9 +58,10 @@ class Guard:
         self._queue = queue
         self.open = True
         self._runs: dict[int, str] = {}
-        """The version of members that must not be sent v2 requests; "" of those that may."""
+        """Maps each known member to its version if that is too new for v2, else to ""."""
         self._unknown: dict[int, int] = {}
-        """Since when (ns) some members' versions have been unknown."""
+        """For each member whose version is unknown, the time (ns) since when it has been
+        unknown."""
         self._held: deque[tuple[Request, Any, Answer, int]] = deque()
         self._v2_at = 0  # index of the last entry with a v2 request
         self._looked_at = 0  # index of the last examined entry
@@ -68,7 +69,7 @@ class Guard:
     # ---- what is known
 
     def members_changed(self) -> None:
-        """Follow the member list. Only a member with a peer port calls this."""
+        """Update the tracked members from the member list. Only the peer port calls this."""
         members = self._members
         others = [one for one in members.by_id if one != members.local]
         since = self._unknown
@@ -78,7 +79,7 @@ class Guard:
         self._look()
 
     def member_runs(self, member: int, version: str, *, corum: bool) -> None:
-        """Note the version of a member of the list."""
+        """Record the version that a member runs."""
         too_new = not corum and numbers_of(version) >= FIRST_WITHOUT_V2
         found = version if too_new else ""
         if member not in self._members.by_id or self._runs.get(member) == found:
@@ -99,7 +100,7 @@ class Guard:
         self.open = not self._unknown and not any(self._runs.values())
         self.tick(self._state.now_ns)
 
-    # ---- requests in doubt
+    # ---- held requests
 
     def keeps(self, request: Request, call: Call, answer: Answer) -> bool:
         """Hold the request if necessary, and return whether it is held. Raises EtcdError."""
@@ -174,7 +175,7 @@ class Guard:
 
 
 def refused(why: str) -> errors.EtcdError:
-    """The error that a client gets."""
+    """Return the error that a client gets."""
     text = f"etcdserver: v2 requests are refused while a member cannot take them ({why})"
     return errors.EtcdError(errors.FAILED_PRECONDITION, text)
 

@@ -1,5 +1,4 @@
-"""The member list as the v2 store has it, for v2 clients and for members up to etcd 3.5 (v2-store
-§12)."""
+"""Keeps the member list in the v2 store, for v2 clients and etcd up to 3.5 (v2-store §12)."""
 
 from __future__ import annotations
 
@@ -70,7 +69,10 @@ class V2Members:
         v2store.apply(self._store, request, self._unix_time_ns())
 
     def _set(self, path: str, body: JsonObject, *, exists: bool | None = None) -> None:
-        """`exists` must match etcd's, because it affects statistics that are saved and compared."""
+        """Store `body` as JSON.
+
+        `exists` must match etcd's value, because it affects statistics that are saved and compared.
+        """
         text = json.dumps(body, separators=(",", ":"))
         request = Request("PUT", path, text, prev_exist=exists)
         v2store.apply(self._store, request, self._unix_time_ns())

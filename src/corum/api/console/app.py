@@ -48,7 +48,7 @@ _GUARDS: Final[Headers] = (
 
 @value
 class File:
-    """One file as it is sent."""
+    """A static file with its content type, ETag and gzipped form."""
 
     kind: str
     etag: str
@@ -57,9 +57,9 @@ class File:
 
 
 def answer(verb: str, path: str, headers: Mapping[str, str], client_urls: Iterable[str]) -> Answer:
-    """The answer to a request for `path`; `headers` are the request's, with lower-case names.
+    """Serve the file at `path`. The names in `headers` must be in lower case.
 
-    `client_urls` are those of all members: the page asks each for its own state.
+    `client_urls` are the URLs of all members, which the page queries for their status.
     """
     if path == PREFIX:
         # relative, because a proxy may serve the console below another path
@@ -81,9 +81,9 @@ def answer(verb: str, path: str, headers: Mapping[str, str], client_urls: Iterab
 
 
 def policy(client_urls: Iterable[str]) -> str:
-    """The page's Content-Security-Policy: it may speak to this member and to the others.
+    """Build a Content-Security-Policy that lets the page connect to all members.
 
-    An address in brackets cannot be named there, so its whole scheme is allowed.
+    CSP cannot express an IPv6 literal, so such a URL allows its whole scheme.
     """
     sources = dict.fromkeys(_source(url) for url in sorted(client_urls))
     return " ".join((_POLICY, *filter(None, sources)))
@@ -98,7 +98,7 @@ def _source(url: str) -> str:
 
 @cache
 def _names() -> frozenset[str]:
-    """Names of the console's files. No other file is ever opened, whatever a path says."""
+    """Return the names of the console's files. Requests can open no other file."""
     return frozenset(path.name for path in STATIC.iterdir() if path.suffix in _TYPES)
 
 
@@ -116,7 +116,7 @@ def _read(name: str) -> File:
 
 
 def _takes_gzip(accepted: str) -> bool:
-    """Is gzip named, and not with a weight of 0?"""
+    """Whether an Accept-Encoding header allows gzip."""
     for one in accepted.lower().split(","):
         name, _, weight = one.partition(";")
         if name.strip() in ("gzip", "*"):

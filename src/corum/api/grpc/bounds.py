@@ -1,8 +1,7 @@
-"""Counts the operations of a long transaction before it is decoded. Pure.
+"""Counts the operations of a large transaction before it is decoded. Pure.
 
-Two bytes can be an operation, so a message of 2 MiB can hold a million; decoding them takes a
-member's loop longer than an election takes. Short messages are not looked at here.
-Bounds: `LIGHT_BYTES`, `NESTED_SHARE`.
+An operation can take just two bytes, so a 2 MiB message can hold a million. Decoding them would
+block the loop for longer than an election timeout. Messages of up to `LIGHT_BYTES` are not checked.
 """
 
 from __future__ import annotations
@@ -15,18 +14,20 @@ from corum.pb.wire import BYTES, FIXED32, FIXED64, VARINT
 from corum.server.admission import LIGHT_BYTES
 
 NESTED_SHARE: Final = 16
-"""A transaction with all that is nested in it has at most this many times --max-txn-ops operations
-(etcd bounds each list by itself)."""
+"""Limit on a transaction's total operations, including nested ones, as a multiple of --max-txn-ops.
+etcd limits only each list."""
 DEPTH_MAX: Final = 128
-"""Levels of nested transactions; etcd's default --max-txn-ops allows no more."""
+"""Limit on transaction nesting. etcd's default --max-txn-ops allows no more."""
 
 _TXN_FIELD: Final = 4
 """`request_txn` of a RequestOp."""
 
 
 def check_operations(message: bytes, ops_max: int) -> None:
-    """Raises TOO_MANY_OPS for a TxnRequest with a list longer than `ops_max`, or with too many
-    operations together. Looks at no more of them than are allowed."""
+    """Raise TOO_MANY_OPS if a list exceeds `ops_max` or the total number of operations is too high.
+
+    The scan stops at the limit.
+    """
     if len(message) > LIGHT_BYTES:
         _Count(message, ops_max).transaction(0, len(message), 0)
 
@@ -49,7 +50,7 @@ class _Count:
         """Remaining field budget. Each operation uses two: its list item and its request."""
 
     def transaction(self, at: int, end: int, depth: int) -> None:
-        """The fields of a TxnRequest: compares (1), success (2), failure (3)."""
+        """Scan a TxnRequest's lists: compare (field 1), success (2) and failure (3)."""
         counts = [0, 0, 0, 0]
         if depth > DEPTH_MAX:
             raise errors.TOO_MANY_OPS()

@@ -11,7 +11,7 @@ from corum.pb import lenient, rpc
 from corum.pb.wire import bytes_field, int_field
 
 PROTOBUF_DEPTH: Final = 49
-"""Its limit is 100 messages, and each level takes two."""
+"""protobuf decodes up to 100 nested messages, and each transaction level uses two."""
 
 
 def read_deep(message: bytes, ops_max: int) -> tuple[Any, bytes] | None:

@@ -52,7 +52,7 @@ class _Stream:
 
 
 class Calls:
-    """Unary calls, and streams while they are open."""
+    """Dispatches unary calls and tracks open streams."""
 
     def __init__(self, services: Services, metrics: Metrics, audit: Audit | None = None) -> None:
         self._services = services
@@ -90,7 +90,7 @@ class Calls:
                 others[event[0]](event)
 
     def call(self, call: int, method: int, message: bytes, meta: Meta) -> None:
-        """Take a unary request that did not come as gRPC."""
+        """Dispatch a unary request from the JSON gateway."""
         self.dispatch([(_transport.UNARY, call, method, message, meta)], {})
 
     def _unary(self, call: int, method: int, message: bytes, meta: Meta) -> None:
@@ -142,7 +142,7 @@ class Calls:
             self.refuse(method, call, errors.EtcdError(errors.INTERNAL, text))
 
     def hang_up(self, call: int) -> None:
-        """The client has cancelled a call."""
+        """Clean up after a client has cancelled its call."""
         if self.audit is not None:
             self.audit.gone(call)
         self._meter.close(call)
@@ -220,7 +220,7 @@ class Calls:
             self.end_stream(call)
 
     def end_stream(self, call: int) -> None:
-        """The client sends no more."""
+        """Handle the end of the client's request stream."""
         stream = self._open.get(call)
         if stream is not None:
             stream.is_half_closed = True

@@ -47,7 +47,10 @@ class StreamService(Protocol):
     def opened(self, call: int, meta: Meta) -> None: ...
     def closed(self, call: int) -> None: ...
     def half_closed(self, call: int) -> bool:
-        """The client sends no more. Return False if the service ends the stream by itself."""
+        """Handle the end of the client's requests.
+
+        Return False if the service will end the stream.
+        """
         ...
 
 

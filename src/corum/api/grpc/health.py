@@ -12,7 +12,7 @@ from corum.server.outbox import Outbox
 from corum.server.services.calls import Rpc
 
 SERVING: Final = bytes((8, health.HealthCheckResponse.SERVING))
-"""A HealthCheckResponse, on the wire."""
+"""An encoded HealthCheckResponse."""
 SERVICE_UNKNOWN: Final = bytes((8, health.HealthCheckResponse.SERVICE_UNKNOWN))
 
 
@@ -23,7 +23,7 @@ class Health:
         self._out = out
 
     def check(self, call: Rpc) -> None:
-        """SERVING, or NotFound for a service that is not known here."""
+        """Answer SERVING for the whole server, or NotFound for any named service."""
         if call.request.service:
             raise errors.EtcdError(errors.NOT_FOUND, "unknown service")
         self._out.replies.append((call.id, SERVING))

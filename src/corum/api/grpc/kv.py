@@ -27,14 +27,14 @@ SERIALIZABLE: Final = b"\x38\x01"
 """Field 7 of a RangeRequest."""
 
 COMPARE_END: Final = b"\x82"
-"""Where this byte is missing, there is no field 64, the range_end of a Compare."""
+"""The first tag byte of Compare.range_end (field 64). A message without it has no such field."""
 
 ONE_BYTE: Final = 0x80
 TWO_BYTES: Final = 0x4000
 
 
 class KvHandlers:
-    """The busiest methods, written out in place of `Decoder`. The service checks their keys."""
+    """Hand-written decoders for the busiest methods. `KvService` checks the permissions."""
 
     def __init__(self, kv: KvService, txn_ops_max: int) -> None:
         self._kv = kv
@@ -60,7 +60,7 @@ class KvHandlers:
         self._kv.range_stream(call, request, meta)
 
     def put(self, call: int, message: bytes, meta: Meta) -> None:
-        """One key; the client's own bytes become the entry."""
+        """Validate and propose a put. The client's bytes go into the log entry unchanged."""
         request = decoded(rpc.PutRequest, message)
         key, value = request.key, request.value
         if not key:
@@ -79,7 +79,7 @@ class KvHandlers:
         self._kv.delete_range(call, _without_zeros(message, request), meta, request)
 
     def txn(self, call: int, message: bytes, meta: Meta) -> None:
-        """If / then / else; one without writes is served as a read."""
+        """Validate and run a transaction. One without writes is served as a read."""
         if len(message) > LIGHT_BYTES:
             check_operations(message, self._ops_max)
         try:
@@ -115,7 +115,7 @@ def _without_zeros(message: bytes, request: Any) -> bytes:
 
 
 def plain_put_bytes(key: int, value: int) -> int:
-    """Size of a PutRequest that holds a key and a value of these sizes and nothing else."""
+    """Return the size of a PutRequest with only a key and a value of these lengths."""
     size = key + 2 if key < ONE_BYTE else key + 3
     if value:
         size += value + (2 if value < ONE_BYTE else 3 if value < TWO_BYTES else 4)

@@ -1,4 +1,4 @@
-"""gRPC server reflection, v1 and v1alpha: which services and messages are there. Pure.
+"""gRPC server reflection (v1 and v1alpha), which describes the services and messages. Pure.
 
 etcd itself does not offer it; generic tools (grpcurl, grpcui, Postman) work through it. The
 messages of both versions are the same bytes. Source: grpc/grpc reflection.proto.
@@ -74,7 +74,7 @@ def _with_dependencies(file: str) -> list[str]:
 
 @cache
 def _symbols() -> dict[str, str]:
-    """Full name of every service, method, message, field and enum -> its file."""
+    """Map the full name of every service, method, message, field and enum to its file."""
     found: dict[str, str] = {}
     for method in methods().values():
         found[method.service] = found[f"{method.service}.{method.name}"] = method.file

@@ -12,7 +12,7 @@ from corum import errors
 from corum.api.grpc.bounds import LIGHT_BYTES, NESTED_SHARE
 
 JSON_SHARE: Final = 4
-"""Base64 takes a third more, names and escapes the rest."""
+"""How many times larger JSON may be than its message, to allow for base64, names and escapes."""
 ITEMS_MAX: Final = 20_000
 TXN_ITEMS: Final = 8
 _SEPARATORS: Final = (b"{", b"[", b",")
@@ -31,7 +31,7 @@ def check_json(body: bytes, message_bytes_max: int, ops_max: int) -> None:
 
 
 def check_size(size: int, limit: int) -> None:
-    """Raises gRPC's error for a message that is too long."""
+    """Raise gRPC's ResourceExhausted error if `size` exceeds `limit`."""
     if size > limit:
         text = f"grpc: received message larger than max ({size} vs. {limit})"
         raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, text)

@@ -1,4 +1,4 @@
-"""The JSON gateway: which path is which RPC, and JSON <-> protobuf. Pure; it sends nothing.
+"""Maps the JSON gateway's paths to RPCs, and converts between JSON and protobuf. Pure.
 
 `find` a method, `decode` the body into the request's bytes, call the RPC as a gRPC client would,
 and `encode` its answer; streams are lines of `{"result":...}`. Shapes follow `--emulate-version`:
@@ -99,12 +99,15 @@ _OLD_PREFIXES: Final = ("/v3beta/", "/v3alpha/")
 
 
 def is_gateway(path: str) -> bool:
-    """Does this path (without query) belong to the gateway, known to it or not?"""
+    """Whether the path has a gateway prefix, even if it names no method."""
     return path.startswith(("/v3/", *_OLD_PREFIXES))
 
 
 def find(path: str) -> Method | None:
-    """The method behind a path (without query); the older prefixes mean the same."""
+    """Return the method for a path without query, or None.
+
+    The prefixes /v3beta and /v3alpha are aliases of /v3.
+    """
     for prefix in _OLD_PREFIXES:
         if path.startswith(prefix):
             path = "/v3/" + path.removeprefix(prefix)
@@ -154,7 +157,7 @@ def timeout_ns(headers: Mapping[str, str]) -> int:
 
 
 def decode(method: Method, body: bytes) -> bytes:
-    """The request's protobuf bytes; an empty body is the empty request.
+    """Convert a JSON body to protobuf bytes. An empty body gives an empty request.
 
     Text after the first JSON value is not read, as in etcd. Raises EtcdError InvalidArgument.
     """
@@ -178,20 +181,20 @@ def _messages(method: Method, body: bytes) -> Iterator[bytes]:
             yield json_messages.message(_request(method), one).SerializeToString()
     except RecursionError:
         if method.name == "Txn" and body.lstrip().startswith(b"{"):
-            raise errors.TOO_MANY_OPS() from None  # each level has at least one
+            raise errors.TOO_MANY_OPS() from None  # each level counts as an operation
         raise errors.EtcdError(
             errors.INVALID_ARGUMENT, "proto: exceeded max recursion depth"
         ) from None
 
 
 def encode(method: Method, message: bytes) -> bytes:
-    """A response's bytes as JSON."""
+    """Convert an encoded protobuf response to JSON."""
     text = json_messages.text(lenient.message(_response(method), message))
     return without_surrogates(text).encode()
 
 
 def encode_parts(method: Method, parts: Iterable[bytes]) -> bytes:
-    """Like `encode` of the joined parts (see `Converter.prepare`), but decodes one at a time."""
+    """Convert a response to JSON one part at a time (see `Converter.prepare`)."""
     out: list[bytes] = []
     kvs, in_kvs = b'"kvs":[', False
     for part in filter(None, parts):
@@ -205,7 +208,7 @@ def encode_parts(method: Method, parts: Iterable[bytes]) -> bytes:
 
 
 def encode_result(method: Method, message: bytes) -> bytes:
-    """One message of a stream, as a line."""
+    """Encode a stream message as one line of JSON."""
     return b'{"result":%b}\n' % encode(method, message)
 
 
@@ -220,7 +223,7 @@ def _response(method: Method) -> Any:
 
 
 def failure(code: int, text: str, emulated: Emulated) -> Answer:
-    """The answer to a unary call that ended with a gRPC error."""
+    """Build the HTTP response for a unary call that failed with a gRPC error."""
     if not emulated.old_gateway:
         return _status_answer(errors.http_status(code), code, text)
     body = {"error": text, "code": code, "message": text}
@@ -228,7 +231,7 @@ def failure(code: int, text: str, emulated: Emulated) -> Answer:
 
 
 def encode_failure(code: int, text: str, emulated: Emulated) -> bytes:
-    """The last line of a stream that ended with a gRPC error."""
+    """Encode the last line of a stream that ended with a gRPC error."""
     if not emulated.old_gateway:
         return _dumps({"error": {"code": code, "message": text}}) + b"\n"
     status = _old_http_status(code)
@@ -242,7 +245,7 @@ def encode_failure(code: int, text: str, emulated: Emulated) -> bytes:
 
 
 def end_of_stream(code: int, line: bytes, emulated: Emulated) -> Answer:
-    """The whole answer to a call whose stream ended without a message; `line`: its failure."""
+    """Build the response for a stream that sent no message. `line` is its encoded error."""
     if code:
         status = _old_http_status(code) if emulated.old_gateway else errors.http_status(code)
         return Answer(status, (JSON,), line)
@@ -254,7 +257,7 @@ def _old_http_status(code: int) -> int:
 
 
 def metadata(headers: Mapping[str, str]) -> tuple[str | None, ...]:
-    """The call's metadata from HTTP headers, in the order of `METADATA_KEYS`.
+    """Extract the call's metadata from HTTP headers, in the order of `METADATA_KEYS`.
 
     A key comes from the header `Grpc-Metadata-<key>`, or from `Authorization`. The names in
     `headers` are in lower case.

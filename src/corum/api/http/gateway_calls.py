@@ -49,7 +49,7 @@ class Answers(Protocol):
 
 
 class Gateway:
-    """Requests below /v3."""
+    """Handles requests below /v3."""
 
     def __init__(
         self,
@@ -175,7 +175,7 @@ class Gateway:
         converter.half_close()
 
     def reply(self, call: _Call, message: bytes) -> None:
-        """The one answer of a unary call."""
+        """Send the response to a unary call."""
         self._services.deadlines.forget(call.call)
         try:
             body = call.body or gateway.encode(call.method, message)
@@ -200,19 +200,19 @@ class Gateway:
         self._transport.http_finish(call.call)
 
     def start(self, call: _Call) -> None:
-        """The head of a streamed answer."""
+        """Send the status and headers of a streamed response."""
         call.started = True
         headers = canonical(gateway.SUCCESS_HEADERS) + self._http.cors(call.call)
         self._transport.http_start(call.call, 200, headers)
 
     def send(self, call: _Call, message: bytes) -> bool:
-        """A line of a streamed answer; True when the client does not keep up."""
+        """Send one line of a streamed response. Return True if the send queue is full."""
         if not call.started:
             self.start(call)
         return self._transport.http_send(call.call, gateway.encode_result(call.method, message))
 
     def end(self, call: int) -> None:
-        """The client of a stream sends no more."""
+        """Handle the end of the client's request stream."""
         self._calls.end_stream(call)
 
     def chunk(self, call: int, data: bytes) -> bool:
@@ -242,7 +242,7 @@ class _Call:
         self.body = b""
 
     def begin(self) -> None:
-        """Its answer is a stream."""
+        """Mark the response as streamed."""
         self.streaming = True
 
     def half_close(self) -> None:

@@ -1,10 +1,11 @@
-"""Protobuf's JSON mapping as etcd's gateway speaks it, from descriptors. Pure.
+"""Converts between protobuf messages and the JSON of etcd's gateway. Pure.
 
-Out: proto field names, 64-bit integers as strings, bytes as base64, enum names, nothing for unset
-fields. In: the same, also camelCase names, numbers for 64-bit integers, URL-safe and unpadded
-base64, enum numbers; unknown fields and names of enums are ignored, null is unset, a field given
-twice is refused. google.protobuf.json_format would do, at several times the cost and with 30 ms of
-imports.
+Output uses proto field names, strings for 64-bit integers, base64 for bytes and names for enums.
+Unset fields are omitted. Input may also use camelCase names, numbers for 64-bit integers and enums,
+and URL-safe or unpadded base64. Unknown fields and enum names are ignored, null means unset, and
+duplicate fields are refused.
+
+google.protobuf.json_format is several times slower and takes 30 ms to import.
 """
 
 from __future__ import annotations
@@ -31,11 +32,11 @@ _NO_LINE_ENDS: Final = str.maketrans("", "", "\r\n")
 _NUMBER: Final = re.compile(
     r"(-?)(0|[1-9][0-9]*)(?:\.([0-9]+))?(?:[eE]([+-]?[0-9]+))?(?![-+.\w])", re.ASCII
 )
-_DIGITS_MAX: Final = 20  # of an integer; uint64 has no more
+_DIGITS_MAX: Final = 20  # the number of digits in the largest uint64
 
 
 def text(message: Any) -> str:
-    """`message` as JSON."""
+    """Encode `message` as JSON."""
     writers = _writers(message.DESCRIPTOR)
     parts = [writers[field.number](found) for field, found in message.ListFields()]
     return f"{{{','.join(parts)}}}"
@@ -43,7 +44,7 @@ def text(message: Any) -> str:
 
 @cache
 def _writers(descriptor: Any) -> dict[int, Callable[[Any], str]]:
-    """Field number -> its value as `"name":value`."""
+    """Map each field number to a function that formats a value as `"name":value`."""
     return {field.number: _writer(field) for field in descriptor.fields}
 
 
@@ -86,7 +87,7 @@ def _no_number(name: str) -> Any:
 _DECODER: Final = json.JSONDecoder(
     object_pairs_hook=tuple, parse_float=_Fraction, parse_constant=_no_number
 )
-"""Objects become tuples of pairs, in which a name may stand twice."""
+"""Decodes objects as tuples of pairs, so that duplicate names can be detected."""
 
 
 def values(body: bytes) -> Iterator[Any]:
@@ -110,7 +111,7 @@ def values(body: bytes) -> Iterator[Any]:
             raise _bad(_syntax_error(error)) from None
         except UnicodeEncodeError:
             raise _bad("proto: syntax error (line 1:1): invalid UTF-8") from None
-        except ValueError as error:  # no number, or one with more digits than Python converts
+        except ValueError as error:  # NaN, Infinity, or an integer with too many digits
             raise _bad(f"proto: syntax error: {error}") from None
         yield one
 
@@ -124,8 +125,10 @@ def _syntax_error(error: json.JSONDecodeError) -> str:
 
 
 def message(kind: Any, found: Any) -> Any:
-    """One of `values` as a message of class `kind`; raises EtcdError InvalidArgument,
-    RecursionError."""
+    """Convert a JSON value from `values` to a message of class `kind`.
+
+    Raises EtcdError (InvalidArgument) or RecursionError.
+    """
     made = kind()
     try:
         _fill(made, found)
@@ -140,7 +143,7 @@ class _Field:
 
     number: int
     union: str
-    """The union that it is a member of, or ""."""
+    """The name of the field's oneof, or ""."""
     read: Callable[[Any, Any], None]
     """Puts a JSON value into this field of a message."""
 
@@ -215,7 +218,7 @@ def _array(field: Any, found: Any) -> list[Any]:
 
 
 def _value_reader(field: Any) -> Callable[[Any], Any]:
-    """Makes a value of this field's type; None leaves the field as it is."""
+    """Return a converter from JSON to the field's type. A result of None leaves the field unset."""
     kind = field.type
 
     def refuse(found: Any) -> ValueError:
@@ -281,7 +284,7 @@ def _from_base64(text: str) -> bytes:
 
 
 def _whole(text: str) -> int | None:
-    """The integer that a number stands for, however it is written ("5", "5.0", "50e-1")."""
+    """Parse an integer in any JSON notation ("5", "5.0", "50e-1"), or return None."""
     found = _NUMBER.match(text)
     if found is None or text[-1].isspace():
         return None
@@ -301,7 +304,7 @@ def _whole(text: str) -> int | None:
 
 
 def _range(kind: int) -> tuple[int, int]:
-    """Smallest and largest integer of a field type."""
+    """Return the smallest and largest integer of a field type."""
     if kind in (4, 6):  # uint64, fixed64
         return 0, (1 << 64) - 1
     if kind in _WIDE:

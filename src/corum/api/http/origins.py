@@ -34,8 +34,11 @@ class OriginPolicy:
         own_urls: Callable[[], Iterable[str]],
         own_name: str,
     ) -> None:
-        """`cors`, `hosts`: as the flags say, empty where they are not given. `own_urls()`: client
-        URLs of the cluster's members, whose consoles ask each other. `own_name`: this machine's."""
+        """`cors` and `hosts` are the flags' values, or empty.
+
+        `own_urls()` returns all members' client URLs, because each console queries the other
+        members. `own_name` is this machine's host name.
+        """
         self._cors = cors
         self._hosts = () if ALL in hosts else hosts
         self._any_host = ALL in hosts
@@ -47,7 +50,7 @@ class OriginPolicy:
         """The last accepted non-browser headers. A connection's requests share this object."""
 
     def refusal(self, headers: Headers, peer: Peer) -> Answer | None:
-        """Why a request is not served; None if it is."""
+        """Return the error response for a forbidden request, or None if it is allowed."""
         if headers is self._accepted:
             return None
         found = dict(headers)

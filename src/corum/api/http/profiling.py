@@ -23,7 +23,7 @@ _PAGES: Final = {
 
 
 def answer(path: str) -> Answer:
-    """A page under /debug/pprof/."""
+    """Serve a page under /debug/pprof/."""
     name = path.removeprefix("/debug/pprof").strip("/")
     if not name:
         return _index()

@@ -81,7 +81,7 @@ class Rules:
 
 
 def _is_metrics(path: str) -> bool:
-    """True for metrics and profiles."""
+    """Whether the path serves metrics or profiles."""
     return path in ("/metrics", "/debug/vars") or path.startswith("/debug/pprof")
 
 
@@ -142,7 +142,7 @@ class HttpRouter:
         body: bytes,
         peer: Peer,
     ) -> None:
-        """One request on the client port (or one of its metrics-only listeners).
+        """Handle a request on a client or metrics listener.
 
         An unexpected exception in a handler fails only this request.
         """
@@ -303,7 +303,7 @@ class HttpRouter:
         self._out.pages.append((call, status, lines, body))
 
     def cors(self, call: int) -> list[tuple[str, str]]:
-        """The headers that let the page which sent this request read its answer."""
+        """Return the headers that let the page which sent this request read its answer."""
         if not self._named_origins:
             return self._cors
         return canonical(cors_headers(self._rules.cors, self._origins.pop(call, None)))

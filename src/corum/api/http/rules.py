@@ -46,7 +46,7 @@ def not_found() -> Answer:
 
 
 def wrong_verb(*allowed: str) -> Answer:
-    """405; `allowed` are the verbs that would have been right."""
+    """Build a 405 response that lists the `allowed` methods."""
     return text_answer(405, "Method Not Allowed", ("allow", ",".join(allowed)))
 
 
@@ -60,7 +60,7 @@ def moved(verb: str, where: str) -> Answer:
 
 
 def clean_path(path: str) -> str:
-    """The path to redirect to (301) when it differs: no "." and "..", no double slashes."""
+    """Resolve ".", ".." and double slashes. The caller redirects if this changes the path."""
     if path.startswith("/") and "//" not in path and "/." not in path:
         return path
     if not path.startswith("/"):
@@ -71,7 +71,7 @@ def clean_path(path: str) -> str:
 
 
 def path_of(target: str) -> str:
-    """The path of a target that names scheme and host, as clients behind a proxy send it."""
+    """Strip scheme and host from an absolute request target, which proxy clients send."""
     _, separator, rest = target.partition("://")
     return f"/{rest.partition('/')[2]}" if separator else target
 
@@ -82,7 +82,7 @@ def unescaped(path: str) -> str:
 
 
 def cors_headers(allowed: Sequence[str], origin: str | None) -> Headers:
-    """The headers that let a browser on `origin` read the answer; none if it may not.
+    """Return the headers that let a browser on `origin` read the answer; none if it may not.
 
     `allowed`: --cors; "*" or nothing allows all. An OPTIONS request gets them with 200 and no body.
     """
@@ -98,7 +98,7 @@ def cors_headers(allowed: Sequence[str], origin: str | None) -> Headers:
 
 
 def host_refusal(whitelist: Sequence[str], host_header: str) -> Answer | None:
-    """421 if a plain HTTP request names a host that --host-whitelist does not have, else None.
+    """Return a 421 response if the host is not in --host-whitelist, else None.
 
     It stops DNS rebinding: a page whose name was pointed at this machine keeps its own Host.
     """
@@ -117,7 +117,7 @@ def host_refusal(whitelist: Sequence[str], host_header: str) -> Answer | None:
 
 
 def hostname(host_header: str) -> str:
-    """The Host header without its port: "[::1]:2379" is "::1"."""
+    """Strip the port from a Host header: "[::1]:2379" becomes "::1"."""
     if host_header.startswith("["):
         return host_header[1:].partition("]")[0]
     host, colon, port = host_header.rpartition(":")
@@ -125,7 +125,7 @@ def hostname(host_header: str) -> str:
 
 
 def lines_of(headers: Iterable[tuple[str, str]]) -> bytes:
-    """Headers as they are sent, one a line, Latin-1; line breaks within one become blanks."""
+    """Encode headers as Latin-1 lines. Line breaks within a value become spaces."""
     text = "".join([f"{name}: {_CONTROLS.sub(' ', text)}\r\n" for name, text in headers])
     return text.encode("latin-1", "replace")
 

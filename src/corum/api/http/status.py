@@ -19,7 +19,7 @@ from corum.versions import Emulated
 
 Done = Callable[[Answer], None]
 Read = Callable[[bool, Callable[[str | None], None]], None]
-"""`read(serializable, then)`: range over one key as root; `then(None)` or `then(error text)`."""
+"""`read(serializable, then)` probes the read path, and calls `then` with an error text or None."""
 
 
 _CHECKS: Final[dict[str, tuple[str, ...]]] = {
@@ -30,7 +30,7 @@ _READS: Final = {"serializable_read": True, "linearizable_read": False}
 
 
 def probe_named(path: str) -> str | None:
-    """ "health", "livez" or "readyz" if `path` (without query) is one of theirs, else None."""
+    """Return the probe that `path` names ("health", "livez" or "readyz"), or None."""
     first = path.lstrip("/").partition("/")[0]
     return first if path == "/health" or first in _CHECKS else None
 
@@ -86,7 +86,7 @@ def _health_answer(reason: str, emulated: Emulated) -> Answer:
 
 
 class _Checks:
-    """One request to /livez or /readyz: its checks, one after the other."""
+    """Runs the checks of one /livez or /readyz request in order."""
 
     def __init__(
         self, path: str, query: str, facts: Facts, read: Read, done: Done, metrics: Server
@@ -129,7 +129,7 @@ class _Checks:
             self.record(name, "not supported for learner" if is_learner else None)
 
     def record(self, name: str, error: str | None) -> None:
-        """Keep a result and go on."""
+        """Record a check's result and run the next check."""
         self.results.append((name, error))
         self.metrics.healthcheck.labels(self.kind, name).set(0 if error else 1)
         status = "error" if error else "success"
@@ -137,7 +137,7 @@ class _Checks:
         self.next()
 
     def answer(self) -> Answer:
-        """ "ok", or the lines of all checks."""
+        """Build the response. It lists every check if one failed or `verbose` is set."""
         failed = any(error for _, error in self.results)
         lines = "".join(_result_line(name, error) for name, error in self.results)
         if failed:
@@ -150,7 +150,7 @@ def _result_line(name: str, error: str | None) -> str:
 
 
 def version(verb: str, emulated: Emulated, cluster: str | None, storage: str | None) -> Answer:
-    """/version; `cluster` and `storage` are full versions, None while they are not known."""
+    """Render /version. `cluster` and `storage` are full versions, or None if not known yet."""
     if verb != "GET":
         return wrong_verb("GET")
     body = {"etcdserver": emulated.server, "etcdcluster": cluster or "not_decided"}
@@ -166,7 +166,7 @@ def metrics_page(metrics: Metrics, process: Callable[[], Iterable[str]]) -> Answ
 
 
 def debug_vars(argv: Sequence[str], more: Mapping[str, object]) -> Answer:
-    """/debug/vars as Go's expvar writes it; `more`: "raft.status", "memstats", ..."""
+    """Render /debug/vars like Go's expvar. `more` holds extra variables such as "raft.status"."""
     pairs = sorted({"cmdline": list(argv), **more}.items())
     lines = ",\n".join(f"{json.dumps(name)}: {_dumps(found)}" for name, found in pairs)
     content_type = ("content-type", "application/json; charset=utf-8")

@@ -16,7 +16,7 @@ _KEY_BYTES: Final = 16
 
 
 def is_upgrade(headers: Mapping[str, str]) -> bool:
-    """Does a request (lower-case header names) ask for a websocket?"""
+    """Whether the request asks for a websocket. Header names must be in lower case."""
     return "upgrade" in headers and (
         "websocket" in _words(headers["upgrade"])
         and "upgrade" in _words(headers.get("connection", ""))
@@ -34,7 +34,7 @@ def refusal(verb: str, headers: Mapping[str, str]) -> Answer | None:
 
 
 def accepted(headers: Mapping[str, str]) -> Headers:
-    """The headers of the answer 101."""
+    """Return the headers of the 101 response that accepts the handshake."""
     digest = sha1(headers["sec-websocket-key"].encode() + _GUID, usedforsecurity=False).digest()
     found = [
         ("Upgrade", "websocket"),

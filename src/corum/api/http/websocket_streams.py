@@ -25,7 +25,7 @@ from corum.values import KIB, MIB
 from corum.versions import Emulated
 
 MESSAGE_BYTES_MAX: Final = 8 * MIB
-"""Limit for a message with all its fragments: gRPC's limit in base64, and a reserve."""
+"""Limit on a message with all its fragments: gRPC's limit in base64, plus a margin."""
 HELD_MAX: Final = 64 * MIB
 """Limit for the unfinished messages of all clients. A client that exceeds it is disconnected."""
 SPARED_BYTES: Final = 64 * KIB
@@ -54,7 +54,7 @@ class Sockets:
         self.calls.open_stream(call, self.calls.index[method.path], meta)
 
     def chunk(self, call: int, data: bytes) -> bool:
-        """Take bytes from a client. Returns False if the call is no websocket."""
+        """Handle bytes received on a websocket. Return False for other calls."""
         socket = self.by_call.get(call)
         if socket is not None:
             socket.received(data)

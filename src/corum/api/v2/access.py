@@ -44,9 +44,9 @@ class Privilege(Enum):
     """The privilege that a route needs, for routes other than keys."""
 
     LOOK = auto()
-    """See members and statistics: any user, once v3 authentication is on."""
+    """Viewing members and statistics requires a valid user while v3 authentication is on."""
     USERS = auto()
-    """See and change users of the v2 API: root of either store."""
+    """Viewing and changing v2 users requires the v2 or v3 root role."""
     MEMBERS = auto()
     """Change members: requires the v3 root role if v3 authentication is on, else v2 root."""
 
@@ -68,11 +68,11 @@ class Access:
         self._cluster = ("x-etcd-cluster-id", f"{services.cluster.id:x}")
         self._permissions = Permissions(False, {}, {})
         self._open: set[int] = set()
-        """Calls that wait for something; a client that leaves is taken out."""
+        """Pending calls whose clients are still connected."""
 
     @property
     def permissions(self) -> Permissions:
-        """The permissions as this member has them now."""
+        """The current v2 users and roles, reloaded if they have changed."""
         if self._v2.take_permissions_changed():
             self._permissions = self._load()
         return self._permissions
@@ -166,7 +166,10 @@ class Access:
         self._http.answer(call, Answer(401, headers, body))
 
     def _may(self, caller: Caller, key: str, write: bool, recursive: bool) -> bool:
-        """Without `--enable-v2-guests`, guests may do nothing while v3 authentication is on."""
+        """Whether the caller may access the key.
+
+        While v3 authentication is on, guests need `--enable-v2-guests`.
+        """
         if caller.is_root:
             return True
         now = self.permissions
@@ -203,7 +206,7 @@ class Access:
         return Waiting(self, call)
 
     def closed(self, call: int) -> None:
-        """A client went away."""
+        """Forget the call of a client that disconnected."""
         self._open.discard(call)
 
     # ---- authentication
@@ -222,7 +225,7 @@ class Access:
             known(Caller(v2_user=self._certified(peer)))
 
     def _certified(self, peer: Peer | None) -> Document | None:
-        """The v2 user that a client certificate names."""
+        """Return the v2 user that a client certificate names."""
         name = peer.common_name if self._config.client_cert_auth and peer else None
         users = self.permissions.users if self.permissions.enabled else {}
         return permissions.with_root_role(users[name]) if name in users else None
@@ -250,7 +253,7 @@ class Access:
     def _by_password(
         self, call: int, name: str, password: str, peer: Peer | None, known: Known
     ) -> None:
-        """The password may be that of a user of the cluster, of the v2 API, or of both."""
+        """Identify the caller by password, which may match a v3 user, a v2 user or both."""
         auth = self._auth
         users = self.permissions.users if self.permissions.enabled else {}
         v2_user = permissions.with_root_role(users[name]) if name in users else None
@@ -310,7 +313,7 @@ class Access:
         return Permissions(enabled, users, roles)
 
     def _documents(self, path: str, parse: Callable[[str], Document]) -> dict[str, Document]:
-        """Look up by name; an invalid document counts as missing."""
+        """Return the documents in a directory by name, skipping invalid ones."""
         found: dict[str, Document] = {}
         for name, text in self._files(path):
             try:
@@ -320,7 +323,7 @@ class Access:
         return found
 
     def get(self, path: str) -> NodeView | None:
-        """A node below `AUTH_PREFIX`; None when it is not there."""
+        """Return the node at `path` below `AUTH_PREFIX`, or None if it does not exist."""
         try:
             event = self._v2.get(AUTH_PREFIX + path)
         except V2Error:
@@ -339,11 +342,11 @@ class Access:
     # ---- answers
 
     def reply(self, call: int, status: int, text: str) -> None:
-        """A JSON answer."""
+        """Send a JSON response."""
         self._http.answer(call, Answer(status, (JSON, self._cluster), text.encode()))
 
     def failed(self, call: int, error: object) -> None:
-        """A wait failed: answer the error, if the client is still there."""
+        """Fail a pending call, if its client is still connected."""
         self.go_on(call, lambda: self.error(call, error))
 
     def error(self, call: int, error: object) -> None:

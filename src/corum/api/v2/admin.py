@@ -27,7 +27,7 @@ class Answers(Protocol):
 
 
 class Admin:
-    """Requests about the cluster and this member."""
+    """Handles v2 requests for members and statistics."""
 
     def __init__(self, services: Services, http: Answers) -> None:
         self._cluster = services.cluster
@@ -95,7 +95,7 @@ class Admin:
             self._error(call, 404, "Not found")
 
     def _urls(self, headers: dict[str, str], body: bytes) -> list[str]:
-        """The peer URLs of a body; raises _Refused."""
+        """Parse and validate the peer URLs in a request body. Raises _Refused."""
         kind = headers.get("content-type", "")
         if kind.partition(";")[0].strip() != "application/json":
             raise _Refused(415, f"Bad Content-Type {kind}, accept application/json")

@@ -1,4 +1,4 @@
-"""The caller of a v2 request by its credentials. Pure."""
+"""Represents the caller of a v2 request, and parses its credentials. Pure."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from corum.values import value
 
 @value
 class Caller:
-    """The user that the credentials of a request prove."""
+    """The authenticated identity of a v2 request."""
 
     user: str = ""
-    """A user of the cluster; "" for none."""
+    """The name of the v3 user, or ""."""
     is_root: bool = False
     """Whether the user has the role root."""
     v2_user: Document | None = None
@@ -23,7 +23,7 @@ class Caller:
 
     @property
     def is_v2_root(self) -> bool:
-        """The user of the v2 API has role root there."""
+        """Whether the v2 user has the v2 root role."""
         return self.v2_user is not None and ROOT in (self.v2_user.get("roles") or ())
 
 

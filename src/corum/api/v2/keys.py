@@ -1,4 +1,4 @@
-"""`/v2/keys`: reads from the store, writes through the log, waits that may last for ever."""
+"""Serves `/v2/keys`: reads, writes and watches. Watches have no timeout."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 VERBS: Final = ("HEAD", "GET", "PUT", "POST", "DELETE")
 READS: Final = ("GET", "HEAD")
 WAITERS_MAX: Final = 100_000
-"""Waiting requests of one member; beyond it 503."""
+"""Limit on concurrent watches. Further ones fail with a Raft internal error."""
 
 BLOCKED_EVENTS_MAX: Final = 50
-"""Events that wait for a client whose connection is full already."""
+"""Limit on events queued for a client whose connection is blocked."""
 
 
 class Streams(Protocol):
@@ -45,7 +45,7 @@ class Answers(Protocol):
 
 
 class Keys:
-    """Requests to the v2 key space."""
+    """Handles requests to the v2 key space."""
 
     def __init__(self, services: Services, http: Answers, streams: Streams, access: Access) -> None:
         self._v2 = services.v2
@@ -74,8 +74,10 @@ class Keys:
         body: bytes,
         peer: Peer | None,
     ) -> None:
-        """One request; `path` still has its escapes. A long body is parsed only after
-        authentication."""
+        """Handle a key request.
+
+        `path` is still percent-encoded. A long body is parsed only after authentication.
+        """
         if verb not in VERBS:
             self._http.answer(call, wrong_verb(*VERBS))
         elif len(body) > LIGHT_BYTES and self._auth.enabled:
@@ -229,14 +231,14 @@ class Keys:
             self._streams.http_finish(call)
 
     def _line(self, event: Event) -> bytes:
-        """The line for waiting clients. It is encoded once, because usually many get the same."""
+        """Encode an event as a JSON line. The last one is cached, since many watchers share it."""
         if event is not self._last_line[0]:
             line = event.to_json(KEYS_PREFIX).encode("utf-8", "replace") + b"\n"
             self._last_line = (event, line)
         return self._last_line[1]
 
     def writable(self, call: int) -> bool:
-        """A blocked answer can go on. Returns False if the call is not ours."""
+        """Resume a blocked watch. Return False for other calls."""
         waiter = self._calls.get(call)
         if waiter is None:
             return False
@@ -245,7 +247,7 @@ class Keys:
         return True
 
     def closed(self, call: int) -> None:
-        """A client went away."""
+        """Cancel the watch of a client that disconnected."""
         waiter = self._calls.get(call)
         if waiter is not None:
             self._v2.cancel(waiter)

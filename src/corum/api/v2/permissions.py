@@ -1,7 +1,7 @@
-"""Users and roles of the v2 API as documents, and what they allow (v2-store §10). Pure.
+"""Represents v2 users and roles as JSON documents, and evaluates them (v2-store §10). Pure.
 
-A document is etcd's JSON, key for key: what is stored below `/2`, and what clients send and get.
-`None` and `[]` differ, as Go's nil and empty slices do. Refusals are `Refused` with etcd's words.
+Documents match etcd's JSON exactly, both in the store below `/2` and in the API. `None` and `[]`
+differ, like Go's nil and empty slices. Errors are raised as `Refused`, with etcd's texts.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _ROLE: Final = {
 
 
 class Refused(Exception):
-    """An answer of the security API that is an error: HTTP status and message."""
+    """An error response of the security API, with its HTTP status and message."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
@@ -53,12 +53,12 @@ INSUFFICIENT: Final = "Insufficient credentials"
 
 
 def parse_user(body: bytes | str) -> Document:
-    """A user as a client or the store has it; raises Refused."""
+    """Parse a user document from a client or the store. Raises Refused."""
     return _shaped(_decoded(body), _USER)
 
 
 def parse_role(body: bytes | str) -> Document:
-    """A role as a client or the store has it; raises Refused."""
+    """Parse a role document from a client or the store. Raises Refused."""
     return _shaped(_decoded(body), _ROLE)
 
 
@@ -100,11 +100,11 @@ def _shaped(found: object, shape: dict[str, Any]) -> Document:
     return document
 
 
-# ---- as etcd writes them
+# ---- encoding in etcd's format
 
 
 def user_json(user: Document) -> str:
-    """A user in its stored form, which is also the answer once the password is removed."""
+    """Encode a user for the store. Responses use the same format without the password."""
     shown: Document = {"user": user.get("user", "")}
     if user.get("password"):
         shown["password"] = user["password"]
@@ -116,12 +116,12 @@ def user_json(user: Document) -> str:
 
 
 def role_json(role: Document) -> str:
-    """A role in its stored form, which is also the answer."""
+    """Encode a role for the store or for a response."""
     return dumps(role_document(role))
 
 
 def role_document(role: Document) -> Document:
-    """All its fields, in etcd's order."""
+    """Return the role with all its fields, in etcd's order."""
     shown: Document = {
         "role": role.get("role", ""),
         "permissions": _permissions(role, "permissions"),
@@ -138,7 +138,7 @@ def _permissions(role: Document, name: str) -> Document:
 
 
 def dumps(found: object) -> str:
-    """JSON with Go's escapes and no blanks."""
+    """Encode compact JSON with Go's escapes."""
     if isinstance(found, str):
         return quote(found)
     if isinstance(found, dict):
@@ -165,7 +165,7 @@ def is_empty(role: Document, name: str) -> bool:
 
 
 def merged_role(old: Document, asked: Document) -> Document:
-    """A role after a grant and a revocation; raises Refused."""
+    """Return the role `old` with the grants and revocations in `asked`. Raises Refused."""
     if old.get("role") != asked.get("role"):
         names = f"{old.get('role')} {asked.get('role')}"
         raise wrong(409, f"Merging role with conflicting names: {names}")
@@ -186,7 +186,7 @@ def merged_role(old: Document, asked: Document) -> Document:
 
 
 def allows(role: Document, key: str, *, write: bool, recursive: bool) -> bool:
-    """Does a role cover a key, or (`recursive`) all that begins with it?"""
+    """Whether the role permits access to `key`, or to all keys with that prefix if `recursive`."""
     if role.get("role") == ROOT:
         return True
     kv = role.get("permissions", {}).get("kv", {})
@@ -203,7 +203,7 @@ def allows(role: Document, key: str, *, write: bool, recursive: bool) -> bool:
 
 
 def with_root_role(user: Document) -> Document:
-    """User root has role root, whatever is stored."""
+    """Add the root role to the user root, who has it even if it is not stored."""
     roles: list[str] = user.get("roles") or []
     if user.get("user") != ROOT or ROOT in roles:
         return user
@@ -211,7 +211,7 @@ def with_root_role(user: Document) -> Document:
 
 
 def merged_user(old: Document, asked: Document) -> Document:
-    """A user after grants and revocations. The password in `asked` is a hash already."""
+    """Return the user `old` with the changes in `asked`, whose password must be hashed."""
     name = asked.get("user", "")
     if old.get("user") != name:
         raise wrong(409, f"Merging user data with conflicting usernames: {old.get('user')} {name}")
@@ -237,7 +237,7 @@ class Permissions:
     roles: dict[str, Document]
 
     def role(self, name: str) -> Document:
-        """Role root is not stored; raises Refused."""
+        """Return a stored role or the built-in root role. Raises Refused if it does not exist."""
         if name == ROOT:
             return ROOT_ROLE
         if name not in self.roles:
@@ -245,13 +245,13 @@ class Permissions:
         return self.roles[name]
 
     def user(self, name: str) -> Document:
-        """Raises Refused."""
+        """Return a user. Raises Refused if it does not exist."""
         if name not in self.users:
             raise wrong(404, f"User {name} does not exist.")
         return with_root_role(self.users[name])
 
     def role_names(self) -> list[str]:
-        """Sorted, role root among them."""
+        """Return all role names, including root, sorted."""
         return sorted([*self.roles, ROOT])
 
     def may(self, user: Document | None, key: str, *, write: bool, recursive: bool) -> bool:

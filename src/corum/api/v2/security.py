@@ -29,7 +29,7 @@ PREFIX: Final = "/v2/auth"
 _VERBS: Final = ("GET", "PUT", "DELETE")
 
 Put: TypeAlias = tuple[Request, bool]
-"""A change of the store, and whether it may fail because the node exists."""
+"""A store request, and whether to ignore the error that its node already exists."""
 
 
 class Security:
@@ -49,7 +49,7 @@ class Security:
         body: bytes,
         peer: Peer | None,
     ) -> None:
-        """One request below `/v2/auth`."""
+        """Handle a request below `/v2/auth`."""
         parts = posixpath.normpath(unquote(path)).removeprefix(PREFIX).split("/")[1:]
         kind = parts[0] if parts else ""
         if kind == "enable" and path == PREFIX + "/enable":
@@ -135,7 +135,7 @@ class Security:
         return {"user": user["user"], "roles": roles} if roles else {"user": user["user"]}
 
     def _one(self, kind: str, name: str, verb: str, body: bytes) -> Callable[[int], None]:
-        """Show or change one user or role."""
+        """Return the handler for a request about one user or role."""
         handlers: dict[tuple[str, str], Callable[[int], None]] = {
             ("roles", "GET"): lambda call: self._access.reply(
                 call, 200, permissions.role_json(self._access.permissions.role(name)) + "\n"

@@ -1,8 +1,9 @@
 """Identifies callers, and applies changes of users and roles from the log (rpc §9).
 
-A committed change of users or roles moves the auth revision; enabling and disabling swap the node's
-authorizer. Every member that applied an Authenticate entry knows its token.
-Bounds: `EARLY_MAX` calls that wait for their token; passwords at work: see `logins`.
+Each committed change increases the auth revision. Enabling or disabling authentication swaps the
+node's authorizer. Every member that applied an Authenticate entry knows its token.
+
+At most `EARLY_MAX` calls wait for their token. `logins` limits the password checks.
 """
 
 from __future__ import annotations
@@ -69,13 +70,16 @@ _REVOKING: Final = (
     op.AUTH_ROLE_GRANT_PERMISSION,
     op.AUTH_ROLE_REVOKE_PERMISSION,
 )
-"""Operations that can take a read permission away. A grant replaces the one of the same range."""
+"""Operations that can remove a read permission.
+
+A grant can do so because it replaces the existing permission for the same range.
+"""
 
 Refuse: TypeAlias = Callable[[int, errors.EtcdError], None]
 
 
 def token_of(meta: Meta) -> str | None:
-    """The token of a call, whichever header has it."""
+    """Return the call's token from its `token` or `authorization` header, or None."""
     token = meta[AUTHORIZATION] if meta[TOKEN] is None else meta[TOKEN]
     return token if token is None or " " not in token else _without_scheme(token)
 
@@ -93,7 +97,8 @@ class EarlyToken(Postponed):
 
 
 class NewerToken(EarlyToken):
-    """A token that can be judged only after a read index, such as a JWT of a later revision."""
+    """A token that can be validated only after a read index, such as a JWT with a newer
+    revision."""
 
     def __init__(self, token: str) -> None:
         super().__init__(0)
@@ -122,7 +127,10 @@ class Auth:
         network: Network,
         cluster: int,
     ) -> None:
-        """`tokens`: those of `store`; `header()`: the header of an answer; `cluster`: its id."""
+        """`tokens` must belong to `store`.
+
+        `header()` returns a response header, and `cluster` is the cluster id.
+        """
         self._config = config
         self._state = state
         self.tokens = tokens
@@ -145,10 +153,13 @@ class Auth:
         self.logins = Logins(state, jobs, logger, cache)
         self._readers = readers
         self._rejected: dict[str, None] = {}
-        """Tokens already checked with a read index. They are invalid if they are still ahead."""
+        """Tokens already checked with a read index.
+
+        If one is still ahead of this member, it is invalid.
+        """
         self._index = 0
         self.early: list[tuple[int, int, Again]] = []
-        """(index to wait for, deadline, again)."""
+        """Calls that wait for their token's entry, as (log index, deadline, retry callback)."""
         self.operations = self._operations()
 
     def restore(self, backend: Backend) -> None:
@@ -162,7 +173,7 @@ class Auth:
         self.authorizer = self._closed if self.store.enabled else self._open
 
     def _operations(self) -> dict[int, Callable[[Any], object]]:
-        """Applies each committed request about users, roles and tokens."""
+        """Return the apply function of each auth operation, by operation number."""
         changes: dict[int, Callable[[Any], bytes]] = {
             op.AUTH_ENABLE: self._enable,
             op.AUTH_DISABLE: self._disable,
@@ -175,7 +186,7 @@ class Auth:
     # ---- callers
 
     def identify(self, meta: Meta | None) -> Identity:
-        """The caller: by token, else by client certificate, else anonymous.
+        """Identify the caller by token or client certificate. Without either, it is anonymous.
 
         Raises INVALID_AUTH_TOKEN, EarlyToken.
         """
@@ -210,7 +221,7 @@ class Auth:
         state, index = self._state, index_of(token)
         if index is None or index < state.applied_index or len(self.early) >= EARLY_MAX:
             return
-        if index == state.applied_index:  # a Go member's token of the next entry, if there is one
+        if index == state.applied_index:  # a Go member's token may belong to the next entry
             if self._has_newer_go_member():
                 self._check_newer(token)
         elif index <= state.committed or not state.is_leader:
@@ -381,11 +392,11 @@ class Auth:
                 request.name, request.simple_token, self._index, self._state.now_ns
             )
             if self._has_newer_go_member():
-                token = f"{request.simple_token}.{self._index - 1}"  # they accept no other form
+                token = f"{request.simple_token}.{self._index - 1}"  # the form newer Go accepts
         return bytes_field(2, token.encode())
 
 
 def _without_scheme(token: str) -> str:
-    """The token of "Bearer TOKEN"; any other text as it is."""
+    """Strip the "Bearer " prefix from a token, if it has one."""
     scheme, _, rest = token.partition(" ")
     return rest.strip() if scheme.lower() == "bearer" else token

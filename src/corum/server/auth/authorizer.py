@@ -1,9 +1,9 @@
-"""Permission checks of the API, before anything is proposed or read (rpc §9).
+"""Checks permissions before a request is proposed or served (rpc §9).
 
-Each check raises if the caller lacks a permission, and returns the bytes that the request's header
-carries about the user (empty while authentication is off). Replicated requests are checked again at
-apply, from the entry's own bytes, so that every member decides alike. Linearizable reads are asked
-about when they are served, by the permissions as they are then.
+Each check raises if the caller lacks a permission. Checks for proposals return the encoded user
+fields of the request header, which are empty while authentication is off. Replicated requests are
+checked again when they are applied, using only the entry's bytes, so that all members agree.
+Linearizable reads are checked when they are served, against the permissions at that time.
 
 The node holds one of the two authorizers; turning authentication on or off swaps them.
 """
@@ -33,7 +33,10 @@ _REVISION: Final = 3
 
 
 class OpenAuthorizer:
-    """Authentication is off: every request is permitted."""
+    """Permits every request. Used while authentication is off.
+
+    The methods' docstrings describe the checks that `Authorizer` makes.
+    """
 
     enabled = False
 
@@ -43,26 +46,26 @@ class OpenAuthorizer:
             serve(call, request, meta)
 
     def any_user(self, meta: Meta) -> bytes:
-        """Any valid user."""
+        """Require a valid user."""
         return b""
 
     def admin(self, meta: Meta) -> bytes:
-        """Users with role root."""
+        """Require a user with the root role."""
         return b""
 
     def caller(self, meta: Meta) -> bytes:
-        """Any caller: the permission is checked when the entry is applied."""
+        """Identify the caller. Its permission is checked when the entry is applied."""
         return b""
 
     def read(self, meta: Meta, key: bytes, end: bytes) -> None:
-        """READ on the whole range."""
+        """Require READ on the whole range."""
 
     def put(self, meta: Meta, request: Any) -> bytes:
-        """WRITE on the key, READ too for prev_kv, WRITE on all keys of the lease."""
+        """Require WRITE on the key and on all keys of its lease, and READ if `prev_kv` is set."""
         return b""
 
     def delete(self, meta: Meta, request: Any) -> bytes:
-        """WRITE on the range, READ too for prev_kv."""
+        """Require WRITE on the range, and READ if `prev_kv` is set."""
         return b""
 
     def txn(self, meta: Meta, request: Any) -> bytes:
@@ -70,11 +73,11 @@ class OpenAuthorizer:
         return b""
 
     def lease(self, meta: Meta, lease: int, *, write: bool = True) -> bytes:
-        """WRITE (or READ) on every key attached to the lease."""
+        """Require WRITE on every key attached to the lease, or READ if `write` is False."""
         return b""
 
     def all_leases(self, meta: Meta) -> None:
-        """READ on every leased key."""
+        """Require READ on every key that has a lease."""
 
 
 class Authorizer:
@@ -95,7 +98,10 @@ class Authorizer:
         self._who = who
         self._refuse = refuse
         self._owners: dict[LeaseId, str] = {}
-        """Users who granted leases, as far as this member saw it. Some leases may be gone."""
+        """The user who granted each lease, if this member saw the grant.
+
+        May include ended leases.
+        """
         self._owners_max = OWNERS_SPARE
         self._committed: dict[int, Callable[[Identity, Any], None]] = {
             op.RANGE: self._may_range,
@@ -116,10 +122,10 @@ class Authorizer:
     # ---- at apply
 
     def check_committed(self, operation: int, data: bytes, request: object = None) -> None:
-        """Check an entry when it is applied, by its own bytes only; raises. etcd makes the same
-        checks there, because members must not differ.
+        """Raise if the user in a committed entry lacks permission for its request.
 
-        If `request` is the entry's Plan, the transaction is not taken apart again.
+        The checks match etcd's, because all members must reach the same result. Pass the entry's
+        Plan as `request` to avoid parsing a transaction twice.
         """
         check = self._committed.get(operation)
         if check is not None:
@@ -131,7 +137,7 @@ class Authorizer:
     # ---- when a request arrives
 
     def serve(self, reads: list[Read]) -> None:
-        """See `OpenAuthorizer`; reads of ranges and transactions need their permissions now."""
+        """Serve confirmed reads, after checking each against its caller's current permissions."""
         for serve, call, request, meta in reads:
             check = self._served.get(type(request))
             try:
@@ -250,17 +256,24 @@ class Authorizer:
             self._owners_max = 2 * len(self._owners) + OWNERS_SPARE
 
     def forget_owners(self) -> None:
-        """Call this whenever grants go unseen: with authentication off, or in a snapshot."""
+        """Forget the lease owners.
+
+        Call this when grants may be missed: after disabling authentication or installing a
+        snapshot.
+        """
         self._owners.clear()
 
     def _may_empty_lease(self, who: Identity, lease: LeaseId) -> None:
-        """Require write access to the lease's keys, or ownership if it has none. etcd lets any user
-        end it, before the owner can attach a key."""
+        """Deny access to another user's lease that has no keys, unless the caller is root. etcd
+        lets any user revoke such a lease before its owner can attach a key."""
         if lease in self._lessor and not self._lessor.keys(lease) and not self._is_admin(who):
             raise errors.AUTH_PERMISSION_DENIED()
 
     def _may_lease(self, who: Identity, lease: int, write: bool) -> None:
-        """As in etcd, any user may use a lease without keys, and an admin's revision may be old."""
+        """Check the caller's permissions on the lease's keys.
+
+        As in etcd, a lease without keys needs none, and an admin's auth revision may be outdated.
+        """
         keys = self._lessor.keys(LeaseId(lease)) if LeaseId(lease) in self._lessor else ()
         if keys and not self._is_admin(who):
             self._store.check_lease(who, keys, write=write)
@@ -299,7 +312,7 @@ _FIELDS: Final[dict[int, str]] = {
 
 @lru_cache(1_024)
 def mark(who: Identity) -> bytes:
-    """The caller's fields of a RequestHeader: username (2), auth_revision (3)."""
+    """Return the caller's fields of a RequestHeader: username (2), auth_revision (3)."""
     user = bytes_field(_USER, bytes_of(who.user)) if who.user else b""
     return user + int_field(_REVISION, who.revision)
 

@@ -1,10 +1,12 @@
 """Runs bcrypt in its own workers, shares them fairly, and slows down password guessing.
 
-A check takes 50 ms of CPU time. The first check of each user and address runs before the second of
-any, so a guessing client delays no other. Correct passwords are answered at once. The delay for a
-wrong one grows with the recent failures of that user at that address, or of the whole address.
-Bounds: `CHECKS_MAX` checks and late answers, `SUSPECT_MAX` of an address that guesses,
-`REMEMBERED_MAX` failures, `LINES_MAX` lines in the log every `LINES_NS`.
+A check takes 50 ms of CPU time. Clients take turns, so one that guesses passwords does not delay
+the others. Correct passwords are answered at once. The delay for a wrong one grows with the recent
+failures of that user at that address, or of the whole address.
+
+At most `CHECKS_MAX` checks and delayed answers are pending, or `SUSPECT_MAX` for an address with
+many failures. At most `REMEMBERED_MAX` failure counts are kept, and `LINES_MAX` lines are logged
+per `LINES_NS`.
 """
 
 from __future__ import annotations
@@ -30,16 +32,19 @@ SUSPECT_MAX: Final = 32
 REMEMBERED_MAX: Final = 10_000
 FREE_OF_USER: Final = 3
 FREE_OF_ADDRESS: Final = 20
-"""Failures that are not delayed."""
+"""The number of failed logins allowed before answers are delayed."""
 DELAY_NS: Final = 100 * NS_PER_MS
 DELAY_MAX_NS: Final = 5 * NS_PER_S
 FORGET_NS: Final = 300 * NS_PER_S
 LINES_MAX: Final = 10
 LINES_NS: Final = 10 * NS_PER_S
 FINGERPRINT_BYTES: Final = 2
-"""Enough to recognise a repeated wrong password, too little to recover it."""
+"""The stored digest length.
+
+It is enough to detect a repeated wrong password, but not to recover it.
+"""
 NAME_CHARACTERS: Final = 100
-"""Characters of a user's name that are logged."""
+"""User names are truncated to this length in the log."""
 
 Done: TypeAlias = Callable[[Any], None]
 
@@ -76,7 +81,10 @@ class Logins:
         self._number = 0
         self._running = 0
         self._open: dict[LoginAttempt, int] = {}
-        """Counts of pending jobs and delayed answers, by client and (empty user) by address."""
+        """Counts of pending jobs and delayed answers per client.
+
+        A key with an empty user counts the whole address.
+        """
         self._failures: dict[LoginAttempt, tuple[int, int]] = {}
         """(failure count, time of the last failure), with the same keys as `_open`."""
         self._last_wrong: dict[LoginAttempt, bytes] = {}
@@ -106,7 +114,10 @@ class Logins:
             self._enqueue(_Job(who, check.run, done, digest, per_request))
 
     def start(self, who: LoginAttempt, run: Callable[[], object], done: Done) -> None:
-        """Call `done(run())`; an empty result is a wrong password. Raises TOO_MANY_REQUESTS."""
+        """Queue `run` for a worker and pass its result to `done`.
+
+        An empty result counts as a wrong password. Raises TOO_MANY_REQUESTS.
+        """
         self._check_limits(who)
         self._enqueue(_Job(who, run, done))
 

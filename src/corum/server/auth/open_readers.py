@@ -26,7 +26,7 @@ class Observer:
 
 
 class OpenReaders:
-    """The users behind open streams, by call id."""
+    """Tracks the user of each open stream, by call id."""
 
     def __init__(self, store: AuthStore, hub: WatchHub, out: Outbox) -> None:
         self._store = store

@@ -82,7 +82,7 @@ class UserOperations:
 
 
 def _strings(names: list[str]) -> bytes:
-    """Field 2 of an answer, repeated."""
+    """Encode the names as the repeated field 2 of a response."""
     return b"".join([bytes_field(2, bytes_of(name)) for name in names])
 
 

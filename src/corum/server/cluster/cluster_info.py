@@ -1,7 +1,7 @@
-"""Entries about the cluster: names and URLs of its members, its version, downgrades.
+"""Applies entries that set member names and URLs, the cluster version, or a downgrade.
 
-Applied alike on every member, to the member list, to the backend, and to the v2 store, where v2
-clients and members up to etcd 3.5 look for it.
+Each updates the member list and the backend. Names, URLs and the version also go to the v2 store,
+where v2 clients and members up to etcd 3.5 read them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from corum.telemetry.logger import Logger
 VERSION_PATH: Final = "/0/version"
 ATTRIBUTES_PATH: Final = re.compile(r"/0/members/([0-9a-f]+)/attributes")
 WHOLE_VERSION: Final = re.compile(r"[0-9]+\.[0-9]+\.[0-9]+")
-"""The form of versions in the log; others are refused alike by every member."""
+"""The required format of a version in the log. Every member rejects other formats."""
 STORAGE_SINCE: Final = (3, 6)
 """The first version of etcd that knows the storage version."""
 
@@ -67,14 +67,14 @@ class ClusterInfo:
                 self._name(told.id, told.name, told.client_urls)
 
     def mirror(self, operation: int, request: Any) -> None:
-        """Tell the v2 store of an applied request."""
+        """Copy an applied change of member attributes or cluster version to the v2 store."""
         if operation == op.CLUSTER_MEMBER_ATTR_SET:
             self._v2_members.member_named(request.member_ID, *_attributes_in(request))
         elif operation == op.CLUSTER_VERSION_SET and WHOLE_VERSION.fullmatch(request.ver):
             self._v2_members.version_set(request.ver)
 
     def _apply_attributes(self, request: Any) -> bytes:
-        """A member's name and client URLs."""
+        """Set a member's name and client URLs."""
         self._name(request.member_ID, *_attributes_in(request))
         self.mirror(op.CLUSTER_MEMBER_ATTR_SET, request)
         return b""
@@ -100,7 +100,7 @@ class ClusterInfo:
         return b""
 
     def _apply_downgrade(self, request: Any) -> bytes | errors.EtcdError:
-        """A downgrade job begins or ends."""
+        """Start or end a downgrade."""
         if request.enabled and not WHOLE_VERSION.fullmatch(request.ver):
             return errors.WRONG_DOWNGRADE_VERSION_FORMAT()
         target = request.ver if request.enabled else None
@@ -116,11 +116,11 @@ def _attributes_in(request: Any) -> tuple[str, list[str]]:
 
 
 def numbers_of(version: str) -> tuple[int, int]:
-    """(major, minor), to be compared."""
+    """Parse a version into a comparable (major, minor) tuple."""
     parts = version.split(".")
     return int(parts[0]), int(parts[1])
 
 
 def without_patch(version: str) -> str:
-    """ "3.7" for "3.7.0"."""
+    """Strip the patch number: "3.7.0" becomes "3.7"."""
     return ".".join(version.split(".")[:2])

@@ -1,5 +1,4 @@
-"""Proposals of this member about itself and the cluster: name and URLs, the cluster's version,
-downgrades."""
+"""Proposes this member's name and URLs, the cluster version, and downgrades."""
 
 from __future__ import annotations
 
@@ -96,7 +95,7 @@ class Versions:
             self._next_ns = 0
 
     def due(self, now_ns: int) -> bool:
-        """Is there something to propose now?"""
+        """Whether `tick` may have something to propose now."""
         state, members = self._state, self._members
         if now_ns < self._next_ns or not state.leader or state.stopping:
             return False
@@ -104,7 +103,8 @@ class Versions:
         if members.me is None:
             return False
         if not state.published:
-            # A published member without a leader's entry counts as wiped (`peer.first_contact`).
+            # Wait for an entry from a leader. A member that is published but has no such entry
+            # would appear to have lost its data (see `peer.first_contact`).
             return state.applied_term > FIRST_TERM or len(members) == 1
         settled = members.version == self.config.cluster_version and not members.downgrade_target
         return state.is_leader and (len(members) > 1 or not settled)
@@ -162,7 +162,7 @@ class Versions:
         version = members.version
         if request.action == rpc.DowngradeRequest.CANCEL:
             if members.downgrade_target is None and not self.config.reports_storage:
-                raise errors.NO_INFLIGHT_DOWNGRADE()  # etcd 3.5; later ones cancel nothing
+                raise errors.NO_INFLIGHT_DOWNGRADE()  # only etcd 3.5 treats this as an error
             return without_patch(version or "")
         target = _parsed(request.version)
         if version is None:

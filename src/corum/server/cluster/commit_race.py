@@ -12,11 +12,11 @@ MARGIN_NS: Final = 10 * NS_PER_MS
 """The leader loses a sample if its sync takes `FACTOR` times the followers' time, plus this."""
 WINDOW_NS: Final = 2 * NS_PER_S
 WINDOW_SAMPLES: Final = 8
-"""A verdict needs both that much time and that many samples."""
+"""A window ends once it has lasted `WINDOW_NS` and has this many samples."""
 
 
 class CommitRace:
-    """Times one proposed entry after the other."""
+    """Compares the followers' commit time with the local sync time, one entry at a time."""
 
     def __init__(self, raft: RawNode) -> None:
         self._raft = raft.raft
@@ -25,7 +25,7 @@ class CommitRace:
         """The entry being timed; 0: none."""
         self._proposed_ns = 0
         self._followers_ns = -1
-        """How long the followers took to commit it without the leader; -1: they have not."""
+        """The time the followers took to commit the entry without the leader, or -1 if not yet."""
         self._window_ns = 0
         self._samples = 0
         self._losses = 0
@@ -37,7 +37,7 @@ class CommitRace:
         return self._lost_term == self._raft.term
 
     def proposed(self, now_ns: int) -> None:
-        """The leader has appended a batch."""
+        """Start timing the batch that the leader just appended, unless one is being timed."""
         if self._term != self._raft.term:
             self._term, self._index = self._raft.term, 0
             self._begin_window(now_ns)
@@ -46,7 +46,10 @@ class CommitRace:
             self._proposed_ns, self._followers_ns = now_ns, -1
 
     def observe(self, now_ns: int, sync_ns: int) -> None:
-        """Called once per turn. `sync_ns`: the duration of the last local log write."""
+        """Update the measurement.
+
+        Call this once per turn, with the duration of the last local log write.
+        """
         log = self._raft.log
         if not self._index:
             return

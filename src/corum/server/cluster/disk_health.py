@@ -19,13 +19,14 @@ from corum.telemetry.metrics import Disk
 from corum.values import NS_PER_S
 
 RECENT_WRITES: Final = 8
-"""A write does not count as hanging until it takes twice as long as the slowest of these."""
+"""A write hangs only if it takes twice as long as the slowest of this many recent writes."""
 TOLERANCE_MAX: Final = 15
-"""The most that slow recent writes can multiply the limit for a hanging one by."""
+"""Slow recent writes can raise the threshold for a hanging write by at most this factor."""
 PROMPT_TIMEOUTS: Final = 2
-"""A follower whose acknowledgement was late is no successor for this many election timeouts."""
+"""After a late acknowledgement, a follower is not chosen as successor for this many election
+timeouts."""
 VOTERS_MIN: Final = 3
-"""With fewer voters, every commit needs this member's disk, whoever leads."""
+"""With fewer voters a handover does not help, because every commit needs this member's disk."""
 SLOW_PAUSE_NS: Final = 30 * NS_PER_S
 SLOW_PAUSE_MAX_NS: Final = 3_600 * NS_PER_S
 """The pause between two handovers for slowness doubles up to this."""
@@ -102,11 +103,11 @@ class DiskHealth:
         self._last_indexes: deque[int] = deque(maxlen=config.election_ticks // 2 + 1)
         """The log's last index at each tick of the past half election timeout."""
         self._unfit_until_ns: dict[int, int] = {}
-        """Followers that took longer than that to acknowledge an entry."""
+        """The time until which each slow follower is excluded as a successor."""
         self._tried: set[int] = set()
         """Successors chosen during the current stall."""
         self._blocked_ticks = 0
-        """Ticks for which entries that this leader has synced have waited for a quorum."""
+        """The number of ticks that entries synced by this leader have waited for a quorum."""
         self._committed = 0
         self._next_ns = 0
         self._next_slow_ns = 0
@@ -129,7 +130,7 @@ class DiskHealth:
         if now_ns < self._next_ns or not self._raft.takes_proposals:
             return
         if self.wal.hangs:
-            # A member whose log hangs cannot be elected again, so repeating causes no circles.
+            # A member whose log hangs cannot be re-elected, so retries cannot cause a loop.
             if not self._hand_over(self.wal, "stalled", now_ns):
                 self._tried.clear()
         elif self.backend.hangs:

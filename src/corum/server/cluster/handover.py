@@ -55,8 +55,10 @@ class Handover:
         self._raft.transfer_leader(target)
 
     def leave(self) -> None:
-        """Hand over to the best successor, if there is one. It proposes the requests that wait
-        here."""
+        """Transfer leadership to the best successor, if any.
+
+        Queued proposals are forwarded to it.
+        """
         successor = self.successor()
         if successor:
             self.start(successor, _nobody_waits)
@@ -68,13 +70,13 @@ class Handover:
             self._finish(leader)
 
     def removed(self) -> None:
-        """This member's removal was applied. A follower learned it from a leader, but a leader may
-        be the only member that knows."""
+        """Delay the exit of a removed leader, which may be the only member that knows of its
+        removal."""
         if self._state.is_leader and self._members.voters:
             self._unheard_until_ns = self._state.now_ns + UNHEARD_NS
 
     def removal_heard(self) -> None:
-        """Another member says that we were removed."""
+        """Allow the exit, because another member has confirmed this member's removal."""
         self._unheard_until_ns = 0
 
     def may_go(self, now_ns: int) -> bool:
@@ -92,8 +94,8 @@ class Handover:
             done(None if target == leader else errors.EtcdError(errors.UNKNOWN, TOO_LONG))
 
     def successor(self, among: Container[int] | None = None) -> int:
-        """The reachable voter with the longest log, then the oldest connection; 0 if there is
-        none."""
+        """Return the reachable voter with the longest log, then the oldest connection; 0 if there
+        is none."""
         if not self._state.is_leader:
             return 0
         raft, peers = self._raft.raft, self._network.peers

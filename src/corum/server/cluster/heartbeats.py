@@ -28,7 +28,7 @@ class Heartbeats:
         self._next_ns = 0
 
     def keep_up(self) -> None:
-        """Called often in the middle of a long write."""
+        """Send heartbeats if they are due. Call this frequently during a long write."""
         now_ns = self._clock.clock_ns()
         if now_ns >= self._next_ns and self._state.is_leader:
             self._next_ns = now_ns + self._interval_ns

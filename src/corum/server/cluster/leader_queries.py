@@ -21,7 +21,7 @@ from corum.values import NS_PER_MS, LeaseId
 WAITING_MAX: Final = 100_000
 PROTOBUF: Final = ("Content-Type", "application/protobuf")
 LEASES: Final = "/leases"
-"""Questions below this path are safe to repeat."""
+"""Queries below this path are idempotent."""
 FORBIDDEN: Final = 403
 NOT_FOUND: Final = 404
 
@@ -61,7 +61,10 @@ class Question:
 
 
 class LeaderQueries:
-    """Queries the leader. If this member becomes leader, a query's `here` callback runs instead."""
+    """Queries the leader.
+
+    If this member becomes leader, a query's `local` callback runs instead.
+    """
 
     def __init__(self, state: NodeState, network: Network, timeout_ns: int) -> None:
         self._state = state
@@ -70,7 +73,7 @@ class LeaderQueries:
         self._again: list[Question] = []
         self._count = 0
         self._sent: dict[Question, int] = {}
-        """Questions under way, with the term in which they were sent."""
+        """Queries in flight, with the term in which each was sent."""
         self._term = 0
 
     def ask(self, question: Question) -> None:
@@ -126,7 +129,7 @@ class LeaderQueries:
         else:
             self._again.append(question)
 
-    # ---- the questions
+    # ---- queries
 
     def renew(self, lease: LeaseId, asker: Asker, call: int, here: Callable[[], None]) -> None:
         """Renew a lease on the leader; see `Leases.renew`."""

@@ -21,7 +21,7 @@ ROLES: Final = {
 
 
 class FollowsLeader(Protocol):
-    """A part of the node that works differently under another leader."""
+    """A component that must be notified when the leader changes."""
 
     def leader_changed(self) -> object: ...
 
@@ -48,9 +48,9 @@ class Leadership:
         self._logger = logger
         self._clock = clock
         self.changes_total = 0
-        """Leaders seen."""
+        """The number of leader changes that this member has seen."""
         self.since_unix_ns = self.started_unix_ns = clock.unix_time_ns()
-        """When the present leader became known; when this member started."""
+        """The wall-clock times at which the current leader became known and this member started."""
 
     def changed(self, soft: SoftState) -> None:
         """Handle a change of the leader or of this member's role."""

@@ -11,7 +11,7 @@ from corum.values import NS_PER_S, value
 
 Headers = list[tuple[str, str]]
 RECENT_MAX: Final = 200
-"""Batches of appends from which rates are taken (etcd: requests)."""
+"""The number of recent batches used to compute rates. etcd counts requests instead."""
 
 
 class Appends:
@@ -84,7 +84,7 @@ class LinkStatistics:
         self.squares += distance * (ms - self.average_ms)
 
     def to_json(self) -> dict[str, dict[str, float]]:
-        """etcd's form; milliseconds."""
+        """Return the statistics in etcd's JSON format, with latencies in milliseconds."""
         deviation = (self.squares / self.samples) ** 0.5 if self.samples else 0.0
         latency = {
             "current": self.current_ms,
@@ -146,15 +146,18 @@ class Peering(Protocol):
         *,
         verb: str = "POST",
     ) -> None:
-        """Ask a member's peer port; `done(status, body)`, status 0 without an answer."""
+        """Send a request to a member's peer port and call `done(status, body)`.
+
+        The status is 0 if there was no response.
+        """
         ...
 
     def active_since(self, member: int) -> int:
-        """Since when a member is reachable, in monotonic ns; 0 when it is not."""
+        """Return when the member became reachable, in monotonic ns, or 0 if it is unreachable."""
         ...
 
     def versions_of_others(self) -> list[str] | None:
-        """The server version of every other member; None while one is not known."""
+        """Return the server version of every other member; None while one is not known."""
         ...
 
     def go_versions(self) -> list[str]:
@@ -175,7 +178,7 @@ class Network(Protocol):
 
     @property
     def peers(self) -> Peering:
-        """`NoPeers` until there is another member."""
+        """The links to other members, or `NoPeers` until there is another member."""
         ...
 
 

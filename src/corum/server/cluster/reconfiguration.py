@@ -1,5 +1,4 @@
-"""Configuration changes: proposed with a JSON context, checked and applied in log order (peer-wire
-§7)."""
+"""Proposes membership changes, then validates and applies them in log order (peer-wire §7)."""
 
 from __future__ import annotations
 
@@ -102,7 +101,7 @@ class Reconfiguration:
         if any(_removes(entry, self._members.local) for entry in changes):
             self._handover.leave()
 
-    # ---- what may be proposed (etcd: `--strict-reconfig-check`)
+    # ---- checks before proposing (etcd: `--strict-reconfig-check`)
 
     def check_add(self, member: Member) -> None:
         """Raise an error if adding `member` may not be proposed now."""
@@ -157,11 +156,11 @@ class Reconfiguration:
     def promote(
         self, member: int, done: Callable[[BaseException | None], None], token: str | None = None
     ) -> None:
-        """Make a learner that has caught up a voter; a follower has the leader do it, which asks
-        for the client's `token` again.
+        """Promote a learner that has caught up.
 
-        A learner proposes its own promotion (--auto-promote), like any other change of members: it
-        has no client and no token, and `SelfPromotion` has confirmed that it has caught up.
+        A follower forwards the request to the leader, which checks the client's `token` again. With
+        --auto-promote, a learner proposes its own promotion without a token, after `SelfPromotion`
+        has confirmed that it has caught up.
         """
 
         def finished(error: BaseException | None) -> None:
@@ -193,10 +192,10 @@ class Reconfiguration:
     def _promoted(
         self, member: int, error: BaseException | None, done: Callable[[BaseException | None], None]
     ) -> None:
-        """The leader has promoted: answer when this member has applied it too.
+        """Call `done` once this member has applied the promotion that the leader reported.
 
-        The member list changes only when an entry is applied. If it changed here, the entry would
-        be refused when it arrives, and this member would count other voters than the rest.
+        Do not update the member list here. The entry would then be rejected when it arrives, and
+        this member would disagree with the others about who votes.
         """
         if error is not None or not self._members.get(member).is_learner:
             done(error)
@@ -204,7 +203,7 @@ class Reconfiguration:
             self._reads.confirm(lambda: done(None), done)
 
     def apply(self, entry: Entry) -> None:
-        """Check the change against the list as it is now; a refused one becomes a no-op."""
+        """Validate and apply a committed membership change. An invalid change becomes a no-op."""
         change = raftpb.ConfChange.FromString(entry.data)
         waiter = self._proposals.waiting.pop(change.id, None)
         error: errors.EtcdError | None = None
@@ -286,7 +285,7 @@ class Reconfiguration:
             members.check_add(_added(change))
 
     def _change(self, change: raftpb.ConfChange) -> Writes:
-        """Make a checked change."""
+        """Apply a validated change to the member list, and return the backend writes."""
         members = self._members
         kind = change.type
         if kind == raftpb.ConfChangeRemoveNode:
@@ -299,7 +298,7 @@ class Reconfiguration:
 
 
 def _removes(entry: Entry, member: int) -> bool:
-    """Would this entry remove that member?"""
+    """Whether the entry removes `member` from the cluster."""
     if entry.type != EntryType.CONF_CHANGE:
         return False
     try:
@@ -311,14 +310,14 @@ def _removes(entry: Entry, member: int) -> bool:
 
 
 def _added(change: raftpb.ConfChange) -> Member:
-    """The member that a change adds."""
+    """Return the member that a change adds."""
     member = Member.from_json(change.context)
     member.is_learner = change.type == raftpb.ConfChangeAddLearnerNode
     return member
 
 
 def conf_state_json(state: ConfState) -> bytes:
-    """The form of bucket meta's `confState`."""
+    """Encode the configuration as it is stored under `confState` in the meta bucket."""
     raw: dict[str, object] = {"voters": list(state.voters)}
     for name in ("learners", "voters_outgoing", "learners_next"):
         ids = getattr(state, name)

@@ -1,4 +1,4 @@
-"""A learner that becomes a voting member as soon as it has caught up (--auto-promote)."""
+"""Promotes this learner to a voter as soon as it has caught up (--auto-promote)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 PAUSE_NS: Final = 2 * NS_PER_S
-"""Between two attempts."""
+"""The delay between two promotion attempts."""
 
 
 class SelfPromotion:

@@ -53,7 +53,7 @@ class Installation:
 
     @property
     def active(self) -> bool:
-        """Does a snapshot wait to be shown to Raft?"""
+        """Whether a received snapshot is waiting to be passed to Raft."""
         return self._offer is not None
 
     def offer(self, message: Message, done: Done) -> None:
@@ -64,7 +64,10 @@ class Installation:
         self.step()
 
     def step(self) -> None:
-        """Once per turn while `active`."""
+        """Pass the waiting snapshot to Raft if the backend is idle.
+
+        Called each turn while `active`.
+        """
         if self._offer is None or self._installing:
             return
         if not self.commits.resting or self.defragmentation.active:
@@ -83,7 +86,7 @@ class Installation:
 
     @property
     def installing(self) -> bool:
-        """Has Raft taken a snapshot that is not yet in place?"""
+        """Whether Raft has accepted a snapshot that is not installed yet."""
         return self._installing
 
     def keep(self, snapshot: Snapshot) -> None:

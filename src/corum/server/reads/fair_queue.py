@@ -15,9 +15,13 @@ from corum import errors
 from corum.server.callers import PEER, Meta
 
 FULL_QUEUES_MAX: Final = 32
-"""With as many reads as this many full queues, clients with more than the average are refused."""
+"""Overall limit, as a multiple of the per-client limit.
+
+Beyond it, clients with at least the average number of waiting reads are refused.
+"""
 ANSWERS_MIN: Final = 2
-"""A client may hold this many answers of any size, so that it can read within a range stream."""
+"""A client may always hold this many answers, so that it can issue a read while it consumes a range
+stream."""
 
 _DUE: Final = attrgetter("due")
 
@@ -118,7 +122,10 @@ class FairQueue:
         return ticket
 
     def hold(self, ticket: Ticket, size_bytes: int, *, is_running: bool = False) -> None:
-        """Count the ticket's answer. While `is_running`, the client's other reads wait."""
+        """Charge the ticket's answer to the memory budget.
+
+        While `is_running`, the client's other reads wait.
+        """
         self.remove(ticket)
         account = self._account(ticket.client)
         ticket.queue, ticket.held_bytes, ticket.is_running = self, size_bytes, is_running
@@ -161,7 +168,10 @@ class FairQueue:
         return has_share and not account.is_running
 
     def _fits(self, account: _Account, cost_bytes: int) -> bool:
-        """Large reads get memory in order, and leave an eighth of the budget to small ones."""
+        """Whether a read fits in the memory budget.
+
+        Large reads get memory in queue order, and leave an eighth of the budget to small ones.
+        """
         if cost_bytes <= self._budget_bytes // 32:
             return self._charged_bytes < self._budget_bytes
         charged_bytes = self._charged_with(account, cost_bytes)

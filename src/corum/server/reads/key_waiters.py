@@ -18,7 +18,7 @@ class LongCall(Protocol):
     """A call that stays open for longer than a proposal takes."""
 
     def gone(self) -> None:
-        """Its client went away."""
+        """Handle the client's disconnect."""
         ...
 
     def leaderless(self) -> None:
@@ -26,11 +26,11 @@ class LongCall(Protocol):
         ...
 
     def blocked(self) -> None:
-        """Its client does not keep up with the answers."""
+        """Pause sending, because the client reads too slowly."""
         ...
 
     def writable(self) -> None:
-        """Its client has caught up."""
+        """Resume sending, because the client has caught up."""
         ...
 
 
@@ -49,7 +49,7 @@ class KeyWaiter:
 
 
 class Listeners:
-    """Waiters by the key, or by the folder (a prefix that ends with a slash), they listen to."""
+    """Indexes waiters by key or by folder (a prefix that ends with a slash)."""
 
     def __init__(self) -> None:
         self._keys: dict[bytes, list[KeyWaiter]] = {}
@@ -76,7 +76,7 @@ class Listeners:
         self.waiting = bool(self._keys or self._folders)
 
     def notify(self, changes: Iterable[Change]) -> None:
-        """Changes were applied."""
+        """Remove and call the listeners that the applied changes affect."""
         for change in changes:
             for waiter in self._of(change[1]):
                 if change[0] > waiter.after:

@@ -31,15 +31,18 @@ class Cancelled(Exception):
 
 
 def big_body(job: RangeJob, header: bytes, reading: Lock, ticket: Ticket) -> list[bytes]:
-    """`range_body` of a job, made by a worker in pieces that are never joined. Copying a million
-    records in one go would hold the interpreter, and with it all puts, for 200 ms."""
+    """Encode a job's RangeResponse as a list of pieces, in a worker.
+
+    The pieces are not joined: copying a million records at once would hold the GIL, and delay all
+    puts, for 200 ms.
+    """
     pieces = [header, *map(kv_fields, _read(job, reading, ticket))]
     pieces.append(_tail_of(job))
     return pieces
 
 
 def big_txn_body(view: View, reads: ReadView, header: bytes, ticket: Ticket) -> list[bytes]:
-    """`txn_body` of a transaction of ranges, in pieces like `big_body`."""
+    """Run a read-only transaction, and encode its response in pieces like `big_body`."""
     try:
         result = read(reads, ticket.request)
     finally:
@@ -98,7 +101,7 @@ def _tail_of(job: RangeJob) -> bytes:
 def range_chunks(
     pieces: Iterable[list[bytes]], header: bytes, tail: Callable[[], bytes]
 ) -> list[bytes]:
-    """RangeStreamResponses: disjoint kvs; header, more and count come with the last."""
+    """Split KeyValues into RangeStreamResponses. The last has the header, `more` and `count`."""
     chunks: list[bytes] = []
     waiting: list[bytes] = []
     for kvs in pieces:
@@ -114,5 +117,5 @@ def range_chunks(
 
 
 def big_stream(job: RangeJob, header: bytes, reading: Lock, ticket: Ticket) -> list[bytes]:
-    """`range_chunks` of a job."""
+    """Run a range job and encode its result as RangeStreamResponses."""
     return range_chunks(_read(job, reading, ticket), header, lambda: _tail_of(job))

@@ -16,7 +16,7 @@ SORTED_AT_ONCE: Final = 5_000
 
 
 def lease_list(leases: list[Lease], header: bytes) -> bytes:
-    """Return a LeaseLeasesResponse: the first to expire first, and equal ones by id."""
+    """Encode a LeaseLeasesResponse, sorted by expiry time and then by id."""
     pieces = [
         sorted([(lease.deadline_ns or 0, lease.id) for lease in leases[at : at + SORTED_AT_ONCE]])
         for at in range(0, len(leases), SORTED_AT_ONCE)

@@ -26,7 +26,7 @@ if the caller has the permission; `serve` raises nothing."""
 
 
 class Reads:
-    """Reads between their arrival and the moment they may be served."""
+    """Queues reads until their read index is confirmed and applied."""
 
     def __init__(self, timeout_ns: int, first_round: int = 0) -> None:
         """`first_round` must be unique across members and restarts."""
@@ -49,8 +49,10 @@ class Reads:
         self._gathered.append((serve, call, request, meta))
 
     def confirm(self, then: Callable[[], None], failed: Callable[[BaseException], None]) -> None:
-        """Call `then` when this member has applied all that is committed now, `failed(error)` when
-        that cannot be confirmed in time. Raises TOO_MANY_REQUESTS."""
+        """Call `then` once this member has applied all currently committed entries.
+
+        On a timeout, call `failed(error)` instead. Raises TOO_MANY_REQUESTS.
+        """
         self.add(lambda *_: then(), _Confirmation(failed), None)
 
     def begin_round(self, now_ns: int) -> bytes | None:
@@ -66,13 +68,13 @@ class Reads:
         return context
 
     def confirmed(self, context: bytes, index: int) -> None:
-        """Raft confirmed that `index` was committed when the round began."""
+        """Record the read index that Raft confirmed for a round."""
         found = self._rounds.pop(context, None)
         if found is not None:
             self._confirmed.append((index, found[0], found[1]))
 
     def ready(self, applied: int) -> list[Read]:
-        """Reads whose index has been applied, in order of their rounds."""
+        """Remove and return the reads whose index has been applied, in order of their rounds."""
         confirmed = self._confirmed
         if not confirmed or confirmed[0][0] > applied:
             return []
@@ -83,7 +85,7 @@ class Reads:
         return reads
 
     def retry(self, now_ns: int) -> list[bytes]:
-        """Contexts to ask again, every 500 ms while no answer came."""
+        """Return the contexts of unanswered rounds to send again, at most every 500 ms."""
         if not self._rounds or now_ns < self._retry_at_ns:
             return []
         self._retry_at_ns = now_ns + RETRY_NS
@@ -91,7 +93,7 @@ class Reads:
         return list(self._rounds)
 
     def overdue(self, now_ns: int) -> list[Read]:
-        """Reads whose time is up, to be failed by the caller."""
+        """Remove and return the reads that timed out. The caller must fail them."""
         late: list[Read] = []
         for context, (reads, deadline_ns) in list(self._rounds.items()):
             if deadline_ns > now_ns:

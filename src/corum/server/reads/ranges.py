@@ -41,9 +41,9 @@ from corum.values import NS_PER_MS, NS_PER_S
 SMALL_KEYS: Final = 16
 SMALL_BYTES: Final = SMALL_KEYS * BUDGET_KEY_BYTES
 SLICE_NS: Final = 5 * NS_PER_MS
-"""The loop's time in one turn for new reads, and again for each queue."""
+"""Time budget per turn. It applies separately to new reads and to each queue."""
 JOBS_MAX: Final = 2
-"""Large reads that run at once. More would wait in the workers' queue, which is not fair."""
+"""Limit on concurrent large reads. More would wait in the workers' queue, which is not fair."""
 UNJOINED_BYTES_MIN: Final = 2_048
 """From this average size on, a range's KeyValues are not joined into one buffer."""
 
@@ -77,7 +77,7 @@ class Ranges:
         self.medium = FairQueue(limits.medium_answers_bytes, limits.waiting_reads_max)
         self.large = FairQueue(limits.large_answers_bytes, limits.waiting_reads_max)
         self.wants_turn = False
-        """Reads wait only for the loop's time."""
+        """Whether a time slice ran out, so that queued reads need another turn."""
         self._spent_ns = 0
         self._running = 0
         self._reading = Lock()
@@ -88,7 +88,7 @@ class Ranges:
         self._requests = metrics.request_duration_seconds.labels("Range", "true")
 
     def timed(self, serve: Callable[[Any], None], reads: object) -> None:
-        """Serve a batch of reads. The ranges that are answered at once share its time evenly."""
+        """Serve a batch of reads, and record the average duration of those answered at once."""
         before = self.ranges_total - self._queued_total
         start_ns = self._clock()
         serve(reads)
@@ -104,7 +104,7 @@ class Ranges:
     # ---- new reads
 
     def serve_key(self, call: int, key: bytes, meta: Meta) -> None:
-        """Answer a RangeRequest for one key and nothing else, the commonest read."""
+        """Answer a single-key RangeRequest without options, the most common read."""
         self.ranges_total += 1
         kv = self._store.get(key)
         if kv is None or len(kv) <= SMALL_BYTES:
@@ -127,7 +127,7 @@ class Ranges:
         self._arrive(TXN, call, plan, meta)
 
     def now(self, request: Any) -> RangeResult:
-        """The result at once, for a range that is known to be small."""
+        """Read a range synchronously. The range must be known to be small."""
         return self._store.range(request.key, request.range_end, range_options(request))
 
     def _arrive(self, kind: int, call: int, request: Any, meta: Meta) -> None:
@@ -170,7 +170,10 @@ class Ranges:
         return header if kv is None else b"%b\x12%b%b\x20\x01" % (header, varint(len(kv)), kv)
 
     def _tried(self, ticket: Ticket, answer: Message | None, queue: FairQueue) -> None:
-        """Send the answer that the loop has built, or pass the read on towards a worker."""
+        """Send the answer if the loop could build it.
+
+        Otherwise queue the read as large, or start its worker if it came from that queue.
+        """
         if answer is not None:
             answer, size_bytes = _converted(answer, self._out.converters.get(ticket.call))
             queue.hold(ticket, size_bytes)
@@ -196,7 +199,10 @@ class Ranges:
         return ticket
 
     def _ended(self, ticket: Ticket) -> None:
-        """The answer is sent, or the call was cancelled. A worker stops at its next piece."""
+        """Release the ticket of an answered or cancelled call.
+
+        A running worker stops at its next piece.
+        """
         ticket.has_ended = True
         if ticket.queue is not None and not ticket.is_running:
             ticket.queue.remove(ticket)
@@ -210,7 +216,10 @@ class Ranges:
             self._out.error(ticket.call, error)
 
     def _estimate(self, ticket: Ticket) -> int:
-        """Estimate a read's cost in bytes. A transaction's first ranges stand for all of them."""
+        """Estimate a read's cost in bytes.
+
+        For a transaction, extrapolate from its first four ranges.
+        """
         request, reads = ticket.request, self._store.reads
         ranges = [one for _, one in steps_of(request)] if ticket.kind == TXN else [request]
         costs = [reads.estimate(one.key, one.range_end, range_options(one)) for one in ranges[:4]]

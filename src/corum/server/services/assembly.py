@@ -19,7 +19,7 @@ from corum.server.traffic.meter import Meter
 
 
 def services_of(node: Node) -> Services:
-    """Call this once for a node: some services keep state."""
+    """Build the node's services. Call this only once per node, because some keep state."""
     ports, config, admission, out = node.ports, node.config, node.admission, node.out
     auth, proposals, reads, state = node.auth, node.proposals, node.reads, node.state
     steps = _step_context(node)

@@ -1,4 +1,4 @@
-"""The Auth service (rpc §9). Every call goes through the log, passwords only as hashes."""
+"""The Auth service (rpc §9). Every call goes through the log; passwords are hashed first."""
 
 from __future__ import annotations
 

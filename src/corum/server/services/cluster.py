@@ -25,7 +25,7 @@ from corum.values import NS_PER_S, MemberId
 
 @dataclass(eq=False, repr=False)
 class ClusterService:
-    """The `member_` methods answer gRPC calls. They share the others with the v2 API."""
+    """Lists and changes members. The `member_` methods serve gRPC; the v2 API uses the rest."""
 
     _state: NodeState
     _members: Members

@@ -22,7 +22,7 @@ from corum.server.services.multi_step import MultiStepCall, Recipe, Step, StepCo
 
 
 def folder_of(name: bytes) -> bytes:
-    """Prefix of all keys of a lock or an election."""
+    """Return the prefix of all keys of a lock or an election."""
     return name + b"/"
 
 
@@ -162,7 +162,7 @@ class ElectionService(_Recipes):
         return self.context.headers.at(answer.header.revision)
 
     def resign(self, call: Rpc) -> None:
-        """A leader steps down; no error when it does not lead any more."""
+        """Give up leadership. This also succeeds if the caller is no longer the leader."""
         self._start(call, self._resign)
 
     def _resign(self, call: MultiStepCall, request: Any) -> Recipe:
@@ -172,7 +172,7 @@ class ElectionService(_Recipes):
         return self.context.headers.at(answer.header.revision)
 
     def leader(self, call: Rpc) -> None:
-        """The leader of an election, and its last value."""
+        """Answer with the current leader's key and value."""
         self._start(call, self._leader)
 
     def _leader(self, call: MultiStepCall, request: Any) -> Recipe:

@@ -76,7 +76,7 @@ class KvService:
         value: bytes,
         plain: bool,
     ) -> None:
-        """`plain`: the request has nothing but key and value."""
+        """Propose a put. `plain` means that the request has only a key and a value."""
         self._writes.put(call, message, meta, request, key, value, plain)
 
     def delete_range(self, call: int, message: bytes, meta: Meta, request: Any) -> None:
@@ -84,7 +84,10 @@ class KvService:
 
     @property
     def takes_guarded_puts(self) -> bool:
-        """`guarded_put` checks no permissions, so it is off while authentication is on."""
+        """Whether `guarded_put` may be used.
+
+        It checks no permissions, so authentication must be off.
+        """
         return not self._auth.authorizer.enabled
 
     def guarded_put(self, call: int, message: bytes, meta: Meta, request: GuardedPut) -> None:

@@ -24,7 +24,7 @@ from corum.server.writes.proposals import Proposals
 from corum.values import LeaseId
 
 INLINE_LEASES_MAX: Final = 1_000
-"""Leases that the loop lists itself (1 ms)."""
+"""The loop encodes lists of up to this many leases itself (1 ms). A worker encodes longer ones."""
 
 
 class LeaseService:
@@ -52,14 +52,14 @@ class LeaseService:
         self._jobs = jobs
         self._rng = rng
         self._renewing: dict[int, int] = {}
-        """Renewals without an answer, by stream."""
+        """The number of unanswered renewals on each stream."""
         self._ended: set[int] = set()
-        """Streams whose client sends no more, to be finished after their last answer."""
+        """Half-closed streams, which end after their last answer."""
         self._asking: list[int] = []
-        """Calls that ask for all leases while a worker lists them for others."""
+        """LeaseLeases calls that wait for the next listing."""
         self._listing = False
         self._answer = rpc.LeaseKeepAliveResponse()
-        """The answer to a renewal. It is reused, because filling one costs half of making one."""
+        """A reused response message. Refilling it costs half as much as creating one."""
 
     def grant(self, call: Rpc) -> None:
         """Grant a lease with the requested id, or a random positive one."""
@@ -77,10 +77,10 @@ class LeaseService:
         self._proposals.add(LEASE_REVOKE, call.message, call.request, call.id, prefix=call.user)
 
     def opened(self, call: int, meta: Meta) -> None:
-        """A keep-alive stream has no state until its first renewal."""
+        """Do nothing: a keep-alive stream has no state until its first renewal."""
 
     def half_closed(self, call: int) -> bool:
-        """The client sends no more: finish when everything is answered."""
+        """End a half-closed stream once all its renewals are answered."""
         if call in self._renewing:
             self._ended.add(call)
         else:
@@ -88,12 +88,12 @@ class LeaseService:
         return False
 
     def closed(self, call: int) -> None:
-        """The client is gone."""
+        """Forget a closed stream."""
         self._renewing.pop(call, None)
         self._ended.discard(call)
 
     def keep_alive(self, call: Rpc) -> None:
-        """One renewal; an unknown or expired lease is answered with TTL 0, not with an error."""
+        """Renew a lease. An unknown or expired lease gets TTL 0 rather than an error."""
         self._renewing[call.id] = self._renewing.get(call.id, 0) + 1
         self._leases.renew(LeaseId(call.request.ID), self, call.id)
 
@@ -120,7 +120,7 @@ class LeaseService:
         self._out.error(call, error)
 
     def time_to_live(self, call: Rpc) -> None:
-        """Remaining and granted TTL; -1 for a lease that is not there."""
+        """Answer with the remaining and granted TTL. An unknown lease has TTL -1."""
         self._leases.time_to_live(call.request, lambda result: self._answer_ttl(call.id, result))
 
     def _answer_ttl(self, call: int, result: Any) -> None:
@@ -131,7 +131,7 @@ class LeaseService:
         self._out.replies.append((call, header + result.SerializeToString()))
 
     def leases(self, call: Rpc) -> None:
-        """All leases, the first to expire first."""
+        """List all leases in order of expiry."""
         self._asking.append(call.id)
         if not self._listing:
             self._list()

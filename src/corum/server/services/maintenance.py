@@ -52,7 +52,7 @@ class MaintenanceService:
         self._proposals.add(ALARM, call.message, call.request, call.id, prefix=call.user)
 
     def status(self, call: Rpc) -> None:
-        """The state of this member. Learners answer it, too, and no leader is needed."""
+        """Report this member's status. This also works on a learner and without a leader."""
         me = self._members.me
         response = rpc.StatusResponse(
             version=self._config.server_version,
@@ -83,7 +83,7 @@ class MaintenanceService:
         return found
 
     def hash(self, call: Rpc) -> None:
-        """CRC-32C over the whole backend, by a worker."""
+        """Compute the CRC-32C of the whole backend in a worker."""
         revision = self._store.revision
 
         def done(result: Any) -> None:
@@ -96,7 +96,7 @@ class MaintenanceService:
         self._hashing.whole(done)
 
     def hash_kv(self, call: Rpc) -> None:
-        """CRC-32C over the keys up to a revision, by a worker."""
+        """Compute the CRC-32C of the keys up to a revision in a worker."""
         revision = self._store.revision
 
         def done(result: Any) -> None:
@@ -114,7 +114,7 @@ class MaintenanceService:
         self._hashing.up_to(call.request.revision, done)
 
     def defragment(self, call: Rpc) -> None:
-        """Rewrite this member's backend without holes."""
+        """Rewrite this member's backend without its free pages."""
         self._defragmentation.start(lambda error: self._finish(call.id, error))
 
     def _finish(self, call: int, error: BaseException | None) -> None:
@@ -124,7 +124,7 @@ class MaintenanceService:
             self._out.error(call, error)
 
     def snapshot(self, call: Rpc) -> None:
-        """The whole backend as a bbolt file in pieces, its SHA-256 last."""
+        """Stream the backend as a bbolt file, followed by its SHA-256."""
         self._downloads.send_to_client(call.id)
 
     def move_leader(self, call: Rpc) -> None:

@@ -32,16 +32,16 @@ from corum.server.writes.apply import Applier
 from corum.server.writes.proposals import Proposals
 
 SESSION_TTL_S: Final = 60
-"""TTL of the lease that a call without one gets. Nobody renews it."""
+"""TTL of the lease granted to a call that names no lease. It is never renewed."""
 CALLS_MAX: Final = 100_000
-"""Calls under way; beyond it TOO_MANY_REQUESTS."""
+"""Limit on concurrent calls. Further ones fail with TOO_MANY_REQUESTS."""
 UNSENT_MAX: Final = 1_000
-"""Messages for an observer that does not read; then its call ends."""
+"""Limit on messages queued for a slow observer. Beyond it, the call ends."""
 
 Step: TypeAlias = Callable[["MultiStepCall"], None]
-"""Starts something that ends in `call.resume(result)`."""
+"""Starts an operation that calls `call.resume(result)` when it finishes."""
 Recipe: TypeAlias = Generator[Step, Any, bytes | None]
-"""Its result answers the call; None ends a stream."""
+"""A generator of steps. It returns the response, or None to end a stream."""
 
 
 @dataclass(eq=False, repr=False)
@@ -144,7 +144,7 @@ class MultiStepCall:
             self.resume(errors.CLIENT_CANCELED())
 
     def leaderless(self) -> None:
-        """See `LongCall`; ends streams only, and only of clients that demand a leader."""
+        """End the call with NO_LEADER if it is a stream whose client requires a leader."""
         if self.streams and self.meta[HAS_LEADER] == "true":
             self.gone()
             self.context.out.error(self.id, errors.NO_LEADER())
@@ -170,7 +170,7 @@ class MultiStepCall:
         self.context.out.messages += [(self.id, message) for message in unsent]
 
     def send(self, message: bytes) -> None:
-        """A message of a stream. Raises when the client has left too many unread."""
+        """Send a stream message. Raises if the client has too many unread messages."""
         if not self._full:
             self.context.out.messages.append((self.id, message))
         elif len(self._unsent) < UNSENT_MAX:
@@ -225,7 +225,7 @@ class MultiStepCall:
         return self._one(folder, sort_order=rpc.RangeRequest.ASCEND)
 
     def change(self, key: bytes, after: int, *, whole: bool = True) -> Generator[Step, Any, Change]:
-        """The first change after a revision, of a key or of a folder."""
+        """Wait for the first change of a key or folder after revision `after`, and return it."""
 
         def listen(call: MultiStepCall) -> None:
             def changed(change: Change) -> None:
@@ -263,7 +263,7 @@ class MultiStepCall:
 
 
 def _proposed(operation: int, message: Any, request: Any, user: bytes) -> Step:
-    """Replicate a request; the result is its response's bytes."""
+    """Return a step that proposes a request and resumes with the encoded response."""
 
     def propose(call: MultiStepCall) -> None:
         call.context.proposals.add(
@@ -279,5 +279,5 @@ def _proposed(operation: int, message: Any, request: Any, user: bytes) -> Step:
 
 
 def end_of(folder: bytes) -> bytes:
-    """The end of the range of a folder's keys."""
-    return folder[:-1] + b"0"  # what follows the slash
+    """Return the end of the range of a folder's keys."""
+    return folder[:-1] + b"0"  # "0" is the byte after "/"

@@ -28,10 +28,13 @@ class UsageService:
         self._jobs = jobs
         self._read_bytes = 0
         self._waiting: dict[Query, list[Done]] = {}
-        """The first query is running. Callers with equal queries share its result."""
+        """Callbacks by query, so that equal queries share a result.
+
+        The first query is the running one.
+        """
 
     def measure(self, query: Query, done: Done) -> None:
-        """Raises TOO_MANY_REQUESTS."""
+        """Queue a query, and call `done` with its result. Raises TOO_MANY_REQUESTS."""
         if sum(map(len, self._waiting.values())) >= WAITING_MAX:
             raise errors.TOO_MANY_REQUESTS()
         is_idle = not self._waiting

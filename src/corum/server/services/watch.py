@@ -23,7 +23,7 @@ PROGRESS_JITTER: Final = 0.1
 
 @dataclass(eq=False, repr=False)
 class WatchService:
-    """One bidirectional method; every message creates, cancels or asks for progress."""
+    """Serves Watch streams. Each message creates a watch, cancels one, or requests progress."""
 
     _config: NodeConfig
     _state: NodeState
@@ -35,7 +35,7 @@ class WatchService:
     _rng: Random
 
     def opened(self, call: int, meta: Meta) -> None:
-        """A stream began; its progress interval carries up to 10 % of jitter."""
+        """Register a new stream, adding up to 10 % of jitter to its progress interval."""
         interval = self._config.watch_progress_ns
         jitter = int(interval * PROGRESS_JITTER * self._rng.random())
         self._hub.open(call, self._state.now_ns, interval + jitter, meta[PEER])
@@ -45,7 +45,7 @@ class WatchService:
         return True
 
     def closed(self, call: int) -> None:
-        """The call is gone."""
+        """Remove a closed stream and its watches."""
         self._readers.watch_users.pop(call, None)
         self._hub.close(call)
 

@@ -39,7 +39,8 @@ _BLOCKING: Final = ("/Lock", "/Campaign", "/Observe", "/Snapshot", "/Watch")
 
 
 class Sampler:
-    """Picks the first items of a period with weight 1, then ever fewer with a doubling weight."""
+    """Samples every item at the start of a period, then repeatedly halves the rate and doubles the
+    weight."""
 
     def __init__(self) -> None:
         self._rng = Random(0)
@@ -89,7 +90,7 @@ class _Call:
 
 
 class Meter:
-    """The protocols report requests to it; it finds their answers in the outbox."""
+    """Matches the requests that the protocols report with their answers in the outbox."""
 
     def __init__(
         self,
@@ -128,7 +129,7 @@ class Meter:
     def v2_request(
         self, call: int, verb: str, key: str, size_bytes: int, meta: Meta, user: str
     ) -> None:
-        """`user`: the name in the request's basic authentication, if it has any."""
+        """Start tracking a v2 request. `user` is its basic authentication name, if any."""
         if len(self._calls) < OPEN_MAX:
             head = key.encode("utf-8", "replace")
             pending = _Call(V2 + verb, head, size_bytes, meta, self._state.now_ns)
@@ -244,7 +245,7 @@ class Meter:
         return table.row(self._user(call), address_of(call.meta[PEER]), call.method(), key)
 
     def _user(self, call: _Call) -> str:
-        """Users are cached by token, because verifying a JWT is expensive."""
+        """Return the call's user. It is cached by token, because verifying a JWT is expensive."""
         if not call.user:
             token = token_of(call.meta) or ""
             call.user = self._users.get(token) or self._admission.client(call.meta).user

@@ -14,7 +14,7 @@ _BYTES: Final = 2
 
 
 class _Place:
-    """Field numbers: of the nested messages around a key, of the key, and of its range end."""
+    """Locates a key by field numbers: `path` leads to the message that has `key` and `end`."""
 
     def __init__(self, path: list[int], key: int = 1, end: int = 0) -> None:
         self.path = path

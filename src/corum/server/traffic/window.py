@@ -29,7 +29,9 @@ class Totals:
 
 
 class Table:
-    """At most `ROWS_MAX` sources. As it fills, new ones get shorter prefixes, then share a row.
+    """Holds totals for at most `ROWS_MAX` sources.
+
+    As it fills up, new sources get shorter prefixes, and finally share one row.
 
     A busy source is almost certainly among the first of its slot, so it keeps its own row.
     """

@@ -1,4 +1,4 @@
-"""Alarms that this member raises: requests through the log, so that all members know of them."""
+"""Raises and clears alarms through the log, so that all members know of them."""
 
 from __future__ import annotations
 
@@ -18,13 +18,12 @@ class AlarmRequests:
         self._proposals = proposals
         self._local = local
         self._no_space_proposed = False
-        """A NOSPACE alarm is under way through the log."""
+        """Whether a proposal to raise NOSPACE is pending."""
         self._end_proposed = False
-        """The end of a NOSPACE alarm is under way through the log."""
+        """Whether a proposal to clear NOSPACE is pending."""
 
     def raise_no_space(self) -> None:
-        """This member's quota is used up, or its disk is full. Does nothing while the alarm is
-        active or under way."""
+        """Propose a NOSPACE alarm for this member, unless one is active or already proposed."""
         if not (self._no_space_proposed or self._alarms.no_space):
             self.raise_alarm(NOSPACE, self._local, self._no_space_decided)
             self._no_space_proposed = True

@@ -31,7 +31,7 @@ class Periodic:
         self._last = 0
 
     def due(self, now_ns: int, revision: int) -> int:
-        """The revision to compact now; 0 for none. Call it a few times a second."""
+        """Return the revision to compact now; 0 for none. Call it a few times a second."""
         if now_ns < self._next_ns:
             return 0
         if not self._notes:
@@ -64,7 +64,7 @@ class ByRevision:
         self._last = 0
 
     def due(self, now_ns: int, revision: int) -> int:
-        """The revision to compact now; 0 for none."""
+        """Return the revision to compact now; 0 for none."""
         if self._next_ns is None:
             self._next_ns = now_ns + REVISION_INTERVAL_NS
         if now_ns < self._next_ns:

@@ -14,7 +14,7 @@ from corum.server.ports import Jobs
 from corum.telemetry.logger import Logger
 
 KEPT_MAX: Final = 10
-"""Compactions whose hash is kept (as etcd)."""
+"""The number of compaction hashes to keep, as in etcd."""
 
 
 class CompactionHashes:

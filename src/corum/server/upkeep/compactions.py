@@ -56,7 +56,7 @@ class Compactions:
         self._pause_ns = config.compaction_pause_ns
         self._operations_max = config.batch_operations_max
         self._waiting: list[tuple[int, Callable[[], None]]] = []
-        """(revision, receiver of the answer once the superseded rows are off the disk)."""
+        """(revision, callback) of each caller that waits for a compaction to reach the disk."""
         self.next_ns = 0
         """When the next slice is due, if there is a compaction."""
         self._seen: Compaction | None = None
@@ -77,7 +77,7 @@ class Compactions:
             self._proposals.add_own(COMPACTION, request.SerializeToString(), request)
 
     def step(self, now_ns: int) -> None:
-        """Once per turn while the store is being compacted: a slice, if it is time for one."""
+        """Run the next slice if it is due. Called once per turn during a compaction."""
         if now_ns < self.next_ns or self._backend.pending_operations > self._operations_max:
             return
         compaction = self._store.compaction
@@ -117,7 +117,7 @@ class Compactions:
         return now_ns < self._delay_end_ns and self._watch.needs_history(store.compacted)
 
     def answer(self, call: Any, result: Any) -> None:
-        """A physical compaction is answered when its rows are gone from the disk."""
+        """Answer a physical compaction once its rows are deleted from the disk."""
         out = self._out
         if isinstance(result, BaseException):
             out.error(call, result)
@@ -133,7 +133,7 @@ class Compactions:
             self._waiting.append((compaction.revision, then))
 
     def finished(self, revision: int) -> None:
-        """Rows up to `revision` are gone; a later compaction may be under way."""
+        """Notify the callers that wait for compactions up to `revision`."""
         waiting = self._waiting
         self._waiting = [one for one in waiting if one[0] > revision]
         for at, then in waiting:
@@ -141,7 +141,8 @@ class Compactions:
                 then()
 
     def restarted(self) -> None:
-        """The store was replaced, so callers that wait for its compaction are answered."""
+        """Answer the waiting callers after a snapshot replaced the store, unless it is still
+        compacting."""
         store = self._store
         if store.compaction is None:
             self.finished(store.revision)

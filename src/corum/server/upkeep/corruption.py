@@ -1,14 +1,13 @@
-"""Corruption checks: hashes of all members are compared, and a member that differs gets a CORRUPT
-alarm.
+"""Compares the members' hashes, and raises a CORRUPT alarm for a member that differs.
 
-Three checks, as in etcd: a member that starts compares itself with the others before it serves
-(`daemon/initial_check.py`); the leader compares all members with itself every
-`--corrupt-check-time`, as of now; and, every `--compact-hash-check-time`, as of the newest
-compactions, whose hashes all members keep: these are exact even while keys are written.
+There are three checks, as in etcd. A starting member compares itself with the others before it
+serves (`daemon/initial_check.py`). Every `--corrupt-check-time`, the leader compares hashes at the
+current revision. Every `--compact-hash-check-time`, it compares the hashes saved at recent
+compactions, which are exact even while keys are written.
 
-While an alarm of this kind is active, writes are refused on every member (`space.Alarms`); reads
-are not, as measured with etcd 3.5.1 and 3.7.3.
-The comparisons are pure functions; `Corruption` asks, waits and raises.
+While the alarm is active, every member refuses writes (`space.Alarms`) but serves reads, as
+measured with etcd 3.5.1 and 3.7.3. The comparisons are pure functions; `Corruption` collects the
+hashes and raises the alarms.
 """
 
 from __future__ import annotations
@@ -65,14 +64,14 @@ def parse(body: bytes) -> PeerHash | None:
 
 
 def question(revision: int) -> bytes:
-    """The body of a request for the hash up to a revision; 0 is now."""
+    """Encode a request for the hash up to `revision`. 0 means the current revision."""
     return json.dumps({"revision": revision}).encode()
 
 
 def suspects(
     local: int, before: HashKv, after: HashKv, peers: dict[int, PeerHash]
 ) -> list[tuple[int, Line]]:
-    """Members that differ at the leader's check, each with a line for the log.
+    """Return the members that are inconsistent with the leader, each with a log line.
 
     `before` and `after`: the leader's own hash before and after it asked the others for theirs as
     of `before.hash_revision`.
@@ -109,11 +108,11 @@ def suspects(
 def minority(
     local: int, mine: HashKv, peers: dict[int, PeerHash | None]
 ) -> tuple[bool, list[int], list[Line]]:
-    """(settled, members to raise an alarm for, lines) of a check as of a compaction.
+    """Compare compaction hashes, and return (settled, corrupt members, log lines).
 
-    Settled: all members answered, or one differs. Otherwise an older compaction is worth comparing.
-    Members that differ from what a quorum has are wrong; without such a quorum the wrong one is
-    unknown (`UNKNOWN_MEMBER`).
+    The check is settled if all members answered or a hash differs. Otherwise the caller should try
+    an older compaction. A member is corrupt if it disagrees with a quorum. If no quorum agrees,
+    `UNKNOWN_MEMBER` is reported.
     """
     by_hash: dict[int, list[int]] = {mine.hash: [local]}
     lines: list[Line] = []
@@ -165,7 +164,7 @@ class _Clock:
 
 
 class Corruption:
-    """The leader's checks. One at a time."""
+    """Runs the leader's periodic corruption checks, one at a time."""
 
     def __init__(
         self,
@@ -199,7 +198,7 @@ class Corruption:
         self._settled = 0
         """Compactions up to here need not be compared any more."""
 
-    # ---- when
+    # ---- scheduling
 
     def tick(self, now_ns: int) -> None:
         """Start the most overdue check. A follower only advances its timers."""
@@ -220,7 +219,7 @@ class Corruption:
         self._busy = False
         self._logger("warn", "failed to check hash KV", error=str(error))
 
-    # ---- as of now
+    # ---- check at the current revision
 
     def _check_now(self) -> None:
         self._hash(0, lambda mine: self._ask(mine.hash_revision, lambda p: self._confirm(mine, p)))
@@ -245,7 +244,7 @@ class Corruption:
             self._raise(found[0][0])
         self._end("finished peer corruption check", **{"number-of-peers-checked": len(answered)})
 
-    # ---- as of compactions
+    # ---- check of compaction hashes
 
     def _check_compactions(self) -> None:
         self._next_compaction([one for one in self._hashes if one.hash_revision > self._settled], 0)
@@ -328,7 +327,7 @@ class Corruption:
 
 
 def answer(revision: int, found: HashKv) -> bytes:
-    """The body of /members/hashkv; zeros are left out, as Go does."""
+    """Encode a /members/hashkv response. Zero fields are omitted, as in Go."""
     fields = {
         "header": {"revision": revision},
         "hash": found.hash,

@@ -1,4 +1,4 @@
-"""A member's reaction to a full disk, and to one that has free space again."""
+"""Handles a disk that fills up or regains free space."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class DiskSpace:
             self._leadership.look()
 
     def commit_failed(self, error: BaseException) -> None:
-        """The backend could not be written."""
+        """Handle a failed backend commit. Any error other than a full disk is fatal."""
         if not isinstance(error, BackendFull):
             self._fatal("failed to commit to the backend", error)
             return

@@ -19,7 +19,7 @@ from corum.server.writes.backend_commits import Commits
 
 @dataclass(eq=False, repr=False, kw_only=True)
 class Upkeep:
-    """Gives each part its slice when it has something to do."""
+    """Runs a slice of each background task that has work to do."""
 
     state: NodeState
     store: Store
@@ -53,7 +53,7 @@ class Upkeep:
         self.out.messages += self.watch.tick(now_ns)
 
     def next_ns(self, now_ns: int, latest_ns: int) -> int:
-        """When `step` has something to do again, if nothing else happens; at most `latest_ns`."""
+        """Return the time at which `step` must run again, but no later than `latest_ns`."""
         if self.watch.has_work:
             return now_ns
         if self.applier.has_unsent_changes:

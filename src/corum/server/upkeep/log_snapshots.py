@@ -25,14 +25,17 @@ RETRY_NS: Final = NS_PER_S
 
 
 BYTES_PER_ENTRY: Final = 500
-"""A snapshot contains the whole v2 tree. A large snapshot is saved only after as many entries as
-its size divided by this (decisions/0008)."""
+"""Large snapshots are saved less often: each must follow one log entry per this many of its bytes.
+
+They can be large because they contain the whole v2 tree (decisions/0008).
+"""
 FREE_BYTES: Final = 1 << 20
-"""Bytes exempt from that rule, since every snapshot contains the v2 event history."""
+"""The first bytes of a snapshot do not count for `BYTES_PER_ENTRY`, because every snapshot contains
+the v2 event history."""
 
 
 class Snapshotting:
-    """One snapshot at a time."""
+    """Takes log snapshots, one at a time."""
 
     def __init__(
         self,
@@ -67,7 +70,7 @@ class Snapshotting:
         self._unrecorded: Snapshot | None = None
         """A saved snapshot whose log record waits for segment rotation to finish."""
         self.being_sent = 0
-        """Snapshots on their way to other members: the log is not cut short meanwhile."""
+        """The number of snapshots being sent. The log is not compacted while this is nonzero."""
         self._newest = storage.snapshot()
         """The newest snapshot at the last `step`, made here or sent by a leader."""
         self._next_index, self._next_bytes = self._next_after(self._newest, 0)
@@ -90,7 +93,7 @@ class Snapshotting:
         return applied >= self._next_index or (is_large and applied > self._newest.index)
 
     def step(self) -> None:
-        """Once per turn, after entries were applied."""
+        """Start or continue a snapshot if one is due. Called each turn, after applying entries."""
         state = self._state
         if self._unrecorded is not None and self._log.ready:
             self._record(self._unrecorded)

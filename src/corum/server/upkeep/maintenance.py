@@ -20,10 +20,10 @@ DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS
 
 
 class Defragmentation:
-    """One rewrite at a time; commits wait meanwhile, reads and writes go on.
+    """Rewrites the backend file. Commits wait meanwhile, but reads and writes continue.
 
-    A running compaction finishes first: its last slice, then a commit, then the rewrite, then the
-    new file takes the old one's place, which a worker then frees.
+    A running compaction is finished and committed first. After the rewrite, the new file replaces
+    the old one, and a worker frees the old file.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class Defragmentation:
 DOWNLOADS_MAX: Final = 16
 """Limit on concurrent downloads. Each costs a worker a full scan of the backend."""
 HASHES_MAX: Final = 32
-"""Hashes that run or wait for a worker."""
+"""Limit on hash jobs that are running or queued."""
 
 
 class Hashing:
@@ -101,8 +101,7 @@ class Hashing:
         durations: Histogram,
         revision_durations: Histogram,
     ) -> None:
-        """`durations`: of hashes of the whole backend; `revision_durations`: of the keys up to a
-        revision."""
+        """`durations` records the times of `whole`, and `revision_durations` those of `up_to`."""
         self._store = store
         self._compaction_hashes = compaction_hashes
         self._jobs = jobs
@@ -153,7 +152,7 @@ class Hashing:
 
 
 class Downloads:
-    """Snapshots on their way to clients."""
+    """Tracks the snapshots that clients are downloading."""
 
     def __init__(
         self,
@@ -202,7 +201,7 @@ class Downloads:
         return True
 
     def writable(self, call: int) -> bool:
-        """The call's queue has free space again. Returns False if the call is no download."""
+        """Resume a paused download. Return False for other calls."""
         stream = self._streams.get(call)
         if stream is None:
             return False
@@ -210,7 +209,7 @@ class Downloads:
         return True
 
     def cancel(self, call: int) -> None:
-        """The call is gone."""
+        """Cancel the call's download, if it has one."""
         stream = self._streams.get(call)
         if stream is not None:
             stream.cancel()

@@ -53,7 +53,7 @@ class Slowness:
             self._leaderless_at_ns = now_ns + self._leaderless_ns
 
     def tick(self, now_ns: int) -> None:
-        """Compare the clocks, and tell when there has been no leader for long."""
+        """Detect wall-clock jumps and long periods without a leader."""
         turn_ns = self._clock.clock_ns() - now_ns  # time since the turn began
         offset_ns = self._clock.unix_time_ns() - turn_ns - now_ns
         jump_ns = offset_ns - self._wall_offset_ns

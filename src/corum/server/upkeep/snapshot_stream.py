@@ -1,7 +1,8 @@
-"""The backend as a bbolt file for a client: made by a worker, sent as fast as the client reads.
+"""Streams the backend to a client as a bbolt file, as fast as the client reads it.
 
-Pieces of 32 KiB as etcd sends them, `remaining_bytes` counting the database alone, and a last
-message with its SHA-256 (rpc §8). At most `PIECES` are in memory beside the client's queue.
+A worker produces chunks of 32 KiB, as in etcd. The last message holds the file's SHA-256, which
+`remaining_bytes` does not count (rpc §8). At most `PIECES` chunks are in memory in addition to the
+client's send queue.
 """
 
 from __future__ import annotations
@@ -47,20 +48,19 @@ class SnapshotStream:
         self._gone = False
 
     def start(self) -> None:
-        """Begin with the first pieces."""
         self._work()
 
     def blocked(self) -> None:
-        """The client does not keep up: wait for `writable`."""
+        """Pause sending, because the client reads too slowly."""
         self._blocked = True
 
     def writable(self) -> None:
-        """The call's queue has free space again."""
+        """Resume sending, because the client has caught up."""
         self._blocked = False
         self._work()
 
     def cancel(self) -> None:
-        """The call is gone."""
+        """End the download, after any running worker job has finished."""
         self._gone = True
         if not self._working:
             self._end()
@@ -76,7 +76,7 @@ class SnapshotStream:
             self._jobs.start(self._produce, self._produced)
 
     def _produce(self) -> tuple[list[bytes], bool]:
-        """Worker: the next messages, and whether they are the last."""
+        """Return the next messages, and whether they are the last. Runs in a worker."""
         if self._gone:
             return [], True
         if self._pieces is None:

@@ -1,7 +1,8 @@
 """The quota, and the alarms that the cluster raises when a store is full (rpc §4, §8).
 
-Two checks, as in etcd: the contacted member refuses before it proposes and has the alarm raised;
-a write that slipped through is applied on every member alike, and its answer becomes the error.
+The quota is checked twice, as in etcd. Before proposing, a member refuses a write that does not fit
+and raises the alarm. A write that exceeds the quota only when it is applied still takes effect on
+every member, but its client gets an error.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ def _branch_cost(steps: list[Step]) -> int:
 
 
 def cost_of(operation: int, request: Any) -> int:
-    """Estimated size of an entry's effect; 0 for entries that free space or only read."""
+    """Estimate the bytes that a request adds; 0 if it only deletes or reads."""
     if operation == op.PUT:
         if type(request) is tuple:
             key, stored = cast("tuple[bytes, bytes]", request)
@@ -64,7 +65,7 @@ def cost_of(operation: int, request: Any) -> int:
 
 
 def alarm_bytes(member: int, alarm: int) -> bytes:
-    """An AlarmMember message: the key of bucket `alarm`."""
+    """Encode an AlarmMember message, which is the alarm's key in the `alarm` bucket."""
     out = b"\x08" + varint(member) if member else b""
     return out + b"\x10" + varint(alarm) if alarm else out
 
@@ -87,7 +88,7 @@ class Alarms:
         self._refresh()
 
     def get(self, member: int, alarm: int) -> list[tuple[int, int]]:
-        """Active alarms of this kind (0 = all) of this member (0 = all), sorted."""
+        """Return the matching (member, alarm) pairs, sorted. An argument of 0 matches all."""
         return sorted(a for a in self._active if (member in (0, a[0])) and (alarm in (0, a[1])))
 
     def activate(self, member: int, alarm: int) -> list[tuple[int, int]]:
@@ -107,7 +108,7 @@ class Alarms:
         return [(member, alarm)]
 
     def changed(self) -> None:
-        """An alarm request was applied."""
+        """Log the active alarms after an alarm request was applied."""
         kinds = [{NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}.get(k, "?") for _, k in self.get(0, 0)]
         self._logger("warn", "alarm raised" if kinds else "alarm disarmed", alarms=kinds)
 
@@ -118,7 +119,7 @@ class Alarms:
         self.refuses_growth = self.no_space or self.corrupt
 
     def refusal(self) -> errors.EtcdError:
-        """The error for a put; the worse alarm first."""
+        """Return the error for a refused put. CORRUPT takes precedence over NO_SPACE."""
         return errors.CORRUPT() if self.corrupt else errors.NO_SPACE()
 
 
@@ -168,14 +169,14 @@ class Space:
             raise errors.NO_SPACE()
 
     def free_bytes(self) -> int:
-        """Bytes that may still be written; a huge number without a quota."""
+        """Return the remaining quota in bytes, or a huge number if there is no quota."""
         quota = self.quota_bytes
         return quota - self.used_bytes - 1 if quota > 0 else 1 << 62
 
     def guarded(
         self, operations: dict[int, Callable[[Any], object]]
     ) -> dict[int, Callable[[Any], object]]:
-        """The same operations for a store that is nearly full.
+        """Return `operations` with quota checks added, for use when the store is nearly full.
 
         An entry that was admitted below the quota but no longer fits is carried out, as on every
         other member, but answered with NO_SPACE, and the alarm is raised (as in etcd).
@@ -197,6 +198,6 @@ class Space:
         return operations | {one: guard(one) for one in (op.PUT, op.TXN, op.LEASE_GRANT)}
 
     def exceeded(self, cost_bytes: int) -> bool:
-        """Would the store be over its quota? A request without cost always fits."""
+        """Whether adding `cost_bytes` would reach the quota. A cost of 0 always fits."""
         quota = self.quota_bytes
         return quota > 0 and cost_bytes > 0 and self.used_bytes + cost_bytes >= quota

@@ -19,14 +19,17 @@ from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 WARNINGS: Final = (90, 80)
-"""Per cent of the quota that are worth a line in the log."""
+"""Percentages of the quota at which a warning is logged."""
 MARGIN: Final = 5
 """Usage must fall this many percentage points below a threshold to rearm its warning."""
 RECOVERED: Final = 90
 """Per cent of the quota below which the alarm ends."""
 PAUSE_NS: Final = 3 * NS_PER_S
-"""Space must be free for this long. So the alarm does not flap, and a script written for etcd
-(compact, defrag, disarm) finds it still on."""
+"""Space must stay free this long before the alarm is cleared.
+
+This prevents flapping, and a script written for etcd (compact, defrag, disarm) still finds the
+alarm active.
+"""
 
 
 class SpaceRecovery:
@@ -46,7 +49,7 @@ class SpaceRecovery:
         members: Members,
         enabled: bool,
     ) -> None:
-        """`enabled`: alarms end by themselves."""
+        """If `enabled`, NOSPACE alarms are cleared automatically."""
         self._state = state
         self._backend = backend
         self._space = space

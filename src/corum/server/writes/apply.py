@@ -1,7 +1,7 @@
 """Applies committed entries to the state, deterministically and without raising.
 
-Every member applies every entry alike; the result of one is response bytes or an EtcdError, and
-only the member where a client waits sends it. Nothing here reads a clock that matters to state.
+Each entry produces response bytes or an EtcdError. Only the member whose client is waiting sends
+that result. The replicated state never depends on a clock.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ Result = object
 
 
 class Applier:
-    """Operations of the v3 key space, leases and alarms."""
+    """Applies operations on v3 keys, leases and alarms."""
 
     def __init__(
         self,
@@ -99,7 +99,7 @@ class Applier:
         self._changes: list[Change] = []
         """Applied changes that watchers have not received yet."""
         self._reported = 0
-        """The number of them that the listeners have received."""
+        """The number of items in `_changes` that the listeners have received."""
         self._unreported: list[Change] = []
         """Changes that watchers got in the middle of a batch, and listeners get at its end."""
         self.notify_at_ns = 0
@@ -110,7 +110,7 @@ class Applier:
     # ---- keys
 
     def range(self, request: Any) -> Result:
-        """A read that went through the log (historical etcd clients)."""
+        """Apply a range request. Old etcd versions sent reads through the log."""
         try:
             result = self.store.range(request.key, request.range_end, range_options(request))
         except errors.EtcdError as error:
@@ -118,7 +118,7 @@ class Applier:
         return range_body(result, self.headers.at(self.store.revision))
 
     def put(self, request: Any) -> Result:
-        """One key in a transaction of its own."""
+        """Put one key at a new revision."""
         if self.alarms.refuses_growth:
             return self.alarms.refusal()
         if type(request) is tuple:
@@ -153,7 +153,7 @@ class Applier:
         return self.headers.at(self.store.revision) + delete_body(result)
 
     def txn(self, request: Any) -> Result:
-        """If / then / else at one revision; checked as a whole before anything is written."""
+        """Apply a transaction at one revision. It is validated before anything is written."""
         if type(request) is GuardedPut:
             return self._guarded_put(request)
         try:
@@ -272,7 +272,7 @@ class Applier:
     # ---- leases
 
     def lease_grant(self, request: Any) -> Result:
-        """A lease under the id that the proposing member chose."""
+        """Grant a lease with the id that the proposing member chose."""
         lease = LeaseId(request.ID)
         if self.alarms.refuses_growth:
             return self.alarms.refusal()
@@ -305,7 +305,7 @@ class Applier:
         return self.headers.at(self.store.revision)
 
     def lease_checkpoint(self, request: Any) -> Result:
-        """Remaining TTLs as the leader saw them."""
+        """Store the remaining TTLs that the leader recorded."""
         for checkpoint in request.checkpoints:
             lease = LeaseId(checkpoint.ID)
             if lease in self.lessor:
@@ -357,18 +357,18 @@ def kv_fields(
 
 
 def range_body(result: RangeResult, header: bytes = b"") -> bytes:
-    """RangeResponse behind its header: stored KeyValues are spliced, not decoded."""
+    """Encode a RangeResponse after `header`. Stored KeyValues are copied without decoding."""
     return kv_fields(result.kvs, header, range_tail(result))
 
 
 def range_tail(result: RangeResult) -> bytes:
-    """The fields of a RangeResponse behind its KeyValues."""
+    """Encode `more` and `count`, the fields that follow a RangeResponse's KeyValues."""
     tail = b"\x18\x01" if result.more else b""
     return tail + b"\x20" + varint(result.count) if result.count else tail
 
 
 def delete_body(result: DeleteResult) -> bytes:
-    """DeleteRangeResponse without its header."""
+    """Encode a DeleteRangeResponse without its header."""
     body = b"\x10" + varint(result.deleted) if result.deleted else b""
     if result.prevs:
         body += b"".join([bytes_field(3, kv) for kv in result.prevs])
@@ -376,14 +376,14 @@ def delete_body(result: DeleteResult) -> bytes:
 
 
 def put_response(revision: int) -> bytes:
-    """The field of a TxnResponse that answers a put: two messages around `revision_only`."""
+    """Encode the TxnResponse field for a put whose response holds only the revision."""
     header = revision_only(revision)
     size = len(header)
     return b"\x1a%b\x12%b%b" % (varint(size + 2), varint(size), header)
 
 
 def txn_body(result: TxnResult) -> bytes:
-    """TxnResponse without its header; headers inside carry the revision only."""
+    """Encode a TxnResponse without its header. Nested headers carry only the revision."""
     parts = [b"\x10\x01"] if result.succeeded else []
     revision, bare = 0, b""
     for one in result.responses:
@@ -397,7 +397,7 @@ def txn_body(result: TxnResult) -> bytes:
         elif type(one) is RangeResult:
             part = bytes_field(1, range_body(one, revision_only(one.revision)))
         elif type(one) is PutResult:
-            assert one.prev is not None  # see above
+            assert one.prev is not None  # puts without `prev` were handled above
             part = bytes_field(2, revision_only(one.revision) + bytes_field(2, one.prev))
         elif type(one) is DeleteResult:
             part = bytes_field(3, revision_only(one.revision) + delete_body(one))

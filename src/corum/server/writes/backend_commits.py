@@ -16,7 +16,7 @@ from corum.telemetry.prometheus import Histogram
 from corum.values import NS_PER_S
 
 BACKLOG_BATCHES: Final = 4
-"""Batches that may gather while one is written."""
+"""Proposals pause when more than this many batches of writes wait for a running commit."""
 RETRY_NS: Final = NS_PER_S
 IDLE_NS: Final = NS_PER_S
 """Idle time after which pending index rows are committed, which makes reads faster."""
@@ -53,7 +53,7 @@ class Commits:
 
     @property
     def resting(self) -> bool:
-        """Whether no batch is on its way to the disk, not even one that waits for free space."""
+        """Whether no batch is being written or waiting for free disk space."""
         return not self.in_flight and self._stuck is None
 
     @property
@@ -64,7 +64,7 @@ class Commits:
         return self.in_flight and self._backend.pending_operations > pending_max
 
     def due(self, now_ns: int) -> bool:
-        """Is it time for the next batch?"""
+        """Whether the next batch should be committed now."""
         if self.in_flight or self.paused:
             return False
         if self._stuck is not None:

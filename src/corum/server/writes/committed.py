@@ -29,7 +29,7 @@ from corum.telemetry.logger import Logger
 class CommittedEntries:
     state: NodeState
     operations: dict[int, Callable[[Any], object]]
-    """Applies a request of each operation: the result is response bytes or an error."""
+    """The apply function of each operation. It returns response bytes or an error."""
     applier: Applier
     reconfiguration: Reconfiguration
     auth: Auth
@@ -108,7 +108,7 @@ class CommittedEntries:
             self.out.answer(waiter.call, result)
 
     def _measure(self, entries: int, start_ns: int, oldest: object) -> None:
-        """`oldest`: the request of the first entry, if it came to this member."""
+        """Record a batch's duration. `oldest` is its first entry's waiter, if proposed locally."""
         took_ns, waited_ns = self.clock_ns() - start_ns, 0
         if isinstance(oldest, Waiter):
             asked_ns = oldest.deadline_ns - self.proposals.timeout_ns

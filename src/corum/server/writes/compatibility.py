@@ -32,7 +32,7 @@ NAME_BYTES_MAX: Final = 32_768
 
 _BASE64: Final = re.compile(r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 _SHALLOW_BYTES_MAX: Final = 190
-"""A hundred nested messages take more than this."""
+"""A message of up to this size cannot reach protobuf's nesting limit of 100."""
 _HEADER_TAG: Final = b"\xa2\x06"
 
 

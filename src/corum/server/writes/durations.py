@@ -7,7 +7,7 @@ from corum.telemetry import metrics
 
 
 class ApplyDurations:
-    """Measured by the batch: reading a clock twice for each entry costs as much as a small put."""
+    """Times whole batches, because reading the clock twice per entry costs as much as a put."""
 
     def __init__(self, server: metrics.Server) -> None:
         self._applied = server.apply_duration_seconds
@@ -17,8 +17,11 @@ class ApplyDurations:
         self._counted = dict(self.counts)
 
     def batch(self, entries: int, took_ns: int, waited_ns: int) -> None:
-        """A batch was applied: its time is shared evenly among its entries. `waited_ns`: since its
-        first request came; 0 when it came to another member."""
+        """Record an applied batch, dividing its duration evenly among its entries.
+
+        `waited_ns` is the time since its first request arrived, or 0 if another member received
+        that request.
+        """
         counts, counted = self.counts, self._counted
         each_ns = took_ns // entries
         for operation, count in counts.items():

@@ -28,7 +28,7 @@ class UnknownRequest(ValueError):
 
 
 def decode(entry: Entry) -> tuple[int, int, Any]:
-    """(request id, operation, request) of a normal entry. Raises UnknownRequest."""
+    """Decode a normal entry into (request id, operation, request). Raises UnknownRequest."""
     plain = plain_put(entry.data)
     if plain is not None:
         return plain[0], op.PUT, plain[1]

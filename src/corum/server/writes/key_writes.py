@@ -16,7 +16,7 @@ from corum.server.writes.proposals import Proposals
 
 
 class KeyWrites:
-    """`message` is a valid request of the client, which becomes the log entry as it is.
+    """Proposes validated key writes. The client's `message` goes into the log entry unchanged.
 
     All methods raise what `Admission`, the authorizer and `Proposals.add` raise.
     """
@@ -45,7 +45,7 @@ class KeyWrites:
         value: bytes,
         plain: bool,
     ) -> None:
-        """`plain`: there is nothing in the request but key and value, so only they are applied."""
+        """Propose a put. `plain` means that the request has only a key and a value."""
         self._admission.check_growth(meta, PUT_COST + len(key) + len(value))
         authorizer, user = self._auth.authorizer, b""
         if authorizer.enabled:
@@ -54,19 +54,18 @@ class KeyWrites:
         self._proposals.add(PUT, message, (key, value) if plain else request, call, None, user)
 
     def delete_range(self, call: int, message: bytes, meta: Meta, request: Any) -> None:
-        """Delete a key or a range."""
         self._admission.check_writable(meta)
         self._check_before_permissions(DELETE_RANGE, message, meta)
         user = self._auth.authorizer.delete(meta, request)
         self._proposals.add(DELETE_RANGE, message, request, call, None, user)
 
     def guarded_put(self, call: int, message: bytes, meta: Meta, request: GuardedPut) -> None:
-        """A transaction that compares and puts; only while authentication is off."""
+        """Propose a compare-and-put transaction. Use this only while authentication is off."""
         self._admission.check_growth(meta, PUT_COST + request.size)
         self._proposals.add(TXN, message, request, call)
 
     def txn(self, call: int, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> None:
-        """Any other transaction that writes."""
+        """Propose a transaction that writes."""
         self._admission.check_writable(meta)
         if cost_bytes:
             self._space.admit(cost_bytes)
@@ -77,9 +76,11 @@ class KeyWrites:
     def _check_before_permissions(
         self, operation: int, message: bytes, meta: Meta, *, grows: bool = False
     ) -> None:
-        """Checks that etcd makes before it looks at the caller's permissions: a bad token, a
-        request that is too large, and when the request `grows` the store, the alarm that it is
-        full."""
+        """Raise the errors that etcd reports ahead of a permission error.
+
+        These are an invalid token, an oversized request and, if the request `grows` the store, the
+        NOSPACE alarm.
+        """
         is_large = self._proposals.is_large(message)
         is_full = grows and self._alarms.no_space
         if is_large or is_full:

@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError
 
 from corum.pb import raft_internal
 
-_PUT: Final = 0x22  # InternalRaftRequest.put, RequestHeader's field after it
+_PUT: Final = 0x22  # tag of InternalRaftRequest.put; _HEADER is the tag of its header
 _HEADER: Final = b"\xa2\x06"
 _KEY: Final = 0x0A  # PutRequest.key and value
 _VALUE: Final = 0x12
@@ -20,10 +20,10 @@ _header: Final[Any] = raft_internal.RequestHeader.FromString
 
 
 def plain_put(data: bytes) -> tuple[int, tuple[bytes, bytes]] | None:
-    """(request id, (key, value)) of an entry that puts a key of less than 128 bytes and a value of
-    1 to 16,000 or so, without options, and has a header last, as ours and Go etcd's have.
+    """Decode a plain put into (request id, (key, value)). Return None for any other entry.
 
-    None for any other entry, which has to be decoded as a whole.
+    A plain put has a key below 128 bytes, a value of 1 to about 16,000 bytes and no options, and
+    its header comes last. Other entries need the full decoder.
     """
     try:
         if data[0] != _PUT:

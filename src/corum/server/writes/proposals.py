@@ -29,23 +29,23 @@ APPLY_GAP_MAX: Final = 5_000
 """Proposals are refused beyond this many committed but unapplied entries, as in etcd."""
 
 PENDING_MAX: Final = 200_000
-"""Proposals that wait for an answer on this member."""
+"""Limit on this member's unanswered proposals."""
 
 FORWARDED_BYTES_MAX: Final = 64 * MIB
-"""Proposals of other members that are gathered for the next batch."""
+"""Limit on the size of forwarded proposals that wait for the next batch."""
 
 ENTRY_OVERHEAD: Final = 16
 """Bytes that the header of a proposal adds at most."""
 
 Answer: TypeAlias = Callable[[Any, Any], None]
-"""`answer(call, result)`: result is response bytes, or the EtcdError that came of it."""
+"""`answer(call, result)` receives the response bytes or an EtcdError."""
 
 
 class Waiter:
-    """A proposal of this member, and the caller that waits for it.
+    """A local proposal and the caller that waits for it.
 
-    It travels as `Entry.request` beside the entry. A class with slots takes 0.1 µs more to make
-    than a tuple, and less to read.
+    It is attached to its entry as `Entry.request`. A class with slots takes 0.1 µs longer to create
+    than a tuple, but is faster to read.
     """
 
     __slots__ = ("answer", "call", "deadline_ns", "operation", "request", "request_id")
@@ -59,8 +59,10 @@ class Waiter:
         answer: Answer | None,
         deadline_ns: int,
     ) -> None:
-        """`operation`: 0 for a configuration change. `answer`: takes the result instead of
-        `call`."""
+        """`operation` is 0 for a configuration change.
+
+        If `answer` is set, it receives the result instead of `call`.
+        """
         self.request_id = request_id
         self.call = call
         self.operation = operation
@@ -153,7 +155,7 @@ class Proposals:
         return request_id
 
     def add_own(self, op: int, message: bytes, request: Any, answer: Answer | None = None) -> None:
-        """Queue a request of this member's own. Raises as `add`."""
+        """Queue an internal request. Raises the same errors as `add`."""
         self.add(op, message, request, None, answer or nobody_waits, self._signature())
 
     def add_as_leader(self, op: int, message: bytes, request: Any) -> None:
@@ -170,7 +172,7 @@ class Proposals:
         call: Call,
         answer: Answer | None,
     ) -> None:
-        """Queue an entry that is no InternalRaftRequest (configuration changes)."""
+        """Queue a prebuilt entry, such as a configuration change."""
         self.wait(request_id, call, 0, request, answer)
         self.queued.append(entry)
 
@@ -191,26 +193,29 @@ class Proposals:
         return waiter
 
     def is_large(self, message: bytes) -> bool:
-        """Could `message` as an entry be larger than allowed? See `check_entry`."""
+        """Whether `message` is close enough to the size limit to need `check_entry`."""
         return len(message) + ENTRY_OVERHEAD > self.request_bytes_max
 
     def check_entry(self, op: int, message: bytes) -> None:
-        """Raises REQUEST_TOO_LARGE for a request whose entry has more bytes than allowed."""
+        """Raise REQUEST_TOO_LARGE if the request's log entry would exceed the size limit."""
         size = len(message)
         self.check_size(len(tag(op, BYTES)) + len(varint(size)) + size + ENTRY_OVERHEAD - 3)
 
     def check_size(self, size: int) -> None:
-        """Raises REQUEST_TOO_LARGE for an entry of more bytes than allowed."""
+        """Raise REQUEST_TOO_LARGE if `size` exceeds the limit."""
         if size > self.request_bytes_max:
             raise errors.REQUEST_TOO_LARGE()
 
     def take(self) -> list[Entry]:
-        """Entries queued since the last call, in order."""
+        """Remove and return the entries queued since the last call, in order."""
         batch, self.queued = self.queued, []
         return batch
 
     def forward(self, message: Message) -> bool:
-        """Keep another member's proposals for the next batch; False: there are too many."""
+        """Queue another member's proposals for the next batch.
+
+        Return False if the queue is full.
+        """
         size = _size_of(message)
         if self._forwarded_bytes + size > FORWARDED_BYTES_MAX:
             return False
@@ -224,13 +229,13 @@ class Proposals:
         self.forwarded.append(waits)
 
     def take_forwarded(self) -> list[Forwarded]:
-        """Proposals of other members since the last call, in order."""
+        """Remove and return the forwarded proposals, in order of arrival."""
         batch, self.forwarded = self.forwarded, []
         self._forwarded_bytes = 0
         return batch
 
     def forget_forwarded(self, now_ns: int) -> None:
-        """Drop proposals that found no leader for so long that their callers have been answered."""
+        """Drop forwarded proposals whose callers have already timed out."""
         due = [waits for waits in self.forwarded if waits.deadline_ns <= now_ns]
         self.forwarded = self.forwarded[len(due) :]
         self._forwarded_bytes -= sum([_size_of(waits.message) for waits in due])
@@ -247,7 +252,7 @@ class Proposals:
         self.for_leader = [entry for entry in self.for_leader if id(entry) in waiting]
 
     def overdue(self, now_ns: int) -> list[Waiter]:
-        """Waiters whose time is up; they are forgotten here, their entries may still commit."""
+        """Remove and return the waiters that timed out. Their entries may still commit."""
         if self.forwarded:
             self.forget_forwarded(now_ns)
         late: list[Waiter] = []
@@ -282,7 +287,7 @@ class Proposals:
 
 
 def timeout_ns(election_ms: int) -> int:
-    """etcd's request timeout: 5 s + 2 x election timeout."""
+    """Return etcd's request timeout: 5 s + 2 x election timeout."""
     return 5 * NS_PER_S + 2 * election_ms * 1_000_000
 
 

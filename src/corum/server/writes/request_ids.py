@@ -1,7 +1,7 @@
-"""Request ids: unique in the cluster, cheap to make and already encoded (peer-wire §5).
+"""Generates request ids that are unique in the cluster, already encoded (peer-wire §5).
 
-64 bits: 2 bytes of the member id, 5 bytes of unix milliseconds at the start, 1 byte counter that
-runs over into the time. Ids of one start ascend, and a restart begins later than the old one ended.
+An id has 2 bytes of the member id, 5 bytes of the start time in Unix milliseconds, and a 1-byte
+counter that overflows into the time. Ids increase, also across restarts.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class RequestIds:
         self._head = b""
 
     def next(self) -> tuple[int, bytes]:
-        """(id, header field): `a2 06 len 08 varint(id)`."""
+        """Return the next id and its encoded header field, `a2 06 len 08 varint(id)`."""
         self._next = request = (self._next + 1) & 0xFFFFFFFFFFFFFFFF or 1
         high = request >> _LOW_BITS
         if high != self._high:

@@ -26,7 +26,7 @@ UPGRADE: Final = "start this member with the newest version that a member of its
 
 
 POSITION_PATH: Final = "/corum/applied"
-"""On the peer port: which entry a member applied last, and which it skipped."""
+"""The peer port path that reports a member's applied index and skipped entries."""
 
 
 class AlreadyApplied(ValueError):
@@ -41,12 +41,12 @@ class AlreadyApplied(ValueError):
 
 
 def name_of(entry: Entry) -> str:
-    """Index and checksum: the same on every member."""
+    """Return the entry's index and checksum, which identify it on every member."""
     return f"{entry.index}-{crc32(entry.data):08x}"
 
 
 def failure_fields(entry: Entry, error: Exception) -> dict[str, object]:
-    """Fields of the log line for an `entry` whose application raised `error`."""
+    """Return the fields of the log line for an `entry` whose application raised `error`."""
     kind, remedy = "member change", RESTORE
     if isinstance(error, UnknownRequest):
         kind, remedy = "unknown", UPGRADE
@@ -60,7 +60,7 @@ def failure_fields(entry: Entry, error: Exception) -> dict[str, object]:
 
 
 class SkippedEntries:
-    """Entries that change nothing on any member."""
+    """Replaces the entries that an operator chose to skip with empty ones."""
 
     def __init__(self, backend: Backend, wanted: Sequence[str], consistent_index: int) -> None:
         """`wanted`: names given by the flag. Raises AlreadyApplied."""
@@ -79,11 +79,11 @@ class SkippedEntries:
 
     @property
     def unrecorded(self) -> list[str]:
-        """Names that the flag gives, and that this member has not come to yet."""
+        """The entries named by the flag that this member has not reached yet."""
         return sorted(self._names.difference(self.recorded))
 
     def position(self, applied_index: int) -> dict[str, object]:
-        """The answer at POSITION_PATH."""
+        """Return the response body for `POSITION_PATH`."""
         return {"applied": applied_index, "skipped": self.recorded}
 
     def emptied(self, entries: list[Entry]) -> list[Entry]:
