@@ -6,7 +6,6 @@ cd "$(dirname "$0")/.."
 debian=(
   chromium
   curl
-  curl
   dnsmasq-base
   dnsutils
   haproxy

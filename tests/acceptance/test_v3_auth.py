@@ -6,7 +6,7 @@ pytestmark = [pytest.mark.acceptance, pytest.mark.process]
 
 
 def prepared(t):
-    t.etcd()
+    t.etcd("--bcrypt-cost=4")
     for line in (
         "role add root",
         "role add admin",
@@ -25,7 +25,7 @@ def prepared(t):
 
 def test_enable_needs_root(t):
     """auth enable before there is a root user: an error."""
-    t.etcd()
+    t.etcd("--bcrypt-cost=4")
     t.run("./etcdctl auth enable", "", "Error: etcdserver: root user does not exist", rc="fail")
     t.run("./etcdctl put foo bar", "OK")
     t.run("./etcdctl user add root:123456")

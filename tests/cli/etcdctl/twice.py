@@ -19,6 +19,7 @@ from support import servers
 
 OURS = [sys.executable, "-m", "corum.cli.etcdctl"]
 MASKS = (
+    (r'("RaftIndex" : \d+\n)"RaftTerm" : \d+\n', r"\1"),  # etcdctl 3.5 prints the term twice
     (r"(?m)^[0-9a-f]{16}$", "<lease>"),
     (r"lease [0-9a-f]{16}", "lease <lease>"),
     (r"(?m)^[0-9a-f]{16}, unstarted", "<new>, unstarted"),

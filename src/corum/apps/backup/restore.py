@@ -10,6 +10,7 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryFile
 from typing import IO, Final
 
+from corum import system
 from corum.apps.backup import points, records
 from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.key_table import KeyTable
@@ -50,7 +51,7 @@ def write_file(path: Path, chunks: Iterable[bytes]) -> None:
         try:
             file.writelines(chunks)
             file.flush()
-            os.fsync(file.fileno())
+            system.sync(file.fileno())
             os.replace(file.name, path)
         finally:
             Path(file.name).unlink(missing_ok=True)

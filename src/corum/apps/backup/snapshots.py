@@ -56,7 +56,7 @@ def open_database(file: IO[bytes]) -> Database:
     The file is unnamed, so that a crash leaves no secrets behind.
     """
     file.flush()
-    return Database(Path(f"/proc/self/fd/{file.fileno()}"))
+    return Database(Path(f"/dev/fd/{file.fileno()}"))
 
 
 def _download(member: Member, file: IO[bytes]) -> int:

@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final, Protocol
 
+from corum import system
 from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
 from corum.wal.snapshot_files import sync_directory
 
@@ -120,7 +121,7 @@ class Directory:
                 with open(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
                     file.writelines(chunks)
                     file.flush()
-                    os.fsync(file.fileno())
+                    system.sync(file.fileno())
                 folder = self._root
                 for step in name.split("/")[:-1]:
                     folder /= step

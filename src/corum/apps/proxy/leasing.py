@@ -281,7 +281,7 @@ class Leasing:
     def _release(self, key: bytes, revision: int) -> None:
         if len(self._released) >= 2 * KEYS_MAX:
             known = [each for each in self._released.values() if each != LATER]
-            self._all_released = max(self._all_released, *known)
+            self._all_released = max((self._all_released, *known))
             self._released = {one: at for one, at in self._released.items() if at == LATER}
         self._released[key] = revision
 
