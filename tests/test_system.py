@@ -4,6 +4,7 @@ import errno
 import fcntl
 import os
 import re
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -82,3 +83,11 @@ def test_a_full_sync_falls_back_only_where_it_is_unsupported(
     plain.assert_not_called()
     system.sync(7)
     plain.assert_called_once_with(7)
+
+
+def test_a_socket_is_found_by_its_two_addresses() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        with socket.create_connection(server.getsockname()) as client:
+            ends = client.getsockname(), client.getpeername()
+            assert system.tcp_inode(*ends) == os.fstat(client.fileno()).st_ino
+        assert system.tcp_inode(*ends) == 0

@@ -23,6 +23,9 @@ _UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOS
 _MCL_CURRENT: Final = 1
 _MCL_FUTURE: Final = 2
 _MCL_ONFAULT: Final = 4
+_NETLINK_DIAG: Final = 4
+_DIAG_BY_FAMILY: Final = 20
+_DIAG_INODE_AT: Final = 84  # idiag_inode, behind the netlink header
 _SIOCGIFADDR: Final = 0x8915 if is_linux else 0xC0206921
 
 
@@ -129,6 +132,31 @@ def open_fds() -> int:
         with suppress(OSError):  # the folder has a size from Linux 6.2 on
             return os.stat("/proc/self/fd").st_size or len(_listing("/proc/self/fd"))
     return len(_listing("/dev/fd"))
+
+
+def tcp_inode(near: tuple[str, int], far: tuple[str, int]) -> int | None:
+    """Return the inode of a connected IPv4 socket: 0 if it is closed, None without /proc."""
+    import socket
+
+    if not is_linux:
+        return None
+    ends = [(socket.inet_aton(host), port) for host, port in (near, far)]
+    # sock_diag(7) looks one socket up. Reading the whole table takes seconds on a busy machine.
+    query = struct.pack("=BBxxi", socket.AF_INET, socket.IPPROTO_TCP, -1)  # in any state
+    query += struct.pack("!HH16s16s4xq", near[1], far[1], ends[0][0], ends[1][0], -1)  # any cookie
+    with (
+        suppress(OSError),
+        socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_DIAG) as link,
+    ):
+        link.send(struct.pack("=IHH8x", 16 + len(query), _DIAG_BY_FAMILY, 1) + query)
+        answer = link.recv(4_096)
+        if struct.unpack_from("=H", answer, 4)[0] == _DIAG_BY_FAMILY:
+            return struct.unpack_from("=I", answer, _DIAG_INODE_AT)[0]
+    # The kernel gives the same error for a closed socket and for a missing tcp_diag module.
+    row = " ".join(f"{int.from_bytes(host, sys.byteorder):08X}:{port:04X}" for host, port in ends)
+    with suppress(OSError), open("/proc/net/tcp", encoding="ascii") as table:
+        return next((int(line.split()[9]) for line in table if row in line), 0)
+    return None
 
 
 def holds_socket(pid: int, inode: int) -> bool:

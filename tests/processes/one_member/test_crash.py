@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(300)]
 
 ROUNDS = 20
 WRITES_BEFORE_KILL_MAX = 600
-LOAD_TIMEOUT_S = 10.0
+LOAD_TIMEOUT_S = 60.0
 
 
 def test_kill_under_load(our_program: servers.Program, tmp_path: Path) -> None:

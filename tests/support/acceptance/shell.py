@@ -281,11 +281,6 @@ class Shell:
             raise Fail(message)
 
     def close(self):
-        for fn in self.closers:
-            try:
-                fn()
-            except OSError:
-                pass
         for p in self.procs:
             p.close()
         for s in self.servers:
@@ -293,6 +288,11 @@ class Shell:
                 s.p.send_signal(signal.SIGCONT)
                 s.p.kill()
                 s.p.wait()
+        for fn in self.closers:
+            try:
+                fn()
+            except OSError:
+                pass
 
 
 class Goreman:

@@ -1,7 +1,6 @@
 """HTTP requests, written as command lines of curl and httpie."""
 
 import atexit
-import ctypes
 import http.client
 import json
 import re
@@ -188,6 +187,3 @@ class Waiter:
         if self.raw is None:
             raise Fail("the waiting request got no body (%s)" % (self.error or "still waiting"))
         return Resp(self.r.status, self.r.reason, self.r.headers, self.raw)
-
-
-_libc = ctypes.CDLL(None, use_errno=True)
