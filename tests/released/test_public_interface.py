@@ -1,5 +1,6 @@
 """Programs and scripts written for an earlier release still run."""
 
+import enum
 import importlib
 import inspect
 import json
@@ -70,6 +71,8 @@ def complaints(offers: dict[str, Any]) -> Iterator[str]:
             continue
         if not isinstance(arguments, list) or not callable(thing):
             continue
+        if isinstance(thing, enum.EnumType):
+            continue  # its arguments are Python's, and differ between versions
         signature = inspect.signature(thing)
         own = [one for one in signature.parameters.values() if one.name not in ("self", "cls")]
         signature = signature.replace(parameters=own)

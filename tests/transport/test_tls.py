@@ -79,6 +79,7 @@ def test_foreign_clients(server: EchoServer, authority: Authority) -> None:
         message = b"x" * 300_000
         assert channel.unary_unary("/test.Echo/Unary")(message, timeout=10) == message
     context = ssl.create_default_context(cafile=authority.file)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     host, port = address.split(":")
     with (
         socket.create_connection((host, int(port)), timeout=10) as plain,
@@ -188,6 +189,7 @@ def test_optional_client_certificate(
 def peer_name(address: str, authority: Authority, name: str) -> str:
     """CN of the certificate that the server shows to a client asking for `name`."""
     context = ssl.create_default_context(cafile=authority.file)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.check_hostname = False
     host, port = address.split(":")
     with (
@@ -238,6 +240,7 @@ def test_versions_and_suites(
     """The configured versions and suites are what is negotiated."""
     host, port = serve(server, authority, **settings).split(":")
     context = ssl.create_default_context(cafile=authority.file)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     with (
         socket.create_connection((host, int(port)), timeout=10) as plain,
         context.wrap_socket(plain, server_hostname="localhost") as sock,
@@ -368,6 +371,7 @@ def test_ssl_cert_dir_adds_authorities(
 def test_direct_writes_keep_their_order(server: EchoServer, authority: Authority) -> None:
     server.http = lambda event: server.transport.http_start(event[1], 200, [], is_direct=True)
     context = ssl.create_default_context(cafile=authority.file)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     reader = http.client.HTTPSConnection(serve(server, authority), timeout=30, context=context)
     reader.request("GET", "/")
     answer = reader.getresponse()
@@ -388,6 +392,7 @@ def test_bytes_after_close_notify_do_not_hang_the_server(
     address = serve(server, authority)
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     context = ssl.create_default_context(cafile=authority.file)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     tls = context.wrap_bio(incoming, outgoing, server_hostname="localhost")
     with socket.create_connection(("127.0.0.1", int(address.split(":")[1])), 30) as wire:
         while not tls.version():

@@ -68,7 +68,7 @@ class Member:
         self.apply(op.AUTH_ENABLE)
 
     def apply(self, operation: int, request: Any = None, index: int = 11) -> bytes:
-        self.auth.refusal(Entry(1, index, EntryType.NORMAL, b""), op.AUTHENTICATE)
+        self.auth.refusal(Entry(1, index, EntryType.NORMAL, b""), op.AUTHENTICATE, request)
         return self.auth.operations[operation](request)
 
     def logger(self, level: str, message: str, **fields: Any) -> None:

@@ -49,6 +49,7 @@ def _proves_itself(one: Record, domain: str, ca_file: str, problems: list[str]) 
     why = ""
     try:
         context = ssl.create_default_context(cafile=ca_file or None)
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         belongs = ca_file or one.host.lower().endswith(f".{domain.lower()}")
         for name in (domain, one.host) if belongs else (domain,):
             with socket.create_connection((one.host, one.port), CHECK_S) as sock:

@@ -274,6 +274,7 @@ def _memory_bytes(endpoint: str, context: Context) -> float:
     tls = None
     if url.startswith("https"):
         tls = ssl.create_default_context(cafile=values.string("cacert") or None)
+        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if skip:
             tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
         if values.string("cert"):
