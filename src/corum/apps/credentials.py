@@ -9,20 +9,15 @@ from typing import Any
 from corum import Client
 from corum.client import methods
 from corum.client.options import Tls
+from corum.client.v2.connections import tls_context
 from corum.errors import AUTH_NOT_ENABLED
 from corum.pb import rpc
 
 
 def ssl_context(tls: Tls) -> ssl.SSLContext:
     """Return a context that accepts what the client accepts. Raises OSError."""
-    context = ssl.create_default_context(cafile=tls.ca_file)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context = tls_context(tls.ca_file, tls.cert_file, tls.key_file, skip_verify=tls.skip_verify)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    if tls.skip_verify:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    if tls.cert_file:
-        context.load_cert_chain(tls.cert_file, tls.key_file)
     return context
 
 

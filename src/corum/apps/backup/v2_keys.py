@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import shutil
-import ssl
 from base64 import b64encode
 from typing import IO, Final
 from urllib.error import HTTPError
 from urllib.parse import quote, urlencode
 from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
+from corum.apps.credentials import ssl_context
 from corum.client.options import Options, target
 from corum.values import JsonObject
 
@@ -20,14 +20,8 @@ class V2Keys:
     """The v2 API of the first endpoint. Methods raise OSError and HTTPException."""
 
     def __init__(self, options: Options) -> None:
-        tls, context = options.tls, None
-        if tls:
-            context = ssl.create_default_context(cafile=tls.ca_file)
-            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-            if tls.skip_verify:
-                context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-            if tls.cert_file:
-                context.load_cert_chain(tls.cert_file, tls.key_file)
+        tls = options.tls
+        context = ssl_context(tls) if tls else None
         self._url = target(options.endpoints[0], tls=tls is not None) + "/v2/keys"
         self._opener = build_opener(ProxyHandler({}), HTTPSHandler(context=context))
         if options.user:
