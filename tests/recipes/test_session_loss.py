@@ -25,6 +25,7 @@ def test_a_registration_comes_back_after_a_lost_session(client: Client, name: st
     with Services(client, name) as services:
         with registered(client, name, "10.0.0.1:25", {"load": 1}, ttl_s=9) as here:
             lost = here.wait(WAIT_S)._presence.session.lease_id
+            services.pick(WAIT_S)  # the mirror must have seen the first registration
             client.revoke(lost)
             services.wait_for(lambda found: not found, WAIT_S)
             assert services.pick(WAIT_S).metadata == {"load": 1}
