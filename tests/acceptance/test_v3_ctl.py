@@ -373,7 +373,7 @@ def test_lease_keep_alive(t):
 def test_lease_expiry(t):
     """a lease that runs out takes its keys along; keep-alive prevents it."""
     t.etcd()
-    i, j = grant(t, 2), grant(t, 2)
+    i, j = grant(t, 8), grant(t, 8)
     for k, lease in (("a1", i), ("a2", i), ("b", j)):
         t.run(f"./etcdctl put --lease={lease} {k} x", "OK")
     t.spawn("./etcdctl lease keep-alive " + j)

@@ -92,6 +92,8 @@ def test_all_members_that_cannot_be_reached_are_named():
     ],
 )
 def test_a_typo_gets_a_suggestion(words, meant, capfd):
+    if meant == "cluster" and not hasattr(click.exceptions, "NoSuchCommand"):
+        pytest.skip("does not apply: this version of click suggests only options")
     ran = CliRunner().invoke(program, words)
     assert ran.exit_code == 2
     told = (ran.output + capfd.readouterr().err).lower()

@@ -263,7 +263,7 @@ class Shell:
         """A watch (curl or httpie command line) in the background."""
         method, url, _, _ = (parse_curl if line.startswith("curl") else parse_httpie)(line)
         w = Waiter(method, self._here(url, server), timeout)
-        self.closers.append(w.conn.close)
+        self.closers.append(w.close)
         return w
 
     def post(self, path, body, server=None, headers=None, timeout=WAIT_S):

@@ -179,6 +179,13 @@ class Waiter:
             raise Fail(f"the waiting request got no response headers ({self.error})")
         return self.r
 
+    def close(self):
+        """Call this after the member has exited, which ends the reader."""
+        self.thread.join()
+        if self.r is not None:
+            self.r.close()
+        self.conn.close()
+
     def pending(self):
         return self.raw is None and self.error is None
 
