@@ -48,7 +48,7 @@ pub fn monotonic_ns() -> u64 {
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
-/// Write to a socket without raising SIGPIPE, which a program may not ignore.
+/// Write to a socket without raising SIGPIPE, which the host program might not ignore.
 pub fn send(socket: BorrowedFd<'_>, parts: &[IoSlice<'_>]) -> io::Result<usize> {
     let socket = socket2::SockRef::from(&socket);
     match parts {

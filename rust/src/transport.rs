@@ -38,7 +38,7 @@ pub struct Transport {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// Closing does not wait longer for a worker, which may hang in a name lookup.
+/// The longest time that closing waits for a worker, which may hang in a name lookup.
 const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The runtime thread, until the transport is closed.
@@ -519,7 +519,8 @@ impl Transport {
 impl Drop for Transport {
     fn drop(&mut self) {
         if self.shared.process.is_forked_child() {
-            return std::mem::forget(lock(&self.thread).take()); // there is no such thread here
+            // The thread does not exist in a forked child.
+            return std::mem::forget(lock(&self.thread).take());
         }
         self.shared.closed.store(true, SeqCst);
         self.shared.run(|core| core.stop.notify_one());

@@ -1,11 +1,11 @@
 """The table of errors that clients see: name, gRPC code, etcd's exact text.
 
-Clients match on the texts, so they are API. A *kind* is a subclass of `EtcdError`: `raise
-errors.COMPACTED()`, `except errors.COMPACTED`, `errors.COMPACTED.text`. Kinds carry etcd's own
-names (ErrGRPCCompacted). Any other error travels as `EtcdError(errors.UNKNOWN, text)`. `by_text`
-finds the kind of a text that came from a server.
+Clients match on the texts, so they are API. A *kind* is a subclass of `EtcdError`:
+`raise errors.COMPACTED()`, `except errors.COMPACTED`, `errors.COMPACTED.text`. Kinds carry etcd's
+own names (ErrGRPCCompacted). Any other error is sent as `EtcdError(errors.UNKNOWN, text)`.
+`by_text` finds the kind of a text that came from a server.
 
-Source: etcd api/v3rpc/rpctypes, 3.3 to 3.7; where the code changed between versions, the newest.
+Source: etcd api/v3rpc/rpctypes, 3.3 to 3.7; if a code changed between versions, the newest is used.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The text forms that Go's programs read and print: numbers, durations, quotes, sizes.
 
-Scripts compare what etcd's commands print, so these forms are part of the commands' contract.
-Nothing here reads flags or knows etcd. Imports are few: every `etcdctl` call pays for them.
+Scripts parse the output of etcd's commands, so these forms are part of their interface. Nothing
+here is specific to etcd. Keep imports few, because every `etcdctl` call loads this module.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _UNESCAPES = {"a": 7, "b": 8, "f": 12, "n": 10, "r": 13, "t": 9, "v": 11, "\\": 
 
 
 class GoSyntaxError(ValueError):
-    """A text that Go would refuse; `str()` is the message Go gives."""
+    """Go would reject this text. `str()` is Go's error message."""
 
 
 def parse_bool(text: str) -> bool:

@@ -1,9 +1,10 @@
 """Leases: grants, attached keys, deadlines on the primary, checkpoints (rpc.md §6).
 
-Grants, attachments and checkpointed remaining TTLs are replicated: they change only through the
-log and are equal on every member. Deadlines exist on the *primary* alone (the Raft leader), are
-never written, and start anew with every primary. The lessor never deletes a key: it reports leases
-that are due, the server proposes their revocation, and applying that returns the keys to delete.
+Grants, attachments and checkpointed remaining TTLs are replicated: they change only through the log
+and are equal on every member. Deadlines exist on the *primary* alone (the Raft leader), are never
+stored, and are recomputed by each new primary. The lessor never deletes a key: it reports expired
+leases, the server proposes their revocation, and applying the revocation returns the keys to
+delete.
 """
 
 from __future__ import annotations
@@ -44,10 +45,8 @@ class Lease:
         self.ttl_s = ttl_s
         self.remaining_s = remaining_s  # as of the last checkpoint; 0: the whole TTL
         self.keys: dict[bytes, None] = {}
-        """The attached keys, in a dict because it keeps insertion order.
-
-        If the keys were put in sorted order, sorting 100,000 takes 5 ms instead of 100 ms.
-        """
+        """The attached keys, in a dict because it keeps insertion order. If they were put in sorted
+        order, sorting 100,000 of them takes 5 ms instead of 100 ms."""
         self.deadline_ns: int | None = None
         self.queued_ns: int | None = None  # time of its valid entry in the deadline heap
         self.checkpoint_due_ns: int | None = None
@@ -59,8 +58,8 @@ class Lessor:
     def __init__(self, min_ttl_s: int, *, persist_checkpoints: bool = True) -> None:
         """Create a lessor that silently raises every shorter TTL to `min_ttl_s`, even 0 or less.
 
-        `persist_checkpoints`: write remaining TTLs into the bucket, so that they survive a restart
-        (as etcd does from 3.6 on).
+        With `persist_checkpoints`, remaining TTLs are written to the bucket, so that they survive a
+        restart (as etcd does from 3.6 on).
         """
         self.persist_checkpoints = persist_checkpoints
         self.primary = False
@@ -82,8 +81,8 @@ class Lessor:
     def grant(self, lease_id: LeaseId, ttl_s: int, now_ns: int) -> int:
         """Create a lease and return its effective TTL in seconds. Store it with `persist`.
 
-        The member that proposes a grant chooses an id for clients that name none, so an entry
-        without one is refused. Raises LEASE_NOT_FOUND (id 0), LEASE_EXIST, LEASE_TTL_TOO_LARGE.
+        If the client gives no id, the proposing member chooses one, so an entry without an id is
+        refused. Raises LEASE_NOT_FOUND (id 0), LEASE_EXIST, LEASE_TTL_TOO_LARGE.
         """
         if lease_id == 0:
             raise errors.LEASE_NOT_FOUND()
@@ -97,7 +96,8 @@ class Lessor:
         return lease.ttl_s
 
     def revoke(self, lease_id: LeaseId) -> list[bytes]:
-        """Remove the lease and return its keys, for the caller to delete with the bucket's entry.
+        """Remove the lease and return its keys, which the caller deletes along with the lease's
+        row.
 
         The keys are sorted, so that every member assigns the same sub-revisions. Raises
         LEASE_NOT_FOUND.
@@ -174,8 +174,8 @@ class Lessor:
     def promote(self, now_ns: int, extend_ns: int) -> None:
         """Become the primary: each lease expires after its remaining TTL plus `extend_ns`.
 
-        Clients could not renew while nobody led, hence the extension (an election timeout). Leases
-        that would expire together are spread to 750 a second.
+        The extension (an election timeout) makes up for the time without a leader, when clients
+        could not renew. Expiries that coincide are spread out to 750 a second.
         """
         self.primary = True
         for lease in self._leases.values():
@@ -195,7 +195,7 @@ class Lessor:
     def renew(self, lease_id: LeaseId, now_ns: int) -> int:
         """Restart the lease's full TTL and return it in seconds. Primary only.
 
-        Raises LEASE_NOT_FOUND, also when the lease is due already and its revocation under way.
+        Raises LEASE_NOT_FOUND, even if the lease has only expired and is not revoked yet.
         """
         assert self.primary
         lease = self._leases.get(lease_id)
@@ -269,8 +269,8 @@ class Lessor:
     def remaining(self, lease_id: LeaseId, now_ns: int) -> int:
         """Return the seconds until the lease expires, truncated; negative when overdue.
 
-        On members other than the primary, this is the time with which the next primary would start.
-        Raises LEASE_NOT_FOUND.
+        On members other than the primary, this is the remaining TTL that a new primary would give
+        the lease. Raises LEASE_NOT_FOUND.
         """
         lease = self._find(lease_id)
         if lease.deadline_ns is None:
@@ -290,7 +290,7 @@ class Lessor:
         """Return all leases, in no particular order."""
         return list(self._leases.values())
 
-    # -- inside --------------------------------------------------------------------------------
+    # -- internals -----------------------------------------------------------------------------
 
     def _find(self, lease_id: LeaseId) -> Lease:
         lease = self._leases.get(lease_id)

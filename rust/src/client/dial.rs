@@ -132,7 +132,7 @@ async fn tunnel(stream: &TcpStream, mut request: &[u8]) -> io::Result<()> {
     Err(io::Error::other(format!("the answer to CONNECT is {}", line.escape_debug())))
 }
 
-/// "connection refused", as Go writes it.
+/// Format an error as Go does, for example "connection refused".
 fn os_text(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split_once(" (os error").map_or(text.as_str(), |(text, _)| text);

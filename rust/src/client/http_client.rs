@@ -52,10 +52,10 @@ enum Reading {
 pub struct HttpClient {
     target: Rc<Target>,
     reading: Reading,
-    call: u64, // 0: idle, or given up
+    call: u64, // 0 if the connection is idle or the call was abandoned
     is_head: bool,
     sends_chunked: bool,
-    body_done: bool, // our request is complete
+    body_done: bool, // the whole request has been sent
     keep_alive: bool,
     unconsumed: usize,
     queued: usize,
@@ -254,7 +254,7 @@ impl HttpClient {
         }
     }
 
-    /// The response is complete; keep the connection if both sides are through with it.
+    /// Finish a complete response, and keep the connection if the request is complete too.
     fn complete(&mut self, core: &Core, trailers: Headers) -> Next {
         self.reading = Reading::Idle;
         self.unconsumed = 0;

@@ -28,7 +28,7 @@ pub trait Redialer: Dialer {
 
 type Outcome = Result<Vec<u8>, (u32, String, Headers)>;
 
-/// Where a thread waits for the answer of its unary call.
+/// The slot in which a thread waits for the answer to its unary call.
 #[derive(Default)]
 pub struct Waiter {
     outcome: Mutex<Option<Outcome>>,
@@ -74,7 +74,7 @@ pub struct Start {
     pub call: u64,
     pub path: String,
     pub metadata: Headers,
-    /// The one message of a unary call; None: a stream.
+    /// The request of a unary call, or None for a stream.
     pub message: Option<Vec<u8>>,
     pub deadline: Option<Instant>,
     pub sink: Sink,
@@ -125,7 +125,7 @@ struct Request {
 
 /// Limit on the repetitions of a call, which are `PAUSE` apart.
 const REFUSALS_MAX: u32 = 100;
-/// A stream that has sent more than this before it is refused is not repeated.
+/// A refused stream is not retried if it has already sent more than this many bytes.
 const REPEATED_BYTES_MAX: usize = 64 << 10;
 /// Extra wait for a free stream after calls were refused or cancelled: more cancellations usually
 /// follow.
@@ -133,7 +133,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 struct Stream {
     call: u64,
-    request: Option<Request>, // until the server answers
+    request: Option<Request>, // kept for a retry until the server answers
     sink: Sink,
     is_unary: bool,
     assembler: Assembler,
@@ -154,7 +154,7 @@ pub struct RpcClient {
     h2: Connection<Stream, ()>,
     channel: Rc<dyn Redialer>,
     target: Rc<Target>,
-    waiting: VecDeque<Start>, // beyond the server's limit of streams
+    waiting: VecDeque<Start>, // calls that exceed the server's stream limit
     paused_until: Option<Instant>,
     ready: bool,
     /// The server has accepted calls here, so a new connection is likely to make progress, too.
@@ -404,7 +404,7 @@ impl RpcClient {
         let text = match stream.request.take() {
             Some(request) if request.may_be_repeated() => return self.repeat(ctx, stream, request),
             Some(_) => unprocessed(&reason),
-            None => reason, // it has begun to answer, so the claim is false
+            None => reason, // the server has already begun to answer, so it did process the call
         };
         finish(
             ctx.core,
@@ -422,7 +422,8 @@ impl RpcClient {
             commands.push((Command::Hold { call, is_held }, Vec::new()));
         }
         for (_, data) in &commands {
-            ctx.core.shared.flows.adjust(call, data.len() as isize); // it counts once more
+            // The resent bytes count as queued again.
+            ctx.core.shared.flows.adjust(call, data.len() as isize);
         }
         ctx.core.calls.borrow_mut().clients.remove(&call);
         ctx.core.early_calls(call, self.channel.clone(), commands);
@@ -461,7 +462,8 @@ impl RpcClient {
         }
     }
 
-    /// Take no new calls. Only the first time counts: later, the target has another connection.
+    /// Stop taking new calls. Calling this again does nothing, since the target has another
+    /// connection by then.
     fn leave(&mut self) {
         if !std::mem::replace(&mut self.is_draining, true) {
             self.target.disconnected((!self.ready).then(|| unprocessed(&self.reason)));

@@ -100,7 +100,7 @@ impl Target {
         self.set(READY);
     }
 
-    /// The gRPC connection takes no more calls; `failure`: it never worked.
+    /// Record that the gRPC connection takes no more calls. `failure` is set if it never worked.
     pub fn disconnected(&self, failure: Option<String>) {
         *self.rpc.borrow_mut() = None;
         match failure {

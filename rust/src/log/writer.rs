@@ -28,7 +28,7 @@ struct Job {
 #[derive(Default)]
 struct Progress {
     under_way: usize,
-    failure: Option<Failure>, // of the write that failed; everything after it is refused
+    failure: Option<Failure>, // from the first failed write; all later writes are refused
 }
 
 #[pyclass(frozen, module = "corum._transport")]
@@ -39,9 +39,9 @@ pub struct LogWriter {
     process: OwnerProcess,
 }
 
-/// Append all of `data` at the descriptor's offset. A write that fails is taken back, so that it
-/// can be repeated. A sync that fails is final: the kernel may have dropped the pages, and a second
-/// sync would succeed without them.
+/// Append all of `data` at the descriptor's offset. A failed write is truncated, so that it can be
+/// repeated. A sync that fails is final: the kernel may have dropped the pages, and a second sync
+/// would succeed without them.
 fn append(fd: i32, data: &[u8], sync: bool) -> Result<u64, Failure> {
     let begun = Instant::now();
     // SAFETY: the caller of `submit` and `write_now` promises to keep the descriptor open until
@@ -142,7 +142,7 @@ impl LogWriter {
         })
     }
 
-    /// Take writes again, unless the failure is final.
+    /// Accept writes again, unless the failure is final.
     fn clear_error(&self) {
         let mut progress = lock(&self.progress);
         progress.failure = progress.failure.take().filter(|failure| failure.is_final);

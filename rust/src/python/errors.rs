@@ -1,4 +1,4 @@
-//! The exceptions of the boundary.
+//! The exceptions that the extension raises in Python.
 
 use std::io;
 
@@ -82,7 +82,7 @@ class RpcError(Exception):
         return f'code {self.code}: {self.text}'
 ";
 
-/// The class, made at first use.
+/// Return the exception class, creating it on first use.
 pub fn rpc_error(py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
     static CLASS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     let make = || -> PyResult<Py<PyAny>> {

@@ -1,5 +1,6 @@
 //! Forked processes. A child has its parent's memory but none of its threads, so a transport works
-//! only where it was made: elsewhere its locks may be held for ever, and its pipes are the parent's.
+//! only in the process that created it. In a child its locks may never be released, and its pipes
+//! are shared with the parent.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -9,7 +10,7 @@ use pyo3::types::PyDict;
 /// Incremented in the child after each fork.
 static FORKS: AtomicU32 = AtomicU32::new(0);
 
-/// The process in which something was made.
+/// Identifies the process that created an object.
 pub struct OwnerProcess(u32);
 
 impl OwnerProcess {
@@ -17,7 +18,7 @@ impl OwnerProcess {
         OwnerProcess(FORKS.load(Relaxed))
     }
 
-    /// Is this a child of that process?
+    /// Whether the current process is a fork of the owner.
     pub fn is_forked_child(&self) -> bool {
         self.0 != FORKS.load(Relaxed)
     }

@@ -1,4 +1,4 @@
-//! Open calls: ids, their connections, and how many outbound bytes each has under way.
+//! Open calls: their ids, connections and queued outbound bytes.
 //!
 //! A server call's id is `generation << 32 | slot`; the runtime thread allocates slots. A client
 //! call's id has bit 62 set and comes from a counter, since Python needs it at once.
@@ -43,7 +43,7 @@ pub struct Flow {
 }
 
 impl Flow {
-    /// Count `size` bytes; whether the call is now over `high`, and a WRITABLE will follow.
+    /// Add `size` bytes. Returns true if the call is now over `high`; a WRITABLE then follows.
     fn add(&self, size: usize, Marks { high, low, max }: Marks) -> Level {
         let before = self.queued.fetch_add(size, SeqCst);
         let queued = before + size;
@@ -117,7 +117,7 @@ impl Flows {
         self.with(call, |flow| flow.queued.load(SeqCst) == 0).unwrap_or(false)
     }
 
-    /// The waiting bytes have been framed: correct the count of the bytes handed over.
+    /// Adjust the count of queued bytes to their size after framing.
     pub fn adjust(&self, call: u64, by: isize) {
         if call == 0 {
             return; // answered: no sender waits for WRITABLE
@@ -140,7 +140,7 @@ struct Slot<Owner> {
     generation: u32,
     owner: Option<Owner>,
     deadline_ms: u64, // on the runtime's clock; 0: none
-    timer_ms: u64,    // when the timer will look at this slot; 0: not at all
+    timer_ms: u64,    // when the timer next checks this slot; 0: never
 }
 
 /// The runtime thread's table of calls.
@@ -154,7 +154,7 @@ pub struct Calls<Owner> {
     client_timers: std::collections::BTreeMap<u64, Vec<u64>>,
 }
 
-/// Interval of deadline checks, and so their greatest delay.
+/// The interval between deadline checks, and so the longest delay of a deadline.
 pub const TICK_MS: u64 = 10;
 /// Distant deadlines are rechecked at this interval, so reused slots do not pile up timer entries.
 const TIMER_SPAN_MS: u64 = 30_000;
@@ -177,7 +177,7 @@ impl<Owner: Clone> Calls<Owner> {
         self.slots.len() - self.free.len()
     }
 
-    /// None: `calls_max` are open already.
+    /// Allocate a call id. Returns None if `calls_max` calls are open.
     pub fn allocate(&mut self, owner: Owner) -> Option<u64> {
         let slot = match self.free.pop() {
             Some(slot) => slot,

@@ -69,11 +69,11 @@ pub trait Protocol: Any {
         None
     }
 
-    /// Whether to read on, with `unread` bytes not taken by `input` yet.
+    /// Whether to keep reading while `input` has left `unread` bytes unconsumed.
     fn may_read(&self, unread: usize) -> bool {
         true
     }
-    /// Take received bytes off `rest`.
+    /// Consume received bytes from the front of `rest`.
     fn input(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Next {
         Next::Go
     }
@@ -104,7 +104,7 @@ pub trait Protocol: Any {
     /// Move waiting stream data into the output, as far as windows allow.
     fn pump(&mut self, ctx: &mut Ctx<'_>) {}
     fn on_sent(&mut self, core: &Core, unsent: usize) {}
-    /// Nothing more can be written for now.
+    /// Called when nothing more can be written for now.
     fn on_flushed(&self, core: &Core, io: &Io) {}
     /// Prepare for another thread to write the answer to a unary call.
     fn loan(&self, io: &mut Io, conn: u64, stream: u32, call: u64) -> Option<Loan> {
@@ -126,12 +126,12 @@ pub trait Protocol: Any {
     fn is_late(&self, rules: &Rules, times: &Times) -> bool {
         times.closes_too_slowly(rules)
     }
-    /// The silence before a ping, and the timeout of its answer.
+    /// Return the idle time before a ping, and the timeout for its acknowledgement.
     fn keepalive(&self, rules: &Rules) -> Option<(Duration, Duration)> {
         None
     }
     fn ping(&mut self, out: &mut Vec<u8>) {}
-    /// The silence after which the connection may be closed to admit a new one.
+    /// Return the idle time after which the connection may be closed to admit a new one.
     fn idle_grace(&self) -> Option<Duration> {
         None
     }
@@ -139,7 +139,7 @@ pub trait Protocol: Any {
     fn drain(&mut self, ctx: &mut Ctx<'_>) -> Next {
         Next::Go
     }
-    /// The connection ends before TLS is up.
+    /// Called when the connection ends during the TLS handshake.
     fn handshake_failed(&mut self, core: &Core, io: &Io, reason: String) {}
     /// Note why the connection is about to end.
     fn failed(&mut self, reason: String) {}
@@ -152,7 +152,7 @@ struct Gone;
 
 impl Protocol for Gone {}
 
-/// The times of a connection, for `Protocol::is_late`.
+/// A connection's timestamps, for `Protocol::is_late`.
 pub struct Times {
     pub age: Duration,
     pub silence: Duration,
@@ -171,8 +171,8 @@ enum Phase {
     Open,
     /// Nothing more is read, but queued output is still sent.
     Closing,
-    /// All is sent and our half is shut. Input is discarded, since a reset could destroy our
-    /// output.
+    /// All output is sent and the write half is closed. Input is discarded, since a reset could
+    /// discard output that the peer has not read.
     Lingering {
         until: Instant,
     },
@@ -197,15 +197,15 @@ pub struct Conn {
     pub id: u64,
     me: Weak<Conn>,
     is_dirty: Cell<bool>,
-    /// It has one of the permits that clients share.
+    /// Whether the connection holds one of the clients' permits.
     has_permit: bool,
     state: RefCell<State>,
 }
 
 /// A silent client without an open call keeps its connection this long while others wait for one.
 pub const IDLE_GRACE: Duration = Duration::from_secs(1);
-/// TCP does not tell a half-close from a disconnect. An end this soon after the request counts as
-/// a half-close, as `nc -N` sends it; a later one cancels the call at once.
+/// TCP cannot distinguish a half-close from a disconnect. An EOF within this time after the request
+/// counts as a half-close (as from `nc -N`); a later one cancels the call at once.
 const HALF_CLOSE_DELAY_MAX: Duration = Duration::from_millis(100);
 /// How long a half-closed connection waits for its answer, so that abandoned long polls end.
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(2);
@@ -275,7 +275,7 @@ impl Conn {
         result
     }
 
-    /// Borrow the state. An open loan ends first, and its result is taken over.
+    /// Borrow the state. Any open loan is ended first, and its result is applied.
     fn state(&self, core: &Core) -> RefMut<'_, State> {
         let mut state = self.state.borrow_mut();
         if std::mem::take(&mut state.is_lent)
@@ -329,7 +329,7 @@ impl Conn {
         }
     }
 
-    /// Read once; true if something came.
+    /// Read once. Returns true if any data arrived.
     fn fill(&self, core: &Rc<Core>, state: &mut State, cx: &mut Context<'_>) -> bool {
         let mut scratch = core.scratch.borrow_mut();
         let mut cipher = core.cipher_scratch.borrow_mut();
@@ -350,7 +350,7 @@ impl Conn {
             Poll::Ready(Err(error)) => {
                 if error.kind() == io::ErrorKind::InvalidData {
                     count(&core.stats().tls_errors, 1);
-                    let _ = state.io.try_flush(); // the alert, if the socket takes it
+                    let _ = state.io.try_flush(); // send the TLS alert, if the socket accepts it
                 }
                 state.handshake_failed(core, || handshakes::reason(&error));
                 state.phase = Phase::Dead;
@@ -392,7 +392,7 @@ impl Conn {
         }
     }
 
-    /// The peer sends nothing more.
+    /// Handle the end of the peer's input.
     fn end(&self, core: &Rc<Core>, state: &mut State) {
         state.handshake_failed(core, || "EOF".to_owned());
         if state.phase == Phase::Open {
@@ -409,7 +409,7 @@ impl Conn {
         state.phase = Phase::Dead;
     }
 
-    /// Write what the protocol has. Err: the connection is broken.
+    /// Write the protocol's pending output. An error means that the connection is broken.
     fn write(
         &self,
         core: &Rc<Core>,
@@ -649,7 +649,7 @@ impl State {
         self.input = Vec::new();
         self.phase = Phase::Lingering { until: Instant::now() + LINGER };
         if self.end_seen || self.protocol.is_client() {
-            self.phase = Phase::Dead; // a client has nothing to lose by a reset
+            self.phase = Phase::Dead; // a reset does a client no harm
         }
         core.ticker.notify_one();
     }

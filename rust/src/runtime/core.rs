@@ -45,7 +45,7 @@ pub trait Connection {
         command: Command,
         arena: &[u8],
     ) -> bool;
-    /// Write from outside the connection's task, which goes on if the socket is full.
+    /// Write from outside the connection's task. If the socket is full, the task writes the rest.
     fn flush(&self, core: &Rc<Core>);
     /// Let the thread that answers `call` write the answer, if the connection is idle otherwise.
     fn lend(&self, core: &Core, stream: u32, call: u64);
@@ -59,7 +59,7 @@ pub trait Connection {
     fn deadline(&self, core: &Rc<Core>, stream: u32, call: u64);
     /// Check the timeouts of handshake, lingering and keepalive.
     fn tick(&self, core: &Rc<Core>, now: Instant);
-    /// When the connection may be closed to admit a new one; None: not in its present state.
+    /// When the connection may be closed to admit a new one, or None if its state forbids that.
     fn evictable_at(&self) -> Option<Instant>;
     /// Close the connection to admit a new one. Output that the client has not read is dropped.
     fn evict(&self, core: &Rc<Core>);
@@ -78,7 +78,7 @@ pub struct Owner {
 
 /// A channel, which keeps client calls until they have a connection.
 pub trait Dialer {
-    /// End such a call: silently, or with this status.
+    /// End a call that has no connection yet, either silently or with this status.
     fn give_up(&self, core: &Rc<Core>, call: u64, status: Option<(u32, &str)>);
 }
 
@@ -138,7 +138,7 @@ pub struct Core {
     pub calls: RefCell<Calls<Owner>>,
     pub conns: RefCell<IdMap<u64, Rc<dyn Connection>>>,
     pub listeners: RefCell<HashMap<u64, Rc<Notify>>>,
-    /// For connections of limited listeners; None: any number.
+    /// Permits for the connections of limited listeners, or None if there is no limit.
     pub permits: Option<Arc<Semaphore>>,
     /// Limits concurrent compressions, which share their worker threads with name lookups.
     pub compression: Semaphore,
@@ -217,7 +217,7 @@ impl Core {
 
     // Events ----------------------------------------------------------------------------------
 
-    /// Add an event; it reaches the inbox when every task that is ready now has run.
+    /// Add an event. It reaches the inbox once all tasks that are currently ready have run.
     pub fn push(&self, make: impl FnOnce(&mut Batch) -> Event) {
         let mut batch = self.batch.borrow_mut();
         let event = make(&mut batch);
@@ -248,7 +248,7 @@ impl Core {
         }
     }
 
-    /// If a unary call is all there is to do, the answering thread may write the answer itself.
+    /// If a unary call is the only pending work, let the answering thread write to the socket.
     fn lend(self: &Rc<Self>) {
         let call = match self.batch.borrow().events.front() {
             Some(Event::Unary { call, .. }) => *call,
@@ -278,12 +278,12 @@ impl Core {
             || inbox.bytes.load(Relaxed) + batch.bytes >= self.rules.inbox_bytes_max
     }
 
-    /// The inbox is full: wake `waker` when the owner has taken some.
+    /// Wake `waker` once the owner has taken events from the full inbox.
     pub fn stall(&self, waker: &Waker) {
         self.stalled.borrow_mut().push(waker.clone());
         self.shared.inbox.stalled.store(true, SeqCst);
         if !self.inbox_full() {
-            self.resume(); // it was emptied before it could see the mark
+            self.resume(); // the owner emptied the inbox before it could see the flag
         }
     }
 
@@ -317,7 +317,7 @@ impl Core {
         self.tick_by(next_ms.unwrap_or(u64::MAX));
     }
 
-    /// Acknowledgements may wait for the answer that is being computed: at most one tick.
+    /// Delay acknowledgements by at most one tick, so that they are sent with the pending answer.
     pub fn flush_later(&self, conn: Rc<dyn Connection>) {
         let mut lazy = self.lazy.borrow_mut();
         if lazy.is_empty() {
@@ -327,7 +327,7 @@ impl Core {
         lazy.push(conn);
     }
 
-    /// Wake the ticker if it would sleep longer.
+    /// Wake the ticker if it would sleep past `at_ms`.
     fn tick_by(&self, at_ms: u64) {
         if at_ms < self.next_tick_ms.get() {
             self.next_tick_ms.set(at_ms);
@@ -400,7 +400,7 @@ impl Core {
         }
     }
 
-    /// The rest of a directly written piece that the socket did not accept.
+    /// Send the part of a directly written piece that the socket did not accept.
     pub fn send_rest(self: &Rc<Self>, call: u64, rest: &[u8]) {
         let owner = self.calls.borrow_mut().owner(call);
         if let Some(owner) = owner {
@@ -408,14 +408,14 @@ impl Core {
         }
     }
 
-    /// Outbound bytes of a call have left its queue.
+    /// Record that outbound bytes have left a call's queue.
     pub fn sent(&self, call: u64, size: usize) {
         if call != 0 && self.shared.flows.sub(call, size) {
             self.push(|_| Event::Writable { call });
         }
     }
 
-    /// The runtime ends: drop all references, so that all sockets close.
+    /// Drop all references at shutdown, so that all sockets close.
     pub fn shut(self: &Rc<Self>) {
         let conns: Vec<Rc<dyn Connection>> = self.conns.take().into_values().collect();
         for conn in conns {
@@ -476,12 +476,12 @@ impl Core {
         self.early.borrow_mut().insert(call, early);
     }
 
-    /// The commands for a call from before it had a connection; None if the call was given up.
+    /// Take the commands queued before the call had a connection. None if it was abandoned.
     pub fn take_early(&self, call: u64) -> Option<Vec<(Command, Vec<u8>)>> {
         self.early.borrow_mut().remove(&call).map(|early| early.commands)
     }
 
-    /// A command for a call that has no connection yet; false: there is no such call.
+    /// Queue a command for a call without a connection. Returns false if there is no such call.
     pub fn early_command(self: &Rc<Self>, call: u64, command: Command, arena: &[u8]) -> bool {
         if matches!(command, Command::Cancel { .. } | Command::Abort { .. }) {
             return self.give_up_early(call, None);
@@ -502,7 +502,7 @@ impl Core {
         true
     }
 
-    /// The call ends before it had a connection: silently, or with this status.
+    /// End a call before it has a connection, either silently or with this status.
     pub fn give_up_early(self: &Rc<Self>, call: u64, status: Option<(u32, &str)>) -> bool {
         let Some(Early { channel, .. }) = self.early.borrow_mut().remove(&call) else {
             return false;

@@ -1,10 +1,10 @@
-//! Streamed answers whose pieces the sender writes to the socket itself.
+//! Lets the sender of a streamed answer write to the socket directly.
 //!
-//! Members of a cluster send each other small messages, few at a time, and to wake the runtime
-//! thread for each costs more than the write. For a stream that asks for it, the runtime thread
-//! therefore leaves a second handle of the socket here whenever it has nothing to write. When the
-//! socket does not take a piece whole, the sender takes the handle away and hands over the rest.
-//! Later pieces go the usual way, until the runtime thread has sent everything.
+//! Cluster members exchange small messages, a few at a time, and waking the runtime thread for each
+//! costs more than the write. So a stream can ask for a second socket handle, which the runtime
+//! thread stores here whenever it has nothing to write. After a partial write, the sender removes
+//! the handle and passes the rest to the runtime thread. Later pieces also go through that thread
+//! until it has sent everything.
 //!
 //! The lock is held while a piece is written or handed over, so that no piece overtakes another.
 
@@ -81,7 +81,8 @@ impl Sending<'_> {
         }
         self.handles.remove(&call);
         if progress.taken == 0 {
-            return Written::Refused; // full or broken: the connection finds out itself
+            // The socket is full or broken, which the connection will notice itself.
+            return Written::Refused;
         }
         let mut rest = parts.concat();
         rest.drain(..progress.taken);

@@ -1,4 +1,4 @@
-//! Failed handshakes: the peer and the reason, in the words of Go's crypto/tls.
+//! Reports failed handshakes, with the peer and the error text of Go's crypto/tls.
 
 use std::io;
 use std::time::{Duration, Instant};

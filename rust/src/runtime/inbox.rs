@@ -41,7 +41,7 @@ pub mod kind {
 
 pub type Headers = Vec<(String, String)>;
 
-/// Bytes of an event: in the batch's arena, or on their own when they were assembled anyway.
+/// An event's bytes: in the batch's arena, or in a separate buffer if they were reassembled.
 pub enum Payload {
     Arena { at: usize, len: usize },
     Owned(Vec<u8>),
@@ -190,7 +190,7 @@ impl Event {
     }
 }
 
-/// Events with the arena their payloads lie in.
+/// A batch of events, and the arena that holds their payloads.
 #[derive(Default)]
 pub struct Batch {
     pub events: VecDeque<Event>,
@@ -224,7 +224,7 @@ struct Waiting {
     closed: bool,
 }
 
-/// Readable while events wait: one byte in a pipe, so that no writer ever blocks.
+/// A pipe that is readable while events wait. It holds at most one byte, so writers never block.
 struct Signal {
     reader: PipeReader,
     writer: PipeWriter,
@@ -260,7 +260,7 @@ impl Inbox {
         spare
     }
 
-    /// One event from another thread than the runtime's.
+    /// Add one event from a thread other than the runtime thread.
     pub fn push(&self, event: Event) {
         self.events.fetch_add(1, SeqCst);
         let mut waiting = lock(&self.waiting);
@@ -277,7 +277,7 @@ impl Inbox {
 
     fn wake(&self, mut waiting: MutexGuard<'_, Waiting>) {
         let owner_waits = std::mem::take(&mut waiting.owner_waits);
-        drop(waiting); // or the owner would wake up and block on the lock
+        drop(waiting); // unlock first, or the owner would wake up only to block on the lock
         if owner_waits {
             self.arrived.notify_one();
         }
@@ -314,7 +314,8 @@ impl Inbox {
 
     pub fn drain_fileno(&self) {
         if let (Some(signal), true) = (self.signal.get(), self.signalled.load(SeqCst)) {
-            // The byte is there or about to be written: this never waits for an event.
+            // The byte is already in the pipe or about to be written, so this read returns
+            // promptly.
             let _ = (&signal.reader).read(&mut [0]);
             self.signalled.store(false, SeqCst);
         }

@@ -28,7 +28,7 @@ pub enum Fill {
 }
 
 pub struct Io {
-    socket: Arc<Socket>, // its only owner, except while it is lent
+    socket: Arc<Socket>, // the only reference, except during a loan
     pub session: Option<Session>,
     /// Plain bytes to send.
     pub output: Vec<u8>,
@@ -37,7 +37,7 @@ pub struct Io {
     pub has_tls_begun: bool,
     /// Clients that do not begin with TLS are served without it.
     allows_plaintext: bool,
-    /// Bytes that left the socket since the caller last looked.
+    /// Bytes written to the socket since the caller last reset this count.
     pub sent_bytes: u64,
 }
 
@@ -87,7 +87,7 @@ impl Io {
         if self.unsent() == 0 { self.socket.duplicate() } else { None }
     }
 
-    /// Another thread has written the output and its own bytes, except for `rest`.
+    /// Record that another thread has written the output and its own bytes, except for `rest`.
     pub fn replace_output(&mut self, rest: Vec<u8>) {
         self.output.clear();
         self.output.extend_from_slice(&rest);
@@ -129,8 +129,8 @@ impl Io {
         let mut cipher = &cipher_scratch[..count];
         let mut plain = 0;
         let mut ended = false;
-        // Plain text is never longer than the cipher text it came in, so `scratch` is large enough,
-        // except for what an earlier record left behind; that waits in `tls` for the next turn.
+        // Plain text is never longer than its cipher text, so `scratch` is large enough. Only data
+        // left over from an earlier record may not fit, and it stays in `tls` until the next read.
         // After close_notify, rustls takes no more bytes.
         while !cipher.is_empty() && !ended {
             tls.read_tls(&mut cipher)?;
@@ -166,7 +166,8 @@ impl Io {
         Poll::Ready(Ok(()))
     }
 
-    /// Write as much as the socket takes. False: it is full, and the connection's task must go on.
+    /// Write as much as the socket accepts. Returns false if the connection's task must write the
+    /// rest.
     pub fn try_flush(&mut self) -> io::Result<bool> {
         loop {
             let parts = [IoSlice::new(&self.output[self.output_start..])];

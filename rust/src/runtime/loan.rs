@@ -1,11 +1,11 @@
-//! A loan: the thread that answers a lone call writes the answer to the socket itself.
+//! Lends a connection to the thread that answers a single call, so that it writes directly.
 //!
 //! With one call at a time, most of its latency is threads waking each other. So when a unary call
-//! reaches an idle owner, the runtime thread lends the connection to the answering thread: the
-//! frames around the message, prepared, and the socket. The borrower writes once and tells nobody;
-//! the runtime thread takes the loan back, used or not, before it touches the connection again
-//! (`Conn::state`). So the connection has one writer at any time, and an unused loan changes
-//! neither the encoder nor the windows.
+//! reaches an idle owner, the runtime thread lends the connection to the answering thread: it hands
+//! over the socket and the prepared frames around the message. The borrower writes once and sends
+//! no notification; the runtime thread takes the loan back, used or not, before it touches the
+//! connection again (`Conn::state`). So the connection has one writer at any time, and an unused
+//! loan changes neither the encoder nor the windows.
 //!
 //! There is at most one loan, because batching is faster for concurrent calls.
 
@@ -56,7 +56,7 @@ pub enum Answer {
 /// Holds the only open loan.
 #[derive(Default)]
 pub struct LoanSlot {
-    call: AtomicU64, // of an unused loan; 0: none
+    call: AtomicU64, // the call of an unused loan, or 0
     loan: Mutex<Option<Loan>>,
 }
 
@@ -108,7 +108,8 @@ impl LoanSlot {
         if progress.taken == 0 {
             bytes.truncate(kept);
             loan.before = bytes;
-            return Answer::Refused; // full or broken: the connection finds out itself
+            // The socket is full or broken, which the connection will notice itself.
+            return Answer::Refused;
         }
         let rest = bytes.split_off(progress.taken);
         let whole = rest.is_empty() && progress.error.is_none();

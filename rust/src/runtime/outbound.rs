@@ -1,8 +1,8 @@
-//! Python's commands on their way to the runtime thread, in order.
+//! The ordered queue of commands from Python to the runtime thread.
 //!
-//! One arena holds the payloads of a whole batch; one wake-up serves whatever has gathered. Payloads
-//! of `LARGE_BYTES` and more are not copied: Python's objects come along and are let go as they are
-//! sent. Copying 300 MB at once, on any thread, would delay all other calls.
+//! One arena holds the payloads of a whole batch; one wake-up handles all queued commands. Payloads
+//! of `LARGE_BYTES` and more are not copied: the queue references the Python objects and releases
+//! them as they are sent. Copying 300 MB at once, on any thread, would delay all other calls.
 
 use std::collections::VecDeque;
 
@@ -70,7 +70,7 @@ pub enum Command {
     Cancel {
         call: u64,
     },
-    /// Python went on sending to a call that had `queued_max` bytes waiting already.
+    /// Python kept sending to a call that already had `queued_max` bytes queued.
     Overfull {
         call: u64,
     },

@@ -1,4 +1,4 @@
-//! Tells Python when the transport holds nothing of a call any more; see `Transport.track`.
+//! Notifies Python when the transport has released all data of a call; see `Transport.track`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -21,7 +21,7 @@ pub enum MethodKind {
 }
 
 impl MethodKind {
-    /// Does the caller send exactly one message?
+    /// Whether the caller sends exactly one message.
     pub fn takes_one(self) -> bool {
         matches!(self, MethodKind::Unary | MethodKind::ServerStream)
     }

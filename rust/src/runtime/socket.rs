@@ -28,7 +28,7 @@ pub enum Socket {
 
 impl Socket {
     pub fn tcp(stream: TcpStream) -> io::Result<Socket> {
-        stream.set_nodelay(true)?; // or each small message may wait for an acknowledgement
+        stream.set_nodelay(true)?; // otherwise each small message may wait for an acknowledgement
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
         Ok(Socket::Tcp(stream))

@@ -18,7 +18,7 @@ pub struct Url {
 }
 
 impl Url {
-    /// Without a scheme it is "host:port" in the clear.
+    /// Parse a URL. Without a scheme, the text is "host:port" and TLS is off.
     pub fn parse(text: &str) -> PyResult<Url> {
         let bad = || PyValueError::new_err(format!("not an address: {text:?}"));
         let (scheme, rest) = match text.split_once(':') {

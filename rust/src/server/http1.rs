@@ -1,4 +1,4 @@
-//! The server's side of one HTTP/1.1 connection: one request after the other, as events.
+//! Serves one HTTP/1.1 connection, and reports its requests as events, one at a time.
 //!
 //! A pipelined request is not parsed until the previous answer is complete. After status 101 the
 //! connection is a tunnel, whose bytes are passed on as chunks of that call.
@@ -27,10 +27,11 @@ use crate::wire::http1::{Head, reason};
 const HEADERS_MAX: usize = 256;
 const PIPELINED_BYTES_MAX: usize = 64 << 10;
 
-/// Longer header lines are not kept.
+/// Header blocks above this size are not cached for the next request.
 const FIELDS_BYTES_MAX: usize = 1 << 10;
 
-/// The parsed header lines of a request. Those of a connection's next request are mostly equal.
+/// The parsed header lines of a request. They are cached, because the next request usually repeats
+/// them.
 struct Fields {
     lines: Vec<u8>,
     is_http11: bool,
@@ -41,7 +42,7 @@ struct Fields {
 }
 
 impl Fields {
-    /// Err: the status to refuse the request with.
+    /// Parse the header lines. The error is the HTTP status for the response.
     fn of(request: &httparse::Request<'_, '_>, lines: &[u8]) -> Result<Self, u16> {
         let Head { is_http11, headers, keep_alive, length, continues } = Head::of(request)?;
         let (lines, headers) = (lines.to_owned(), SharedHeaders::new(headers));
@@ -54,7 +55,7 @@ enum Reading {
     Length(u64),
     Chunked(chunked::Decoder),
     Done,
-    /// The protocol was switched: bytes without any framing of ours.
+    /// After a protocol switch, bytes pass through unframed.
     Tunnel,
 }
 
@@ -71,9 +72,9 @@ pub struct Server {
     peer: Arc<PeerInfo>,
     reading: Reading,
     answer: Answer,
-    fields: Option<Fields>,      // of the last request
+    fields: Option<Fields>,      // cached from the previous request
     call: u64,                   // 0: no request is being served
-    head: Option<Box<HttpHead>>, // until the event is out
+    head: Option<Box<HttpHead>>, // held until its event is sent
     body: Vec<u8>,
     partial: usize,
     unconsumed: usize,
@@ -84,8 +85,8 @@ pub struct Server {
     streaming: bool,
     keep_alive: bool,
     head_begun: bool,
-    receipt: Option<Receipt>,      // of the open call
-    unsent_receipts: Vec<Receipt>, // of answers in the output
+    receipt: Option<Receipt>,      // for the open call
+    unsent_receipts: Vec<Receipt>, // for answers that are still in the output buffer
 }
 
 impl Protocol for Server {
@@ -231,7 +232,7 @@ impl Protocol for Server {
         self.unsent_receipts.clear();
     }
 
-    /// Let the sender of a streamed answer write to the socket, if it wants to and all is sent.
+    /// Once the output is flushed, lend the socket to a streaming sender that has asked for it.
     fn on_flushed(&self, core: &Core, io: &Io) {
         let call = self.call;
         if self.is_direct
@@ -304,7 +305,7 @@ impl Server {
         }
     }
 
-    /// None: the head is not complete yet.
+    /// Parse the request head. Returns None while it is incomplete.
     fn read_head(&mut self, ctx: &mut Ctx<'_>, rest: &mut &[u8]) -> Option<Next> {
         while let [b'\r' | b'\n', after @ ..] = rest {
             *rest = after; // RFC 9112 §2.2
@@ -327,7 +328,7 @@ impl Server {
         }
     }
 
-    /// `lines`: the header lines as they came.
+    /// Handle a request head. `lines` holds its raw header lines.
     fn on_head(
         &mut self,
         ctx: &mut Ctx<'_>,

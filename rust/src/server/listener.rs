@@ -84,10 +84,10 @@ fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<std::net::TcpLi
     use socket2::{Domain, Protocol, Socket, Type};
     let domain = Domain::for_address(address);
     let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?; // as Go, whatever --socket-reuse-address says
+    socket.set_reuse_address(true)?; // always, as in Go, regardless of --socket-reuse-address
     socket.set_reuse_port(reuse_port)?;
     if address.is_ipv6() && address.ip().is_unspecified() {
-        // Like in Go, the unspecified address takes IPv4 too, where the system allows it.
+        // As in Go, the unspecified address also accepts IPv4 if the system allows it.
         let _ = socket.set_only_v6(false);
     }
     socket.bind(&address.into())?;
@@ -165,7 +165,7 @@ pub struct Rules {
     pub streaming: Vec<String>,
     pub unix_mode: u32,
     pub reuse_port: bool,
-    /// Its connections are among those that `connections_max` bounds.
+    /// Whether its connections count towards `connections_max`.
     pub limited: bool,
     pub acceptor: Option<Acceptor>,
     /// With `acceptor`: also serve clients that do not begin with TLS.
@@ -243,9 +243,9 @@ async fn accept(
     }
 }
 
-/// Waits until there is a permit for the accepted connection. Others wait in the system's backlog.
-/// Connections that nobody uses give theirs up.
-/// A listener waits for a permit only with a connection in hand, so an idle listener holds none.
+/// Waits until there is a permit for the accepted connection. Further connections wait in the
+/// system's backlog, and idle ones are closed to free their permits. A listener asks for a permit
+/// only after accepting, so an idle listener holds none.
 async fn permit(core: &Rc<Core>, permits: &Arc<Semaphore>) -> Option<Permit> {
     if let Ok(permit) = Arc::clone(permits).try_acquire_owned() {
         return Some(permit);
@@ -255,7 +255,7 @@ async fn permit(core: &Rc<Core>, permits: &Arc<Semaphore>) -> Option<Permit> {
         core.evict_idle();
         let waiting = Arc::clone(permits).acquire_owned();
         if let Ok(permit) = tokio::time::timeout(EVICTION, waiting).await {
-            return permit.ok(); // it is never closed
+            return permit.ok(); // the semaphore is never closed
         }
     }
 }

@@ -59,8 +59,8 @@ impl Common {
     }
 }
 
-/// Keep the named suites. TLS 1.3's stay unless some of them are named: as in Go, a list of older
-/// names does not affect them.
+/// Keep only the named suites. As in Go, a list of older suites does not affect TLS 1.3: its suites
+/// all stay unless the list names one of them.
 fn select_suites(provider: &mut CryptoProvider, names: &[String]) -> PyResult<()> {
     if names.is_empty() {
         return Ok(());
@@ -164,14 +164,14 @@ impl ServerTls {
 /// Size, change time and inode of every file: equal stamps mean equal contents.
 type Stamp = Vec<Option<(u64, i64, i64, u64)>>;
 
-/// Makes the server's half of handshakes; re-reads files that changed.
+/// Runs server-side handshakes, and reloads files that have changed.
 pub struct Acceptor {
     rules: Arc<ServerRules>,
     loaded: Mutex<(Stamp, Arc<ServerConfig>)>,
 }
 
 impl Acceptor {
-    /// Err: the files cannot be read or do not fit together.
+    /// Fails if the files cannot be read or do not match each other.
     pub fn new(tls: &ServerTls) -> io::Result<Acceptor> {
         let rules = Arc::clone(&tls.rules);
         let loaded = Mutex::new(rules.load(rules.stamp())?);
@@ -224,8 +224,8 @@ impl ServerRules {
         let mut config = builder.with_cert_resolver(Arc::new(Certificates { default, names }));
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         if asks_clients {
-            // A client that resumes a session shows no certificate, though its own may have expired
-            // since.
+            // Disable session resumption: it would skip the check of a client certificate that has
+            // since expired.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
         }

@@ -52,7 +52,7 @@ fn certificates(file: &str, blocks: Vec<Block>) -> io::Result<Vec<CertificateDer
 pub struct Revoked(HashSet<Vec<u8>>);
 
 impl Revoked {
-    /// The lists of a PEM file, or the one of a DER file, which is etcd's form.
+    /// Load the lists in a PEM file, or the single list in a DER file (the format that etcd reads).
     pub fn load(file: &str) -> io::Result<Revoked> {
         let data = read(file)?;
         let lists: Result<Vec<_>, _> =
@@ -121,7 +121,7 @@ pub fn certified(
 
 /// The source of trusted CAs.
 pub enum Trust {
-    /// Read at each use. The last good content stands in while the file is unreadable.
+    /// Read at each use. While the file is unreadable, its last valid content is used.
     File { path: String, last_good: Mutex<Option<Arc<Roots>>> },
     /// Read at the first use.
     System { files: Vec<PathBuf>, directories: Vec<PathBuf>, roots: OnceLock<Arc<Roots>> },

@@ -15,7 +15,7 @@ use crate::tls::files::Revoked;
 use crate::x509::chain::{Check, Purpose, Refusal, Roots};
 use crate::x509::{Certificate, hosts};
 
-/// Names of which a certificate must have one. Empty lists allow every certificate.
+/// The allowed names, one of which a certificate must have. Empty lists allow every certificate.
 #[derive(Clone, Debug)]
 pub struct AllowedNames {
     pub common_names: Vec<String>,
@@ -92,13 +92,13 @@ impl ClientCertVerifier for Clients {
     }
 }
 
-/// Server certificates that lead to `roots` and name the server. Without roots any certificate will
-/// do, but its owner must hold the key.
+/// Accepts server certificates that chain to `roots` and name the server. Without roots, any
+/// certificate is accepted, but the server must still prove that it holds the key.
 #[derive(Debug)]
 pub struct Servers {
     pub roots: Option<Arc<Roots>>,
     pub names: AllowedNames,
-    /// A certificate for this name will do as well.
+    /// A certificate for this name is accepted too.
     pub other_name: Option<String>,
     pub algorithms: WebPkiSupportedAlgorithms,
 }

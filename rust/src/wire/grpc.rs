@@ -32,7 +32,7 @@ pub fn prefix(compressed: bool, length: usize) -> [u8; PREFIX] {
 /// One message, still as it was on the wire.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Message<'a> {
-    Borrowed(bool, &'a [u8]), // compressed?, bytes
+    Borrowed(bool, &'a [u8]), // whether it is compressed, and its bytes
     Owned(bool, Vec<u8>),
 }
 
@@ -86,7 +86,7 @@ impl Assembler {
         self.body.len()
     }
 
-    /// Did the stream end inside a message?
+    /// Whether the stream ended inside a message.
     pub fn is_torn(&self) -> bool {
         self.head_len > 0
     }
@@ -152,7 +152,7 @@ pub fn percent_encode(text: &str) -> String {
     encoded
 }
 
-/// The reverse. Invalid escapes are kept, and invalid UTF-8 is replaced.
+/// Decode a `grpc-message`. Invalid escapes are kept, and invalid UTF-8 is replaced.
 pub fn percent_decode(text: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut at = 0;
@@ -173,12 +173,12 @@ pub fn percent_decode(text: &[u8]) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// A message framed and compressed, made of these pieces.
+/// Compress these pieces into one framed message.
 pub fn gzip<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     gzip_while(pieces, || true).unwrap_or_default()
 }
 
-/// The same, but returns None within milliseconds if the caller gives up.
+/// Like `gzip`, but returns None within milliseconds if the caller cancels.
 pub fn gzip_while<'a>(
     pieces: impl IntoIterator<Item = &'a [u8]>,
     is_wanted: impl Fn() -> bool,
@@ -253,7 +253,7 @@ pub fn no_request(method: &[u8], content_type: &[u8], is_grpc: bool) -> Status {
 mod tests {
     use super::*;
 
-    /// However a stream is cut, the same messages come out.
+    /// Any way of splitting a stream yields the same messages.
     #[test]
     fn assembles_messages_cut_anywhere() {
         let messages: [&[u8]; 4] = [b"", b"a", b"hello", &[7; 300]];

@@ -45,7 +45,7 @@ impl Fields {
 pub struct Broken;
 
 const ENTRY_OVERHEAD: usize = 32; // RFC 7541 §4.1
-/// SETTINGS_HEADER_TABLE_SIZE as both sides start with it, and as we keep it.
+/// The default SETTINGS_HEADER_TABLE_SIZE, which this side never changes.
 pub const TABLE_BYTES: usize = 4096;
 
 type Entry = (Box<[u8]>, Box<[u8]>);
@@ -54,7 +54,7 @@ pub struct Decoder {
     entries: VecDeque<Entry>, // newest first
     bytes: usize,
     bytes_max: usize,
-    /// Changes with every change of the table: equal versions decode equal blocks equally.
+    /// Changes whenever the table does. With the same version, a block always decodes the same way.
     pub version: u64,
 }
 
@@ -151,7 +151,7 @@ impl Decoder {
     }
 }
 
-/// An integer with an `bits`-bit prefix, §5.1; anything beyond 2^28 is an attack.
+/// Decode an integer with a `bits`-bit prefix (§5.1). Values beyond 2^28 are refused as hostile.
 fn integer(block: &mut &[u8], bits: u32) -> Result<usize, Broken> {
     let mask = (1usize << bits) - 1;
     let (&first, mut rest) = block.split_first().ok_or(Broken)?;
@@ -187,7 +187,7 @@ fn string(block: &mut &[u8]) -> Result<Box<[u8]>, Broken> {
 }
 
 /// Lengths in bits of the codes of the 256 bytes and EOS (RFC 7541 Appendix B). The code is
-/// canonical: within a length, codes ascend with the symbol, so lengths say everything.
+/// canonical: within a length, codes ascend with the symbol, so the lengths determine the codes.
 const HUFFMAN_BITS: [u8; 257] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28,
     28, 28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5,
@@ -253,7 +253,7 @@ fn unhuffman(raw: &[u8]) -> Result<Vec<u8>, Broken> {
     if bits > 7 || code != (1 << bits) - 1 { Err(Broken) } else { Ok(text) }
 }
 
-/// Most bytes the encoder puts into its table; it stays below every usual table size.
+/// Limit on the bytes that the encoder adds to its table. It is below any common table size.
 const REMEMBERED_BYTES_MAX: usize = 2048;
 
 #[derive(Default)]
@@ -265,7 +265,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// The peer's SETTINGS_HEADER_TABLE_SIZE: if small, do without a table from now on.
+    /// Apply the peer's SETTINGS_HEADER_TABLE_SIZE. If it is small, stop using the table.
     pub fn set_table_bytes(&mut self, size: u32) {
         if (size as usize) < TABLE_BYTES && !self.table_forbidden {
             self.table_forbidden = true;

@@ -30,7 +30,7 @@ pub fn may_have_body(status: u16) -> bool {
     status >= 200 && status != 204 && status != 304
 }
 
-/// Headers that speak of an HTTP/1 connection and have no place in HTTP/2 (RFC 9113 §8.2.2).
+/// Whether this is an HTTP/1 connection header, which HTTP/2 forbids (RFC 9113 §8.2.2).
 pub fn is_connection_header(name: &str) -> bool {
     matches!(
         name,
@@ -58,7 +58,7 @@ pub fn is_clean(name: &str, value: &str) -> bool {
         && !value.chars().any(|c| c == '\r' || c == '\n' || c == '\0')
 }
 
-/// Headers as HTTP/1.1 sends them, one a line, without those that may not be sent.
+/// Write headers in HTTP/1.1 format, omitting those that must not be sent.
 pub fn write_lines(out: &mut Vec<u8>, headers: &[(String, String)]) {
     for (name, value) in headers {
         if !name.eq_ignore_ascii_case("transfer-encoding") && is_clean(name, value) {
@@ -68,7 +68,7 @@ pub fn write_lines(out: &mut Vec<u8>, headers: &[(String, String)]) {
     }
 }
 
-/// The names and values of such lines.
+/// Parse the output of `write_lines` into names and values.
 pub fn fields_of(lines: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     lines.split(|&byte| byte == b'\n').filter_map(|line| {
         let colon = line.iter().position(|&byte| byte == b':')?;
@@ -76,7 +76,7 @@ pub fn fields_of(lines: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     })
 }
 
-/// Now, as an HTTP date (RFC 9110 §5.6.7). Written once a second on each thread.
+/// The current time as an HTTP date (RFC 9110 §5.6.7). Each thread formats it once a second.
 pub fn date() -> Rc<str> {
     thread_local! {
         static LAST: RefCell<(u64, Rc<str>)> = RefCell::new((0, Rc::from(date_of(0))));

@@ -16,7 +16,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// Err: the status to refuse the request with.
+    /// Validate a request head. The error is the HTTP status for the response.
     pub fn of(request: &httparse::Request<'_, '_>) -> Result<Head, u16> {
         let is_http11 = request.version == Some(1);
         let name = |name: &str| name.to_ascii_lowercase();
@@ -37,7 +37,7 @@ impl Head {
     }
 }
 
-/// How the body is framed (RFC 9112 §6), None: chunked. Err: the status to refuse it with.
+/// Return the body's length (RFC 9112 §6), or None if it is chunked. The error is an HTTP status.
 fn length_of(headers: &Headers, is_http11: bool) -> Result<Option<u64>, u16> {
     let codings = list_of(headers, "transfer-encoding");
     let mut lengths = headers.iter().filter(|header| header.0 == "content-length");

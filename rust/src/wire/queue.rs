@@ -31,7 +31,7 @@ impl Part {
 #[derive(Default)]
 pub struct Queue {
     parts: VecDeque<Part>, // only holes are empty
-    start: usize,          // bytes of the first part that have left
+    start: usize,          // bytes of the first part that were already sent
     len: usize,
     ready: usize, // bytes before the first hole
     holes: usize,
@@ -43,7 +43,7 @@ impl Queue {
         self.len
     }
 
-    /// Bytes that may leave now.
+    /// The number of bytes that can be sent now.
     pub fn ready(&self) -> usize {
         self.ready
     }
@@ -107,7 +107,7 @@ impl Queue {
         self.ready = before.map(|part| part.bytes().len()).sum::<usize>() - self.start;
     }
 
-    /// Append the next `size` bytes, at most `ready`, to `out`; parts that are through are freed.
+    /// Append the next `size` bytes, at most `ready`, to `out`; fully sent parts are freed.
     pub fn pop_into(&mut self, size: usize, out: &mut Vec<u8>) {
         let mut left = size.min(self.ready);
         self.len -= left;

@@ -170,7 +170,8 @@ impl<'a> Certificate<'a> {
                 GeneralName::RFC822Name(text) => emails.push(ascii(text)?),
                 GeneralName::URI(text) => uris.push(ascii(text)?),
                 GeneralName::IPAddress(bytes) => ips.push(ip_address(bytes)?),
-                GeneralName::Invalid(Tag(1 | 2 | 6), _) => return None, // one of the three texts
+                // A malformed mail address, DNS name or URI.
+                GeneralName::Invalid(Tag(1 | 2 | 6), _) => return None,
                 _ => {}
             }
         }

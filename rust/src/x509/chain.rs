@@ -1,8 +1,9 @@
 //! Finds a chain of signatures from a certificate to a trusted one.
 //!
-//! The rules are those of Go's crypto/x509, which is what etcd's users made their certificates for.
-//! Beside RFC 5280 that means: a leaf may have any version, and may be an authority's; a trusted
-//! certificate is accepted itself; and trusted ones are checked like others, with their dates.
+//! The rules are those of Go's crypto/x509, because etcd's users made their certificates for it.
+//! They differ from RFC 5280 in three ways: a leaf may have any version and may be a CA; a trusted
+//! certificate is accepted as a leaf; and trusted certificates are checked like others, including
+//! their dates.
 
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 
@@ -33,7 +34,7 @@ pub enum Refusal {
 pub struct Roots(Vec<(Vec<u8>, CertificateDer<'static>)>);
 
 impl Roots {
-    /// False: the certificate cannot be read, and is left out.
+    /// Add a trusted certificate. Returns false, and skips it, if it cannot be parsed.
     pub fn add(&mut self, der: CertificateDer<'static>) -> bool {
         let subject = Certificate::read(&der).map(|certificate| certificate.subject.to_vec());
         let is_readable = subject.is_some();
@@ -65,7 +66,8 @@ pub struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// Find a chain from `leaf` to a trusted certificate; `above` are what its owner sent with it.
+    /// Find a chain from `leaf` to a trusted certificate; `above` holds the intermediates that the
+    /// peer sent.
     pub fn verify(&self, leaf: &Certificate<'_>, above: &[Certificate<'_>]) -> Result<(), Refusal> {
         self.is_usable(leaf, 0)?;
         if self.roots.named(leaf.subject).any(|root| root.der == leaf.der) {
@@ -129,7 +131,7 @@ impl Check<'_> {
         if *signatures > SIGNATURES_MAX || chain.iter().any(is_same) {
             return Err(Refusal::UnknownAuthority);
         }
-        // Before version 3 nothing in a certificate said whether it is an authority's.
+        // Certificates before version 3 have no field that marks a CA.
         let may_sign = match parent.authority {
             Some((is_authority, _)) => is_authority && parent.may_sign,
             None => parent.version < 3,
@@ -141,7 +143,7 @@ impl Check<'_> {
         self.is_usable(parent, chain.len() - 1)
     }
 
-    /// Whether it is valid now, with this many authorities between it and the leaf.
+    /// Whether the certificate is valid now, with this many CAs between it and the leaf.
     fn is_usable(&self, certificate: &Certificate<'_>, between: usize) -> Result<(), Refusal> {
         if certificate.has_unhandled_critical_extension {
             return Err(Refusal::CriticalExtension);

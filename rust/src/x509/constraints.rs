@@ -19,7 +19,7 @@ struct Subtrees<'a> {
 pub struct Constraints<'a> {
     permitted: Subtrees<'a>,
     excluded: Subtrees<'a>,
-    /// Names of a kind that Go does not know, either.
+    /// Whether a constraint uses a kind of name that Go does not support either.
     pub have_unknown: bool,
 }
 
@@ -39,7 +39,7 @@ impl<'a> Constraints<'a> {
         Some(Constraints { permitted: permitted?, excluded: excluded?, have_unknown })
     }
 
-    /// May a certificate below this one have these names?
+    /// Whether a certificate issued below this CA may have these names.
     pub fn allow(&self, names: &Names) -> bool {
         let (permitted, excluded) = (&self.permitted, &self.excluded);
         let allows_domain = |name: &str, permitted: &[&str], excluded: &[&str]| {
@@ -121,7 +121,7 @@ fn mailbox(text: &str) -> Option<(String, &str)> {
     (is_valid && is_domain(domain)).then_some((user, domain))
 }
 
-/// The host name of a URI. Without one, or with an IP address, a URI passes no constrained CA.
+/// The host name of a URI. A constrained CA rejects URIs without one or with an IP address.
 fn uri_host(uri: &str) -> Option<&str> {
     let (scheme, rest) = uri.split_once("://")?;
     let authority = rest.split(['/', '?', '#']).next()?.rsplit('@').next()?;

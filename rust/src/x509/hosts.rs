@@ -17,7 +17,7 @@ pub fn match_host(names: &Names, host: &str) -> bool {
     })
 }
 
-/// A wildcard stands for exactly one label, the first, however few follow it ("*.lan").
+/// Match a pattern. A wildcard stands for exactly the first label, even in a short name ("*.lan").
 fn is_match(pattern: &str, host: &str) -> bool {
     match (pattern.strip_prefix("*."), host.split_once('.')) {
         (Some(domain), Some((_, of_host))) => domain.eq_ignore_ascii_case(of_host),

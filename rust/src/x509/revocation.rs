@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-/// Add the serial numbers of a list to `revoked`. None: this is no revocation list.
+/// Add the serial numbers of a list to `revoked`. Returns None for invalid input.
 ///
 /// Like etcd, this checks neither the list's signature nor its expiry. `openssl ca -gencrl` makes
 /// lists without extensions by default.

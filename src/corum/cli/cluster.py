@@ -35,7 +35,7 @@ LOOK_EVERY_S: Final = 0.2
 READY_S: Final = 30.0
 """Time after which the command reports the members that do not serve yet."""
 LAST_LINES: Final = 3
-"""Number of log lines shown of a failed member."""
+"""The number of log lines shown for a failed member."""
 PROMPT: Final = "corum> "
 
 
@@ -148,7 +148,7 @@ class Screen:
         self._write(click.style(f"{name:{self._width}} | ", fg=colour) + text)
 
     def say(self, text: str) -> None:
-        """Print lines of this command."""
+        """Print this command's own output."""
         if self._has_members:
             before = f"{OUR_NAME:{self._width}} | "
             text = "\n".join(

@@ -42,9 +42,9 @@ def bad_arguments(text: str) -> ExitError:
 class Command:
     """One command, with its flags and subcommands.
 
-    usage: the line after the program's name ("get [options] <key> [range_end]").
-    run: "package.module:function", called with an `Invocation`; its int is the exit status.
-    sticky: flags of this command that its sub-commands take too.
+    usage: the line after the program's name ("get [options] <key> [range_end]"). run:
+    "package.module:function", called with an `Invocation`; it returns the exit status. sticky:
+    flags of this command that its sub-commands take too.
     """
 
     __slots__ = (

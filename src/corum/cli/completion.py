@@ -1,6 +1,6 @@
 """Completion scripts for shells, made from a command tree.
 
-The scripts hold the words of every command as a table and need no call of the program.
+Each script contains a table of all commands and flags, so it never has to run the program.
 """
 
 from __future__ import annotations

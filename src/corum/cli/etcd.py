@@ -24,7 +24,7 @@ def main(
 
     `ready(settings)` is called once the member serves clients.
     """
-    gc.disable()  # imports make little garbage; the member's loop turns it on again
+    gc.disable()  # imports create little garbage; the member's loop enables collection again
     words = list(sys.argv[1:] if argv is None else argv)
     if not __debug__:
         print("etcd does not run without its assertions: leave out -O", file=sys.stderr)

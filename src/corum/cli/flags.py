@@ -1,7 +1,7 @@
 """A small flag parser with the rules of Go's pflag, for etcd's own commands.
 
 `--name value`, `--name=value`, `-n value`, `-n=value`, `-nvalue`, booleans as `--name` or
-`--name=false`, flags between arguments, `--` ends them. The texts of errors are pflag's, because
+`--name=false`, flags between arguments, `--` ends them. The error messages are pflag's, because
 people and scripts know them. A command declares a table of `Flag`s and gets the parsed `Values`.
 """
 

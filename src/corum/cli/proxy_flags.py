@@ -1,4 +1,4 @@
-"""Flags of `etcd gateway start` and `etcd grpc-proxy start`, one a line, with etcd's help texts."""
+"""Flags of `etcd gateway start` and `etcd grpc-proxy start`, with etcd's help texts."""
 
 from __future__ import annotations
 
@@ -48,12 +48,12 @@ GRPC_PROXY: Final = (
     duration("grpc-keepalive-min-time", 5 * SECOND_NS, "Minimum interval duration that a client should wait before pinging proxy."),
     duration("grpc-keepalive-interval", 7_200 * SECOND_NS, "Frequency duration of server-to-client ping to check if a connection is alive (0 to disable)."),
     duration("grpc-keepalive-timeout", 20 * SECOND_NS, "Additional duration of wait before closing a non-responsive connection (0 to disable)."),
-    # TLS towards members.
+    # TLS for connections to members.
     text("cert", "", "identify secure connections with etcd servers using this TLS certificate file"),
     text("key", "", "identify secure connections with etcd servers using this TLS key file"),
     text("cacert", "", "verify certificates of TLS-enabled secure etcd servers using this CA bundle"),
     boolean("insecure-skip-tls-verify", "skip authentication of etcd server TLS certificates (CAUTION: this option should be enabled only for testing purposes)"),
-    # TLS towards clients.
+    # TLS for connections from clients.
     text("cert-file", "", "identify secure connections to the proxy using this TLS certificate file"),
     text("key-file", "", "identify secure connections to the proxy using this TLS key file"),
     text("trusted-ca-file", "", "verify certificates of TLS-enabled secure proxy using this CA bundle"),

@@ -29,7 +29,7 @@ def run(flags: tuple[str, ...]) -> None:
 
 
 def _quiet(flags: tuple[str, ...]) -> list[str]:
-    """Return the defaults of this command for flags that are not set."""
+    """Return this command's quieter defaults for the flags that are not set."""
     given = {word.lstrip("-").partition("=")[0] for word in flags}
     given |= {name.removeprefix("ETCD_").lower().replace("_", "-") for name in os.environ}
     if "config-file" in given:

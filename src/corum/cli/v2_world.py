@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from corum.client._sync.client import Client
 
 REGISTRY: Final = "/v2/keys/_etcd/registry"
-TXN_KEYS: Final = 64  # puts of one transaction; servers allow 128 operations
+TXN_KEYS: Final = 64  # puts per transaction; servers allow 128 operations by default
 TIMEOUT_S: Final = 60
 
 

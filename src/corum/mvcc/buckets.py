@@ -1,7 +1,7 @@
 """Holds a store's buckets, and derives index rows from stored revisions.
 
-`write` inlines the same steps for speed. These versions index revisions afterwards: those of an
-imported etcd database, or those whose index rows a crash lost.
+The methods here index revisions that are already stored: those of an imported etcd database, or
+those whose index rows were lost in a crash. `write` inlines the same steps for speed.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from corum.mvcc.revision import (
 
 
 class Buckets:
-    """The loop's buckets of a store."""
+    """A store's buckets, for use on the loop thread."""
 
     __slots__ = (
         "counts",
@@ -68,14 +68,16 @@ class Buckets:
         self.dead.pending[stone] = None
         row = HISTORY.pack(*birth, INVERT - put_main, INVERT - put_sub)
         self.history.pending[row] = last + stone + MAIN.pack(main)
-        # a running compaction no longer finds the tombstone in the bucket of dead keys
+        # A running compaction would miss this put, because its tombstone has left the `_dead`
+        # bucket.
         if main_of(stone) <= compacted:
             self.key.pending[last] = None
         return birth[0], birth[1]
 
     def add_revision(self, stored: bytes, kv: bytes, compacted: int = -1) -> tuple[int, int]:
         """Index the next revision. Returns the change in the numbers of live and dead keys."""
-        if not kv:  # Go's --bump-revision row is no key, but stays because HashKV covers it
+        # The empty row of Go's --bump-revision; it is kept only because HashKV covers it.
+        if not kv:
             return 0, 0
         main, sub = from_stored_key(stored)
         dead = is_tombstone(stored)

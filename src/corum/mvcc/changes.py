@@ -1,6 +1,7 @@
 """Reads the changes since a revision from the `key` bucket, a limited amount at a time.
 
-The rows' keys are listed first. So no value is read that is not returned: any may have megabytes.
+A value can be megabytes long, so the rows' keys are listed first, and only the values that will be
+returned are read.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ class LongRevision(Exception):
 def changes_since(bucket: Reader, revision: int, limit: int, excess_max: int) -> list[Change]:
     """Return whole revisions from `revision` on, with about `limit` changes or `STEP_BYTES`.
 
-    The list is empty only at the end of the history. Raises LongRevision if the first revision has
-    `excess_max` changes beyond that.
+    The list is empty only at the end of the history. Raises LongRevision if the first revision
+    exceeds the limit by `excess_max` changes.
     """
     keys = _keys(bucket, stored_key(revision, 0), None, limit)
     if not keys:
@@ -69,7 +70,7 @@ def _read(bucket: Reader, keys: list[bytes]) -> list[Change]:
 
 
 def _changes(rows: Iterable[tuple[bytes, bytes]]) -> list[Change]:
-    return [  # `main_of` and `key_of` are written out, which halves the time
+    return [  # `main_of` and `key_of` are inlined, which halves the time
         (
             MAIN.unpack_from(stored)[0],
             kv[2 : 2 + kv[1]] if kv and kv[1] < 0x80 else key_of(kv),

@@ -1,8 +1,8 @@
-"""Compaction: deleting superseded revisions, a slice at a time, so that no request waits for it.
+"""Deletes superseded revisions a slice at a time, so that a compaction delays no request.
 
-The rows to delete at revision C are determined row by row from facts that no later write changes,
-so slices may be any size, other writes may come between them, and after a crash it simply begins
-again:
+Whether a compaction to revision C deletes a row depends only on facts that no later write changes.
+So slices may have any size, other writes may run between them, and after a crash the compaction
+starts again. The rules are:
 
 - a superseded revision is deleted if the revision that superseded it is <= C;
 - a tombstone is deleted if it is < C. One exactly at C stays until the next compaction, so that a
@@ -11,7 +11,7 @@ again:
 Reads below C have been refused since `Store.compact`, so no client can see the deletions.
 
 A tombstone is deleted after the revisions that it ended. Otherwise a copy of the database made in
-between (a snapshot for a member, a backup) would hold a deleted key as alive. So superseded puts go
+between (a snapshot for a member, a backup) would show a deleted key as alive. So superseded puts go
 first, then dead keys with their last puts and tombstones, then the tombstones of keys that have
 been put again since.
 """
@@ -57,7 +57,7 @@ class Compaction:
     def step(self, limit: int = 1_000) -> bool:
         """Delete the superseded rows among the next `limit`; returns True when finished."""
         if not self.done:
-            # The index on disk may be older than the revisions there. Write it before deleting any
+            # The index on disk may lag behind the revisions on disk. Write it before deleting any
             # revision: if a tombstone were deleted first, a crash would bring its key back to life.
             self._store.backend.flush_own()
             self._store.reads.retained = max(self._store.reads.retained, self.revision)

@@ -1,11 +1,11 @@
 """Counts the live keys in a range without walking it.
 
-An answer with a limit carries the number of all keys in its range, and clients that page through a
-prefix, or count it, ask again and again. So the key space is cut into segments of about 128 index
-rows with the number of live keys in each: a count is a sum over segments, and a walk over the parts
-of the two at its ends. Counting is lazy: at first the whole key space is one segment, and a segment
-is cut when a count that ends in it would walk too far. Writes keep the numbers up to date. Memory
-is about 100 bytes a segment, and there are no more segments than rows would fill.
+Even a limited range response reports the total number of keys in the range, and paging clients ask
+for it repeatedly. So the key space is split into segments of about 128 index rows, each with its
+number of live keys. A count sums the whole segments and scans the partial ones at both ends.
+Counting is lazy: at first the whole key space is one segment, and a segment is split when a count
+that ends in it would scan too many rows. Writes keep the numbers up to date. A segment takes about
+100 bytes, and the number of rows bounds the number of segments.
 
 Owned by the loop. A worker that counts gets a copy, and its new segments are adopted (`take_back`).
 """
@@ -40,7 +40,8 @@ class KeyCounts:
         self._live: list[int] = [0]  # not updated while there is only one segment
         self._has_cut = False
         self._lent: KeyCounts | None = None
-        self._journal: list[tuple[Sequence[bytes], int]] = []  # changes since it was lent
+        # Changes since a copy was lent to a worker.
+        self._journal: list[tuple[Sequence[bytes], int]] = []
         self._journaled = 0
 
     def __bool__(self) -> bool:

@@ -1,9 +1,9 @@
 """A fast path for the conditional put that locks, counters and caches use.
 
 It handles `If(version/create/mod/value/lease ...) Then(put) [Else(put)]` with puts that have no
-options, in two steps where `txn` and `Write` take a dozen. `guarded_put` recognizes such a request
-on the member that received it. Other requests, and other members, use the general path.
-`tests/mvcc/test_guarded.py` checks that both paths give the same state and response.
+options, in two steps instead of the dozen that `txn` and `Write` need. `guarded_put` recognizes
+such a request on the member that received it. Other requests, and other members, use the general
+path. `tests/mvcc/test_guarded.py` checks that both paths give the same state and response.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _OPERATORS: Final[tuple[Callable[[Any, Any], bool], ...]] = (
 )
 """Operators by Compare.CompareResult; the stored value is the left operand."""
 
-# Places among the unpacked fields of an index record.
+# Positions of the fields in an unpacked index record.
 _MAIN: Final = 0
 _CREATE: Final = 4
 _VERSION: Final = 5
@@ -41,7 +41,7 @@ _LEASE: Final = 6
 _OF_VALUE: Final = -1
 
 Check = tuple[bytes, int, Callable[[Any, Any], bool], Any]
-"""Key, place of the field (`_OF_VALUE`: the value), operator, operand."""
+"""(key, position of the field or `_OF_VALUE`, operator, operand)."""
 
 Put = tuple[bytes, bytes]
 """Key and value."""
@@ -68,7 +68,7 @@ def guarded_put(request: TxnLike) -> GuardedPut | None:
         return None
     failure = _plain(otherwise[0]) if otherwise else None
     if otherwise and failure is None:
-        return None  # checked first, so that Kubernetes' updates leave before their value is copied
+        return None  # checked first, to reject Kubernetes' updates before their value is copied
     success = _plain(then[0]) if then else None
     if then and success is None:
         return None
@@ -117,7 +117,7 @@ def _size(put: Put | None) -> int:
 def holds(reads: ReadView, checks: list[Check], seen: dict[bytes, bytes | None]) -> bool:
     """Whether all compares hold. A missing key has zero fields and fails any value compare.
 
-    The records that were looked up go into `seen`: the put is often of one of these keys.
+    The index records are saved in `seen`, because the put often writes one of the compared keys.
     """
     for key, field, compare, operand in checks:
         seen[key] = record = reads.index.get(key)

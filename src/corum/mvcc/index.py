@@ -1,6 +1,6 @@
-"""The index: which revisions a key has, without having every key in memory.
+"""The on-disk index from keys to their revisions.
 
-It lives in four buckets of our own, so that opening a store costs nothing per key
+It lives in four corum-specific buckets, so that opening a store costs nothing per key
 (docs/decisions/0001-index-in-lmdb.md):
 
     _current   user key -> record of its newest revision, put or tombstone
@@ -11,14 +11,14 @@ It lives in four buckets of our own, so that opening a store costs nothing per k
 
 A key's *birth* is its first revision in the index. It identifies a key of any length in 16 bytes.
 In a key's history the newest revision comes first (inverted = all ones minus it), so "the newest up
-to R" is one seek. Each history row knows when it was superseded, so compaction can decide on rows
-one by one.
+to R" is one seek. Each history row records when it was superseded, so compaction can judge each row
+by itself.
 
-A dead key's record is its tombstone's stored key and, behind that, the record of the put that it
-ended. The two get their row in the history when the key is put again: so a deletion writes one row
-less, and its index record just concatenates two existing values.
+A dead key's record is its tombstone's stored key followed by the record of its last put. Their
+history row is written only when the key is put again. So a deletion writes one row fewer, and its
+index record is a concatenation of two existing values.
 
-This file knows the rows and reads them; `write` changes them, `compaction` removes them.
+This module defines and reads the rows; `write` changes them, `compaction` removes them.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _INVERTED: Final = Struct(">QQ")
 LEASE: Final = Struct(">q")
 NO_LEASE: Final = bytes(8)
 
-# Where things are in a record: big endian, so slices compare as the numbers do.
+# Fields of a record. They are big endian, so the slices compare like the numbers.
 STORED: Final = slice(0, 17)
 MOD: Final = slice(0, 8)
 SUB: Final = slice(9, 17)
@@ -51,12 +51,12 @@ VERSION: Final = slice(26, 34)
 LEASE_ID: Final = slice(34, 42)
 BIRTH: Final = slice(-16, None)
 
-# Where things are in a dead key's record.
+# Fields of a dead key's record.
 STONE: Final = slice(0, 18)  # the tombstone's stored key
 LAST: Final = 18  # offset of the record of the key's last put
 LAST_STORED: Final = slice(18, 35)
 
-# Where things are in a row of the history.
+# Fields of a history row.
 ENDED: Final = slice(17, 25)  # main revision of the next tombstone or put
 ENDED_BY: Final = slice(17, -8)  # the tombstone's stored key, or nothing
 NEXT: Final = slice(-8, None)

@@ -1,11 +1,12 @@
 """Deletes many keys at once, computing their tombstones and index rows on demand.
 
-Writing these rows takes several microseconds a key, and nobody may see half of them. But all of
-them follow from the keys in order: the n-th key has the n-th sub-revision, its tombstone holds the
-key alone, and its record is the tombstone's stored key in front of the record that is there. So the
-loop keeps the list of keys, and a worker writes the rows with the next batch (`backend.Overlay`).
+Writing these rows takes several microseconds a key, and readers must never see a partial deletion.
+But the rows can be derived from the sorted keys: the n-th key has the n-th sub-revision, its
+tombstone holds only the key, and its record is the tombstone's stored key followed by the existing
+record. So the loop keeps the list of keys, and a worker writes the rows with the next batch
+(`backend.Overlay`).
 
-Records that are not committed yet lie above an overlay: `write` changes those one by one.
+Uncommitted records take precedence over an overlay, so `write` updates those individually.
 """
 
 from __future__ import annotations

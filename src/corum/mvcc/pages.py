@@ -1,8 +1,8 @@
 """Caches the number of keys in a range at a past revision, for paginated reads.
 
 A past revision never changes, so the next page's count is this page's count minus its length.
-Clients page through a prefix at the revision of its first page: each page leaves the count for the
-next one here, and no page has to walk over all the keys behind it.
+Clients page through a prefix at the revision of its first page: each page caches the count for the
+next one, so no page has to scan all the remaining keys.
 
 Owned by the loop; a worker gets a copy and only reads it.
 """
@@ -34,7 +34,7 @@ class PageCounts:
     def remember(self, revision: int, start: bytes, end: bytes | None, count: int) -> None:
         """Cache the number of live keys in [start, end) at `revision`, which must be complete."""
         if end is not None and end <= start:
-            return  # `count` subtracts from a mark, which is only right for keys before the end
+            return  # `count` subtracts from a cached count, which is only valid if start < end
         mark = (revision, end or b"", start, count)
         at = bisect_left(self._marks, mark)
         if self._marks[at : at + 1] == [mark]:

@@ -1,4 +1,4 @@
-"""Reading keys at a revision: `Range` in all its forms, over live buckets or over a view's.
+"""Reads keys and ranges at a revision, from the live buckets or from a view.
 
 The same code serves the loop (small ranges, inside transactions) and worker threads (big ones, as
 a `RangeJob` on a view). Results are the stored KeyValue bytes, to be spliced into an answer.
@@ -121,7 +121,7 @@ def bounds(key: bytes, end: bytes) -> tuple[bytes, bytes | None]:
 
 
 class ReadView:
-    """Reads a store at `revision`. Each write advances the loop's instance."""
+    """Reads a store at `revision`. On the loop's instance, each write advances `revision`."""
 
     __slots__ = (
         "compacted",
@@ -158,7 +158,7 @@ class ReadView:
         compaction waits for watchers."""
 
     def count_deleted(self, keys: list[bytes]) -> None:
-        """Update the counts: these sorted keys were alive and are deleted."""
+        """Update the counts for these sorted live keys, which are being deleted."""
         self.live -= len(keys)
         self.dead += len(keys)
         if self.counts:
@@ -311,7 +311,8 @@ class ReadView:
         return found + self._count(rest, end, at, budget)
 
     def _known(self, start: bytes, end: bytes | None, at: int, budget: int) -> int | None:
-        """Return the count of [start, end) at a past revision, if earlier pages determine it."""
+        """Count the keys in [start, end) at a past revision, using the cached counts of earlier
+        pages."""
         return self.pages.count(at, start, end, lambda a, b: self._count_past(a, b, at, budget))
 
     def _checked(self, revision: int) -> int:
@@ -387,7 +388,7 @@ class ReadView:
         looked = 0
         rest: bytes | None = start
         while rest is not None and not (limit and len(found) >= limit):
-            # Some of the keys may be deleted, so never continue in very small steps.
+            # Some keys may turn out to be deleted, so keep a minimum step size.
             step = max(limit - len(found), _STEP_MIN) if limit else self.thresholds.chunk_keys
             if budget:
                 if looked > budget:
@@ -451,7 +452,7 @@ class ReadView:
                 self.key, revision + 1, min(left + 1, chunk), excess_max
             ):
                 revision = changes[-1][0]
-                # a step of a few large values costs as much as a full one
+                # a short step ended by large values costs as much as a full one
                 left -= len(changes) if revision >= self.revision else chunk
                 if left < 0 or (left == 0 and revision < self.revision):
                     return None
@@ -517,7 +518,7 @@ class ReadView:
     def fetch(self, records: list[bytes], budget: int = 0) -> list[bytes]:
         """Return the KeyValues that these records point to.
 
-        With a `budget` of keys, raises OverBudget as soon as the whole looks too large for it.
+        With a `budget` of keys, raises OverBudget as soon as the estimated total size exceeds it.
         """
         if not budget:
             return list(chain.from_iterable(self.pieces(records)))

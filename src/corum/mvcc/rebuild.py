@@ -1,7 +1,7 @@
 """Builds the index from the `key` bucket after an etcd database is imported or restored.
 
 Reads every revision once, in order, and writes in committed batches, so it needs little memory and
-may be interrupted: the mark that the index is complete comes last.
+may be interrupted: the index is marked as complete only at the end.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class Indexing:
 def rebuild_index(backend: Backend) -> None:
     """Rebuild the index, with commits in between; needs exclusive use of the backend.
 
-    Raises BackendError. To be called before `Store(backend)`; not on the loop of a running member.
+    Raises BackendError. Call it before `Store(backend)`, and never on the loop of a running member.
     """
     backend.defer_own = False
     for name in schema.OWN_BUCKETS:

@@ -1,9 +1,9 @@
 """Revisions and key-values as bytes: the keys and values of etcd's `key` bucket.
 
 A revision is (main, sub): main counts transactions of the whole store, sub the operations inside
-one. Its stored form sorts as it counts: main u64, `_`, sub u64, big endian, and `t` behind it for
+one. Its stored form sorts in numeric order: main u64, `_`, sub u64, big endian, followed by `t` for
 a tombstone. Values are mvccpb.KeyValue, encoded here by hand since protobuf would cost three times
-as much; golden tests hold the bytes to Go's. Pure functions only.
+as much; golden tests compare the bytes with Go's. Pure functions only.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The key-value store with all its revisions: `server/writes/apply` writes to it.
+"""The multi-version key-value store, which `server/writes/apply` writes to.
 
-Owned by the loop. Reads that may be big come as a `RangeJob`, to be run by a worker on a view;
-hashes likewise. State that must survive is in the backend; after a crash the store is as of the
-last committed batch, and the log brings the rest.
+Owned by the loop. Large reads and hashes are returned as jobs, which a worker runs on a view.
+Durable state is in the backend. After a crash the store opens at the last committed batch, and the
+later entries are replayed from the log.
 """
 
 from __future__ import annotations
@@ -87,9 +87,8 @@ class RangeJob:
 class Store:
     """The multi-version key-value store of one member.
 
-    `Store(backend)` opens what the backend holds, in time that does not depend on how much it is;
-    a backend with keys but without our index (taken over from Go etcd) has to be indexed first:
-    `rebuild.rebuild_index`.
+    The time to open a store does not depend on its size. A backend imported from Go etcd has no
+    index: call `rebuild.rebuild_index` first.
     """
 
     def __init__(
@@ -150,7 +149,7 @@ class Store:
             self.backend.flush_own()  # the layout must be stored before the first keys
         finished = _revision_in(buckets.meta, schema.FINISHED_COMPACT)
         scheduled = _revision_in(buckets.meta, schema.SCHEDULED_COMPACT)
-        # Compaction may have taken the newest revisions, if they were tombstones.
+        # Compaction may have removed the newest revisions, if they were tombstones.
         newest = 0 if last is None else main_of(last[0])
         self.reads.revision = max(1, newest, finished, scheduled)
         self.reads.compacted = self.reads.retained = max(finished, scheduled)
@@ -262,7 +261,7 @@ class Store:
     # ---- writes and compaction
 
     def begin(self, *, listed: bool = True) -> Write:
-        """Begin a write transaction; with `listed`, its `end` returns the changes."""
+        """Begin a write transaction. If `listed` is true, its `end` returns the changes."""
         return Write(self, listed=listed)
 
     def compact(self, revision: int, *, retains: bool = False) -> Compaction:

@@ -1,15 +1,15 @@
 """Transactions: If (compares) Then (operations) Else (operations), nested.
 
-Requests are etcd's TxnRequest, RequestOp, Compare, ... or anything with their field names and
-`WhichOneof`; no protobuf is imported here. In this order, for one request:
+Requests are etcd's TxnRequest, RequestOp and Compare, or any objects with the same fields and
+`WhichOneof`; protobuf is not imported here. A request passes these steps in order:
 
-1. `check_txn` before it is proposed: its form, on the member that got it; gives its `Plan`;
-2. `choose` when applied: which branch every (nested) transaction takes. All compares see the state
+1. `check_txn` validates it on the receiving member, before the proposal, and returns its `Plan`;
+2. `choose` picks the branch of every (nested) transaction at apply time. All compares see the state
    before the first write, nested ones too;
-3. `check_apply`: whatever could fail on the way, since writes cannot be taken back;
+3. `check_apply` raises any error up front, since writes cannot be rolled back;
 4. `execute`.
 
-`apply_txn` does 2 to 4. All of it is deterministic: every member comes to the same answer.
+`apply_txn` does 2 to 4. All of it is deterministic: every member gets the same result.
 """
 
 from __future__ import annotations
@@ -167,7 +167,7 @@ PUT: Final = 1
 DELETE: Final = 2
 TXN: Final = 3
 NOTHING: Final = 4
-"""An operation without a request; `check_txn` refuses it, and nothing is done for it."""
+"""The kind of an empty operation. `check_txn` refuses it, and `execute` skips it."""
 
 Step = tuple[int, Any]
 """Kind and request of one operation; a put is a Put, and a nested transaction a Plan."""
@@ -219,7 +219,7 @@ def _steps(ops: Sequence[OpLike]) -> list[Step]:
     return steps
 
 
-# ---- before it is proposed
+# ---- validation before the proposal
 
 
 def check_range(request: RangeLike) -> None:
@@ -361,7 +361,7 @@ def steps_of(plan: Plan) -> Iterator[Step]:
 
 
 def is_read_only(plan: Plan) -> bool:
-    """Whether it has only ranges, none of them nested, and so needs no log entry."""
+    """Whether the transaction has only top-level ranges, and so needs no log entry."""
     return all(kind == RANGE for kind, _ in (*plan.success, *plan.failure))
 
 
@@ -370,7 +370,7 @@ def has_put(plan: Plan) -> bool:
     return any(kind == PUT for kind, _ in steps_of(plan))
 
 
-# ---- applied
+# ---- apply
 
 
 def choose(reads: ReadView, plan: Plan, budget: int = 0) -> list[bool]:
@@ -467,9 +467,9 @@ def _check_put_applies(reads: ReadView, put: Put, lease_exists: Callable[[int], 
 def _check_revision(reads: ReadView, revision: int) -> None:
     """Check the revision of a range inside a transaction.
 
-    A negative revision means the newest one for a range request of its own. In a transaction it is
-    refused once anything has been compacted. That is etcd's behaviour, and members of one cluster
-    must not differ in it.
+    In a standalone range request, a negative revision means the newest one. In a transaction it is
+    refused once anything has been compacted. That is etcd's behaviour, and all members of a cluster
+    must agree on it.
     """
     if revision < 0 and revision < reads.compacted:
         raise errors.COMPACTED()

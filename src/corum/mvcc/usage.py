@@ -1,4 +1,4 @@
-"""Adds up the rows of the `key` bucket by prefix. Pure.
+"""Adds up the rows of the `key` bucket by prefix, without I/O.
 
 Rows are ordered by revision, so a row is live only if no later row has its key. A first pass finds
 the newest row of each key by hashes, in 16 bytes per row; a second pass adds up the sizes.
@@ -65,7 +65,8 @@ class Tally:
         self._is_exact = True
 
     def add(self, key: bytes, size_bytes: int, is_live: bool, versions: int) -> None:
-        """Count a row. `versions` is the key's total number of rows for its newest row, else 0."""
+        """Count a row. `versions` is the key's number of rows if this is its newest row, otherwise
+        0."""
         end = key.rfind(self._query.separator, self._start)
         sizes = self._sizes.get(key[: end + 1]) or self._sizes_for(key)
         if is_live:
@@ -161,7 +162,7 @@ def measure(scan: Scan, query: Query) -> JsonObject:
 
 
 def _version_counts(scan: Scan, prefix: bytes) -> array[int]:
-    """Return for each row below `prefix` the `versions` that `Tally.add` takes."""
+    """Return the `versions` argument of `Tally.add` for each row below `prefix`."""
     partitions = [(array("q"), array("I")) for _ in range(_PARTITIONS)]
     total = 0
     for rows in scan():

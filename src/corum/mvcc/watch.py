@@ -11,12 +11,12 @@ with an id of its own. A watcher is in exactly one state:
                                      ├──(a long revision is read in parts)──▶ GATHERING, and back
                                      └──(its revision was compacted)──▶ LOST
 
-A watcher that lost its history gets that error and no more events, but keeps its id until the
-client cancels it (clients do), and its stream gets no progress until then: so does etcd.
-Synced watchers get their events from `notify`. All others remember the next revision they need and
-read it from the store in slices. Nothing is queued per watcher: a slow stream costs no memory here,
-its watchers fall back and read again. This module sends nothing and keeps no clock; every answer is
-returned as `(stream, encoded WatchResponse)`, to be sent in order.
+A watcher whose history was compacted gets an error and no more events. As in etcd, it keeps its id
+until the client cancels it, and its stream gets no progress notifications until then. Synced
+watchers get their events from `notify`. All others remember the next revision they need and read it
+from the store in slices. Nothing is queued per watcher: a slow stream costs no memory here, because
+its watchers fall behind and read from the store later. This module sends nothing and keeps no
+clock; every answer is returned as `(stream, encoded WatchResponse)`, to be sent in order.
 """
 
 from __future__ import annotations
@@ -76,8 +76,8 @@ class History(Protocol):
     def changes_since(self, revision: int, limit: int, /) -> Sequence[Change]:
         """Return the changes from main revision `revision` on, in (main, sub) order.
 
-        Never ends within a revision. May end early, after about `limit` changes or whatever size
-        in bytes is sensible; it is empty only when nothing is left. Raises LongRevision.
+        Never ends within a revision. May end early, after about `limit` changes or at a size limit.
+        The list is empty only when no changes are left. Raises LongRevision.
         """
         ...
 
@@ -111,10 +111,11 @@ class WatchHub:
         thresholds: Thresholds = DEFAULT,
         between: Callable[[], None] = _nothing,
     ) -> None:
-        """`header(revision)` is the whole field 1 of a response: tag, length and ResponseHeader.
+        """`header(revision)` returns the encoded field 1 of a response: tag, length and
+        ResponseHeader.
 
-        `fragment_bytes`: maximum request size + 512 KiB; larger answers are cut for watchers that
-        asked for fragments. `between()` is called during a long `notify`, to send heartbeats.
+        `fragment_bytes`: maximum request size + 512 KiB; larger responses are split for watchers
+        that asked for fragments. `between()` is called during a long `notify`, to send heartbeats.
         """
         self.revision = store.revision
         """The revision up to which synced watchers have been notified."""
@@ -279,9 +280,9 @@ class WatchHub:
     def progress(self, stream: int) -> Output:
         """Answer a WatchProgressRequest, with id -1, once all the stream's watchers are synced.
 
-        While some are behind, any number of requests gets one answer. As in etcd, there is none on
-        a stream without watchers, or with one that is LOST or waits for its first revision: the
-        client would resume it too early.
+        Requests that arrive while watchers are behind share one response. As in etcd, a stream gets
+        no response if it has no watchers, or if one is LOST or waits for its start revision: the
+        client would resume that watcher too early.
         """
         self._follow()
         owner = self._streams[stream]
@@ -352,7 +353,7 @@ class WatchHub:
             return out
         high = changes[-1][0] if changes else self.revision
         assert high >= first.next, f"changes since {first.next} end at {high}"
-        if high > self.revision:  # the store is ahead of `notify`, which will bring the rest
+        if high > self.revision:  # the store is ahead of `notify`, which will deliver the rest
             high = self.revision
             changes = [change for change in changes if change[0] <= high]
         chosen = self._choose(queues, first.next, high, self._thresholds.slice_watchers_max, out)
@@ -391,7 +392,7 @@ class WatchHub:
                     self._fall_behind(watcher, since)
         self._wake_future()
 
-    # -- inside -------------------------------------------------------------------------------
+    # -- internals ----------------------------------------------------------------------------
 
     def _response(self, id_field: bytes, body: bytes) -> bytes:
         return self._header(self.revision) + id_field + body
@@ -499,7 +500,7 @@ class WatchHub:
             self._fall_behind(watcher, self.revision + 1)
 
     def _shed_excess(self, watchers: list[Watcher], bodies: list[bytes]) -> None:
-        """Once this notify has reached its byte limit, let the other watchers catch up later."""
+        """Mark the remaining watchers as UNSYNCED once this `notify` has reached its byte limit."""
         size = sum(map(len, bodies)) + 1
         fitting = -(-self._bytes_left // size) if self._bytes_left > 0 else 0
         self._bytes_left -= size * min(fitting, len(watchers))
@@ -629,7 +630,10 @@ class WatchHub:
 def _deliver(
     watchers: Sequence[Watcher], head: bytes, bodies: Sequence[bytes], out: Output
 ) -> None:
-    """Add `bodies` to `out` for each watcher. Equal watch ids share a single-body response."""
+    """Add `bodies` to `out` for each watcher.
+
+    If there is only one body, watchers with the same id share the encoded response.
+    """
     append = out.append
     if len(bodies) != 1:
         for watcher in watchers:

@@ -1,6 +1,6 @@
-"""Encodes a revision with very many changes in parts, so that others are served in between.
+"""Encodes a revision with very many changes in parts, so that other clients are served in between.
 
-Watchers get nothing before the last part: the events of one revision belong into one response.
+Watchers get nothing before the last part: the events of one revision belong in one response.
 """
 
 from __future__ import annotations

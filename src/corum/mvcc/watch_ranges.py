@@ -25,7 +25,7 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 def prefix_of(key: bytes, end: bytes) -> bool:
-    """Whether [key, end) is exactly the set of keys with the prefix `key`."""
+    """Whether [key, end) holds exactly the keys that start with `key`."""
     return end == prefix_end(key)
 
 
@@ -37,7 +37,7 @@ class RangeIndex:
     def __init__(self) -> None:
         self._exact: dict[bytes, Group] = {}
         self._prefix: dict[bytes, Group] = {}
-        self._lengths: dict[int, int] = {}  # prefix length -> how many; kept in ascending order
+        self._lengths: dict[int, int] = {}  # prefix length -> number of prefixes, sorted by length
         self._from: dict[bytes, Group] = {}
         self._from_starts: list[bytes] = []
         self._spans: dict[tuple[bytes, bytes], Group] = {}
@@ -244,7 +244,7 @@ class _Tree:
 
     def stab(self, key: bytes) -> list[Group]:
         found: list[Group] = []
-        begun = bisect_right(self._starts, key)  # those after it start beyond `key`
+        begun = bisect_right(self._starts, key)  # later intervals start after `key`
         pending = [(0, len(self.groups))]  # the same bounds as in `_fill`
         while pending:
             low, high = pending.pop()

@@ -15,8 +15,8 @@ Lane: TypeAlias = tuple[object, bool]
 class CatchUpTurns:
     """The UNSYNCED watchers, in one queue for each lane.
 
-    While a client leaves `blocked_max` streams unread, its watchers that start in the past get no
-    turn: each further stream would fill a buffer of its own.
+    While a client has `blocked_max` blocked streams, its watchers that start in the past are
+    paused, because each further stream would fill another send buffer.
     """
 
     def __init__(self, blocked_max: int) -> None:

@@ -5,8 +5,8 @@
     Event         = type (1) · kv (2) · prev_kv (3)
 
 A response is `head + id_field(watch_id) + body`: the head is the same for all responses in a batch,
-and the body for all watchers with the same events and options. Only proto3 field numbers and kinds
-live here (rpc.md §2), no watching.
+and the body for all watchers with the same events and options. This module knows only the proto3
+field numbers and types (rpc.md §2).
 """
 
 from __future__ import annotations
@@ -105,10 +105,11 @@ class EventBatch:
         thresholds: Thresholds,
         between: Callable[[], None],
     ) -> None:
-        """`previous(key, revision)`: the stored KeyValue as of that revision.
+        """Create a batch.
 
-        `fragment_bytes`: longest response for watchers that asked for fragments.
-        `between()` is called between chunks of very many events.
+        `previous(key, revision)` returns the stored KeyValue at that revision. `fragment_bytes` is
+        the longest response for watchers that asked for fragments. `between()` is called between
+        chunks of a very large batch.
         """
         self.head = head
         self._thresholds = thresholds
@@ -202,7 +203,7 @@ class EventBatch:
 
 
 def _packed(events: list[bytes], bytes_max: int) -> list[bytes]:
-    """Join events into pieces of at most `bytes_max`, or of one event."""
+    """Join events into pieces of at most `bytes_max`. A larger event forms its own piece."""
     pieces: list[list[bytes]] = [[]]
     size = 0
     for event in events:

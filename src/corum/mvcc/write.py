@@ -1,4 +1,4 @@
-"""Writing keys: one transaction on the store, one main revision for all of its writes.
+"""Write transactions on the store. All writes of a transaction share one main revision.
 
 Writes are visible at once to this transaction and to everything after it on the loop. There is no
 rollback, so callers check a request before they write: see `txn.check_apply`.
@@ -72,7 +72,7 @@ class Write:
     )
 
     def __init__(self, store: Written, *, listed: bool) -> None:
-        """Begin a transaction. With `listed`, `end` returns its changes."""
+        """Begin a transaction. If `listed` is true, `end` returns its changes."""
         self._store = store
         self._listed = listed
         self.reads = store.reads
@@ -166,8 +166,8 @@ class Write:
     def delete_range(self, key: bytes, end: bytes = b"") -> list[bytes]:
         """Delete `key`, or [key, end).
 
-        Returns the records, for `kv`, of the keys that were deleted, in key order. All tombstones
-        share the main revision.
+        Returns the index records of the deleted keys in key order; `kv` turns them into KeyValues.
+        All tombstones share the main revision.
         """
         if not end:
             record = self.reads.index.get(key)
@@ -235,7 +235,7 @@ class Write:
         main, buckets = self._main, self._buckets
         sealed, pending = buckets.current.layers
         keys: list[bytes] = []
-        uncommitted: list[Row] = []  # these records lie above the overlay
+        uncommitted: list[Row] = []  # the overlay does not cover these records
         for rows in chunks:
             for key, record in rows:
                 if key in pending or key in sealed:

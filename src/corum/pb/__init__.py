@@ -1,7 +1,7 @@
 """etcd's protobuf messages: one module per .proto file of `protos/`.
 
 `from corum.pb import rpc` builds the classes of rpc.proto (and of the files it imports) from
-`descriptors.binpb`, nothing else. They live in a descriptor pool of our own, so a process that also
+`descriptors.binpb`, nothing else. They live in a private descriptor pool, so a process that also
 loads another package's etcd messages (etcd3, aetcd, ...) sees no conflict. `tools/gen_pb.py` writes
 `descriptors.binpb` and the modules with their stubs.
 

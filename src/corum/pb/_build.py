@@ -1,7 +1,7 @@
-"""Message classes from serialized descriptors, at import, with any protobuf from 4 on.
+"""Builds message classes from serialized descriptors at import time, with protobuf 4 or later.
 
-No generated `_pb2` code: that is tied to the protobuf version it was generated for, and it
-registers its files in the one default pool of the process.
+Generated `_pb2` code is avoided, because it is tied to the protobuf version it was generated for,
+and it registers its files in the one default pool of the process.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _classes: dict[str, Any] = {}
 @cache
 def file_protos() -> dict[str, bytes]:
     """Every file of `protos/` as a serialized FileDescriptorProto, by name ("rpc.proto")."""
-    # os.path: pathlib would cost every command 10 ms of its start.
+    # Use os.path, because importing pathlib would add 10 ms to every command's start.
     with open(os.path.join(os.path.dirname(__file__), "descriptors.binpb"), "rb") as file:
         data = file.read()
     files = [data[start:end] for _, _, start, end in wire.fields(data)]

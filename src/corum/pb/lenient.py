@@ -1,9 +1,9 @@
 """Decodes messages that the protobuf library rejects.
 
-A Go etcd up to 3.6 writes texts into the log that are not UTF-8, and transactions nested deeper
-than protobuf's limit of 100 messages here (Go's is 10,000). Its cluster has applied them, so this
-member must apply them too and serve the results. Raising protobuf's limit is unsafe: its decoder
-recurses, and a long entry would overflow the C stack.
+A Go etcd up to 3.6 can write strings that are not UTF-8 into the log, and transactions nested
+deeper than Python protobuf's limit of 100 messages (Go's is 10,000). Its cluster has applied them,
+so this member must apply them too and serve the results. Raising protobuf's limit is unsafe: its
+decoder recurses, and a long entry would overflow the C stack.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from corum.pb import raft_internal
 from corum.pb.wire import BYTES, VARINT, fields, read_varint, text_of, to_int64
 from corum.values import value
 
-# FieldDescriptor.type, as far as entries use it; the rest is uint64.
+# The values of FieldDescriptor.type that entries use. Any other type is read as uint64.
 _INT64: Final = 3
 _BOOL: Final = 8
 _TEXT: Final = 9
@@ -28,8 +28,10 @@ _ENUM: Final = 14
 
 
 def message(kind: Any, data: bytes) -> Any:
-    """Decode a message of class `kind`, or a stand-in with the same attributes. Raises DecodeError
-    for anything else."""
+    """Decode a message of class `kind`, falling back to a stand-in with the same attributes.
+
+    Raises DecodeError if the data is malformed.
+    """
     try:
         return kind.FromString(data)
     except DecodeError:
@@ -37,7 +39,7 @@ def message(kind: Any, data: bytes) -> Any:
 
 
 def internal_request(data: bytes) -> Any:
-    """The request in an entry of the log, decoded by `message`."""
+    """Decode the request in a log entry, using `message`."""
     return message(raft_internal.InternalRaftRequest, data)
 
 
@@ -45,12 +47,13 @@ def read(kind: Any, data: bytes) -> Any:
     """Decode a stand-in for a message of class `kind`, at any depth of nesting.
 
     Bytes of a text that are not UTF-8 become surrogates, as in Python's file names. Packed fields
-    are passed over: neither entries nor answers have any. Raises DecodeError.
+    are skipped, since no entry or response has any. Raises DecodeError.
     """
     whole = _Lenient(kind.DESCRIPTOR)
     unread: deque[tuple[_Lenient, memoryview]] = deque([(whole, memoryview(data))])
     try:
-        while unread:  # in order, since messages given twice are merged
+        # In order, because a repeated occurrence of a message is merged into the first.
+        while unread:
             message, content = unread.popleft()
             unread += message.fill(content)
     except ValueError as error:
@@ -59,7 +62,7 @@ def read(kind: Any, data: bytes) -> Any:
 
 
 class _Lenient:
-    """A message with the methods that readers of entries use."""
+    """A stand-in for a protobuf message, with the methods needed to read log entries."""
 
     __slots__ = ("_descriptor", "_found")
 
@@ -90,15 +93,15 @@ class _Lenient:
         return next((field.name for field in members if field.name in self._found), None)
 
     def ListFields(self) -> list[tuple[Any, Any]]:
-        """Fields that are there, with their values, in order of their numbers."""
+        """Return the fields that are set, with their values, ordered by field number."""
         known = self._descriptor.fields_by_name
         there = [(known[name], content) for name, content in self._found.items()]
         return sorted(there, key=lambda pair: pair[0].number)
 
     def fill(self, data: memoryview) -> list[tuple[_Lenient, memoryview]]:
-        """Take over the fields of `data`; the messages in them are left for the caller to fill.
+        """Read the fields of `data`, leaving nested messages for the caller to fill.
 
-        The last value of a field counts, unknown fields are passed over. Raises ValueError.
+        The last value of a field wins, and unknown fields are skipped. Raises ValueError.
         """
         found, known = self._found, _fields_of(self._descriptor)
         unread: list[tuple[_Lenient, memoryview]] = []

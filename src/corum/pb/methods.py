@@ -1,4 +1,5 @@
-"""Every gRPC method of our services: path, kind, request and response. Builds no message class."""
+"""Lists every gRPC method with its path, kind, request and response, without loading any
+message."""
 
 from __future__ import annotations
 
@@ -31,7 +32,7 @@ class Method:
     kind: Kind
     request: str  # full message name: "etcdserverpb.PutRequest"
     response: str
-    file: str  # that declares it: "rpc.proto"
+    file: str  # the file that declares it: "rpc.proto"
 
     @property
     def service(self) -> str:

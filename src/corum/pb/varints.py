@@ -1,4 +1,4 @@
-"""Protobuf's varint by tables, for the hot paths of log and store.
+"""Table-driven varint encoding, for the hot paths of log and store.
 
 `wire.varint` precomputes only 2,048 numbers, which suits short-lived commands. A member can afford
 1.5 MB of tables: everything below 2**28 is one or two look-ups (0.1 us, not 0.3).
@@ -15,7 +15,7 @@ _ONE: Final = [bytes((n,)) for n in range(128)]
 VARINTS: Final = _ONE + [low + high for high in _ONE[1:] for low in _CONTINUED]
 """Varints of 0..16383 by number."""
 PAIRS: Final = [low + high for high in _CONTINUED for low in _CONTINUED]
-"""The low 14 bits of a longer number: two bytes, both of which say that more follows."""
+"""The encoded low 14 bits of a longer number: two bytes, both with the continuation bit set."""
 
 _MASK64: Final = (1 << 64) - 1
 

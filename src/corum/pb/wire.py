@@ -1,4 +1,4 @@
-"""Protobuf's wire format by hand: varints and the pieces that hot paths splice messages from.
+"""Hand-written protobuf encoding and decoding, for hot paths that splice messages.
 
 Pure functions on `bytes`; no message class is known here. A record is `tag + payload`; integers are
 varints of their 64-bit two's complement, so a negative int64 takes ten bytes.
@@ -29,7 +29,7 @@ def _encode(number: int) -> bytes:
     return bytes(out)
 
 
-# Tags, and lengths of ordinary messages, come from here; 2,048 entries take 0.1 MB and 0.3 ms.
+# Precomputed varints for tags and typical lengths. The 2,048 entries take 0.1 MB and 0.3 ms.
 _TABLE: Final = (
     *(bytes((number,)) for number in range(0x80)),
     *(bytes((number & 0x7F | 0x80, number >> 7)) for number in range(0x80, 2048)),
@@ -38,7 +38,7 @@ _TABLE_SIZE: Final = len(_TABLE)
 
 
 def varint(number: int) -> bytes:
-    """`number` as a varint; a negative one as its 64-bit two's complement (int64, enum)."""
+    """Encode `number` as a varint. A negative int64 or enum becomes its 64-bit two's complement."""
     if 0 <= number < _TABLE_SIZE:
         return _TABLE[number]
     if number < 0:
@@ -51,22 +51,22 @@ def varint(number: int) -> bytes:
 
 
 def tag(field: int, wire_type: int) -> bytes:
-    """The bytes before a field's value; compute them once, at import."""
+    """Encode the tag that precedes a field's value. Compute it once, at import."""
     return varint(field << 3 | wire_type)
 
 
 def int_field(field: int, number: int) -> bytes:
-    """Field `field` = `number` (any varint type); b"" for 0, as proto3 leaves it out."""
+    """Encode a field of any varint type. Returns b"" for 0, which proto3 omits."""
     return varint(field << 3) + varint(number) if number else b""
 
 
 def bytes_field(field: int, data: bytes) -> bytes:
-    """Field `field` = `data`: bytes, a string or an encoded message; present even when empty."""
+    """Encode a bytes, string or message field, even if it is empty."""
     return varint(field << 3 | BYTES) + varint(len(data)) + data
 
 
 def read_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
-    """The unsigned varint at offset `at`, and the offset after it. Raises ValueError."""
+    """Return the unsigned varint at offset `at`, and the offset after it. Raises ValueError."""
     result = shift = 0
     end = len(data)
     while at < end:
@@ -82,15 +82,15 @@ def read_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
 
 
 def to_int64(number: int) -> int:
-    """The signed meaning of an unsigned 64-bit `number`."""
+    """Reinterpret an unsigned 64-bit `number` as signed."""
     return number - (1 << 64) if number >> 63 else number
 
 
 def fields(data: bytes | memoryview) -> list[tuple[int, int, int, int]]:
-    """The records of one message: (field, wire type, start, end) of each value within `data`.
+    """Return (field, wire type, start, end) for each value in the message `data`.
 
     For a varint, `start` is the offset of its bytes; for a length-delimited value the offset of its
-    content. Groups, which no message of etcd has, are left out with all that is in them. Raises
+    content. Groups are skipped with their contents, since no etcd message has any. Raises
     ValueError for malformed data.
     """
     found: list[tuple[int, int, int, int]] = []

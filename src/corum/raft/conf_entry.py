@@ -1,9 +1,9 @@
-"""Configuration changes as the data of an entry: the bytes of raftpb.ConfChange and ConfChangeV2.
+"""Encodes and decodes configuration entries: raftpb.ConfChange and ConfChangeV2.
 
-This is the only module of the package that knows an encoding: a leader must look into such entries
-before it appends them, also when a follower forwarded the bytes. Written as etcd writes them (every
-scalar of ConfChange is present, even 0; ConfChangeV2 writes `transition` first), read leniently:
-unknown fields are skipped, missing ones are 0.
+This is the only module of the package that knows an encoding: a leader must inspect such entries
+before appending them, even if a follower forwarded them as bytes. The encoding matches etcd's
+(every scalar of ConfChange is present, even 0; ConfChangeV2 writes `transition` first). The decoder
+is lenient: it skips unknown fields, and missing ones are 0.
 """
 
 from __future__ import annotations

@@ -81,7 +81,7 @@ class Membership:
 
     configuration: Configuration
     progress: dict[int, Progress]
-    new_progress: Callable[[bool], Progress]  # takes whether the member is a learner
+    new_progress: Callable[[bool], Progress]  # the argument is whether the member is a learner
 
 
 def apply(membership: Membership, change: ConfChangeV2) -> Membership:
@@ -121,7 +121,8 @@ def enter_joint(
     if membership.configuration.is_joint:
         raise ConfChangeRefused("config is already joint")
     if not membership.configuration.incoming:
-        # There are no voters that could agree: add the first voter by a simple change.
+        # Without voters there is no quorum for a joint change. Add the first voter with a simple
+        # change.
         raise ConfChangeRefused("can't make a zero-voter config joint")
     draft = _Draft(membership)
     draft.outgoing = set(draft.incoming)

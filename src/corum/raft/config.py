@@ -17,7 +17,7 @@ class Rng(Protocol):
 
 
 class ReadOnly(IntEnum):
-    """How the leader makes sure that it still leads before it answers a read."""
+    """How the leader confirms its leadership before answering a read."""
 
     SAFE = 0  # confirms each read with a quorum (diss. §6.4)
     LEASE_BASED = 1  # trusts the clocks: needs `check_quorum` (diss. §6.4.1)
@@ -48,15 +48,15 @@ class Config:
     repeat_outdated_pre_vote: bool = False
     read_only: ReadOnly = ReadOnly.SAFE
     async_storage_writes: bool = False
-    # Size of an append message. At least one entry always fits.
+    # The maximum size of an append message. At least one entry is always sent.
     message_bytes_max: int = MIB
-    # Size of the committed entries of one Ready; with asynchronous writes, of all that are handed
-    # out and not yet applied.
+    # The maximum size of the committed entries in one Ready. With asynchronous writes, it limits
+    # all entries that were handed out but not yet applied.
     committed_bytes_max: int = NO_LIMIT
-    # Size of the entries that a leader has appended and not yet applied. Beyond it, the leader
-    # refuses proposals.
+    # The maximum size of a leader's appended but unapplied entries. Beyond it, the leader refuses
+    # proposals.
     uncommitted_bytes_max: int = NO_LIMIT
-    # Number and size of the unacknowledged append messages to one follower.
+    # Limits on the number and size of unacknowledged append messages to one follower.
     inflight_messages_max: int = 512
     inflight_bytes_max: int = NO_LIMIT
     disable_proposal_forwarding: bool = False

@@ -30,7 +30,8 @@ def _on_append(raft: Raft, msg: Message) -> None:
     _hear_leader(raft, msg)
     log = raft.log
     if msg.index < log.committed:
-        # The message is late: its entries are already committed here. Answer with our commit index.
+        # The message is late: its entries are already committed here. Answer with the local commit
+        # index.
         raft.send(Message(MessageType.APP_RESP, to=msg.sender, index=log.committed))
         return
     _check_consecutive(msg)
@@ -85,8 +86,8 @@ def _on_snapshot(raft: Raft, msg: Message) -> None:
 def _restore(raft: Raft, snapshot: Snapshot) -> bool:
     """Replace the log and the configuration by the snapshot's. False if it is ignored.
 
-    Never goes back before what is committed. A log that has the snapshot's last entry is kept,
-    only the commit index moves (Raft §7).
+    A snapshot behind the commit index is ignored. If the log has the snapshot's last entry, the log
+    is kept and only the commit index advances (Raft §7).
     """
     log = raft.log
     state = snapshot.conf_state

@@ -67,8 +67,8 @@ def _heartbeats(raft: Raft, context: bytes) -> None:
     committed = raft.log.committed
     for member in raft.peers:
         progress = raft.progress[member]
-        # Cap the commit index at the follower's acknowledged entries: the rest of its log may come
-        # from another leader.
+        # Cap the commit index at the follower's acknowledged entries: the rest of its log may be
+        # from an earlier leader.
         commit = min(progress.match, committed)
         raft.send(Message(MessageType.HEARTBEAT, to=member, commit=commit, context=context))
         progress.sent_commit = commit
@@ -111,8 +111,8 @@ def _on_proposal(raft: Raft, msg: Message) -> None:
 def append(raft: Raft, entries: Sequence[Entry]) -> bool:
     """Append `entries` to the log. Returns False if too many bytes are waiting to be applied.
 
-    A batch is always accepted when nothing is waiting, and when it has no data at all, so that a
-    new leader's first entry and the leaving of a joint configuration are never refused.
+    A batch is always accepted if nothing is waiting or if it has no data. So a new leader's first
+    entry and the entry that leaves a joint configuration are never refused.
     """
     size = payload_bytes(entries)
     waiting = raft.uncommitted_bytes
@@ -128,7 +128,8 @@ def append(raft: Raft, entries: Sequence[Entry]) -> bool:
             _check_conf_change(raft, entry)
     raft.uncommitted_bytes = waiting + payload_bytes(entries)  # a refused change has no data left
     raft.log.append(entries)
-    # This member's own storage counts for the commit like a follower's: it acknowledges to itself.
+    # The leader acknowledges its own durable entries like a follower, so that they count towards
+    # the quorum.
     raft.send(Message(MessageType.APP_RESP, to=raft.id, index=index))
     return True
 
@@ -194,7 +195,7 @@ def send_append(raft: Raft, member: int, *, even_empty: bool = True) -> bool:
 
 def _send_snapshot(raft: Raft, member: int, progress: Progress) -> bool:
     if not progress.recent_active:
-        return False  # a snapshot is large and would not arrive
+        return False  # do not send a large snapshot to a member that is not responding
     try:
         log = raft.log
         snapshot = log.unstable.snapshot or log.storage.snapshot()
@@ -270,8 +271,8 @@ def _on_heartbeat_resp(raft: Raft, msg: Message) -> None:
     progress.recent_active = True
     progress.silent_ticks = 0
     progress.paused_until_answer = False
-    # Send an empty message even when the inflights are full. If all of them were lost, the follower
-    # rejects the empty one, and replication starts again from there.
+    # Send an empty message even when the in-flight window is full. If all those messages were lost,
+    # the follower rejects the empty one, and replication starts again from there.
     if progress.match < raft.log.last_index or progress.state == ProgressState.PROBE:
         send_append(raft, msg.sender)
     if raft.config.read_only != ReadOnly.SAFE or not msg.context:
@@ -308,8 +309,8 @@ def _on_snapshot_status(raft: Raft, msg: Message) -> None:
     if msg.reject:
         progress.pending_snapshot = 0
     progress.become_probe()
-    # If the snapshot arrived, its acknowledgement comes soon. If not, the next heartbeat is early
-    # enough.
+    # If the snapshot arrived, its acknowledgement comes soon. If not, it is enough to retry at the
+    # next heartbeat.
     progress.paused_until_answer = True
 
 

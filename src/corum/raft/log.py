@@ -124,10 +124,10 @@ class Log:
         return term > last or (term == last and index >= self.last_index)
 
     def conflict_hint(self, index: int, term: int) -> tuple[int, int]:
-        """Return the last index up to `index` whose term is at most `term`, with its term (0 if
+        """Return the last index up to `index` whose term is at most `term`, and its term (0 if
         unknown). The two logs may agree there.
 
-        Both sides skip whole terms this way, so that a probe costs one round per term and not
+        Both sides skip whole terms this way, so probing takes one round trip per term instead of
         one per entry (diss. §3.5 suggests one such step; etcd takes it on both sides).
         """
         while index > 0:
@@ -156,8 +156,8 @@ class Log:
         """Append a leader's entries after `prev_term`/`prev_index` (Raft §5.3, AppendEntries).
 
         Returns the last index that is now known to agree with the leader, or None if the preceding
-        entry does not match. Entries that we have already are left alone, so that a late message
-        does not shorten the log.
+        entry does not match. Entries that already match are left alone, so that a late message does
+        not shorten the log.
         """
         if not self.matches(prev_index, prev_term):
             return None
@@ -196,8 +196,8 @@ class Log:
     def take_committed(self, allow_unstable: bool) -> Sequence[Entry]:
         """Return the next committed entries and mark them as being applied.
 
-        `allow_unstable`: also those that are not durable here yet (they will be, before they are
-        applied). A snapshot that waits to be applied holds everything back.
+        With `allow_unstable`, this includes entries that are not durable yet; they are persisted
+        before they are applied. Nothing is returned while a snapshot waits to be applied.
         """
         if not self.has_next_committed(allow_unstable):
             return ()
@@ -228,5 +228,5 @@ class Log:
 
 
 def entries_bytes(entries: Sequence[Entry]) -> int:
-    """Return the size that counts against the limits of messages and of applying."""
+    """Return the entries' size as the message and apply limits count it."""
     return payload_bytes(entries) + ENTRY_OVERHEAD_BYTES * len(entries)

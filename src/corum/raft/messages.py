@@ -52,7 +52,7 @@ class MessageType(IntEnum):
     HEARTBEAT_RESP = 9
     UNREACHABLE = 10  # local: the transport lost a message to `sender`
     SNAP_STATUS = 11  # local: how the transfer of a snapshot to `sender` ended
-    CHECK_QUORUM = 12  # local: has a quorum been heard from?
+    CHECK_QUORUM = 12  # local: check whether a quorum has responded
     TRANSFER_LEADER = 13
     TIMEOUT_NOW = 14
     READ_INDEX = 15
@@ -232,8 +232,8 @@ class Message:
     `term` 0 means that the term does not matter (local messages, forwarded proposals).
     `index`/`log_term` is the entry before `entries` in APP, the last entry in a vote request, the
     acknowledged index in APP_RESP. `reject_hint`/`log_term` in a rejection tell where to probe
-    next. `responses` (STORAGE_APPEND and STORAGE_APPLY) go out once the work is done: those to the
-    own id are stepped here, the others are sent. Nobody changes a message after it was made.
+    next. `responses` (STORAGE_APPEND and STORAGE_APPLY) go out once the work is done: those
+    addressed to this member are passed to `step`, the others are sent. Messages are immutable.
     """
 
     type: MessageType
@@ -270,11 +270,11 @@ class RoleChange:
 
 
 class LogLost(Exception):
-    """The leader counts on entries that this member acknowledged and no longer has. Fatal."""
+    """Fatal: the leader relies on entries that this member acknowledged but has lost."""
 
 
 class RaftError(Exception):
-    """Input that Raft refused; its state is unchanged and the member goes on."""
+    """Raft refused an input. Its state is unchanged, and the member can continue."""
 
 
 class ProposalDropped(RaftError):

@@ -12,15 +12,16 @@ Simple (`async_storage_writes` False), one Ready at a time:
     node.advance(ready)
 
 Pipelined (`async_storage_writes` True): `ready()` may be called again at once, there is no
-`advance`. Local work comes as messages: STORAGE_APPEND (to APPEND_THREAD) is to be written in
-order and durably; STORAGE_APPLY (to APPLY_THREAD) is to be applied in order. When the work is
-done, its `responses` are delivered: `step` for those to the own id, send for the others. All
-other messages may be sent at once, before anything is durable. A Ready without `must_sync` only
-moves the commit index: its STORAGE_APPEND needs no fsync of its own and may join the next write.
+`advance`. Local work comes as messages: STORAGE_APPEND (to APPEND_THREAD) is to be written in order
+and durably; STORAGE_APPLY (to APPLY_THREAD) is to be applied in order. When the work is done, its
+`responses` are delivered: those for this member go to `step`, and the others are sent. All other
+messages may be sent at once, before anything is durable. A Ready without `must_sync` only moves the
+commit index: its STORAGE_APPEND needs no fsync of its own and may join the next write.
 
-A restart: fill a storage with the newest snapshot, hard state and entries of the WAL, and start a
-RawNode on it with `Config.applied` = what the application has; committed entries after that come
-out again. A new cluster: an empty storage and `bootstrap`. A joining member: an empty storage.
+To restart, fill a storage with the newest snapshot, hard state and entries of the WAL, and start a
+RawNode on it with `Config.applied` set to the application's applied index. Later committed entries
+are handed out again. A new cluster starts with an empty storage and `bootstrap`, a joining member
+with just an empty storage.
 """
 
 from __future__ import annotations
@@ -91,8 +92,8 @@ _THREADS = (APPEND_THREAD, APPLY_THREAD)
 class Ready:
     """Work that the driver must do, in this order. Fields are empty when there is none."""
 
-    soft_state: SoftState | None = None  # changed since the last Ready; not persisted
-    hard_state: HardState | None = None  # changed: persist BEFORE sending messages
+    soft_state: SoftState | None = None  # set if changed since the last Ready; not persisted
+    hard_state: HardState | None = None  # set if changed; persist BEFORE sending messages
     entries: Sequence[Entry] = ()  # persist BEFORE sending; replace the stored tail
     snapshot: Snapshot | None = None  # persist and apply BEFORE the entries and committed entries
     messages: Sequence[Message] = ()  # the module's docstring says when they may be sent
@@ -117,7 +118,7 @@ class Status:
     lead_transferee: int
     is_learner: bool
     configuration: Configuration
-    progress: dict[int, Progress]  # empty unless leader; keys sorted; copies
+    progress: dict[int, Progress]  # copies, sorted by id; empty except on the leader
 
 
 _ROLES = Roles(
@@ -164,7 +165,8 @@ class RawNode:
     def step(self, msg: Message) -> None:
         """Process a message from a peer or a response from a storage thread.
 
-        The driver vouches for `sender`: a message from the network never has a thread's id.
+        The driver must ensure that a message from the network never has a storage thread's id as
+        its `sender`.
 
         Raises RaftError when it is refused: StepLocalMessage and StepPeerNotFound (count them),
         ProposalDropped for a forwarded proposal (its sender will time out), MessageInvalid.
@@ -346,7 +348,7 @@ class RawNode:
 
     @property
     def leader(self) -> int:
-        """The leader as far as we know, or NO_MEMBER."""
+        """The known leader, or NO_MEMBER."""
         return self.raft.leader
 
     @property

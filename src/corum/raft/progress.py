@@ -1,8 +1,8 @@
 """Tracks the leader's replication progress and flow control for one follower.
 
-PROBE      its log is not known: one append message per heartbeat or answer
-REPLICATE  it follows: messages are sent ahead of the answers, up to the inflight limits
-SNAPSHOT   it needs entries we no longer have: nothing until it has the snapshot
+PROBE      its log is unknown: send one append message per heartbeat or answer
+REPLICATE  its log matches: pipeline messages, up to the in-flight limits
+SNAPSHOT   it needs compacted entries: send nothing until it has the snapshot
 
           rejection, unreachable                snapshot needed
 REPLICATE ----------------------> PROBE -------------------------> SNAPSHOT
@@ -95,7 +95,7 @@ class Progress:
         self.pending_snapshot = 0  # index of the snapshot under way, only in SNAPSHOT
         self.recent_active = False  # heard from since the last check-quorum
         self.silent_ticks = 0  # ticks since the follower's last response
-        self.paused_until_answer = False  # a probe is out, or the inflights are full
+        self.paused_until_answer = False  # a probe is unanswered, or the in-flight window is full
         self.inflights = inflights
         self.is_learner = is_learner
 
@@ -151,7 +151,7 @@ class Progress:
             if count:
                 self.next += count
                 self.inflights.add(self.next - 1, size)
-            # When the inflights are full, stop. Heartbeats then continue with empty messages.
+            # Pause when the in-flight window is full. Heartbeats then trigger empty appends.
             self.paused_until_answer = self.inflights.full
         else:
             assert self.state == ProgressState.PROBE, f"append sent in {self.state.name}"
@@ -170,7 +170,7 @@ class Progress:
     def rejected(self, index: int, hint: int) -> bool:
         """Record that the follower lacks the entry at `index`; the logs may agree at `hint`.
 
-        Sets `next` back and returns True, or False for an answer that is out of date.
+        Lowers `next` and returns True, or returns False for a stale answer.
         """
         if self.state == ProgressState.REPLICATE:
             if index <= self.match:

@@ -11,8 +11,8 @@
        |                                                                  v
        +--- higher term, no quorum heard, removed --------------------- LEADER
 
-Two outboxes: `messages` may be sent at once, `after_append` only when everything that Raft handed
-out so far is durable, because they promise it (votes, acknowledgements).
+There are two outboxes. `messages` may be sent at once. `after_append` holds votes and
+acknowledgements, which may be sent only when everything that Raft has handed out is durable.
 """
 
 from __future__ import annotations
@@ -239,7 +239,8 @@ class Raft:
     def tick(self) -> None:
         """Advance the heartbeat timer on the leader, and the election timer on other members."""
         if self._awaits_own_vote:
-            # The other disks may be as slow as this one, so the election gets that much more time.
+            # The other members' disks may be as slow as this one, so extend the election by the
+            # same time.
             extension_max = _EXTENSION_TIMEOUTS_MAX * self.config.election_ticks
             self.election_elapsed = max(self.election_elapsed - 1, -extension_max)
             return
@@ -274,7 +275,7 @@ class Raft:
             handler(self, msg)
 
     def _follow_higher_term(self, msg: Message) -> bool:
-        """Adopt the higher term of `msg`, except for pre-votes. False means: ignore `msg`.
+        """Adopt the higher term of `msg`, except for pre-votes. Returns False to ignore `msg`.
 
         A vote is not given while the leader's lease lasts (diss. §4.2.3), so that a member that was
         cut off cannot depose a healthy leader, unless the leader is transferring leadership to the
@@ -322,8 +323,8 @@ class Raft:
     def send(self, msg: Message) -> None:
         """Fill in the sender and term of `msg`, and queue it in the appropriate outbox.
 
-        Vote messages come with the term they are about; proposals and read requests, which are
-        only passed on, have none.
+        Vote messages already carry the term of their election. Proposals and read requests are only
+        forwarded, and have no term.
         """
         if msg.sender == NO_MEMBER:
             msg.sender = self.id  # type: ignore[misc]  # still ours
@@ -367,7 +368,7 @@ class Raft:
         last_index, last_term = self.log.last_index, self.log.last_term()
         for member in sorted(self.configuration.voters()):
             if member == self.id:
-                # This member's own vote, too, counts only when it is durable.
+                # The candidate's own vote also counts only once it is durable.
                 self.send(Message(_ANSWER_TO[kind], to=member, term=term))
                 continue
             self.send(
@@ -414,8 +415,8 @@ class Raft:
             try:
                 self.step(proposal)
             except RaftError:
-                # during a transfer of leadership, the next leader or the next entry ends the joint
-                # configuration
+                # a leadership transfer is running; the next leader or the next entry will leave the
+                # joint configuration
                 return
 
     def applied_snapshot(self, snapshot: Snapshot) -> None:
@@ -477,8 +478,8 @@ def _on_hup(raft: Raft, msg: Message) -> None:
 def _on_vote_request(raft: Raft, msg: Message) -> None:
     """Grant the vote if it is still free and the candidate's log is up to date.
 
-    A pre-vote for a later term is granted on the log alone: it promises nothing. Learners vote too:
-    the candidate may know of a configuration in which this member is a voter.
+    A pre-vote for a later term depends only on the log, because it is not binding. Learners vote
+    too: the candidate may know of a configuration in which this member is a voter.
     """
     free = (
         raft.vote == msg.sender

@@ -25,7 +25,8 @@ class PendingRead:
 class PendingReads:
     """Requests by context, oldest first. Each heartbeat carries the context of the newest.
 
-    Confirming a request confirms all earlier ones, since we still led after they arrived.
+    Confirming a request confirms all earlier ones, since this member was still the leader after
+    they arrived.
     """
 
     __slots__ = ("_reads",)

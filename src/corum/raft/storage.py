@@ -74,8 +74,8 @@ class LogStorage(Protocol):
     def snapshot(self) -> Snapshot:
         """Return the newest snapshot. Raises SnapshotTemporarilyUnavailable.
 
-        The driver must put an up-to-date snapshot into the SNAP message: a member that was added
-        since would ignore, again and again, a snapshot whose configuration does not name it.
+        The driver must put an up-to-date snapshot into the SNAP message: a newly added member
+        ignores every snapshot whose configuration does not include it.
         """
         ...
 
@@ -211,8 +211,8 @@ class MemoryStorage:
 def fitting(entries: list[Entry], start: int, stop: int, bytes_max: int) -> list[Entry]:
     """Return the longest run of `entries[start:stop]` within `bytes_max`, but at least one entry.
 
-    Measures only what it returns (and at most a chunk more): a follower that is far behind must
-    not cost the leader a walk over the whole log for each message.
+    Only the returned entries and at most one more chunk are measured. Otherwise each message to a
+    lagging follower would scan the whole log.
     """
     if bytes_max >= NO_LIMIT:
         return entries[start:stop]

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 class Unstable:
     """Entries from index `offset` on; those before `offset_in_progress` are being written.
 
-    Invariants: `entries[i].index == offset + i`; a `snapshot` ends just before `offset`. Storage
-    may hold other entries at these indexes (an earlier write): these are newer.
+    Invariants: `entries[i].index == offset + i`; a `snapshot` ends just before `offset`. These
+    entries take precedence over any that an earlier write left in storage at the same indexes.
     """
 
     __slots__ = ("entries", "offset", "offset_in_progress", "snapshot", "snapshot_in_progress")

@@ -9,7 +9,7 @@ changes nothing but the statistics; the last 1,000 events are kept; a snapshot i
 byte.
 
 Reading order: `tree` (nodes), `store` (operations), `history` (events and waiters), `snapshot`,
-`requests`; `gojson`, `events`, `errors` and `stats` are what they write with.
+`requests`; `gojson`, `events`, `errors` and `stats` are their helpers.
 """
 
 from corum.v2store.errors import V2Error

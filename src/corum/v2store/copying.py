@@ -1,4 +1,4 @@
-"""Copying the v2 key space into v3 keys, from a tree or from the API's JSON.
+"""Converts the v2 key space into v3 keys, from a tree or from the API's JSON.
 
 Each file becomes a key with the same path; directories are dropped. A v3 key has only one lease, so
 a file gets the earliest expiry of itself and its parents. Keys are ordered by last modification.

@@ -1,7 +1,7 @@
 """Errors of the v2 key space, with etcd's codes, messages and JSON (errors §3).
 
-Only the codes that a server from 2.0 on uses. Inside the package errors are raised; `apply` returns
-them as values, equal on every member.
+Only the codes that etcd 2.0 and later use are defined. Inside the package errors are raised;
+`apply` returns them as values, which are the same on every member.
 """
 
 from __future__ import annotations
@@ -65,7 +65,10 @@ _STATUS: Final = {
 
 
 class V2Error(Exception):
-    """A v2 answer with an errorCode. `index` is the store's index when it was refused."""
+    """A v2 error response with an errorCode.
+
+    `index` is the store's index at the time of the error.
+    """
 
     def __init__(self, code: int, cause: str = "", index: int = 0) -> None:
         super().__init__(code, cause, index)

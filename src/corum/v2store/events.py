@@ -126,7 +126,7 @@ class Event:
         self.node = node
         self.prev_node = prev_node
         self.etcd_index = etcd_index
-        self.refresh = False  # in the history, but no watcher sees it
+        self.refresh = False  # a refresh is in the history, but wakes no watcher
 
     @property
     def index(self) -> int:

@@ -1,8 +1,10 @@
-"""JSON and times as Go's standard library writes them, so that bodies and `.snap` files are equal.
+"""JSON and times as Go's standard library writes them, so that bodies and `.snap` files match
+etcd's.
 
 Go escapes `<`, `>`, `&` and the line separators, writes control characters as \\u00XX (the short
-forms only for \\n, \\r, \\t), and replaces bytes that are not UTF-8, which we hold as surrogates.
-Times are RFC 3339 with nanoseconds, trailing zeros cut; the zero time means "never" and is 0 here.
+forms only for \\n, \\r, \\t), and replaces bytes that are not UTF-8, which are held as surrogates
+here. Times are RFC 3339 with nanoseconds, trailing zeros cut; the zero time means "never" and is 0
+here.
 """
 
 from __future__ import annotations

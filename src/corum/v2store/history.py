@@ -1,7 +1,7 @@
 """The last 1,000 events, and the waiters for new ones (v2-store.md §7).
 
-A waiter that finds its event in the history has it at once. Other waiters get events as they
-happen, and hold up to 100 until the server takes them.
+A waiter whose event is in the history gets it at once. Other waiters get events as they happen, and
+hold up to 100 until the server takes them.
 """
 
 from __future__ import annotations

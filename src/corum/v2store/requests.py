@@ -1,4 +1,4 @@
-"""A replicated v2 request, and which operation of the store it asks for (v2-store.md §2)."""
+"""A replicated v2 request, and its mapping to a store operation (v2-store.md §2)."""
 
 from __future__ import annotations
 

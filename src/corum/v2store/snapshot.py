@@ -1,7 +1,7 @@
-"""The whole store as the JSON that etcd keeps in a `.snap` file (v2-store.md §13), and back.
+"""Saves and loads the store in the JSON format of etcd's `.snap` files (v2-store.md §13).
 
-Saving has two halves: `capture` on the loop copies what may change, `Captured.encode` may run in a
-worker thread. Waiters are not saved.
+Saving takes two steps. `capture` copies the mutable state on the loop, and `Captured.encode` may
+then run in a worker thread. Waiters are not saved.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class Captured:
                 f"at most {PATHS_CHARACTERS_MAX}: delete them"
             )
         encoded = bytearray()
-        for text in self._texts():  # one string for everything would take many times the memory
+        for text in self._texts():  # a single string would take many times as much memory
             encoded += escape_rest(text).encode()
         return bytes(encoded)
 
@@ -106,7 +106,7 @@ class Captured:
 
 
 def capture(store: Store) -> Captured:
-    """Take the state that is needed to save the store later. It copies the lists of nodes only."""
+    """Copy the state that is needed to save the store later. Only the lists of nodes are copied."""
     return Captured(store)
 
 

@@ -1,8 +1,8 @@
 """The v2 key space: one tree, one index, and the operations on them (v2-store.md §3).
 
 Replicated: every member applies the same operations in the same order. `expire_ns` of a request is
-absolute, so that nodes expire alike everywhere; `now_ns` only shows in the `ttl` of the answers.
-A refused operation raises `V2Error` and changes nothing but the statistics.
+absolute, so that nodes expire at the same point on every member; `now_ns` affects only the `ttl` in
+answers. A refused operation raises `V2Error` and changes nothing but the statistics.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ YEAR_2000_NS: Final = 946_684_800_000_000_000
 COMPONENTS_MAX: Final = 256
 """The maximum path depth that the client port accepts; JSON parsers fail on deeper trees.
 
-The store has no such limit: Go etcd has none, and every member must apply what it proposes.
+The store itself has no limit, because it must apply whatever a Go member proposes.
 """
 
 _ALL_LEVELS: Final = 1 << 30
@@ -115,7 +115,7 @@ class Store:
     ) -> Event:
         """Create or replace; a replaced file counts as new. Refuses an existing directory (102).
 
-        `refresh` keeps the value of an existing file, and wakes nobody.
+        `refresh` keeps the value of an existing file, and notifies no waiter.
         """
         path = clean(path)
         try:
@@ -215,7 +215,7 @@ class Store:
     def compare_and_delete(
         self, path: str, prev_value: str, prev_index: int, *, now_ns: int
     ) -> Event:
-        """Delete a file if it is as expected. Raises 101, 102 (also for the roots)."""
+        """Delete a file if it matches. Raises 101, or 102 for a directory, including the roots."""
         try:
             node = self._compare(clean(path), prev_value, prev_index)
         except V2Error as error:
@@ -232,7 +232,7 @@ class Store:
             events.append(self._remove(EXPIRE, node, now_ns))
         return events
 
-    # -- inside --------------------------------------------------------------------------------
+    # -- internals -----------------------------------------------------------------------------
 
     def _refuse_roots(self, path: str) -> None:
         if path in self._read_only:

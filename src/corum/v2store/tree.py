@@ -47,7 +47,7 @@ def ttl_s(expire_ns: int, now_ns: int) -> int:
 class File(NodeView):
     """A value at a path. `expire_ns` 0 means permanent.
 
-    A file never changes: another one takes its place. So readers may keep it.
+    Files are immutable and replaced on each write, so readers may keep a reference.
     """
 
     __slots__ = ("children", "name", "parent")

@@ -1,4 +1,4 @@
-//! A client's channel to one target: connections made when needed, calls that wait for them.
+//! A client's channel to one target. It connects on demand, and queues calls meanwhile.
 
 mod handle;
 
@@ -121,7 +121,7 @@ impl Channel {
 
     // gRPC ------------------------------------------------------------------------------------
 
-    /// Calls that are sent together.
+    /// Start a batch of calls, which are sent together.
     fn start(self: &Rc<Self>, core: &Rc<Core>, starts: Vec<Start>) {
         for start in &starts {
             core.early_calls(start.call, self.clone(), Vec::new());

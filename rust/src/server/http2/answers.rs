@@ -1,4 +1,4 @@
-//! A server's answers: messages, ends of streams, whole HTTP answers.
+//! Sends a server's answers: gRPC messages, stream trailers and complete HTTP responses.
 
 use super::*;
 
@@ -79,7 +79,7 @@ impl Server {
         }
     }
 
-    /// Status OK after a message.
+    /// End the stream with status OK, after its last message.
     fn end_ok(&mut self, ctx: &mut Ctx<'_>, id: u32) {
         if self.h2.can_end_now(id) {
             self.h2.headers(id, true, ctx.out, |encoder, out| {
@@ -91,8 +91,9 @@ impl Server {
         }
     }
 
-    /// Prepare the frames around a unary answer that another thread writes: append the leading
-    /// ones, and return the trailing ones with the DATA limit. None: not this answer.
+    /// Prepare the frames around a unary answer that another thread writes. Appends the leading
+    /// frames, and returns the trailing ones with the DATA limit. Returns None if the answer cannot
+    /// be written that way.
     pub(super) fn prepare_answer(
         &self,
         id: u32,
@@ -194,7 +195,7 @@ impl Server {
         let size = size_of(&pieces);
         if gzip {
             self.compress(ctx, id, call, pieces);
-            return size; // until it is known
+            return size; // an estimate until the compression ends
         }
         let prefix = grpc::prefix(false, size);
         self.h2.large_data(id, &prefix, pieces);

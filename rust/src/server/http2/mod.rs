@@ -1,4 +1,4 @@
-//! The server's side of one HTTP/2 connection: gRPC calls and plain HTTP requests as events.
+//! Serves one HTTP/2 connection, and reports gRPC calls and plain HTTP requests as events.
 
 mod answers;
 mod requests;
@@ -29,7 +29,7 @@ use crate::wire::hpack::Fields;
 use crate::wire::http;
 use crate::wire::queue::Piece;
 
-/// The request in a block of headers.
+/// The kind of request that a header block describes.
 enum Request {
     Grpc {
         method: u16,
@@ -70,11 +70,11 @@ enum Kind {
 }
 
 struct Stream {
-    call: u64, // 0: answered or given up
+    call: u64, // 0 once the call is answered or abandoned
     kind: Kind,
     assembler: Assembler,
     body: Vec<u8>,            // of an HTTP request
-    message: Option<Vec<u8>>, // of a unary call whose client has not half-closed yet
+    message: Option<Vec<u8>>, // a unary request, held until the client half-closes
     received: u64,
     partial: usize, // bytes accounted for in `Core::partial`
     unread: usize,  // window withheld while the client does not read its answers
@@ -103,7 +103,8 @@ impl Drop for Charge {
     }
 }
 
-/// Messages from this size on are compressed by a worker: they outweigh the hand-over (0.2 ms).
+/// Messages of at least this size are compressed by a worker, which is worth the hand-over (0.2
+/// ms).
 const COMPRESS_IN_WORKER_BYTES: usize = 16 << 10;
 /// While a connection has this many unread HTTP answers, and this many bytes in them, further
 /// answers reset their streams. Otherwise a client that never reads could fill the memory.
@@ -113,7 +114,7 @@ const UNREAD_BYTES_MAX: usize = 16 << 20;
 const STREAM_BYTES: usize = 1 << 10;
 /// A connection is not read while its unanswered calls of `paced_methods` have this many bytes.
 const PACED_BYTES_MAX: usize = 16 << 20;
-/// Each counts as at least this much, which limits their number to 2,048.
+/// Each paced call counts as at least this many bytes, which limits them to 2,048.
 const PACED_CALL_BYTES_MIN: usize = 8 << 10;
 const METAS_MAX: usize = 16;
 const PING_STRIKES_MAX: u32 = 2;
@@ -138,7 +139,7 @@ pub struct Server {
     strikes: u32,
     last_ping: Option<Instant>,
     resets: Rate,
-    open_at_resets: usize, // the most since `resets` began to count
+    open_at_resets: usize, // the peak of `open` since `resets` was last zero
     draining: bool,
     /// The output holds nothing but acknowledgements of pings, and an answer will follow.
     acks_wait: bool,
@@ -207,7 +208,8 @@ impl Server {
                 }
             }
         }
-        // Go clients ping after each answer: the acknowledgement rides on the next answer.
+        // The size of a PING frame. Go clients ping after each answer; the ack is sent with the
+        // next one.
         const PING_BYTES: usize = 17;
         let only_acks = ctx.out.len() == before + pings * PING_BYTES;
         let waited = self.acks_wait;
@@ -481,9 +483,9 @@ impl Server {
         count > RESETS_MAX + self.open_at_resets
     }
 
-    /// grpc-go's rule: pings faster than allowed are strikes, the third ends the connection.
-    /// HEADERS or DATA since the last ping excuse it: clients measure bandwidth with pings, once
-    /// per round trip for as long as they receive.
+    /// Apply grpc-go's rule: each ping that comes too early is a strike, and the third ends the
+    /// connection. A ping is no strike if HEADERS or DATA were sent since the previous one, because
+    /// clients ping once per round trip to measure bandwidth while they receive.
     fn too_many_pings(&mut self, core: &Core) -> bool {
         let rules = &core.rules;
         if rules.keepalive_min_time.is_zero() {
@@ -550,7 +552,8 @@ impl Protocol for Server {
     fn track(&mut self, id: u32, receipt: Receipt) {
         if let Some(stream) = self.h2.streams.get_mut(&id) {
             stream.app.receipt = Some(Box::new(receipt));
-            // The call may wait until other answers are sent, which needs the window updates read.
+            // Keep reading: the call may wait for other answers, and those need the client's window
+            // updates.
             stream.app.paced = None;
         }
     }

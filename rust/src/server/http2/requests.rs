@@ -1,4 +1,4 @@
-//! Requests of clients: reading their headers, and joining the messages of a stream.
+//! Parses request headers, and reassembles the messages of a stream.
 
 use super::*;
 
@@ -74,7 +74,7 @@ impl Server {
         Request::Grpc { method, kind, timeout_ns, gzip, meta: self.meta(values, connection) }
     }
 
-    /// The same object for equal values, so that Python can compare by identity.
+    /// Return the same object for equal values, so that Python can compare by identity.
     fn meta(&mut self, values: Vec<Option<String>>, connection: u64) -> Arc<Meta> {
         if let Some(meta) = self.metas.iter().find(|meta| meta.values == values) {
             return Arc::clone(meta);
@@ -98,7 +98,7 @@ struct Pseudo<'a> {
 }
 
 impl<'a> Pseudo<'a> {
-    /// None: the request is malformed.
+    /// Returns None if the request is malformed.
     pub(super) fn of(fields: &'a Fields) -> Option<Self> {
         let mut found = Pseudo::default();
         let mut scheme: &[u8] = b"";
@@ -147,7 +147,7 @@ impl Stream {
         }
     }
 
-    /// Has an event informed Python of this call?
+    /// Whether Python has received an event for this call.
     pub(super) fn is_known(&self) -> bool {
         match &self.kind {
             Kind::Grpc { kind, .. } => !kind.takes_one() || self.dispatched(),
@@ -156,7 +156,7 @@ impl Stream {
         }
     }
 
-    /// A whole unary request went into the inbox: its assembler holds nothing more.
+    /// Whether a complete unary request went to the inbox, which leaves the assembler empty.
     fn dispatched(&self) -> bool {
         self.received == u64::MAX
     }

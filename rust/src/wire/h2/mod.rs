@@ -1,12 +1,13 @@
-//! One HTTP/2 connection (RFC 9113) as a pure state machine, for both ends.
+//! One HTTP/2 connection (RFC 9113) as a pure state machine, for clients and servers.
 //!
-//! Bytes go in through `next`, which returns one event at a time; whatever must be sent is
-//! appended to an output buffer of the caller. It owns frames, header compression, windows and
-//! stream states; it knows no requests, no gRPC and no sockets. The caller keeps a `T` for each
-//! stream, and an `F` that it derived from a block of header fields: equal blocks are decoded once.
+//! Bytes go in through `next`, which returns one event at a time; output is appended to the
+//! caller's buffer. The module handles frames, header compression, windows and stream states, and
+//! knows nothing of requests, gRPC or sockets. The caller keeps a `T` for each stream, and an `F`
+//! that it derived from a block of header fields: equal blocks are decoded once.
 //!
-//! Why not a library: the caller must see pings (keepalive rules), set GOAWAY's debug data, decide
-//! which acknowledgements may wait for the next answer, and spend two microseconds per call, not six.
+//! A library does not fit, because the caller must see pings (keepalive rules), set GOAWAY's debug
+//! data, decide which acknowledgements may wait for the next answer, and spend two microseconds per
+//! call, not six.
 
 use std::cell::OnceCell;
 use std::collections::VecDeque;
@@ -26,7 +27,7 @@ use crate::wire::queue::{Piece, Queue};
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub const STREAM_WINDOW: u32 = 1 << 20;
 pub const CONNECTION_WINDOW: u32 = 4 << 20;
-/// While more than this waits for the socket, stream data stays in its stream's queue.
+/// While more than this many bytes wait for the socket, stream data stays in its stream's queue.
 pub const OUTPUT_BYTES_MAX: usize = 256 << 10;
 const FRAME_BYTES_MAX: usize = 16_384; // the default, used in both directions
 pub const FRAME_HEAD: usize = 9;
@@ -85,8 +86,8 @@ pub struct Stream<T> {
     recv_window: i64,
     recv_unacked: u32,
     send_window: i64,
-    queue: Queue, // data that found no window or no space in the output
-    end: End,     // what follows the queue
+    queue: Queue, // data that waits for a window or for space in the output
+    end: End,     // how the stream ends once the queue is sent
     remote_closed: bool,
     local_closed: bool,
     in_ready: bool,
@@ -97,7 +98,7 @@ impl<T> Stream<T> {
         self.remote_closed
     }
 
-    /// Bytes that wait.
+    /// The number of queued bytes.
     pub fn queued(&self) -> usize {
         self.queue.len()
     }
@@ -129,7 +130,7 @@ pub enum Role {
     Client,
 }
 
-/// A block as it was on the wire, and decoded.
+/// A header block's wire bytes and its decoded form.
 type Cached<F> = (Box<[u8]>, Rc<Block<F>>);
 
 /// A header block under way: HEADERS without END_HEADERS.
@@ -401,7 +402,8 @@ impl<T, F> Connection<T, F> {
                 return Ok(self.stream_error(id, code::STREAM_CLOSED, out));
             }
             if self.role == Role::Server && !end {
-                return Ok(self.stream_error(id, code::PROTOCOL, out)); // trailers must end it
+                // Trailers must end the stream.
+                return Ok(self.stream_error(id, code::PROTOCOL, out));
             }
             stream.remote_closed = end;
             return Ok(Some(Input::Headers { id, block, end }));
@@ -518,7 +520,7 @@ impl<T, F> Connection<T, F> {
             return Ok(());
         }
         if !std::mem::replace(&mut self.settings_seen, true) {
-            self.peer_streams_max = u32::MAX; // unless they say otherwise
+            self.peer_streams_max = u32::MAX; // unlimited, unless the settings name a limit
         }
         for setting in payload.chunks_exact(6) {
             let value = u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]);
@@ -530,7 +532,8 @@ impl<T, F> Connection<T, F> {
                 5 if !(16_384..=16_777_215).contains(&value) => {
                     return Err(Fatal(code::PROTOCOL, "bad MAX_FRAME_SIZE"));
                 }
-                // Larger frames would be allowed, but let one stream hold up the others.
+                // Larger frames are not used even if allowed, because one stream would delay the
+                // others.
                 _ => {}
             }
         }
@@ -586,8 +589,9 @@ impl<T, F> Connection<T, F> {
         Ok(None)
     }
 
-    /// Whether we have ended this stream, which the peer may not know yet. A client may cancel any
-    /// number of streams at once, so it counts all streams that it has forgotten as ended.
+    /// Whether this side has ended the stream, so that the peer's frames for it may still arrive. A
+    /// client may cancel any number of streams at once, so it counts all streams that it has
+    /// forgotten as ended.
     fn may_come_late(&self, id: u32) -> bool {
         self.role == Role::Client && !self.is_idle(id) || self.reset_ids.contains(&id)
     }

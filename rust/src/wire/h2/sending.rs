@@ -146,7 +146,7 @@ impl<T, F> Connection<T, F> {
         false
     }
 
-    /// Like `data`, but queues everything, because it is too large to copy at once.
+    /// Like `data`, for messages too large to copy at once: all of it goes to the stream's queue.
     pub fn large_data(&mut self, id: u32, prefix: &[u8], pieces: Vec<Piece>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.queue.push(prefix);
@@ -156,7 +156,7 @@ impl<T, F> Connection<T, F> {
         self.mark_ready(id);
     }
 
-    /// Keep the place of data that `fill` will bring. Later data waits for it.
+    /// Reserve a place in the queue for data that `fill` supplies. Later data waits behind it.
     pub fn leave_hole(&mut self, id: u32) -> Weak<()> {
         self.streams.get_mut(&id).map(|stream| stream.queue.leave_hole()).unwrap_or_default()
     }
@@ -185,7 +185,7 @@ impl<T, F> Connection<T, F> {
         }
     }
 
-    /// Is all data of the stream in the output, so that trailers may be written at once?
+    /// Whether all of the stream's data is in the output, so that trailers can be written at once.
     pub fn can_end_now(&self, id: u32) -> bool {
         self.streams.get(&id).is_some_and(|stream| stream.queue.is_empty())
     }
@@ -198,7 +198,7 @@ impl<T, F> Connection<T, F> {
         });
     }
 
-    /// Our half is closed. A server that answered early tells the client to stop sending.
+    /// Close the local half. A server that answered early also tells the client to stop sending.
     fn local_end(&mut self, id: u32, out: &mut Vec<u8>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.local_closed = true;
@@ -267,10 +267,10 @@ impl<T, F> Connection<T, F> {
             let size = stream.queue.ready().min(window).min(FRAME_BYTES_MAX);
             if size == 0 && !stream.queue.is_empty() {
                 if stream.has_something_to_send() {
-                    self.ready.push_back(id); // only the connection's window is shut
+                    self.ready.push_back(id); // only the connection's window is exhausted
                     blocked += 1;
                 } else {
-                    stream.in_ready = false; // its own WINDOW_UPDATE or `fill` brings it back
+                    stream.in_ready = false; // the stream's WINDOW_UPDATE or `fill` requeues it
                 }
                 continue;
             }
