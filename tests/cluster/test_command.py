@@ -125,9 +125,9 @@ def test_options_reach_the_members(tmp_path: Path) -> None:
 
 def test_the_prompt_stays_below_the_output(capsys):
     screen = Screen([])
-    screen.say("before")
+    screen.print("before")
     screen.prompt()
-    screen.say("m2 stopped")
+    screen.print("m2 stopped")
     told = (
         capsys.readouterr().out
     )  # which is no terminal, so that colours and the like are left out

@@ -27,11 +27,11 @@ from corum.cluster.control import Control, ask
 from corum.cluster.process import ClusterError, LocalMember, own_etcd
 
 COLOURS: Final = ("cyan", "yellow", "green", "magenta", "blue", "red")
-OUR_NAME: Final = "corum"
+OWN_LABEL: Final = "corum"
 CLIENT_PORTS: Final = (2379, 22379, 32379)
 PEER_PORTS: Final = (2380, 22380, 32380)
 """The ports of the three members in etcd's own example."""
-LOOK_EVERY_S: Final = 0.2
+POLL_INTERVAL_S: Final = 0.2
 READY_S: Final = 30.0
 """Time after which the command reports the members that do not serve yet."""
 LAST_LINES: Final = 3
@@ -84,14 +84,14 @@ def _run(directory: Path, options: Mapping[str, Any]) -> None:
     members = names.split(",") if names else [f"m{n + 1}" for n in range(options["size"])]
     binaries, for_all = _by_name(options["binary"], "=", members)
     flags, common = _by_name(options["flag"], ":", members)
-    ours = not binaries and not for_all
+    all_corum = not binaries and not for_all
     screen = Screen(members if options["logs"] else [])
     made = LocalCluster(
         members,
         directory=directory,
         binary={name: [(for_all or [""])[-1]] for name in members if for_all}
         | {name: [paths[-1]] for name, paths in binaries.items()},
-        flags=[*(["--log-format=console"] if ours else []), *common],
+        flags=[*(["--log-format=console"] if all_corum else []), *common],
         member_flags=flags,
         client_ports=_ports(options, "client_ports", directory, CLIENT_PORTS, len(members)),
         peer_ports=_ports(options, "peer_ports", directory, PEER_PORTS, len(members)),
@@ -136,7 +136,7 @@ class Screen:
     """
 
     def __init__(self, names: list[str]) -> None:
-        self._width = max((len(name) for name in (*names, OUR_NAME)), default=0)
+        self._width = max((len(name) for name in (*names, OWN_LABEL)), default=0)
         self._has_members = bool(names)
         self._colours: dict[str, str] = {}
         self._lock = threading.Lock()
@@ -147,10 +147,10 @@ class Screen:
         colour = self._colours.setdefault(name, COLOURS[len(self._colours) % len(COLOURS)])
         self._write(click.style(f"{name:{self._width}} | ", fg=colour) + text)
 
-    def say(self, text: str) -> None:
+    def print(self, text: str) -> None:
         """Print this command's own output."""
         if self._has_members:
-            before = f"{OUR_NAME:{self._width}} | "
+            before = f"{OWN_LABEL:{self._width}} | "
             text = "\n".join(
                 click.style(f"{before}{line}", bold=True) for line in text.splitlines()
             )
@@ -159,9 +159,9 @@ class Screen:
     def prompt(self) -> None:
         """Show the prompt from now on."""
         self._prompt = PROMPT
-        self.renew()
+        self.redraw_prompt()
 
-    def renew(self) -> None:
+    def redraw_prompt(self) -> None:
         """Show the prompt again after a line was typed."""
         self._write(None)
 
@@ -180,25 +180,25 @@ class _Session:
         self._cluster = cluster
         self._screen = screen
         self._done = threading.Event()
-        self._one_at_a_time = threading.Lock()
+        self._command_lock = threading.Lock()
         self._states: dict[str, str] = {}
 
     def run(self) -> None:
         """Run until a signal or `quit`, then stop all members with SIGTERM."""
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            signal.signal(number, self._end)
+            signal.signal(number, self._on_signal)
         control = None
         directory = self._cluster.directory
-        self._screen.say(f"{len(self._cluster.members)} members start in {_near(directory)}")
+        self._screen.print(f"{len(self._cluster.members)} members start in {_relative(directory)}")
         try:
             self._cluster.start(wait=False)
             control = Control(directory, self._execute_remote)
             self._wait_ready()
             if not self._done.is_set():
                 self._welcome()
-            while not self._done.wait(LOOK_EVERY_S):
+            while not self._done.wait(POLL_INTERVAL_S):
                 self._report_changes()
-            with self._one_at_a_time:
+            with self._command_lock:
                 self._cluster.stop()
                 self._report_changes()
         finally:
@@ -210,74 +210,76 @@ class _Session:
         """Wait until all members serve, one has exited, or the time is up."""
         end = time.monotonic() + READY_S
         waiting = list(self._cluster.members.values())
-        while waiting and time.monotonic() < end and not self._done.wait(LOOK_EVERY_S):
+        while waiting and time.monotonic() < end and not self._done.wait(POLL_INTERVAL_S):
             self._report_changes()
             if not all(member.is_running for member in waiting):
                 break
             waiting = [member for member in waiting if not member.is_healthy()]
         for member in waiting if not self._done.is_set() else ():
-            self._screen.say(f"{member.name} does not serve yet. Its log: {_near(member.log_path)}")
+            self._screen.print(
+                f"{member.name} does not serve yet. Its log: {_relative(member.log_path)}"
+            )
 
     def _welcome(self) -> None:
         """Print how to reach the members, and start reading commands."""
         members = list(self._cluster.members.values())
-        ours = [member.client_url for member in members if member.binary == own_etcd()]
-        logs = _near(self._cluster.directory / "*" / "log")
+        consoles = [member.client_url for member in members if member.binary == own_etcd()]
+        logs = _relative(self._cluster.directory / "*" / "log")
         text = first_steps(
             f"{len(members)} members run.",
             {member.name: member.client_url for member in members},
-            console=ours[0] if ours else "",  # Go etcd has no console
+            console=consoles[0] if consoles else "",  # Go etcd has no console
             more={"logs": f"tail -f {logs}"},
         )
-        self._screen.say(text)
+        self._screen.print(text)
         if sys.stdin is not None and sys.stdin.isatty():
-            self._screen.say("Type commands here (`help` lists them). Ctrl-C stops all members.")
+            self._screen.print("Type commands here (`help` lists them). Ctrl-C stops all members.")
             if sys.stdout.isatty():
                 self._screen.prompt()
-            threading.Thread(target=self._keyboard, name="corum-keyboard", daemon=True).start()
+            threading.Thread(target=self._read_commands, name="corum-keyboard", daemon=True).start()
 
-    def _end(self, number: int, frame: FrameType | None) -> None:
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
         self._done.set()
 
     def _report_changes(self) -> None:
         now = {name: member.state for name, member in list(self._cluster.members.items())}
         for name, state in now.items():
             if self._states.get(name, "running") != state:
-                self._screen.say(f"{name} {state}")
+                self._screen.print(f"{name} {state}")
                 if state.startswith("ended") and not state.endswith("-9"):
                     self._print_log_tail(self._cluster.members[name])
         self._states = now
 
     def _print_log_tail(self, member: LocalMember) -> None:
         lines = member.tail().splitlines()[-LAST_LINES:]
-        self._screen.say("\n".join([f"the end of {_near(member.log_path)}:", *lines]))
+        self._screen.print("\n".join([f"the end of {_relative(member.log_path)}:", *lines]))
 
     def _execute_remote(self, words: list[str]) -> str:
         """Run a command from another terminal, and show it here."""
-        self._screen.say(shlex.join(words))
+        self._screen.print(shlex.join(words))
         return self._execute(words)
 
     def _execute(self, words: list[str]) -> str:
         if words == ["quit"]:
             self._done.set()
             return ""
-        with self._one_at_a_time:
+        with self._command_lock:
             return execute(self._cluster, words)
 
-    def _keyboard(self) -> None:
+    def _read_commands(self) -> None:
         for line in sys.stdin:
             try:
-                told = self._execute(line.split())
+                output = self._execute(line.split())
             except ClusterError as error:
-                told = str(error)
-            if told:
-                self._screen.say(told)
+                output = str(error)
+            if output:
+                self._screen.print(output)
             else:
-                self._screen.renew()
+                self._screen.redraw_prompt()
         self._done.set()
 
 
-def _near(path: Path) -> str:
+def _relative(path: Path) -> str:
     """Return the path relative to the current folder, if it is below that."""
     here = Path.cwd()
     return str(path.relative_to(here) if path.is_relative_to(here) else path)

@@ -235,11 +235,11 @@ def suggestions(parent: Command, word: str) -> list[str]:
         c.name
         for c in parent.commands
         if not c.hidden
-        and (c.name.startswith(word.lower()) or _edits(word.lower(), c.name.lower()) <= 2)
+        and (c.name.startswith(word.lower()) or _edit_distance(word.lower(), c.name.lower()) <= 2)
     ]
 
 
-def _edits(a: str, b: str) -> int:
+def _edit_distance(a: str, b: str) -> int:
     """Return the Levenshtein distance between two words."""
     row = list(range(len(b) + 1))
     for i, left in enumerate(a, 1):

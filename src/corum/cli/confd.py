@@ -167,7 +167,7 @@ def _run(settings: Settings, onetime: bool, detailed_exitcode: bool, diff: bool)
             if failed or unusable:
                 return 1
             return CHANGED if changed and detailed_exitcode else 0
-        _obey_signals(agent)
+        _install_signal_handlers(agent)
         while True:
             if settings.watch:
                 ending = agent.watch(settings.interval)
@@ -183,7 +183,7 @@ def _run(settings: Settings, onetime: bool, detailed_exitcode: bool, diff: bool)
         source.close()
 
 
-def _obey_signals(agent: Agent) -> None:
+def _install_signal_handlers(agent: Agent) -> None:
     """Stop gracefully on SIGINT and SIGTERM, and reload conf.d on SIGHUP."""
 
     def asked(number: int, frame: FrameType | None) -> None:

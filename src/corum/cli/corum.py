@@ -17,7 +17,7 @@ from corum.cli.metadata import metadata
 from corum.cli.run import run
 from corum.cli.top import top
 from corum.cli.usage import usage
-from corum.cli.v2_world import copy_v2, discovery
+from corum.cli.v2_commands import copy_v2, discovery
 from corum.versions import CORUM_VERSION
 
 

@@ -23,7 +23,7 @@ from corum.telemetry import logs
 _log = logs.get()
 
 
-class Unusable(Exception):
+class InvalidFlags(Exception):
     """The flags are invalid. The message is etcd's."""
 
 
@@ -33,7 +33,7 @@ def start(values: Values) -> int:
     try:
         targets = _targets(values)
         listener = _listen(values.string("listen-addr"), targets)
-    except (Unusable, NoRecords) as error:
+    except (InvalidFlags, NoRecords) as error:
         print(error, file=sys.stderr)
         return 1
     raise_limit()
@@ -73,9 +73,9 @@ def _host_and_port(endpoint: str) -> tuple[str, int]:
     try:
         address = parse(endpoint)
     except BadAddress as error:
-        raise Unusable(f"error parsing endpoint {error}") from None
+        raise InvalidFlags(f"error parsing endpoint {error}") from None
     if not address.host or not address.port:
-        raise Unusable(f'error parsing endpoint "{endpoint}": the gateway needs HOST:PORT')
+        raise InvalidFlags(f'error parsing endpoint "{endpoint}": the gateway needs HOST:PORT')
     return address.host, address.port
 
 
@@ -83,20 +83,20 @@ def _listen(address: str, targets: Sequence[Target]) -> socket.socket:
     """Open the listener, refusing an address that is also one of the targets."""
     host, colon, port = address.rpartition(":")
     if not colon or not port.isdecimal():
-        raise Unusable(f"failed to validate listen address: {address}")
+        raise InvalidFlags(f"failed to validate listen address: {address}")
     host = host.strip("[]")
     try:
         own = {where for _, where in look_up(host, int(port))} if host else set[tuple[str, int]]()
     except (OSError, OverflowError):
-        raise Unusable(f"failed to resolve listen host: {host}") from None
+        raise InvalidFlags(f"failed to resolve listen host: {host}") from None
     for target in targets:
         try:
             theirs = look_up(target.host, target.port)
         except (OSError, UnicodeError):
-            raise Unusable(f"failed to resolve endpoint host: {target.host}") from None
+            raise InvalidFlags(f"failed to resolve endpoint host: {target.host}") from None
         for _, (where, _) in theirs:
             if (where, target.port) in own:
-                raise Unusable(
+                raise InvalidFlags(
                     f"SRV or endpoint ({target.host}:{target.port}->{where}:{target.port}) should "
                     f"not resolve to the gateway listen addr ({address})"
                 )
@@ -115,4 +115,4 @@ def _bind(address: str, host: str, port: int) -> socket.socket:
         return socket.create_server(where, family=family, backlog=4_096)
     except OSError as error:
         why = (error.strerror or str(error)).lower()
-        raise Unusable(f"listen tcp {address}: bind: {why}") from None
+        raise InvalidFlags(f"listen tcp {address}: bind: {why}") from None

@@ -31,7 +31,7 @@ GC_THRESHOLD: Final = 100_000  # same as in a member: calls create no reference 
 VERSIONS: Final = {"TLS1.2": "1.2", "TLS1.3": "1.3"}
 
 
-class Unusable(Exception):
+class InvalidFlags(Exception):
     """The flags are invalid. The message says which and why."""
 
 
@@ -43,7 +43,7 @@ def start(values: Values) -> int:
         raise_limit()
         transport = _transport.Transport(_rules(values))
         proxy = _proxy(transport, values)
-    except (Unusable, NoRecords, tls.TlsError, OSError, ValueError) as error:
+    except (InvalidFlags, NoRecords, tls.TlsError, OSError, ValueError) as error:
         print(error, file=sys.stderr)
         return 1
     _log.info("started gRPC proxy", address=values.string("listen-addr"))
@@ -60,24 +60,24 @@ def start(values: Values) -> int:
 def _check(values: Values) -> None:
     address = values.string("listen-addr")
     if not address.rpartition(":")[2].isdecimal():
-        raise Unusable(f"listen tcp: address {address}: missing port in address")
+        raise InvalidFlags(f"listen tcp: address {address}: missing port in address")
     prefix, ttl = values.string("resolver-prefix"), values.integer("resolver-ttl")
     if prefix and ttl < 1:
-        raise Unusable(f"invalid resolver-ttl {ttl}")
+        raise InvalidFlags(f"invalid resolver-ttl {ttl}")
     if ttl > 0 and not prefix:
-        raise Unusable('invalid resolver-prefix ""')
+        raise InvalidFlags('invalid resolver-prefix ""')
     if prefix and not values.string("advertise-client-url"):
-        raise Unusable('invalid advertise-client-url ""')
+        raise InvalidFlags('invalid advertise-client-url ""')
     if values.boolean("auto-tls") and not values.integer("self-signed-cert-validity"):
-        raise Unusable("selfSignedCertValidity is invalid,it should be greater than 0")
+        raise InvalidFlags("selfSignedCertValidity is invalid,it should be greater than 0")
     low, high = values.string("tls-min-version"), values.string("tls-max-version")
     for name, version in (("tls-min-version", low), ("tls-max-version", high)):
         if version and version not in VERSIONS:
-            raise Unusable(f'{name} is invalid: unexpected TLS version "{version}"')
+            raise InvalidFlags(f'{name} is invalid: unexpected TLS version "{version}"')
     if high and low > high:
-        raise Unusable(f"min version ({low}) is greater than max version ({high})")
+        raise InvalidFlags(f"min version ({low}) is greater than max version ({high})")
     if low == "TLS1.3" and values.strings("listen-cipher-suites"):
-        raise Unusable("cipher suites cannot be configured when only TLS1.3 is enabled")
+        raise InvalidFlags("cipher suites cannot be configured when only TLS1.3 is enabled")
 
 
 def _rules(values: Values) -> _transport.Settings:
@@ -105,7 +105,7 @@ def _proxy(transport: _transport.Transport, values: Values) -> GrpcProxy:
     metrics_url = values.string("metrics-addr")
     if metrics_url:
         if "://" not in metrics_url:
-            raise Unusable(f'cannot parse "{metrics_url}"')
+            raise InvalidFlags(f'cannot parse "{metrics_url}"')
         listen_all(transport, [metrics_url], port and port.server(), grpc=False)
         _log.info("gRPC proxy listening for metrics", address=metrics_url)
     domain = values.string("discovery-srv") or None
@@ -173,7 +173,7 @@ def _endpoints(values: Values) -> tuple[str, ...]:
         return tuple(one.url for one in found)
     given = split(values.strings("endpoints"))
     if not given:
-        raise Unusable("no endpoints: name the cluster's client URLs with --endpoints")
+        raise InvalidFlags("no endpoints: name the cluster's client URLs with --endpoints")
     return tuple(given)
 
 
@@ -225,7 +225,7 @@ def _members_tls(values: Values, domain: str | None) -> _transport.ClientTls | N
         tls.check_pair(cert, key)
         name = _common_name(cert)
         if name:  # members would authenticate every client as this user
-            raise Unusable(f"cert has non empty Common Name ({name}): {cert}")
+            raise InvalidFlags(f"cert has non empty Common Name ({name}): {cert}")
     return _transport.ClientTls(
         ca_file=ca_file or None,
         cert_file=cert or None,

@@ -24,11 +24,11 @@ def run(flags: tuple[str, ...]) -> None:
     """
     from corum.cli import etcd
 
-    words = [*_quiet(flags), *flags]
+    words = [*_quiet_defaults(flags), *flags]
     sys.exit(etcd.main(words, ready=_welcome))
 
 
-def _quiet(flags: tuple[str, ...]) -> list[str]:
+def _quiet_defaults(flags: tuple[str, ...]) -> list[str]:
     """Return this command's quieter defaults for the flags that are not set."""
     given = {word.lstrip("-").partition("=")[0] for word in flags}
     given |= {name.removeprefix("ETCD_").lower().replace("_", "-") for name in os.environ}

@@ -52,7 +52,7 @@ def load(name: str) -> Any:
         proto = file_protos()[name]
         for dependency in dependencies(proto):
             load(dependency)
-        with _own_descriptors_left_out():
+        with _without_descriptor_pb2():
             pool().AddSerializedFile(proto)
         for descriptor in pool().FindFileByName(name).message_types_by_name.values():
             _classes[descriptor.full_name] = _runtime()[1](descriptor)
@@ -61,7 +61,7 @@ def load(name: str) -> Any:
 
 
 @contextmanager
-def _own_descriptors_left_out() -> Generator[None]:
+def _without_descriptor_pb2() -> Generator[None]:
     """Temporarily stub out `descriptor_pb2`, which saves 18 ms at startup.
 
     protobuf 7.37 imports it with every file, although it also loads it on demand. The stub is used

@@ -32,7 +32,7 @@ def _loads_deep(text: str) -> Any:
     name = ""
     above: list[tuple[_Container, str]] = []
     """The enclosing containers, each with its closing character."""
-    at = _blank(text, 0)
+    at = _skip_whitespace(text, 0)
     while True:
         opening = text[at : at + 1]
         closing = _CLOSING.get(opening)
@@ -44,22 +44,22 @@ def _loads_deep(text: str) -> Any:
             _put(inside, name, within)
             above.append((inside, closing))
             inside = within
-            at = _blank(text, at + 1)
+            at = _skip_whitespace(text, at + 1)
             if text[at : at + 1] != closing:
                 if opening == "{":
                     name, at = _name(text, at)
                 continue
-        at = _blank(text, at)
+        at = _skip_whitespace(text, at)
         while above and text[at : at + 1] == above[-1][1]:
             inside = above.pop()[0]
-            at = _blank(text, at + 1)
+            at = _skip_whitespace(text, at + 1)
         if not above:
             if at < len(text):
                 raise json.JSONDecodeError("Extra data", text, at)
             return top[0]
         if text[at : at + 1] != ",":
             raise json.JSONDecodeError("Expecting ',' delimiter", text, at)
-        at = _blank(text, at + 1)
+        at = _skip_whitespace(text, at + 1)
         if above[-1][1] == "}":
             name, at = _name(text, at)
 
@@ -71,7 +71,7 @@ def _put(inside: _Container, name: str, found: object) -> None:
         inside.append(found)
 
 
-def _blank(text: str, at: int) -> int:
+def _skip_whitespace(text: str, at: int) -> int:
     """Return the offset after any whitespace at `at`."""
     match = _BLANK.match(text, at)
     return match.end() if match else at
@@ -82,7 +82,7 @@ def _name(text: str, at: int) -> tuple[str, int]:
     if text[at : at + 1] != '"':
         raise json.JSONDecodeError("Expecting property name", text, at)
     name, at = _scalar(text, at)
-    at = _blank(text, at)
+    at = _skip_whitespace(text, at)
     if text[at : at + 1] != ":":
         raise json.JSONDecodeError("Expecting ':' delimiter", text, at)
-    return name, _blank(text, at + 1)
+    return name, _skip_whitespace(text, at + 1)

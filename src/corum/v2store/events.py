@@ -39,7 +39,7 @@ class NodeView:
         self.modified_index = modified_index
         self.created_index = created_index
 
-    def to_json_almost(self, prefix: str) -> str:
+    def to_partly_escaped_json(self, prefix: str) -> str:
         """Return etcd's JSON with `prefix` stripped from keys. The result needs `escape_rest`."""
         return (
             f'{{"key":{encode_basestring(self.key.removeprefix(prefix))}'
@@ -62,8 +62,8 @@ class FullView(NodeView):
         self.ttl_s = 0
         self.nodes: Sequence[NodeView] = ()
 
-    def to_json_almost(self, prefix: str) -> str:
-        """Like `NodeView.to_json_almost`, but omits empty and zero fields."""
+    def to_partly_escaped_json(self, prefix: str) -> str:
+        """Like `NodeView.to_partly_escaped_json`, but omits empty and zero fields."""
         if self.nodes:
             return "".join(_texts(self, prefix))
         return f"{{{(self._first_fields(prefix) + self._last_fields())[1:]}}}"
@@ -104,7 +104,7 @@ def _texts(top: FullView, prefix: str) -> list[str]:
                 levels.append((nodes, f"]{node._last_fields()}}}"))
                 comma, nodes = "", iter(node.nodes)
                 break
-            texts.append(comma + node.to_json_almost(prefix))
+            texts.append(comma + node.to_partly_escaped_json(prefix))
             comma = ","
         else:
             if not levels:
@@ -142,9 +142,9 @@ class Event:
         if no_value and self.action in _VALUE_LEFT_OUT:
             return f'{{"action":"{self.action}"}}'
         node, before = self.node, self.prev_node
-        text = f'{{"action":"{self.action}","node":{node.to_json_almost(prefix)}'
+        text = f'{{"action":"{self.action}","node":{node.to_partly_escaped_json(prefix)}'
         if before is not None:
-            text += f',"prevNode":{before.to_json_almost(prefix)}'
+            text += f',"prevNode":{before.to_partly_escaped_json(prefix)}'
         return escape_rest(text + "}")
 
     def to_saved_json(self) -> str:

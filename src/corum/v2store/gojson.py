@@ -42,12 +42,12 @@ def escape_rest(json: str) -> str:
 
     This works on the whole text, because the differences occur only inside strings.
     """
-    if (json.isascii() and not _needs_more(json)) or not _special.search(json):
+    if (json.isascii() and not _needs_go_escapes(json)) or not _special.search(json):
         return json
     return _escape.sub(_replace, json)
 
 
-def _needs_more(quoted: str) -> bool:
+def _needs_go_escapes(quoted: str) -> bool:
     """Whether ASCII text may need Go's extra escapes. Ten times faster than the regex."""
     return (
         "<" in quoted

@@ -22,8 +22,8 @@ from corum.v2store.tree import (
     File,
     Node,
     Tree,
-    bytes_of_name,
     join,
+    name_sort_key,
 )
 from corum.values import JsonObject
 
@@ -40,7 +40,7 @@ class Captured:
     def __init__(self, store: Store) -> None:
         history = store.hub.history
         self._root = store.tree.root
-        self._directories, self._characters = _copies(self._root)
+        self._directories, self._characters = _copy_directories(self._root)
         self._events = list(history.events)
         self._tail = (
             f',"Size":{history.size},"Front":{history.front},"Back":{history.back}'
@@ -70,7 +70,7 @@ class Captured:
 
     def _node_texts(self) -> Iterator[str]:
         """Yield the JSON of all nodes, in pieces that still need `escape_rest`."""
-        text, nodes = self._opened(self._root, "/")
+        text, nodes = self._directory_head(self._root, "/")
         levels = [("/", nodes)]
         comma = ""
         while levels:
@@ -79,7 +79,7 @@ class Captured:
                 text += f"{comma}{encode_basestring(node.name)}:"
                 if node.children is not None:
                     key = join(folder, node.name)
-                    begin, below = self._opened(node, key)
+                    begin, below = self._directory_head(node, key)
                     text += begin
                     levels.append((key, below))
                     comma = ""
@@ -98,10 +98,10 @@ class Captured:
                 text = ""
         yield text
 
-    def _opened(self, directory: Directory, key: str) -> tuple[str, Iterator[Node]]:
+    def _directory_head(self, directory: Directory, key: str) -> tuple[str, Iterator[Node]]:
         """Return the directory's JSON up to its children, and the children in etcd's order."""
         expire_ns, children = self._directories[directory]
-        children.sort(key=bytes_of_name)
+        children.sort(key=name_sort_key)
         return _fields(directory, key, expire_ns) + "{", iter(children)
 
 
@@ -130,7 +130,7 @@ def recover(store: Store, data: bytes) -> None:
     store.hub.remove_all()
 
 
-def _copies(root: Directory) -> tuple[dict[Directory, tuple[int, list[Node]]], int]:
+def _copy_directories(root: Directory) -> tuple[dict[Directory, tuple[int, list[Node]]], int]:
     """Copy each directory's expiry and list of children.
 
     Files are immutable and need no copy. Also returns the total length of the directories' paths.

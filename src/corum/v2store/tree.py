@@ -116,7 +116,7 @@ class Directory:
             directory, view, levels = todo.pop()
             children: Iterable[Node] = directory.children.values()
             if ordered:
-                children = sorted(children, key=bytes_of_name)
+                children = sorted(children, key=name_sort_key)
             nodes: list[NodeView] = []
             for child in children:
                 if child.name[:1] == "_":
@@ -146,7 +146,7 @@ class Directory:
 Node: TypeAlias = File | Directory
 
 
-def bytes_of_name(node: Node) -> bytes:
+def name_sort_key(node: Node) -> bytes:
     """Return the key by which etcd sorts the nodes of a directory."""
     return node.name.encode("utf-8", "surrogateescape")
 

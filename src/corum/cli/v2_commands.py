@@ -42,7 +42,7 @@ def new(size: int, **options: object) -> None:
     """Create a token and print its URL, for `etcd --discovery URL` on every new member."""
     path = f"{REGISTRY}/{uuid.uuid4().hex}"
     form = {"value": str(size), "prevExist": "false"}
-    member, _ = _ask("PUT", f"{path}/_config/size", client_arguments(options), form)
+    member, _ = _request("PUT", f"{path}/_config/size", client_arguments(options), form)
     click.echo(member + path)
 
 
@@ -63,7 +63,7 @@ def copy_v2(below: str, prefix: str, overwrite: bool, **options: object) -> None
 
     arguments = client_arguments(options)
     path = quote("/" + below.strip("/"))
-    _, found = _ask("GET", f"/v2/keys{path}?recursive=true&quorum=true", arguments)
+    _, found = _request("GET", f"/v2/keys{path}?recursive=true&quorum=true", arguments)
     copied, leases, kept = _copy(arguments, of_json(found["node"]), prefix, overwrite)
     click.echo(f"copied {copied} keys, {leases} leases", nl=False)
     click.echo(f"; {kept} keys already existed" if kept else "")
@@ -92,13 +92,13 @@ def _copy(
                     (prefix + key.path).encode("utf-8", "replace"): key
                     for key in keys[at : at + TXN_KEYS]
                 }
-                there = set[bytes]() if overwrite else _existing(client, list(named))
-                kept += len(there)
+                existing = set[bytes]() if overwrite else _existing(client, list(named))
+                kept += len(existing)
                 batch: list[tuple[bytes, str, int]] = []
                 for v3, key in named.items():
                     end = end_s(key) if key.expire_ns else 0
                     left_s = end - time.time_ns() // NS_PER_S
-                    if v3 in there or (end and left_s <= 0):
+                    if v3 in existing or (end and left_s <= 0):
                         continue  # it exists already, or has expired meanwhile
                     if end and end not in granted:
                         granted[end] = client.lease(left_s).lease_id
@@ -134,7 +134,7 @@ def _put(client: Any, batch: list[tuple[bytes, str, int]], overwrite: bool) -> i
     return sum(inner.succeeded for inner in client.txn([], each).results)
 
 
-def _ask(
+def _request(
     verb: str, target: str, arguments: dict[str, Any], form: dict[str, str] | None = None
 ) -> tuple[str, dict[str, Any]]:
     """Send a v2 request to the first reachable member; return the member's URL and the answer.
