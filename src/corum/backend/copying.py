@@ -1,7 +1,7 @@
 """Sends a backend to another corum member as its LMDB file plus the uncommitted rows.
 
 Converting to bbolt and back and rebuilding the index is most of the cost of adding a member. Two
-corum members can skip all of that (docs/decisions/0011-copies-between-ours.md).
+corum members can skip all of that (docs/decisions/0011-database-copies.md).
 
 A copy is a marker followed by frames: pieces of the file, rows by database, and an end frame. Each
 frame has a checksum, because LMDB does not validate its file.
