@@ -22,7 +22,9 @@ def progress_bar() -> Generator[Progress]:
 
         def show(step: str, done: int, total: int) -> None:
             if step != bar.tasks[0].description:
-                bar.reset(task, description=step)
+                bar.reset(task, description=step, completed=done, total=total)
             bar.update(task, completed=done, total=total)
 
         yield show
+        # A step may end before its total, which can be an estimate or zero.
+        bar.update(task, completed=1, total=1)
