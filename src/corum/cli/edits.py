@@ -224,22 +224,28 @@ def _past(
     from corum.apps.edits.history import ClusterHistory
     from corum.client.errors import Compacted, OutOfRange
 
-    header = client.range(prefix or b"\0", count_only=True).header
+    cluster = ClusterHistory(client, prefix)
     if options["store"] is not None:
         from corum.apps.edits.saved_history import SavedHistory
 
         with opened_log(options["store"], options["key_file"]) as log:
-            yield SavedHistory(log, prefix, header.cluster_id, options["timeline"], progress)
+            yield (saved := SavedHistory(log, prefix, cluster, options["timeline"], progress))
+        if saved.has_gap:
+            click.echo(
+                "Warning: some later revisions are neither in the backup nor in the cluster. "
+                "A key that they created and deleted again will come back.",
+                err=True,
+            )
         return
     if options["timeline"] is not None:
         raise click.UsageError("--timeline needs --store")
     try:
-        yield ClusterHistory(client, prefix)
+        yield cluster
     except Compacted:
         text = "the cluster has compacted that part of its history: read a backup with --store"
         raise click.ClickException(text) from None
     except OutOfRange:
-        text = f"that revision is in the future: the cluster is at revision {header.revision}"
+        text = f"that revision is in the future: the cluster is at revision {cluster.newest}"
         raise click.ClickException(text) from None
 
 

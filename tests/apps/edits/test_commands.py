@@ -1,6 +1,7 @@
 """history, undo, rollback, export and import, on a member of corum and one of Go's etcd."""
 
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -72,6 +73,34 @@ def test_undo_spares_newer_changes_and_ended_leases(
     assert values(client) == {"b": "newer", "d/again": "newer", **restored}
     assert client.get("d/alive").lease == alive
     assert "0 to change, 4 skipped" in command(*words, "--yes").output
+
+
+def test_undo_restores_a_key_that_one_revision_changed_twice(client: Client) -> None:
+    client.put("a", "old")
+    revision = client.txn([], [delete("", prefix=True), put("a", "bad")]).header.revision
+    command("undo", revision, "--yes")
+    assert values(client) == {"a": "old"}
+
+
+@pytest.mark.parametrize("later", ["cluster", "cluster after a gap", "timeline"])
+def test_undo_from_a_store_sees_deletions_after_the_timeline(
+    later: str, client: Client, endpoint: str, tmp_path: Path
+) -> None:
+    client.txn([], [put("a", "old"), put("b", "old")])
+    with agent_thread(log := Log(Directory(tmp_path)), endpoint):
+        mistake = client.delete("", prefix=True).header.revision
+        wait_saved(log, client)
+    if later != "cluster":
+        client.put("c", "")
+        client.compact(client.delete("c").header.revision, physical=True)
+    with agent_thread(log, endpoint) if later == "timeline" else nullcontext():
+        client.put("b", "newer")
+        client.delete("b")
+        if later == "timeline":
+            client.compact(wait_saved(log, client))
+    text = command("undo", mistake, "--store", tmp_path, "--yes").output
+    assert values(client) == {"a": "old"}
+    assert ("Warning" in text) == (later != "cluster")
 
 
 def test_each_write_is_guarded_and_an_interrupted_undo_can_be_finished(client: Client) -> None:

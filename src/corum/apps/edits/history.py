@@ -54,7 +54,8 @@ class ClusterHistory:
     def __init__(self, client: Client, prefix: bytes) -> None:
         self._client = client
         self._prefix = prefix
-        self.newest = self._read_at(0)
+        header = client.range(prefix or b"\0", count_only=True).header
+        self.newest, self.cluster_id = header.revision, f"{header.cluster_id:x}"
 
     def keys_at(self, revision: int) -> Iterator[KeyValue]:
         return self._client.scan(self._prefix, prefix=True, revision=revision)
@@ -65,6 +66,8 @@ class ClusterHistory:
         for event in self._events(revision, revision, prev_kv=True):
             before = key_value(event.prev_kv) if event.HasField("prev_kv") else None
             after = key_value(event.kv) if event.type == kv.Event.PUT else None
+            if earlier := changes.get(event.kv.key):  # a transaction can delete a key and put it
+                before = earlier.before
             changes[event.kv.key] = Change(event.kv.key, before, after)
         self._read_at(revision - 1)  # after a compaction, events lack their previous values
         return list(changes.values())
