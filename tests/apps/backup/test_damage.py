@@ -14,10 +14,12 @@ from pathlib import Path
 import pytest
 
 from corum import Client
+from corum.apps.backup import points, retention
 from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.stores import Directory
+from corum.apps.backup.verify import missing_files, verify
 from support.backups import agent_thread, command, restore, wait_saved
-from support.servers import Server, plain_environment
+from support.servers import Server
 from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
@@ -73,6 +75,24 @@ def test_verify_compares_the_changes_with_the_next_snapshot(original: Path, stor
     assert "differs from" in command("backup", "verify", store, status=1).output
 
 
+@pytest.mark.parametrize("step", ["Checking files", "Fetching the snapshot"])
+def test_files_that_expire_during_verify_are_no_damage(
+    step: str, original: Path, store: Path
+) -> None:
+    log = Log(Directory(shutil.copytree(original, store)))
+    spans, head = points.spans(log), log.head()
+
+    def expire(current: str, *_: int) -> None:
+        if current == step:
+            log.append(replace(head, sequence=head.sequence + 1, oldest=head.snapshot.sequence))
+            retention.delete_before(log, head.snapshot)
+
+    assert not list(verify(log, spans, expire))
+    assert not list(missing_files(log, spans))
+    log.store.delete([lost := log_name(head.sequence)])
+    assert {error.name for error in verify(log, spans)} == {lost}
+
+
 def test_a_file_of_another_store_is_refused(original: Path, store: Path) -> None:
     log = Log(Directory(shutil.copytree(original, store)))
     header = log.header(log.end() - 1)
@@ -117,14 +137,26 @@ def test_bad_places_are_explained(original: Path, tmp_path: Path) -> None:
     assert "--force" in command("backup", "restore", original, "-o", output, status=1).output
 
 
-def test_verify_removes_its_progress_bar_before_the_result(original: Path) -> None:
+def on_terminal(*words: str | Path) -> bytes:
+    """Run a command on a terminal, without the variables that change what rich draws."""
     reader, terminal = pty.openpty()
-    words = [Path(sys.executable).with_name("corum"), "backup", "verify", original]
-    environment, shown = plain_environment({"TERM": "xterm"}), b""
-    with subprocess.Popen(words, stdout=terminal, stderr=terminal, env=environment):
+    environment, shown = {"TERM": "xterm", "COLUMNS": "100"}, b""
+    with subprocess.Popen(words, stdin=terminal, stdout=terminal, stderr=terminal, env=environment):
         os.close(terminal)
         with open(reader, "rb", buffering=0) as screen, suppress(OSError):  # EIO at the end
             while data := screen.read(4096):
                 shown += data
-    assert b"100%" in shown
+    return shown
+
+
+def test_verify_removes_its_progress_bar_before_the_result(original: Path) -> None:
+    shown = on_terminal(Path(sys.executable).with_name("corum"), "backup", "verify", original)
+    assert re.findall(rb"\d+%", shown)[-1] == b"100%"
     assert shown.endswith(b"can be restored\r\n")
+
+
+def test_the_bar_ends_full_after_a_step_with_nothing_to_do() -> None:
+    script = (
+        "from corum.cli.progress import progress_bar\nwith progress_bar() as f: f('Step', 0, 0)"
+    )
+    assert re.findall(rb"\d+%", on_terminal(sys.executable, "-c", script))[-1] == b"100%"

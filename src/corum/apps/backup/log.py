@@ -10,16 +10,19 @@ import json
 import re
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import asdict
 from itertools import chain, islice
-from typing import Final
+from typing import Final, TypeVar
 
 from corum.apps.backup import frames
 from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable, Superseded
 from corum.apps.backup.stores import Store
 from corum.values import value
+
+T = TypeVar("T")
+R = TypeVar("R")
 
 HEAD: Final = "corum-backup.head"
 """A copy of the newest header. Without it, the loss of the newest files would go unnoticed."""
@@ -80,6 +83,16 @@ class Header:
 
 def log_name(sequence: int) -> str:
     return f"log/{sequence // 10_000:08}/{sequence:012}.corum-log"
+
+
+def read_ahead(read: Callable[[T], R], files: Iterable[T]) -> Iterator[Future[R]]:
+    """Yield the read of each file in order, with the next few under way to hide S3's latency."""
+    with ThreadPoolExecutor(_READ_AHEAD_FILES) as pool:
+        started = (pool.submit(read, file) for file in files)
+        ahead = deque(islice(started, _READ_AHEAD_FILES))
+        while ahead:
+            yield ahead.popleft()
+            ahead.extend(islice(started, 1))
 
 
 class Log:
@@ -183,9 +196,5 @@ class Log:
                 raise Damaged(log_name(sequence), "belongs to another backup")
             return header, blocks
 
-        with ThreadPoolExecutor(_READ_AHEAD_FILES) as pool:
-            started = (pool.submit(begin, sequence) for sequence in range(first, last + 1))
-            ahead = deque(islice(started, _READ_AHEAD_FILES))
-            while ahead:
-                yield ahead.popleft().result()
-                ahead.extend(islice(started, 1))
+        for started in read_ahead(begin, range(first, last + 1)):
+            yield started.result()

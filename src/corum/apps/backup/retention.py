@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from itertools import chain, islice, takewhile
 from typing import Final
 
+from corum.apps.backup.errors import Damaged
 from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.snapshots import SNAPSHOT_NAME
 
 _DELETIONS_PER_CALL: Final = 1_000
+_NUMBER: Final = re.compile(r"\d{12}")  # in the name of a log file or a snapshot
 
 
 def oldest_needed(log: Log, newest: Header, cutoff_ns: int) -> Snapshot | None:
@@ -35,3 +38,16 @@ def delete_before(log: Log, kept: Snapshot) -> None:
     names = chain(snapshots, map(log_name, sequences))
     while batch := list(islice(names, _DELETIONS_PER_CALL)):
         log.store.delete(batch)
+
+
+def first_kept(log: Log) -> int:
+    """Return the number below which files have expired; 0 if the store does not tell."""
+    try:
+        return log.header(log.head().oldest).snapshot.replay_from
+    except Damaged:
+        return 0
+
+
+def has_expired(log: Log, name: str) -> bool:
+    found = _NUMBER.search(name)
+    return found is not None and int(found[0]) < first_kept(log)

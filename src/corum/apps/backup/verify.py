@@ -1,4 +1,7 @@
-"""Checks a whole store: quickly for missing files, or thoroughly by restoring."""
+"""Checks a whole store: quickly for missing files, or thoroughly by restoring.
+
+The agent may delete old files meanwhile. A file that has expired is not reported.
+"""
 
 from __future__ import annotations
 
@@ -6,9 +9,9 @@ from collections.abc import Iterator
 from itertools import chain, pairwise, takewhile
 from tempfile import TemporaryFile
 
-from corum.apps.backup import points
+from corum.apps.backup import points, retention
 from corum.apps.backup.errors import Damaged
-from corum.apps.backup.log import Log, Snapshot, log_name
+from corum.apps.backup.log import Log, Snapshot, log_name, read_ahead
 from corum.apps.backup.points import Point, Span
 from corum.apps.backup.restore import restored
 from corum.apps.backup.snapshots import open_database
@@ -25,25 +28,39 @@ def missing_files(log: Log, spans: list[Span]) -> Iterator[Damaged]:
             yield error
     expected = _first_needed(spans)
     for sequence in chain(takewhile(end.__ge__, log.sequences(expected)), [end + 1]):
+        if sequence > expected:
+            expected = max(expected, retention.first_kept(log))
         if sequence == expected + 1:
             yield Damaged(log_name(expected))
         elif sequence > expected:
             yield Damaged(log_name(expected), f"to {log_name(sequence - 1)} are missing")
         expected = sequence + 1
-    yield from (Damaged(name) for name in _snapshot_files(log, spans) if not log.store.exists(name))
+    for name in _snapshot_files(log, spans):
+        if not log.store.exists(name) and not retention.has_expired(log, name):
+            yield Damaged(name)
 
 
 def verify(log: Log, spans: list[Span], progress: Progress = no_progress) -> Iterator[Damaged]:
     """Read every file, replay every change, and yield what is wrong, possibly more than once."""
     yield from missing_files(log, spans)
+    for error in chain(_unreadable(log, spans, progress), _unrestorable(log, spans, progress)):
+        if not retention.has_expired(log, error.name):
+            yield error
+
+
+def _unreadable(log: Log, spans: list[Span], progress: Progress) -> Iterator[Damaged]:
     first, end = _first_needed(spans), log.end()
     log_files = map(log_name, takewhile(end.__ge__, log.sequences(first)))
-    for done, name in enumerate(chain(log_files, _snapshot_files(log, spans))):
-        progress("Checking files", done, end - first)
+    snapshots = list(_snapshot_files(log, spans))
+    for done, check in enumerate(read_ahead(log.check, chain(log_files, snapshots)), 1):
         try:
-            log.check(name)
+            check.result()
         except Damaged as error:
             yield error
+        progress("Checking files", done, end - first + 1 + len(snapshots))
+
+
+def _unrestorable(log: Log, spans: list[Span], progress: Progress) -> Iterator[Damaged]:
     for span in spans:
         for newer, older in pairwise(chain([None], points.snapshots(log, span))):
             try:
