@@ -244,10 +244,13 @@ def restore(
         with progress_bar() as progress, restored(log, point, progress) as state:
             write_file(output, state.etcd_snapshot())
             keys = state.table.count()
-        for warning in state.warnings:
+        is_default = all(choice is None for choice in target.values())
+        for warning in [*state.warnings, *(points.replaced_history(log) if is_default else ())]:
             click.echo(f"Warning: {warning}.", err=True)
-        timeline = point.span.last.timeline.number
-        click.echo(f"Wrote {output}: revision {state.revision} of timeline {timeline}, {keys} keys")
+        written = f"revision {state.revision} of timeline {point.span.last.timeline.number}"
+        if target["revision"] is None:
+            written += f" as of {points.format_time(state.time_ns)}"
+        click.echo(f"Wrote {output}: {written}, {keys} keys")
         v2_output.unlink(missing_ok=True)
         if state.snapshot.v2_name:
             write_file(v2_output, log.read(state.snapshot.v2_name))

@@ -14,17 +14,18 @@ import pytest
 
 from corum import Client
 from corum.apps.backup import points
+from corum.apps.backup.agent import Agent
 from corum.apps.backup.errors import BackupError, Superseded
 from corum.apps.backup.log import Log, log_name
 from corum.apps.backup.member import COMPACTED, RESTORED, Member
 from corum.apps.backup.restore import UNKNOWN_TTL_S
 from corum.apps.backup.stores import Directory
 from corum.client.requests import delete, put
-from corum.values import MIB
+from corum.values import MIB, NS_PER_S
 from support import servers
-from support.backups import agent_thread, cluster_keys, command, restore, wait_saved
+from support.backups import QUICK, agent_thread, cluster_keys, command, restore, wait_saved
 from support.servers import Server
-from support.waiting import WAIT_S, until
+from support.waiting import WAIT_S, beside, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -36,6 +37,12 @@ def reasons(log: Log) -> list[str]:
 def catch_up(log: Log, client: Client, **settings: float) -> None:
     with agent_thread(log, client.endpoints[0], **settings):
         wait_saved(log, client)
+
+
+def set_clock_ahead(patch: pytest.MonkeyPatch, seconds: int) -> None:
+    real_ns = time.time_ns
+    patch.setattr(time, "time_ns", lambda: real_ns() + seconds * NS_PER_S)
+    patch.setattr(time, "time", lambda: real_ns() / NS_PER_S + seconds)
 
 
 def test_every_revision_is_restored_exactly(server: Server, client: Client, log: Log) -> None:
@@ -149,6 +156,8 @@ def test_a_restored_cluster_that_has_passed_the_saved_revision_gets_a_new_timeli
         assert restore(log)[0] == cluster_keys(client)
     assert reasons(log) == [RESTORED]
     assert restore(log, revision=revision)[0][-1].key == b"only-old"
+    text = command("backup", "restore", store, "-o", tmp_path / "newest").output
+    assert f"Timeline 1 ends with revision {revision} " in text
 
 
 @pytest.mark.parametrize("kind", ["our_program", pytest.param("newest", marks=pytest.mark.long)])
@@ -226,9 +235,9 @@ def test_a_full_store_loses_nothing(server: Server, client: Client, tmp_path: Pa
     with agent_thread(log, server.endpoint) as agent:
         directory.is_full = True
         until(lambda: agent.metrics.errors.value)
-        written_s = time.time()
         client.put("meanwhile", "")
-        until(lambda: agent.metrics.errors.value > 2)
+        written_s, errors = time.time(), agent.metrics.errors.value
+        until(lambda: agent.metrics.errors.value > errors + 1)
         assert agent.metrics.complete_at_s < written_s
         directory.is_full = False
         wait_saved(log, client)
@@ -238,14 +247,64 @@ def test_a_full_store_loses_nothing(server: Server, client: Client, tmp_path: Pa
     assert not list(tmp_path.glob(".*"))
 
 
-def test_a_store_that_loses_its_files_gets_a_new_snapshot(
-    server: Server, client: Client, store: Path, log: Log
+def test_a_shorter_retention_frees_a_store_that_is_full_at_the_start(
+    server: Server, client: Client, tmp_path: Path
 ) -> None:
-    with agent_thread(log, server.endpoint):
+    log = Log(directory := FillingDirectory(tmp_path))
+    catch_up(log, client)
+    first = log.head().snapshot
+    with agent_thread(log, server.endpoint, snapshot_interval_s=0.01):
+        until(lambda: log.head().snapshot != first)
+    directory.is_full = True
+    agent = Agent(log, {"endpoints": server.endpoint}, replace(QUICK, retention_s=0))
+    running = beside(agent.run)
+    try:
+        until(lambda: agent.metrics.errors.value > 1)
+    finally:
+        agent.stopped.set()
+        running.result(WAIT_S)
+    assert not directory.exists(first.name)
+    assert restore(log)[0] == cluster_keys(client)
+
+
+@pytest.mark.parametrize("lost", ["log", log_name(2), "snapshot"])
+def test_a_store_that_loses_its_files_gets_a_new_snapshot(
+    lost: str, server: Server, client: Client, store: Path, log: Log
+) -> None:
+    with agent_thread(log, server.endpoint, inspection_s=0.05):
         first = log.head().snapshot
-        (store / "log").rename(store / "gone")
+        until(lambda: log.head().sequence > 3)
+        (store / lost.replace("snapshot", first.name)).rename(store / "gone")
         until(lambda: log.head().snapshot != first)
     assert restore(log)[0] == cluster_keys(client)
+
+
+def test_a_time_while_no_agent_ran_is_restored_with_a_warning(
+    client: Client, store: Path, log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    catch_up(log, client)
+    stopped = log.head()
+    client.put("unseen", "")
+    with monkeypatch.context() as patch:
+        set_clock_ahead(patch, 7200)
+        catch_up(log, client)
+    words = ("backup", "restore", store, "--force", "-o", store / "db", "--time")
+    text = command(*words, points.format_time(stopped.time_ns + 3600 * NS_PER_S)).output
+    assert f"saved nothing between {points.format_time(stopped.time_ns)} and" in text
+    assert f"revision {stopped.revision} of timeline 1 as of 2" in text
+    assert "nothing" not in command(*words, points.format_time(log.head().time_ns)).stderr
+
+
+def test_users_are_saved_after_the_clock_was_set_back(
+    server: Server, client: Client, log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        set_clock_ahead(patch, 7200)
+        catch_up(log, client)
+    before = log.head().snapshot.auth_state
+    client.auth.add_role("after-the-step")
+    with agent_thread(log, server.endpoint):
+        until(lambda: log.head().snapshot.auth_state != before)
 
 
 def test_retention_keeps_needed_and_foreign_files(

@@ -4,7 +4,7 @@ import http.client
 import random
 import re
 import subprocess
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -12,6 +12,7 @@ import pytest
 from corum import Client
 from corum.client.errors import PermissionDenied
 from corum.client.requests import delete, put
+from corum.errors import LEASE_NOT_FOUND
 from support import production, servers
 from support.backups import BackupCheck, cluster_keys, command, wait_saved
 from support.waiting import WAIT_S, until
@@ -20,7 +21,8 @@ pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.compat]
 
 
 def write(client: Client, rng: random.Random) -> None:
-    client.put("/app/expiring", "", lease=client.lease(2))
+    with suppress(LEASE_NOT_FOUND):  # on a slow machine
+        client.put("/app/expiring", "", lease=client.lease(2))
     for batch in range(5):
         client.txn([], [put(f"/bulk/{batch}/{number}") for number in range(100)])
     client.delete("/bulk/", prefix=True)

@@ -53,6 +53,7 @@ class Agent:
         self._last_stall = ""
         self._needs_fragments = False
         self._has_recorded = False
+        self._is_own_store = False
         self._snapshot_pause_s = 0.0
 
     def run(self) -> None:
@@ -74,6 +75,8 @@ class Agent:
         saved = self._log.at_or_before(end)
         if saved and not self.metrics.complete_at_s:
             self.metrics.complete_at_s = saved.time_ns / NS_PER_S
+        if saved and not self._is_own_store:
+            self._is_own_store = saved.timeline.cluster_id == member.position().cluster_id
         reason = self._reason_for_new_timeline(saved, end)
         if saved is None or reason:
             saved = self._begin_timeline(member, saved, end + 1, reason)
@@ -91,7 +94,7 @@ class Agent:
                 is_proven=bool(reason),
                 fragments=fragments,
             )
-            self._has_recorded = True
+            self._has_recorded = self._is_own_store = True
             endpoint = member.options.endpoints[0]
             logs.get().info("saving changes", endpoint=endpoint, after_revision=saved.revision)
             recorder.run(self.stopped)
@@ -164,7 +167,7 @@ class Agent:
             raise BackupError(f"{error}: log in as a user with the role root") from None
         self.metrics.errors.add()
         logs.get().warn("the backup is interrupted; retrying", endpoint=endpoint, error=str(error))
-        if isinstance(error, StoreUnavailable) and self._has_recorded:
+        if isinstance(error, StoreUnavailable) and self._is_own_store:
             # Delete expired files without recording that in a header first: the store may be full.
             with suppress(StoreUnavailable, Damaged):
                 cutoff_ns = time.time_ns() - int(self._settings.retention_s * NS_PER_S)

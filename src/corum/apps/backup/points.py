@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from itertools import pairwise
 from typing import Final
 
 from corum.apps.backup.errors import BackupError, Damaged
@@ -11,7 +12,7 @@ from corum.apps.backup.log import Header, Log, Snapshot
 from corum.values import NS_PER_S, value
 
 NO_LIMIT: Final = 2**63 - 1
-_QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file within this time
+QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file within this time
 
 
 @value
@@ -98,7 +99,7 @@ def _at_revision(log: Log, chosen: list[Span], revision: int) -> Point:
 
 def _at_time(log: Log, chosen: list[Span], time_ns: int) -> Point:
     span = next((span for span in reversed(chosen) if span.first.time_ns <= time_ns), None)
-    if span is None or time_ns > span.last.time_ns + (_QUIET_NS if span is chosen[-1] else 0):
+    if span is None or time_ns > span.last.time_ns + (QUIET_NS if span is chosen[-1] else 0):
         _check_edges(log, chosen)
         raise _not_saved(f"the time {format_time(time_ns)}", chosen)
     if time_ns > span.last.time_ns:
@@ -131,6 +132,19 @@ def _not_saved(what: str, chosen: list[Span]) -> BackupError:
         for span in chosen
     ]
     return BackupError("\n".join([f"{what} is not in the backup, which holds:", *lines]))
+
+
+def replaced_history(log: Log) -> Iterator[str]:
+    """Yield a warning if the cluster's data was replaced, as when all members start empty."""
+    for older, newer in reversed(list(pairwise(spans(log)))):
+        timeline = newer.first.timeline
+        if not timeline.reason.startswith("gap"):
+            yield (
+                f"timeline {timeline.number} does not continue the one before it "
+                f"({timeline.reason}). Timeline {older.last.timeline.number} ends with revision "
+                f"{older.last.revision} at {format_time(older.last.time_ns)}; --timeline chooses it"
+            )
+            return
 
 
 def newest_intact(log: Log) -> str:

@@ -65,6 +65,8 @@ class State:
         self.table = table
         self.snapshot = point.snapshot
         self.revision = 0
+        self.time_ns = 0
+        """When the agent last saw this state, unless the point was chosen by revision."""
         self.warnings: list[str] = []
         self._log = log
         self._point = point
@@ -84,6 +86,7 @@ class State:
                 with open_database(file) as database:
                     self._load(database)
             self.snapshot, self.revision = snapshot, snapshot.revision
+            self.time_ns = snapshot.time_ns
             self.warnings += [
                 f"{error}. The keys are complete, but users, roles and v2 keys are those of "
                 f"{points.format_time(snapshot.time_ns)}"
@@ -119,6 +122,7 @@ class State:
     def replay(self) -> None:
         point, complete = self._point, self.revision
         first = points.first_to_replay(point.span, self.snapshot)
+        total = point.sequence - first + 1
         try:
             for header, blocks in self._log.files(point.span.last.timeline, first, point.sequence):
                 name = log_name(header.sequence)
@@ -127,7 +131,8 @@ class State:
                 if self.revision < header.revision:
                     raise Damaged(name, f"lacks revision {self.revision + 1}")
                 complete = self.revision
-                self._progress("Applying changes", header.sequence - first, point.sequence - first)
+                self._advance_to(header.time_ns)
+                self._progress("Applying changes", header.sequence - first + 1, total)
         except Damaged as error:
             if complete != point.revision:
                 raise
@@ -149,7 +154,7 @@ class State:
                     self.revision = revision
                     table.add(key, value)
             elif kind == TIME:
-                if number(key) > point.time_ns:
+                if not self._advance_to(number(key)):
                     return False
             elif kind == LEASE:
                 table.grant(number(key), number(value))
@@ -158,6 +163,19 @@ class State:
             elif kind == ALL_LEASES:
                 table.end_all_but(INT.iter_unpack(value))
         return True
+
+    def _advance_to(self, time_ns: int) -> bool:
+        """Note a time at which the agent ran. Returns False if it is after the point."""
+        if time_ns <= self._point.time_ns:
+            self.time_ns = max(self.time_ns, time_ns)
+            return True
+        if self._point.time_ns - self.time_ns > points.QUIET_NS:
+            self.warnings.append(
+                f"the agent saved nothing between {points.format_time(self.time_ns)} and "
+                f"{points.format_time(time_ns)}. If it was interrupted, changes that were made "
+                "before the requested time are missing"
+            )
+        return False
 
     def etcd_snapshot(self) -> Iterator[bytes]:
         """Yield a file as `etcdctl snapshot save` writes it, compacted at the revision."""

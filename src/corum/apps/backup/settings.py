@@ -13,6 +13,7 @@ class Settings:
     accepts_new_cluster: bool = False
     heartbeat_s: float = 10.0  # time between log files while nothing changes
     takeover_s: float = 15.0  # a standby agent takes over after this long without a log file
+    inspection_s: float = 60.0  # time between checks for expired and for lost files
     retry_s: float = 1.0  # duration of one round of retries over all endpoints
     stall_s: float = 60.0  # a lagging watch counts as stalled after this long without events
     file_bytes: int = 8 * MIB  # a log file is written early at this size

@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 
 from corum.apps.backup import retention
 from corum.apps.backup.errors import BackupError, MemberFailed
-from corum.apps.backup.log import Header, Log, Snapshot
+from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.member import Member
 from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.settings import Settings
@@ -23,7 +23,6 @@ from corum.values import NS_PER_S
 T = TypeVar("T")
 
 _REST_FACTOR: Final = 10  # snapshots take at most about a tenth of the time
-_RETENTION_CHECK_S: Final = 60.0
 
 
 def in_thread(work: Callable[[], T]) -> Future[T]:
@@ -82,7 +81,9 @@ class Upkeep:
         ):
             self._job = in_thread(lambda: self._save_snapshot(saved))
         elif now_s >= self._retention_at_s:
-            self._retention_at_s = now_s + min(_RETENTION_CHECK_S, self._settings.retention_s)
+            self._retention_at_s = now_s + min(
+                self._settings.inspection_s, self._settings.retention_s
+            )
             self._job = in_thread(lambda: self._inspect_store(saved))
 
     def _collect(self) -> None:
@@ -96,9 +97,11 @@ class Upkeep:
 
     def _is_snapshot_due(self, saved: Header) -> bool:
         snapshot, settings = saved.snapshot, self._settings
+        age_s = (time.time_ns() - snapshot.time_ns) / NS_PER_S
         return (
             snapshot == self._lost
-            or time.time() - snapshot.time_ns / NS_PER_S >= settings.snapshot_interval_s
+            or age_s >= settings.snapshot_interval_s
+            or age_s < 0  # the clock was set back, which also hides changes of users
             or saved.changes_bytes >= max(settings.changes_bytes, 4 * snapshot.size_bytes)
         )
 
@@ -115,7 +118,19 @@ class Upkeep:
         self._new = snapshot
 
     def _inspect_store(self, saved: Header) -> None:
-        if not self._log.store.exists(saved.snapshot.name):
+        if name := self._lost_file(saved):
             self._lost = saved.snapshot
+            self._metrics.errors.add()
+            logs.get().warn("a file has disappeared from the store; taking a snapshot", file=name)
         cutoff_ns = time.time_ns() - int(self._settings.retention_s * NS_PER_S)
         self._oldest = retention.oldest_needed(self._log, saved, cutoff_ns)
+
+    def _lost_file(self, saved: Header) -> str:
+        """Return the name of a missing file that a restore of the newest point needs, or ""."""
+        snapshot = saved.snapshot
+        for name in filter(None, (snapshot.name, snapshot.v2_name)):
+            if not self._log.store.exists(name):
+                return name
+        found = self._log.sequences(snapshot.replay_from)
+        needed = range(snapshot.replay_from, saved.sequence + 1)
+        return next((log_name(number) for number in needed if next(found, 0) != number), "")
