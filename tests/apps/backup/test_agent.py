@@ -85,6 +85,17 @@ def test_leases_come_and_go_with_their_ttl(server: Server, client: Client, log: 
     assert restore(log, revision=both)[1].items() >= {used: 800, missed: UNKNOWN_TTL_S}.items()
 
 
+def test_a_backlog_in_one_response_is_saved_in_several_files(client: Client, log: Log) -> None:
+    """Go's etcd sends up to 1,000 revisions in one response, whatever their size."""
+    catch_up(log, client)
+    backlog = [client.txn([], [put("a"), put("b")]).header.revision for _ in range(4)]
+    catch_up(log, client, file_bytes=1)
+    headers = {header.revision: header for header in map(log.header, log.sequences())}
+    for revision in backlog:
+        assert restore(log, revision=revision)[0] == cluster_keys(client, revision)
+        assert restore(log, time_ns=headers[revision].time_ns)[0] == cluster_keys(client, revision)
+
+
 def test_a_revision_in_fragments_stays_whole(client: Client, log: Log) -> None:
     for batch in range(5):
         client.txn([], [put(f"{batch}/{number}".ljust(9000, "k")) for number in range(100)])

@@ -126,6 +126,12 @@ class Recorder:
                 self._prove()
             if pair.mod_revision != self._revision + 1:
                 raise HistoryBroken(COMPACTED)
+            if (
+                self._batch.size_bytes >= self._settings.file_bytes
+                and self._revision > self._saved.revision
+            ):
+                self._write()  # Go's etcd sends up to 1,000 revisions of any size in one response
+                self._batch.add(TIME, INT.pack(self._now_ns()))
             self._revision, self._sub = pair.mod_revision, 0
         if event.type == kv.Event.DELETE:
             stored, pair = stored_tombstone(self._revision, self._sub), kv.KeyValue(key=pair.key)
@@ -163,9 +169,14 @@ class Recorder:
         self._checked, self._check_at_s = self._revision, time.monotonic() + _WAIT_S
 
     def _save(self) -> bool:
-        """Write a log file if there is anything to record. Returns False if it is too early."""
+        """Write the batch between two responses. Returns False if it is too early."""
         if not (self._is_proven and self._stream.is_between_revisions):
             return False
+        self._write()
+        return True
+
+    def _write(self) -> None:
+        """Write a log file if there is anything to record. The last revision must be whole."""
         saved, batch = self._saved, self._batch
         self._check_deletions()
         complete_at_s = self._take_positions()
@@ -189,7 +200,6 @@ class Recorder:
         self._metrics.complete_at_s = complete_at_s or self._metrics.complete_at_s
         self._metrics.revision.set(header.revision)
         self._metrics.snapshot_time.set(header.snapshot.time_ns / NS_PER_S)
-        return True
 
     def _take_positions(self) -> float:
         """Return the time of the newest polled position that the stream has reached, or 0."""
