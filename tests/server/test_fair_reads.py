@@ -10,10 +10,10 @@ from corum.backend.thresholds import Thresholds
 from corum.mvcc.txn import plan_of
 from corum.pb import rpc
 from corum.server.callers import http_meta
-from corum.server.reads.fair_queue import FULL_QUEUES_MAX, FairQueue, Ticket
+from corum.server.reads.fair_queue import BLOCKED_NS_MAX, FULL_QUEUES_MAX, FairQueue, Ticket
 from corum.server.reads.ranges import SLICE_NS
 from corum.server.writes import operations as op
-from corum.values import MIB
+from corum.values import MIB, NS_PER_MS
 from support.lone_node import Lone
 
 FLOOD, OTHER = range(1_000, 1_030), 2_000
@@ -100,6 +100,30 @@ def test_unread_answers_beyond_the_budget_stop_only_their_client(keys: int, meth
     member.transport.unread.clear()
     member.turn()
     assert len(member.answered) == len(FLOOD) + 2
+
+
+@pytest.mark.parametrize("keys", [ALL, MEDIUM])
+def test_reads_do_not_wait_for_ever_behind_their_clients_unread_answers(keys: int) -> None:
+    member = Member(medium_answers_bytes=80_000, large_answers_bytes=80_000)
+    member.transport.unread.update(FLOOD)
+    member.ask("forgetful", FLOOD[:5], keys, "stream")
+    member.turn()
+    for read in FLOOD[:2]:  # a slow client is not refused
+        member.turn(100)
+        member.turn(BLOCKED_NS_MAX // NS_PER_MS - 1_000)
+        member.transport.end(read)
+        member.turn()
+    member.turn(100)
+    assert sorted(member.transport.failures) == sorted(member.answered) == [*FLOOD[:4]]
+    member.turn(BLOCKED_NS_MAX // NS_PER_MS)
+    error = errors.TOO_MANY_REQUESTS()
+    assert member.transport.failures[FLOOD[4]] == (error.code, error.text)
+    member.transport.unread.clear()
+    member.turn()
+    member.ask("forgetful", [OTHER], keys)
+    member.turn()
+    assert OTHER in member.answered
+    assert member.ranges.large.held_bytes == member.ranges.medium.held_bytes == 0
 
 
 def test_many_clients_that_do_not_read_stay_within_the_budget() -> None:

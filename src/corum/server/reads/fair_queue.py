@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from corum import errors
 from corum.server.callers import PEER, Meta
+from corum.values import NS_PER_S
 
 FULL_QUEUES_MAX: Final = 32
 """Overall limit, as a multiple of the per-client limit.
@@ -22,6 +23,8 @@ Beyond it, clients with at least the average number of waiting reads are refused
 ANSWERS_MIN: Final = 2
 """A client may always hold this many answers, so that it can issue a read while it consumes a range
 stream."""
+BLOCKED_NS_MAX: Final = 60 * NS_PER_S
+"""Reads wait this long for their own client's unread answers, which it may have abandoned."""
 
 _DUE: Final = attrgetter("due")
 
@@ -55,6 +58,7 @@ class _Account:
         self.answers = 0
         self.held_bytes = 0
         self.is_running = False
+        self.blocked_since_ns: int | None = None  # reset when the client finishes an answer
 
 
 class FairQueue:
@@ -146,11 +150,30 @@ class FairQueue:
             self.lacks_memory &= self.waiting > 0
         else:
             account.answers -= 1
+            account.blocked_since_ns = None
             account.is_running &= not ticket.is_running
             self._charge(account, -ticket.held_bytes)
         ticket.queue, ticket.is_waiting, ticket.is_running = None, False, False
         if not account.waiting and not account.answers:
             del self._accounts[ticket.client]
+
+    def overdue(self, now_ns: int) -> list[Ticket]:
+        """Remove and return the reads that unread answers of their client have blocked too long.
+
+        The caller must refuse them. Call it regularly.
+        """
+        late: list[Ticket] = []
+        for account in self._order:
+            if account.is_running or self._may_start(account):
+                continue
+            if account.blocked_since_ns is None:
+                account.blocked_since_ns = now_ns
+            elif now_ns - account.blocked_since_ns >= BLOCKED_NS_MAX:
+                late += account.waiting
+        for ticket in late:
+            self.remove(ticket)
+        self.refused_total += len(late)
+        return late
 
     def _account(self, client: object) -> _Account:
         account = self._accounts.get(client)

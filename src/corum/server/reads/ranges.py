@@ -262,7 +262,12 @@ class Ranges:
             self._measured(self._clock() - start_ns, 1)
 
     def tick(self, now_ns: int) -> None:
-        """Take memory back from clients that have stopped reading, if others wait for it."""
+        """Refuse the waiting reads of clients that have stopped reading.
+
+        Take their memory back if others wait for it.
+        """
+        for ticket in self.medium.overdue(now_ns) + self.large.overdue(now_ns):
+            self._out.error(ticket.call, errors.TOO_MANY_REQUESTS())
         if self.medium.lacks_memory or self.large.lacks_memory:
             self._transport.drop_stalled(self._limits.stalled_answer_ms)
 
