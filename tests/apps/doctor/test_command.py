@@ -12,7 +12,8 @@ from corum.cli.doctor import doctor
 from corum.client.errors import ClientError
 from support import servers
 from support.clusters import Cluster
-from support.waiting import fill_quota
+from support.load_balancers import balancing
+from support.waiting import fill_quota, until
 
 pytestmark = [pytest.mark.process]
 
@@ -45,6 +46,20 @@ def test_corum_and_go_members_are_examined_and_a_dead_one_is_reported(
     status, found = look(one)
     assert status == 4
     assert found["quorum"]["severity"] == "critical"
+
+
+def test_members_behind_a_load_balancer_are_not_mixed_up(
+    cluster: Cluster, our_program: servers.Program, tmp_path: Path
+) -> None:
+    endpoints = [cluster.add(our_program, name).endpoint for name in "abc"]
+    cluster.start(["a", "b", "c"])
+    with balancing("haproxy-tcp", tmp_path / "balancer", endpoints) as balancer:
+
+        def problems() -> set[str]:
+            topics = {"isolation", "split", "quorum", "reachability", "metrics"}
+            return look(balancer.endpoint)[1].keys() & topics
+
+        until(lambda: not problems(), complaint=lambda: str(problems()))
 
 
 @pytest.mark.parametrize("kind", ["our_program", "newest"])

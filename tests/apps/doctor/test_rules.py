@@ -26,10 +26,12 @@ def member(number: int, *, learner: bool = False, started: bool = True) -> Membe
 def answer(
     number: int, metrics: str = QUIET, *, index: int = 10, leader: int = 1, learner: bool = False,
     version: str = "3.7.3", errors: tuple[str, ...] = (), size: int = 0, in_use: int = 0,
-    arguments: tuple[str, ...] = (), ahead_s: float = 0.0,
+    arguments: tuple[str, ...] = (), ahead_s: float = 0.0, applied: int = 0,
 ) -> Answer:  # fmt: skip
     header = Header(1, number, 77, 2)
-    status = Status(header, version, size, in_use, leader, index, 2, index, errors, learner)
+    status = Status(
+        header, version, size, in_use, leader, index, 2, applied or index, errors, learner
+    )
     page = Page(Samples(metrics), arguments, ahead_s)
     return Answer(f"m{number}:2379", status, (), page, has_quorum=leader != 0 and not learner)
 
@@ -82,7 +84,7 @@ def test_a_cluster_that_may_lose_no_more_members_is_told_to_repair() -> None:
         (answer(3, errors=("memberID:3 alarm:CORRUPT ",)), "critical", "alarm", "CORRUPT"),
         (answer(3, version="3.5.1"), "warning", "versions", "3.5.1: m3; 3.7.3: m1, m2"),
         (answer(3, ahead_s=9), "warning", "clocks", "m3 is 9 s ahead"),
-        (answer(3, index=10_000), "warning", "lag", "9990 log entries behind"),
+        (answer(3, index=10_000, applied=10), "warning", "lag", "9990 log entries behind"),
         (answer(3, QUIET + "etcd_server_leader_changes_seen_total 50"),
          "warning", "elections", "50 leader changes in 10 h"),
         (answer(3, histogram("etcd_disk_wal_fsync_duration_seconds", fast=90, slow=10)),
@@ -157,3 +159,28 @@ def test_a_wrong_password_and_one_isolated_member_are_no_lost_quorum() -> None:
     page = Page(Samples("etcd_server_has_leader 1\n"))
     refused = [Answer(f"m{n}:2379", None, (), page, "wrong", is_refused=True) for n in (1, 2)]
     assert {one.topic for one in findings(*refused, answer(3, leader=0))} == {"login"}
+
+
+def test_writes_between_two_questions_are_no_lag() -> None:
+    later = answer(2, index=20_000), answer(3, index=20_000)
+    assert findings(answer(1), *later) == []
+    assert "lag" in {one.topic for one in findings(answer(1, leader=0), *later)}
+
+
+@pytest.mark.parametrize(
+    ("compacted", "hours_ago", "topics"),
+    [(5, 1, []), (5, 30, ["history"]), (5, None, []), (0, None, ["history"])],
+)
+def test_history_that_is_compacted_regularly_is_left_alone(
+    compacted: int, hours_ago: int | None, topics: list[str]
+) -> None:
+    """`hours_ago` is None if the member has not compacted since its start."""
+    last_s = 0 if hours_ago is None else time.time() - 3_600 * hours_ago
+    values = {"current_revision": 2e6, "compact_revision": compacted, "db_compaction_last": last_s}
+    metrics = QUIET + "".join(f"etcd_debugging_mvcc_{k} {v}\n" for k, v in values.items())
+    assert [one.topic for one in findings(*(answer(n, metrics) for n in (1, 2, 3)))] == topics
+
+
+def test_a_members_name_cannot_add_a_line_to_the_steps() -> None:
+    members = (replace(member(1), name="m1\nm2"), member(2), member(3))
+    assert "go on with m1\\nm2." in "".join(only(answer(1, leader=0), members=members).next_steps)

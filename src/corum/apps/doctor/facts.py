@@ -25,12 +25,14 @@ from corum.client.options import Tls, target
 from corum.client.results import Header, Member, Status
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER
 from corum.pb import rpc
+from corum.plain_text import printable
 from corum.values import value
 
 ASKED_AT_ONCE: Final = 8
 QUOTA_WARNING: Final = 0.80
 QUOTA: Final = "etcd_server_quota_backend_bytes"
 COMPACTED: Final = "etcd_debugging_mvcc_compact_revision"
+STARTED: Final = "process_start_time_seconds"
 UNKNOWN_LEADER: Final = -1
 _NO_METRICS: Final = Samples("")
 
@@ -47,6 +49,8 @@ class Answer:
     has_quorum: bool = False
     """Whether it has served a linearizable read."""
     is_refused: bool = False
+    is_balancer: bool = False
+    """Whether different members have answered at this endpoint."""
 
     @property
     def member_id(self) -> int:
@@ -99,12 +103,12 @@ class Cluster:
     def name(self, member_id: int) -> str:
         """Return the name of a member, or its id if it has none."""
         found = next((m.name for m in self.members if m.member_id == member_id), "")
-        return found or f"{member_id:x}"
+        return printable(found) or f"{member_id:x}"
 
     def name_of(self, answer: Answer) -> str:
         """Return the name of the member that has answered, or else the endpoint."""
         found = next((m.name for m in self.members if m.member_id == answer.member_id), "")
-        return found or answer.endpoint
+        return printable(found) or answer.endpoint
 
 
 def look(
@@ -122,7 +126,7 @@ def look(
     with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
         answers = list(pool.map(ask, given))
         for _ in range(2):  # the first member list may be outdated
-            known = {answer.member_id for answer in answers}
+            known = _reached(answers)
             further = [
                 member.client_urls[0]
                 for member in _best_list(answers)
@@ -132,9 +136,16 @@ def look(
             ]
             asked.update(parse(url)[1:] for url in further)
             answers += pool.map(ask, further)
+    known = _reached(answers)
+    answers = [one for one in answers if not (one.is_balancer and one.member_id in known)]
     cluster = Cluster(_best_list(answers), _ask_learners(answers, arguments, metrics_port))
     expiries = _expiries(cluster, arguments["tls"], peer_ca_file)
     return _with_sizes(replace(cluster, expiries=expiries), arguments)
+
+
+def _reached(answers: Sequence[Answer]) -> set[int]:
+    """Return the ids of the members that have answered at an endpoint of their own."""
+    return {answer.member_id for answer in answers if not answer.is_balancer}
 
 
 def _best_list(answers: Sequence[Answer]) -> tuple[Member, ...]:
@@ -142,6 +153,17 @@ def _best_list(answers: Sequence[Answer]) -> tuple[Member, ...]:
 
 
 def _ask(arguments: dict[str, Any], metrics_port: int | None, endpoint: str) -> Answer:
+    answer = _ask_endpoint(arguments, metrics_port, endpoint)
+    if answer.status and _metrics_id(answer.metrics) not in (0, answer.member_id):
+        return replace(answer, page=Page(), is_balancer=True)
+    return answer
+
+
+def _metrics_id(metrics: Samples) -> int:
+    return max(metrics.ids("etcd_server_id", "server_id"), default=0)
+
+
+def _ask_endpoint(arguments: dict[str, Any], metrics_port: int | None, endpoint: str) -> Answer:
     if reason := connect_error(endpoint):
         return Answer(endpoint, None, (), Page(), reason)
     page = read_page(endpoint, arguments["tls"], metrics_port)
@@ -169,7 +191,7 @@ def _ask(arguments: dict[str, Any], metrics_port: int | None, endpoint: str) -> 
 
 def _derived_status(page: Page, is_learner: bool) -> Status:
     metrics = page.metrics or _NO_METRICS
-    member_id = max(metrics.ids("etcd_server_id", "server_id"), default=0)
+    member_id = _metrics_id(metrics)
     return Status(
         header=Header(0, member_id, int(metrics.total("etcd_debugging_mvcc_current_revision")), 0),
         version=max(metrics.by_label("etcd_server_version", "server_version"), default=""),

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from math import ceil
 from typing import Final
 
-from corum.apps.doctor.facts import Answer, Cluster
+from corum.apps.doctor.facts import STARTED, Answer, Cluster
 from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.samples import Samples
 from corum.config import FLAGS
@@ -119,7 +119,7 @@ def leader_changes(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     """Report frequent elections."""
     for _, name, metrics in _measured(cluster):
         changes = metrics.total("etcd_server_leader_changes_seen_total")
-        began_s = metrics.total("process_start_time_seconds")
+        began_s = metrics.total(STARTED)
         hours = max((time.time() - began_s) / 3_600, 1) if began_s else 1
         if changes >= LEADER_CHANGES_MIN and changes / hours > LEADER_CHANGES_PER_HOUR:
             yield Finding(

@@ -7,11 +7,10 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import Final
 
-from corum.apps.doctor.facts import Answer, Cluster
+from corum.apps.doctor.facts import STARTED, Answer, Cluster
 from corum.apps.doctor.findings import Finding, Shell
 
 ENTRIES_BEHIND: Final = 5_000
-STARTED: Final = "process_start_time_seconds"
 REJOIN: Final = "move its data directory aside, and start it with: corum member run -- ITS-FLAGS"
 CHECK_PEERS: Final = (
     "# Check routes and firewalls between the peer URLs, and the peer certificates. "
@@ -182,7 +181,9 @@ def lagging(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
     newest = max((status.raft_index for _, status in cluster.statuses), default=0)
     for answer, status in cluster.statuses:
         name = cluster.name_of(answer)
-        behind = newest - min(status.raft_index, status.raft_applied_index)
+        # Members are asked at different times. One that served a linearizable read had caught up.
+        expected = status.raft_index if answer.has_quorum else newest
+        behind = expected - min(status.raft_index, status.raft_applied_index)
         if behind > ENTRIES_BEHIND and answer.member_id:
             yield Finding(
                 "warning", "lag", name, f"is {behind} log entries behind",
@@ -207,7 +208,7 @@ def corruption(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
     if not (alarms := cluster.alarms("CORRUPT")):
         return
     named = {int(number) for number in re.findall(r"memberID:\s*([1-9]\d*)", " ".join(alarms))}
-    present = [member.name for member in cluster.members if member.member_id in named]
+    present = [cluster.name(one.member_id) for one in cluster.members if one.member_id in named]
     running = [answer for answer, status in cluster.statuses if not status.is_learner]
     if named and not present and cluster.serving:
         steps = ("# The member that differed is gone.", shell.etcdctl(running, "alarm disarm"))

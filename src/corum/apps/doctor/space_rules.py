@@ -1,14 +1,15 @@
-"""Rules about the quota and the history. Pure.
+"""Rules about the quota and the history.
 
 A compaction cannot be undone, so it is advised only where it helps, and after a snapshot.
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from typing import Final
 
-from corum.apps.doctor.facts import COMPACTED, QUOTA, QUOTA_WARNING, Cluster
+from corum.apps.doctor.facts import COMPACTED, QUOTA, QUOTA_WARNING, STARTED, Cluster
 from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.live_data import recent_revision
 from corum.client.results import Status
@@ -18,6 +19,9 @@ from corum.values import MIB
 QUOTA_CRITICAL: Final = 0.90
 HISTORY_MIN: Final = 100_000
 HISTORY_PER_KEY: Final = 10
+LAST_COMPACTION: Final = "etcd_debugging_mvcc_db_compaction_last"
+COMPACTION_AGE_S: Final = 25 * 3_600
+"""A store that was compacted within this time keeps the history that its operator has chosen."""
 FREE_PART: Final = 0.5
 FREE_BYTES_MIN: Final = 100 * MIB
 
@@ -102,6 +106,9 @@ def history(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
         current = int(answer.metrics.total("etcd_debugging_mvcc_current_revision"))
         compacted = max(int(answer.metrics.total(COMPACTED)), 0)
         kept, keys = current - compacted, answer.metrics.total("etcd_debugging_mvcc_keys_total")
+        last_s = answer.metrics.total(LAST_COMPACTION) or answer.metrics.total(STARTED)
+        if compacted and time.time() - last_s < COMPACTION_AGE_S:
+            return
         if kept > max(HISTORY_MIN, HISTORY_PER_KEY * keys):
             yield Finding(
                 "warning", "history", "", f"{kept} revisions are kept for {keys:.0f} keys",
