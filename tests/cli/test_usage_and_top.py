@@ -91,8 +91,9 @@ def test_bad_input_is_explained(endpoint: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.slow
-def test_top_explains_that_a_password_needs_a_quorum(our_server: servers.Server) -> None:
+@pytest.mark.parametrize("command", ["usage", "top"])
+def test_a_password_needs_a_quorum(our_server: servers.Server, command: str) -> None:
     with corum.Client(our_server.endpoint) as client:
         client.add_member([f"http://127.0.0.1:{servers.free_port()}"])
-    said = run("top", "--endpoints", our_server.endpoint, "--user=root:secret", status=1)
+    said = run(command, "--endpoints", our_server.endpoint, "--user=root:secret", status=1)
     assert "needs a quorum" in said

@@ -12,6 +12,7 @@ from typing import Any, Final
 from corum import errors
 from corum.addresses import parse
 from corum.apps.credentials import ssl_context, with_token
+from corum.client.errors import DeadlineExceeded, Unavailable, Unreachable
 from corum.client.options import TIMEOUT_S, Tls, target
 from corum.plain_text import printable
 from corum.values import MIB, JsonObject
@@ -26,11 +27,11 @@ class ReportError(Exception):
 
 
 class Members:
-    """Logs in once, and again when the token expires. Logging in raises ClientError."""
+    """Logs in once, and again when the token expires. Raises ClientError, ReportError."""
 
     def __init__(self, arguments: dict[str, Any]) -> None:
         self._credentials = arguments
-        self.arguments = with_token(arguments)
+        self.arguments = _log_in(arguments)
 
     def fetch(self, endpoint: str, path: str, timeout_s: float = TIMEOUT_S) -> JsonObject:
         try:
@@ -38,7 +39,7 @@ class Members:
         except ReportError as error:
             if str(error) not in _EXPIRED:
                 raise
-        self.arguments = with_token(self._credentials)
+        self.arguments = _log_in(self._credentials)
         return self._fetch(endpoint, path, timeout_s)
 
     def _fetch(self, endpoint: str, path: str, timeout_s: float) -> JsonObject:
@@ -50,6 +51,8 @@ class Members:
                 if response.status == HTTPStatus.NOT_FOUND:
                     raise ReportError("no such report: it runs Go etcd or an older corum")
                 document: JsonObject = json.loads(response.read(REPORT_BYTES_MAX))
+        except TimeoutError:
+            raise ReportError("no answer in time; run `corum doctor`") from None
         except (OSError, HTTPException, ValueError) as error:
             raise ReportError(printable(str(error))) from None
         if response.status == HTTPStatus.OK:
@@ -58,6 +61,18 @@ class Members:
         if message in _DENIED:
             message += ". Use --user, or --cert and --key, of a user with the role root"
         raise ReportError(message)
+
+
+def _log_in(arguments: dict[str, Any]) -> dict[str, Any]:
+    try:
+        return with_token(arguments)
+    except Unreachable:
+        raise
+    except (DeadlineExceeded, Unavailable) as error:
+        raise ReportError(
+            f"cannot log in: {error}. A login by password needs a quorum: "
+            "use --cert and --key instead, or run `corum doctor`"
+        ) from None
 
 
 class _Connection(HTTPConnection):

@@ -11,7 +11,7 @@ from corum import Client
 from corum.addresses import split
 from corum.apps.reports.members import Members, ReportError
 from corum.client import methods
-from corum.client.errors import ClientError, DeadlineExceeded, Unavailable, Unreachable
+from corum.client.errors import ClientError
 from corum.pb import rpc
 from corum.plain_text import printable
 from corum.values import JsonObject
@@ -30,15 +30,7 @@ class Traffic:
 
     def __init__(self, arguments: dict[str, Any]) -> None:
         """Log in and list the members. Raises ClientError, ReportError."""
-        try:
-            self._members = Members(arguments)
-        except Unreachable:
-            raise
-        except (DeadlineExceeded, Unavailable) as error:
-            raise ReportError(
-                f"cannot log in: {error}. A login by password needs a quorum: "
-                "use --cert and --key instead, or run `corum doctor`"
-            ) from None
+        self._members = Members(arguments)
         self._given: list[str] = list(split(arguments["endpoints"]))
         with Client(**self._members.arguments) as client:
             request = rpc.MemberListRequest(linearizable=False)  # works without a quorum
