@@ -184,3 +184,10 @@ def test_history_that_is_compacted_regularly_is_left_alone(
 def test_a_members_name_cannot_add_a_line_to_the_steps() -> None:
     members = (replace(member(1), name="m1\nm2"), member(2), member(3))
     assert "go on with m1\\nm2." in "".join(only(answer(1, leader=0), members=members).next_steps)
+
+
+def test_snapshots_get_time_for_a_large_database() -> None:
+    history = only(answer(1), answer(2), answer(3, "etcd_debugging_mvcc_current_revision 2e+06"))
+    split = only(answer(1), answer(1, "process_start_time_seconds 1"))
+    for finding in (history, split):
+        assert "--command-timeout=10m snapshot save" in finding.next_steps[1]

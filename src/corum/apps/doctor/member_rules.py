@@ -31,7 +31,8 @@ def split_brain(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
         "critical", "split", "", f"the endpoints belong to separate clusters ({', '.join(shown)})",
         "Clients see different data, and each cluster may hold writes that the others lack.",
         ("# If --endpoints is right, stop the clients and save each cluster:",
-         *(shell.etcdctl([part], f"snapshot save split-{n}.db") for n, part in enumerate(parts, 1)),
+         *(shell.etcdctl([part], f"snapshot save split-{n}.db", is_slow=True)
+           for n, part in enumerate(parts, 1)),
          "# Choose the cluster to keep, and copy the keys that it lacks into it.",
          "# Stop all other members. For each one, name the kept members in --initial-cluster, "
          + REJOIN),

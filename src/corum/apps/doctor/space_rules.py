@@ -75,7 +75,7 @@ def _make_space(cluster: Cluster, shell: Shell, status: Status, limit: int) -> t
 
 def _compact(cluster: Cluster, shell: Shell, revision: int) -> tuple[str, ...]:
     member = cluster.serving[-1:]
-    save = shell.etcdctl(member, f"snapshot save history-{revision}.db")
+    save = shell.etcdctl(member, f"snapshot save history-{revision}.db", is_slow=True)
     compact = shell.etcdctl(member, f"compaction --physical {revision}", is_slow=True)
     return (
         f"# Save the history, then erase it up to revision {revision}. Current keys stay.",
