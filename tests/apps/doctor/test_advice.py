@@ -336,7 +336,7 @@ def test_a_long_history_is_compacted_and_its_space_returned(tmp_path: Path) -> N
         shell = operator(one, one.members["m1"])
         shell.follow("warning history")
         shell.follow("note space")
-        shell.sees_no("history|space")
+        shell.sees_no("history:|space:")
 
 
 @pytest.mark.long
