@@ -11,7 +11,7 @@ from corum.mvcc.txn import plan_of
 from corum.pb import rpc
 from corum.server.callers import http_meta
 from corum.server.reads.fair_queue import BLOCKED_NS_MAX, FULL_QUEUES_MAX, FairQueue, Ticket
-from corum.server.reads.ranges import SLICE_NS
+from corum.server.reads.ranges import SLICE_NS, STREAM_BATCH_BYTES
 from corum.server.writes import operations as op
 from corum.values import MIB, NS_PER_MS
 from support.lone_node import Lone
@@ -151,6 +151,21 @@ def test_cancelled_reads_are_dropped(method: str) -> None:
     assert not member.answered
     assert not member.transport.failures
     assert member.ranges.large.held_bytes == member.backend.open_views == 0
+
+
+def test_a_long_range_stream_waits_for_the_transport() -> None:
+    member = Member()
+    count = STREAM_BATCH_BYTES // MIB + 2
+    for n in range(count):
+        member.propose(op.PUT, rpc.PutRequest(key=b"k%04d" % n, value=bytes(MIB)))
+    member.ask("reader", [OTHER], count, "stream")
+    member.turn()
+    assert len(member.transport.sent) == count - 2
+    assert OTHER not in member.answered
+    member.turn(0, lambda: member.node.streams.writable(OTHER))
+    assert len(member.transport.sent) == count + 1
+    assert OTHER in member.answered
+    assert member.ranges.large.held_bytes == 0
 
 
 def test_only_the_client_with_a_full_queue_is_refused() -> None:

@@ -371,7 +371,7 @@ class Node:
             clock_ns,
             disk.backend_snapshot_duration_seconds,
         )
-        self.streams = Streams(self.watch, self.downloads)
+        self.streams = Streams(self.watch, self.downloads, self.ranges)
         contents = Contents(backend, self.members, store, self.lessor, self.alarms, self.auth)
         self.installation = Installation(
             state=self.state,

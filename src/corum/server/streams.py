@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from corum.mvcc.watch import WatchHub
 from corum.server.reads.key_waiters import LongCall
+from corum.server.reads.ranges import Ranges
 from corum.server.upkeep.maintenance import Downloads
 
 
 class Streams:
-    """Routes stream events to watches, snapshot downloads, locks and elections."""
+    """Routes stream events to watches, range streams, snapshot downloads, locks and elections."""
 
-    def __init__(self, watch: WatchHub, downloads: Downloads) -> None:
+    def __init__(self, watch: WatchHub, downloads: Downloads, ranges: Ranges) -> None:
         self._watch = watch
         self._downloads = downloads
+        self._ranges = ranges
         self.long_calls: dict[int, LongCall] = {}
 
     def blocked(self, call: int) -> None:
@@ -28,7 +30,7 @@ class Streams:
         long = self.long_calls.get(call)
         if long is not None:
             long.writable()
-        elif not self._downloads.writable(call):
+        elif not self._downloads.writable(call) and not self._ranges.writable(call):
             self._watch.unblocked(call)
 
     def gone(self, call: int) -> None:

@@ -10,6 +10,7 @@ A read that has waited sees the store and the permissions of the moment at which
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from threading import Lock
@@ -36,7 +37,7 @@ from corum.server.reads.large_answers import (
 )
 from corum.server.writes.apply import range_body, range_tail, txn_body
 from corum.telemetry.metrics import Server
-from corum.values import NS_PER_MS, NS_PER_S
+from corum.values import MIB, NS_PER_MS, NS_PER_S
 
 SMALL_KEYS: Final = 16
 SMALL_BYTES: Final = SMALL_KEYS * BUDGET_KEY_BYTES
@@ -46,6 +47,8 @@ JOBS_MAX: Final = 2
 """Limit on concurrent large reads. More would wait in the workers' queue, which is not fair."""
 UNJOINED_BYTES_MIN: Final = 2_048
 """From this average size on, a range's KeyValues are not joined into one buffer."""
+STREAM_BATCH_BYTES: Final = 32 * MIB
+"""A range stream is passed on in batches: the transport ends a call with 512 MiB queued."""
 
 KEY: Final = 0
 RANGE: Final = 1
@@ -81,6 +84,7 @@ class Ranges:
         self._spent_ns = 0
         self._running = 0
         self._reading = Lock()
+        self._unsent: dict[int, deque[bytes]] = {}
         self.ranges_total = 0
         self._queued_total = 0
         self._clock = clock.clock_ns
@@ -186,10 +190,24 @@ class Ranges:
     def _send(self, kind: int, call: int, answer: Message) -> None:
         if kind == STREAM:
             assert isinstance(answer, list)
-            self._out.messages += [(call, chunk) for chunk in answer]
-            self._out.finish(call)
+            self._unsent[call] = deque(answer)
+            self.writable(call)
         else:
             self._out.replies.append((call, answer))
+
+    def writable(self, call: int) -> bool:
+        """Send the next batch of a range stream. Return False for other calls."""
+        chunks = self._unsent.get(call)
+        if chunks is None:
+            return False
+        size_bytes = 0
+        while chunks and size_bytes < STREAM_BATCH_BYTES:
+            size_bytes += len(chunks[0])
+            self._out.messages.append((call, chunks.popleft()))
+        if not chunks:
+            del self._unsent[call]
+            self._out.finish(call)
+        return True
 
     # ---- waiting reads
 
@@ -204,6 +222,7 @@ class Ranges:
         A running worker stops at its next piece.
         """
         ticket.has_ended = True
+        self._unsent.pop(ticket.call, None)
         if ticket.queue is not None and not ticket.is_running:
             ticket.queue.remove(ticket)
 
