@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     T = TypeVar("T", bound=Message)
 
 LOOK_UP_S = 1.0  # a watch that is silent this long checks for connection errors
+SILENCE_MAX_S = 600.0  # a member reads a whole snapshot or range before it sends the first byte
 
 
 def responses(context: Context, watching: Watching) -> Iterator[Response]:
@@ -38,16 +39,20 @@ def responses(context: Context, watching: Watching) -> Iterator[Response]:
 
 
 def messages(context: Context, method: Method[T], request: Message) -> Iterator[T]:
-    """Yield a server stream's messages, with backpressure. Raises ExitError if it breaks."""
+    """Yield a server stream's messages, with backpressure. Raises ExitError if it breaks.
+
+    An explicit --command-timeout limits the wait for each message.
+    """
+    silence_s = context.timeout_s if "command-timeout" in context.values.changed else SILENCE_MAX_S
     stream = context.session.download(method, request)
     try:
         while True:
-            data = stream.receive(context.timeout_s)
+            data = stream.receive(silence_s)
             if data is None:
                 return
             yield method.decode(data)
     except RpcError as error:
         raise context.failure(context.session.download_failure(stream, error)) from None
     except TimeoutError:
-        told = f"nothing more came within {context.timeout_s:g} s"
-        raise context.failure(from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=told)) from None
+        why = f"the member sent nothing for {silence_s:g} s"
+        raise context.failure(from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=why)) from None
