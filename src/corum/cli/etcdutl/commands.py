@@ -123,7 +123,7 @@ PROGRAM = Command(
         ),
         Command(
             "export",
-            "Hands a data directory of ours back to Go etcd",
+            "Converts a corum data directory for Go etcd",
             run="corum.cli.etcdutl.export:run",
             flags=(
                 flags.text("data-dir", "", "Required. A data directory not in use by etcd"),

@@ -59,7 +59,7 @@ def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:
     damaged).
     """
     if not source.backend.exists():
-        raise ValueError(f"{source.backend} does not exist: this is no data directory of ours")
+        raise ValueError(f"{source.backend} does not exist: this is not a corum data directory")
     with ExitStack() as undo:
         undo.callback(shutil.rmtree, target.member, ignore_errors=True)
         undo.callback(shutil.rmtree, target.wal, ignore_errors=True)

@@ -57,7 +57,7 @@ class CommittedEntries:
             operations = self.space.guarded(operations)
         waiting, replies = self.proposals.waiting, self.out.replies
         consistent, counts = self.state.consistent_index, self.durations.counts
-        rights = self.auth.store
+        users = self.auth.store
         oldest = entries[0].request
         start_ns = self.clock_ns()
         self.applier.begin_batch()
@@ -82,7 +82,7 @@ class CommittedEntries:
                 if entry.index <= consistent:
                     self.v2.replay(operation, request)
                     continue
-                refusal = self.auth.refusal(entry, operation, request) if rights.enabled else None
+                refusal = self.auth.refusal(entry, operation, request) if users.enabled else None
                 result = operations[operation](request) if refusal is None else refusal
                 if operation in counts:
                     counts[operation] += 1
