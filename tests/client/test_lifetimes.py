@@ -10,10 +10,13 @@ from collections.abc import Iterator
 import pytest
 
 import corum
-from corum.client import requests
+from corum.client import methods, requests, retry
+from corum.client._async import runtime as async_runtime
 from corum.client._async.runtime import Mailbox, RpcError
+from corum.client._sync import runtime
 from corum.client._sync.watches import Watches
 from corum.client.errors import Unavailable
+from corum.pb import rpc
 from corum.recipes._async.runtime import Notifier, shielded
 from support.waiting import WAIT_S, beside, run, until, until_async
 
@@ -157,3 +160,34 @@ def test_the_reset_of_a_working_stream_is_no_outage(client: corum.Client) -> Non
         assert str(client.session.trouble) == ""
         client.put("idle", "v")
         assert watch.receive(WAIT_S)[0].value == b"v"
+
+
+WATCH_ALL = rpc.WatchRequest(create_request={"key": b"\0", "range_end": b"\0"}).SerializeToString()
+
+
+def test_an_unread_stream_ends_with_its_cause(
+    client: corum.Client, patch_io: pytest.MonkeyPatch
+) -> None:
+    stream = client.session.stream(methods.WATCH)
+    patch_io.setattr(runtime, "PENDING_BYTES_MAX", 0)
+    stream.send(WATCH_ALL)
+    until(lambda: stream.is_over)
+    assert methods.WATCH.decode(stream.receive()).created
+    with pytest.raises(RpcError, match="not read") as failure:
+        stream.receive()
+    assert not retry.never_sent(failure.value.code, failure.value.text)
+
+
+def test_an_unread_asyncio_stream_ends_with_its_cause(
+    endpoint: str, patch_io: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        async with corum.AsyncClient(endpoint) as client:
+            stream = await client.session.stream(methods.WATCH)
+            patch_io.setattr(async_runtime, "PENDING_BYTES_MAX", 0)
+            await stream.send(WATCH_ALL)
+            await stream.receive()
+            with pytest.raises(RpcError, match="not read"):
+                await stream.receive()
+
+    run(main())

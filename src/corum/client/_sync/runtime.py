@@ -64,7 +64,7 @@ PATIENT_BYTES_MAX = 4 * 1024 * 1024  # the pump waits when a download has more u
 POLL_EVENTS_MAX = 1024
 BACKOFF_MAX_MS = 1_000  # longest delay between reconnection attempts
 CLOSED_TEXT = "the client is closed"
-TOO_SLOW_TEXT = "connection error: the stream was not read and has been broken off"
+TOO_SLOW_TEXT = "the stream was cancelled because its responses were not read"
 
 
 def sleep(seconds: float) -> None:
@@ -245,8 +245,8 @@ class Network:
             while stream.pending_bytes > PATIENT_BYTES_MAX and not self._closed:
                 sleep(0.002)
         elif pending > PENDING_BYTES_MAX:
+            stream.ended(RpcError(14, TOO_SLOW_TEXT))  # first: a stream keeps its first error
             stream.cancel()
-            stream.ended(RpcError(14, TOO_SLOW_TEXT))
 
 
 class Mailbox(Generic[T]):
