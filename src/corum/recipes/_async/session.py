@@ -68,6 +68,7 @@ class AsyncSession:
         self._guard = Guard()
         self._watches: WeakSet[AsyncWatch] = WeakSet()
         self._numbers: dict[bytes, set[int]] = {}
+        self._failed_deletions = 0
         self._leftovers: list[tuple[bytes, bytes]] = []
         self._sweeper: Background | None = None
 
@@ -232,18 +233,22 @@ class AsyncSession:
 
         The first key has the same name as in Go's recipes, for compatibility. While it is in use,
         further keys get a numeric suffix. Release a key with `withdraw`.
+
+        A deletion that has failed may still be applied later, for example by a member that was
+        paused. Keys then get new names, so that it cannot remove the key of a later holder.
         """
         with self._guard:
             taken = self._numbers.setdefault(prefix, set())
             number = next(n for n in range(len(taken) + 1) if n not in taken)
             taken.add(number)
-        return b"%b%x%b" % (prefix, self.lease_id, b".%d" % number if number else b"")
+            suffix = b"-%d" % self._failed_deletions if self._failed_deletions else b""
+        return b"%b%x%b%b" % (prefix, self.lease_id, suffix, b".%d" % number if number else b"")
 
     async def withdraw(self, prefix: bytes, key: bytes) -> None:
         """Delete a reserved key, now or, if the cluster does not answer, as soon as it does."""
         if not self.lost:
             try:
-                await retrying(lambda: self.client.delete(key))
+                await retrying(partial(self._delete, key))
             except ClientError:
                 with self._guard:
                     self._leftovers.append((prefix, key))
@@ -251,6 +256,14 @@ class AsyncSession:
                         self._sweeper = Background(self._sweep)
                 return
         self._free(prefix, key)
+
+    async def _delete(self, key: bytes) -> None:
+        try:
+            await self.client.delete(key)
+        except ClientError:
+            with self._guard:
+                self._failed_deletions += 1
+            raise
 
     def _free(self, prefix: bytes, key: bytes) -> None:
         number = int(key.removeprefix(prefix).partition(b".")[2] or 0)
@@ -270,7 +283,7 @@ class AsyncSession:
                     self._sweeper = None
                     return
             try:
-                await self.client.delete(leftover[1])
+                await self._delete(leftover[1])
             except ClientError:
                 try:
                     await self._end.wait(seen, SWEEP_WAIT_S)

@@ -69,6 +69,7 @@ class Session:
         self._guard = Guard()
         self._watches: WeakSet[Watch] = WeakSet()
         self._numbers: dict[bytes, set[int]] = {}
+        self._failed_deletions = 0
         self._leftovers: list[tuple[bytes, bytes]] = []
         self._sweeper: Background | None = None
 
@@ -233,18 +234,22 @@ class Session:
 
         The first key has the same name as in Go's recipes, for compatibility. While it is in use,
         further keys get a numeric suffix. Release a key with `withdraw`.
+
+        A deletion that has failed may still be applied later, for example by a member that was
+        paused. Keys then get new names, so that it cannot remove the key of a later holder.
         """
         with self._guard:
             taken = self._numbers.setdefault(prefix, set())
             number = next(n for n in range(len(taken) + 1) if n not in taken)
             taken.add(number)
-        return b"%b%x%b" % (prefix, self.lease_id, b".%d" % number if number else b"")
+            suffix = b"-%d" % self._failed_deletions if self._failed_deletions else b""
+        return b"%b%x%b%b" % (prefix, self.lease_id, suffix, b".%d" % number if number else b"")
 
     def withdraw(self, prefix: bytes, key: bytes) -> None:
         """Delete a reserved key, now or, if the cluster does not answer, as soon as it does."""
         if not self.lost:
             try:
-                retrying(lambda: self.client.delete(key))
+                retrying(partial(self._delete, key))
             except ClientError:
                 with self._guard:
                     self._leftovers.append((prefix, key))
@@ -252,6 +257,14 @@ class Session:
                         self._sweeper = Background(self._sweep)
                 return
         self._free(prefix, key)
+
+    def _delete(self, key: bytes) -> None:
+        try:
+            self.client.delete(key)
+        except ClientError:
+            with self._guard:
+                self._failed_deletions += 1
+            raise
 
     def _free(self, prefix: bytes, key: bytes) -> None:
         number = int(key.removeprefix(prefix).partition(b".")[2] or 0)
@@ -271,7 +284,7 @@ class Session:
                     self._sweeper = None
                     return
             try:
-                self.client.delete(leftover[1])
+                self._delete(leftover[1])
             except ClientError:
                 try:
                     self._end.wait(seen, SWEEP_WAIT_S)
