@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import corum
-from corum.client.errors import Unavailable
+from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.recipes import (
     AsyncCounter,
     AsyncElection,
@@ -26,7 +26,7 @@ from corum.recipes import (
 )
 from corum.sim.playground import SimulatedEtcd
 from support.servers import free_port
-from support.waiting import WAIT_S, beside, keys, run
+from support.waiting import WAIT_S, beside, keys, run, until
 
 
 def expire(session: Session) -> None:
@@ -116,6 +116,54 @@ def test_a_former_leader_does_not_move_its_key_to_the_new_lease(
         election.proclaim("late")
         client.revoke(old)
         assert election.leader() is None
+
+
+@pytest.mark.parametrize("failure", [Unavailable, DeadlineExceeded])
+def test_a_late_deletion_does_not_release_the_next_hold(
+    client: corum.Client, name: str, failure: type[ClientError], patch_io: pytest.MonkeyPatch
+) -> None:
+    """A paused member applies the first attempt to release after the lock was taken again."""
+    delayed: list[bytes] = []
+
+    def delay(key: bytes) -> None:
+        patch_io.undo()
+        delayed.append(key)
+        raise failure("no answer")
+
+    with Session(client) as session, Session(client) as other:
+        mutex = Mutex(session, name)
+        with mutex:
+            patch_io.setattr(client, "delete", delay)
+        until(lambda: not session._numbers)
+        with mutex:
+            client.delete(delayed[0])
+            assert Mutex(other, name).try_acquire() is None
+        assert not keys(client, name)
+
+
+def test_a_config_follows_again_when_its_permission_is_back(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    with (
+        corum.Member(bcrypt_cost=4) as member,
+        corum.Client(member.endpoint, user="root", password="pw", timeout_s=WAIT_S) as root,
+        corum.Client(member.endpoint, user="app", password="pw", timeout_s=WAIT_S) as app,
+    ):
+        for user in ("root", "app"):
+            root.auth.add_user(user, "pw")
+            root.auth.add_role(user)
+            root.auth.grant_role(user, user)
+        root.auth.permit("app", "read", "app/", prefix=True)
+        root.auth.enable()
+        with Config(app, "app/") as config:
+            root.auth.revoke_role("app", "app")
+            root.put("app/colour", "red")
+            with pytest.raises(ClientError, match="permission denied"):
+                config.changed(WAIT_S)
+            root.auth.grant_role("app", "app")
+            until(lambda: config.get("colour"))
+            assert config.changed(WAIT_S) == {"colour": "red"}
+    assert caplog.text.count("is not followed") == 1
 
 
 def test_queued_additions_share_the_failure_of_an_outage() -> None:

@@ -94,6 +94,7 @@ class Session:
         self._making = Guard()  # protects the parts and the endpoints
         self.trouble = Causes()  # stream failures since the last success
         self.was_reached = False
+        self.is_closed = False
 
     async def __aenter__(self) -> Session:
         return self
@@ -102,6 +103,7 @@ class Session:
         await self.aclose()
 
     async def aclose(self) -> None:
+        self.is_closed = True
         for close in self._closers:
             await close()
         for network in [*self._downloads.values(), self._network]:

@@ -95,6 +95,7 @@ class Session:
         self._making = Guard()  # protects the parts and the endpoints
         self.trouble = Causes()  # stream failures since the last success
         self.was_reached = False
+        self.is_closed = False
 
     def __enter__(self) -> Session:
         return self
@@ -103,6 +104,7 @@ class Session:
         self.close()
 
     def close(self) -> None:
+        self.is_closed = True
         for close in self._closers:
             close()
         for network in [*self._downloads.values(), self._network]:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from contextlib import aclosing
+import logging
+from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakSet
 
-from corum.client.errors import DeadlineExceeded, OutOfRange, Unavailable, compacted
+from corum.client.errors import ClientError, DeadlineExceeded, OutOfRange, Unavailable, compacted
 from corum.client.requests import key_range, to_bytes
 from corum.recipes._async.runtime import Background, Guard, Notifier, sleep
 from corum.recipes._async.waiting import require_real_time
@@ -24,6 +25,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 PAGE_KEYS = 1_000
 RETRY_S = 0.2
+REFUSED_RETRY_S = 1.0
+
+log = logging.getLogger("corum.recipes")
 
 
 class AsyncMirror:
@@ -36,6 +40,9 @@ class AsyncMirror:
     than the cluster's newest state, by one message or for as long as the cluster is unreachable.
     After a write, `wait_revision` waits until the copy contains it. A forked child must open the
     mirror again; until then, reading raises an error.
+
+    If the cluster refuses the watch, for example for a missing permission, the mirror logs that and
+    tries again every second. Meanwhile, calls that would wait raise the cluster's error.
     """
 
     def __init__(self, client: AsyncClient, prefix: Bytes) -> None:
@@ -79,11 +86,11 @@ class AsyncMirror:
         with self._guard:
             self._closed = True
             watch = self._watch
+        self._changed.notify()
         if watch is not None:
             await watch.aclose()
         if self._background is not None:
             await self._background.aclose()
-        self._changed.notify()
 
     # The state -------------------------------------------------------------------------------
 
@@ -159,24 +166,38 @@ class AsyncMirror:
     # Following -------------------------------------------------------------------------------
 
     def _check(self) -> None:
-        if self._failure is not None:
-            raise self._failure
+        if (failure := self._failure) is not None:
+            raise failure
         if self._closed:
             raise RecipeError("the mirror has been closed")
 
     async def _follow(self) -> None:
-        try:
-            while not self._closed:
+        while not self._closed:
+            try:
                 try:
                     await self._follow_on()
                 except OutOfRange:  # compacted, or restored to an earlier revision
                     await self._reload()
-        except Exception as error:  # raised again in the waiters
-            self._failure = error
-            self._changed.notify()
+            except Exception as error:  # raised again in the waiters
+                was_following, self._failure = self._failure is None, error
+                self._changed.notify()
+                if self.client.session.is_closed or not isinstance(error, ClientError):
+                    return
+                if was_following:
+                    log.warning("%s is not followed: %s; trying again", shown(self.prefix), error)
+                await self._pause()
+
+    async def _pause(self) -> None:
+        version = self._changed.version
+        if not self._closed:
+            with suppress(TimeoutError):
+                await self._changed.wait(version, REFUSED_RETRY_S)
 
     async def _follow_on(self) -> None:
         """Apply the watch's events until it ends."""
+        if self._failure is not None:
+            await self._verify()
+            self._failure = None
         watch = self.client.watch(self.prefix, prefix=True, revision=self._ranges.revision + 1)
         with self._guard:
             self._watch = watch.follows_read(self._verify)
@@ -230,7 +251,7 @@ class AsyncMirror:
             break
         with self._guard:
             self._notify_readers(self._ranges.load(kvs, revision))
-            self._life = self.client.session.life
+            self._life, self._failure = self.client.session.life, None
         self._changed.notify()
 
     def _notify_readers(self, changes: list[Change]) -> None:
