@@ -2,13 +2,15 @@
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import grpc
 import pytest
 
 import corum
+from apps.proxy.processes import Proxy
 from corum.client.errors import Unavailable
-from support.servers import free_port
+from support.servers import Program, free_port
 from support.waiting import WAIT_S, run
 
 BROKEN = 'connection error: desc = "keepalive ping failed to receive ACK within timeout"'
@@ -50,6 +52,22 @@ def test_the_asyncio_client_does_not_repeat_it_either(endpoint: str) -> None:
                 await client.put("k")
 
     run(main())
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("failure", [BROKEN])
+def test_our_proxy_behind_that_proxy_does_not_repeat_it_either(
+    endpoint: str, our_program: Program, tmp_path: Path
+) -> None:
+    proxy = Proxy(our_program, tmp_path, upstream=endpoint).spawn()
+    try:
+        with (
+            corum.Client(proxy.endpoint, timeout_s=WAIT_S) as client,
+            pytest.raises(Unavailable, match="keepalive ping"),
+        ):
+            client.put("k")
+    finally:
+        proxy.kill()
 
 
 @pytest.mark.parametrize("failure", [NOT_DIALED])

@@ -31,7 +31,7 @@ def never_sent(code: int, text: str) -> bool:
     return code == UNAVAILABLE and text.startswith(_NEVER_SENT)
 
 
-def may_be_forwarded(code: int, text: str) -> bool:
+def _may_be_forwarded(code: int, text: str) -> bool:
     """Whether a call may have reached the server although its trailers match `never_sent`.
 
     A proxy's "connection error" may have struck after it forwarded the call, unless it was dialing.
@@ -39,11 +39,16 @@ def may_be_forwarded(code: int, text: str) -> bool:
     return never_sent(code, text) and text.startswith("connection") and "while dialing" not in text
 
 
-def decide(code: int, text: str, *, repeatable: bool, renewable: bool) -> int:
+def decide(
+    code: int, text: str, *, repeatable: bool, renewable: bool, is_relayed: bool = False
+) -> int:
     """Return FAIL, ELSEWHERE or NEW_TOKEN for a call that ended with `code` and `text`.
 
     renewable: the client has a user and has not renewed its token for this call yet.
+    is_relayed: the error came in trailers, so it is not from this process's transport.
     """
+    if is_relayed and not repeatable and _may_be_forwarded(code, text):
+        return FAIL
     if is_unavailable(code, text):
         return ELSEWHERE if repeatable or never_sent(code, text) else FAIL
     return NEW_TOKEN if renewable and is_token_error(text) else FAIL

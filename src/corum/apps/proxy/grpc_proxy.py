@@ -217,11 +217,11 @@ class GrpcProxy:
             stream.received(event[2])
 
     def _ended(self, event: TransportEvent) -> None:
-        _, call, code, text, _ = event
+        _, call, code, text, trailers = event
         upstream = self._parts.upstream
         ask = upstream.asks.pop(call, None)
         if ask is not None:
-            if upstream.refused(ask, code, text):
+            if upstream.refused(ask, code, text, is_relayed=bool(trailers)):
                 self._parts.clients.pop(ask.client, None)
                 if ask.ended is None:
                     self._parts.refuse(ask.client, ask.method, code, text)

@@ -188,9 +188,11 @@ class Upstream:
             if ask in asks:
                 asks.remove(ask)
 
-    def refused(self, ask: UnaryCall, code: int, text: str) -> bool:
+    def refused(self, ask: UnaryCall, code: int, text: str, *, is_relayed: bool) -> bool:
         """Handle a failed call. Returns True if the failure is final, False if it is retried."""
-        choice = retry.decide(code, text, repeatable=ask.path in _REPEATABLE, renewable=False)
+        choice = retry.decide(
+            code, text, repeatable=ask.path in _REPEATABLE, renewable=False, is_relayed=is_relayed
+        )
         if choice != retry.ELSEWHERE:
             return True
         self.failed(ask.index)

@@ -380,9 +380,13 @@ class Session:
     def _decide(self, error: RpcError, *, repeatable: bool, renewable: bool) -> int:
         if error.text == retry.LEARNER and (self.reaches_voters or len(self.endpoints) > 1):
             return retry.ELSEWHERE  # a learner refuses a call before it does anything
-        if error.metadata and not repeatable and retry.may_be_forwarded(error.code, error.text):
-            return retry.FAIL
-        return retry.decide(error.code, error.text, repeatable=repeatable, renewable=renewable)
+        return retry.decide(
+            error.code,
+            error.text,
+            repeatable=repeatable,
+            renewable=renewable,
+            is_relayed=bool(error.metadata),
+        )
 
     def _failed(self, index: int, error: RpcError, causes: Causes) -> None:
         """Back off from an endpoint. Raises Unreachable if all have failed permanently.
