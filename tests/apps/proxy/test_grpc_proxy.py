@@ -181,7 +181,8 @@ def test_a_snapshot_saved_through_the_proxy_is_complete(
 ) -> None:
     """The file that Go's etcdctl saves through the proxy is whole."""
     saved = tmp_path / "db"
-    done = etcdctl(go_tools / "etcdctl", proxy, "snapshot", "save", str(saved))
+    # An earlier test leaves 100 MiB in the store.
+    done = etcdctl(go_tools / "etcdctl", proxy, "snapshot", "save", str(saved), timeout_s=90)
     assert done.returncode == 0, done.stderr
     status = etcdctl(go_tools / "etcdctl", proxy, "snapshot", "status", str(saved), "-w=json")
     assert '"totalKey"' in status.stdout
