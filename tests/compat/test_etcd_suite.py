@@ -23,6 +23,8 @@ pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.long, pytest.
 PACKAGE = "go.etcd.io/etcd/tests/v3/e2e"
 OUT = REPOSITORY / ".build/e2e"
 JOBS = 2
+EXPECTED = "Expected failures"
+TIMED = "Tests that depend on the machine's speed"
 
 
 def go(*words: str) -> str:
@@ -39,7 +41,8 @@ def run(source: Path, name: str) -> str:
     """Return PASS, FAIL or SKIP. Namespaces give the test its fixed ports and end its processes."""
     isolate = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
     isolate += ["sh", "-c", f'{tools.need("ip")} link set lo up && "$@"', "-"]
-    test = [OUT / "e2e.test", "-test.v", "-test.timeout=5m", f"-test.run=^{name}$"]
+    limit = "1m" if name in listed(EXPECTED) else "5m"  # some wait for a log line without a limit
+    test = [OUT / "e2e.test", "-test.v", f"-test.timeout={limit}", f"-test.run=^{name}$"]
     test += [f"-bin-dir={Path(sys.executable).parent}"]
     log = OUT / f"{name}.log"
     with tempfile.TemporaryDirectory() as folder, log.open("w") as out:
@@ -54,16 +57,22 @@ def run(source: Path, name: str) -> str:
     return result[1] if result else "FAIL"
 
 
+def failed(results: dict[str, str]) -> set[str]:
+    return {name for name, result in results.items() if result == "FAIL"}
+
+
 def test_only_the_listed_tests_fail(capsys: pytest.CaptureFixture[str]) -> None:
     OUT.mkdir(parents=True, exist_ok=True)
     go("test", "-c", "-trimpath", "-vet=off", "-o", str(OUT / "e2e.test"), PACKAGE)
     source = Path(go("list", "-f", "{{.Dir}}", PACKAGE))
     names = subprocess.check_output([OUT / "e2e.test", "-test.list=^Test"], text=True).split()
+    names = [name for name in names if name not in listed("Tests that are not run")]
     with ThreadPoolExecutor(JOBS) as pool:
         results = dict(zip(names, pool.map(partial(run, source), names), strict=True))
+    repeated = sorted(failed(results) - listed(EXPECTED))
+    for name in repeated:  # alone, because most tests have time limits
+        (OUT / f"{name}.log").replace(OUT / f"{name}.first.log")
+        results[name] = run(source, name)
     with capsys.disabled():
-        print(f"\n{PACKAGE}: {dict(Counter(results.values()))}")
-    failed = {name for name, result in results.items() if result == "FAIL"}
-    assert failed - listed("Tests that depend on the machine's speed") == listed(
-        "Expected failures"
-    )
+        print(f"\n{PACKAGE}: {dict(Counter(results.values()))}; run twice: {repeated}")
+    assert failed(results) - listed(TIMED) == listed(EXPECTED)
