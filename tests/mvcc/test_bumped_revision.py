@@ -5,9 +5,9 @@ Go's etcd treats it as the empty key: no request sees it, but the hash covers it
 
 import pytest
 
+from corum._transport import crc32c
 from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend
-from corum.mvcc.hashing import crc32c
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.revision import encode_kv, stored_key
 from corum.mvcc.store import Store

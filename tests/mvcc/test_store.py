@@ -11,7 +11,6 @@ from corum.backend import schema
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.backend.thresholds import Thresholds
-from corum.mvcc.hashing import _crc32c_slow, crc32c
 from corum.mvcc.reads import RangeOptions
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.revision import key_of, stored_key
@@ -350,13 +349,6 @@ def test_hash_excludes_corum_specific_buckets(tmp_path: Path) -> None:
     on_disk.put(schema.LEASE, schema.u64(8), b"lease")
     assert stores[0].hash().run() != second
     on_disk.close()
-
-
-def test_crc32c() -> None:
-    """The check value of CRC-32C (RFC 3720 B.4), whichever implementation is used."""
-    for function in (crc32c, _crc32c_slow):
-        assert function(b"123456789", 0) == 0xE3069283
-        assert function(b"6789", function(b"12345", 0)) == 0xE3069283
 
 
 def test_large_values_behind_small_ones_come_in_small_steps() -> None:

@@ -6,7 +6,6 @@ import pytest
 
 from corum.raft.messages import ConfState, EntryType, HardState
 from corum.wal import WalSnapshot, codec, records
-from corum.wal.crc import crc32c, crc32c_chain, slow_crc32c, slow_crc32c_chain
 from corum.wal.replay import replay, segment_names
 from corum.wal.snapshot_files import decode_file, encode_file
 from support.go_files import golden
@@ -75,14 +74,6 @@ def test_first_bytes_of_a_log() -> None:
         "1a14088dd1b79cf1 d8e2d96910d9e1be f099bebae3310000 0e00000000000082 "
         "080510e3b69ffc05 1a04080010000000"
     )
-
-
-@pytest.mark.parametrize("chain", [crc32c_chain, slow_crc32c_chain])
-def test_crc_is_castagnolis(chain: object) -> None:
-    """The check value of CRC-32C, whole and continued, in machine code and in Python."""
-    assert crc32c(b"123456789") == slow_crc32c(b"123456789") == 0xE3069283
-    assert callable(chain)
-    assert chain([b"1234", b"", b"56789"], 0)[-1] == 0xE3069283
 
 
 @pytest.mark.parametrize("number", [0, 1, 127, 128, 16383, 16384, 2**28 - 1, 2**32, 2**64 - 1])

@@ -6,7 +6,6 @@ from hypothesis import strategies as st
 
 from corum.raft.messages import HardState
 from corum.wal import records
-from corum.wal.crc import no_log_records
 from corum.wal.records import ENTRY, Fault, decode
 
 from .helpers import entries
@@ -161,7 +160,7 @@ def test_the_rust_and_python_readers_agree(
     data = changed(whole_log(), at, overwritten)[:size]
     fast = decode(data, 0, is_last=is_last)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(records, "log_records", no_log_records)
+        patch.setattr(records, "log_records", lambda _image, at, crc: (b"", b"", at, crc))
         slow = decode(data, 0, is_last=is_last)
     assert fast.records == slow.records
     assert (fast.end, fast.crc, fast.fault) == (slow.end, slow.crc, slow.fault)

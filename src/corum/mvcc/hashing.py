@@ -1,4 +1,4 @@
-"""Computes HashKV and Hash, with the same results as Go etcd for the same history.
+"""HashKV and Hash: the same 32 bits as Go etcd has for the same history.
 
 Both are CRC-32C over keys and values in order (etcd: server/storage/mvcc/hash.go@v3.6). They read
 everything, so they run in a worker on a view.
@@ -6,46 +6,15 @@ everything, so they run in a worker on a view.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable
 from itertools import chain
-from typing import Final
 
+from corum._transport import crc32c
 from corum.backend import View, schema
 from corum.mvcc.index import ENDED, LAST_STORED, MOD, STORED, Row
 from corum.mvcc.reads import RangeOptions, ReadView
 from corum.mvcc.revision import MAIN, is_tombstone, key_of, stored_key
 from corum.values import value
-
-_POLYNOMIAL: Final = 0x82F63B78  # the Castagnoli polynomial, bit-reversed
-
-
-def _table() -> list[int]:
-    table: list[int] = []
-    for byte in range(256):
-        crc = byte
-        for _ in range(8):
-            crc = (crc >> 1) ^ (_POLYNOMIAL if crc & 1 else 0)
-        table.append(crc)
-    return table
-
-
-def _crc32c_slow(data: bytes, crc: int = 0, table: Sequence[int] = tuple(_table())) -> int:
-    crc ^= 0xFFFFFFFF
-    for byte in data:
-        crc = table[(crc ^ byte) & 0xFF] ^ (crc >> 8)
-    return crc ^ 0xFFFFFFFF
-
-
-def _find_crc32c() -> Callable[[bytes, int], int]:
-    """Return the Rust extension's CRC-32C, or the Python fallback if it is not built."""
-    try:
-        from corum._transport import crc32c
-    except ImportError:
-        return _crc32c_slow
-    return crc32c
-
-
-crc32c: Final = _find_crc32c()
 
 
 @value
@@ -64,12 +33,11 @@ def _over(rows: Iterable[Row], crc: int) -> int:
 class HashKvJob:
     """Computes HashKV. Call `run` in a worker; it closes the view.
 
-    At revision R of a store compacted at C, the hash covers all revisions above C, plus the older
-    revisions that are alive at R, even if they are deleted later. If no key is alive at R, it
-    covers those alive at C instead (a quirk of etcd that has become part of the format). A
-    tombstone exactly at C never counts: whether it is kept differs between etcd's versions. The
-    result does not depend on the progress of a running compaction. A revision before the first
-    hashes no rows.
+    At revision R of a store compacted at C, the hash covers all revisions above C, and of those up
+    to C the ones that are alive at R, be they deleted later or not; if no key at all is alive at R,
+    the ones alive at C (an accident of etcd's that has become part of the format). A tombstone
+    exactly at C never counts: whether it is kept differs between etcd's versions. The result does
+    not depend on the progress of a running compaction. A revision before the first hashes no rows.
     """
 
     __slots__ = ("_compacts", "_reads", "_revision", "_view")

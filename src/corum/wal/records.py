@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Final
 
+from corum._transport import crc32c, crc32c_chain, log_records
 from corum.pb.varints import PAIRS, VARINTS, varint
 from corum.raft.messages import Entry, HardState
 from corum.wal.codec import (
@@ -24,7 +25,6 @@ from corum.wal.codec import (
     encode_hard_state,
     numbers_and_bytes,
 )
-from corum.wal.crc import crc32c, crc32c_chain, log_records
 
 METADATA: Final = 1
 ENTRY: Final = 2

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from corum import system
+from corum._transport import crc32c
 from corum.pb.varints import varint
 from corum.raft.messages import Snapshot
 from corum.wal.codec import (
@@ -25,7 +26,6 @@ from corum.wal.codec import (
     encode_snapshot,
     numbers_and_bytes,
 )
-from corum.wal.crc import crc32c
 from corum.wal.errors import WalError, naming
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from corum._transport import crc32c
 from corum.backend import schema
 from corum.backend.bbolt import BboltError, Database
 from corum.backend.bbolt_format import META_BODY, fnv1a
-from corum.wal.crc import crc32c
 from support.go_files import golden
 
 PAGE = 4096

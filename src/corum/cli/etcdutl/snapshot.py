@@ -6,6 +6,7 @@ import sys
 from itertools import chain
 from pathlib import Path
 
+from corum._transport import crc32c
 from corum.backend import schema
 from corum.backend.backend import BackendError
 from corum.backend.bbolt import BboltError, Row
@@ -19,7 +20,6 @@ from corum.membership.bootstrap import BootstrapError
 from corum.mvcc.revision import is_tombstone, key_of, main_of
 from corum.values import value
 from corum.wal import WalError
-from corum.wal.crc import crc32c
 
 
 @value
