@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from corum.membership.bootstrap import static
+from corum.raft.conf_entry import encode
 from corum.raft.messages import (
     ConfChange,
     ConfChangeType,
@@ -43,7 +44,7 @@ def written_log(server: servers.Server, puts: int) -> Wal:
     metadata = codec.encode_metadata(first.local, first.cluster)
     wal = Wal.create(layout.wal, metadata, segment_bytes=16_384)
     change = ConfChange(ConfChangeType.ADD_NODE, me.id, me.to_json())
-    entry = Entry(1, 1, EntryType.CONF_CHANGE, codec.encode_conf_change(change))
+    entry = Entry(1, 1, *encode(change))
     perform(wal.save(HardState(1, 0, 1), [entry], must_sync=True))
     perform(wal.save(HardState(2, me.id, 2), [Entry(2, 2)], must_sync=True))
     for index in range(3, 3 + puts):

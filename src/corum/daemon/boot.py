@@ -1,9 +1,8 @@
 """Creates or loads a member's state, depending on the content of its data directory.
 
 A new member computes ids from its flags and writes one configuration-change entry per initial
-member
-at term 1, committed (peer-wire §5). A restarted one ignores those flags: ids come from the log,
-members from the backend.
+member at term 1, committed (peer-wire §5). A restarted one ignores those flags: ids come from the
+log, members from the backend.
 """
 
 from __future__ import annotations
@@ -17,8 +16,16 @@ from corum.daemon.force_new_cluster import make_sole_member
 from corum.membership import bootstrap
 from corum.membership.members import Member, Members
 from corum.mvcc.rebuild import needs_index, rebuild_index
-from corum.pb import etcdserver, raftpb
-from corum.raft import Entry, EntryType, HardState, LogLost, MemoryStorage, Snapshot
+from corum.raft import (
+    ConfChange,
+    ConfChangeType,
+    Entry,
+    HardState,
+    LogLost,
+    MemoryStorage,
+    Snapshot,
+)
+from corum.raft.conf_entry import encode
 from corum.values import ClusterId, MemberId, value
 from corum.wal import (
     SEGMENT_BYTES,
@@ -30,6 +37,7 @@ from corum.wal import (
     newest_snapshot,
     repair,
 )
+from corum.wal.codec import decode_metadata, encode_metadata
 
 
 @value
@@ -51,19 +59,9 @@ def new_members(
 
 def first_entries(first: bootstrap.FirstList) -> tuple[HardState, list[Entry]]:
     """Build a new cluster's hard state and log: one committed configuration change per member."""
-    entries: list[Entry] = []
-    for index, member in enumerate(first.members, 1):
-        change = raftpb.ConfChange(
-            type=raftpb.ConfChangeAddNode, node_id=member.id, context=member.to_json()
-        )
-        data = change.SerializeToString()
-        entries.append(Entry(1, index, EntryType.CONF_CHANGE, data))
+    changes = [ConfChange(ConfChangeType.ADD_NODE, one.id, one.to_json()) for one in first.members]
+    entries = [Entry(1, index, *encode(change)) for index, change in enumerate(changes, 1)]
     return HardState(term=1, vote=0, commit=len(entries)), entries
-
-
-def metadata(member: int, cluster: int) -> bytes:
-    """Encode the log's first record: the ids of the member and the cluster."""
-    return etcdserver.Metadata(NodeID=member, ClusterID=cluster).SerializeToString()
 
 
 def create(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGMENT_BYTES) -> Booted:
@@ -71,7 +69,7 @@ def create(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGME
     state, entries = first_entries(first)
     wal = Wal.create(
         data.wal,
-        metadata(first.local, first.cluster),
+        encode_metadata(first.local, first.cluster),
         hard_state=state,
         entries=entries,
         segment_bytes=segment_bytes,
@@ -82,7 +80,9 @@ def create(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGME
 
 def join(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGMENT_BYTES) -> Booted:
     """Create an empty log for a member that joins a running cluster. The leader will fill it."""
-    wal = Wal.create(data.wal, metadata(first.local, first.cluster), segment_bytes=segment_bytes)
+    wal = Wal.create(
+        data.wal, encode_metadata(first.local, first.cluster), segment_bytes=segment_bytes
+    )
     return Booted(Members(first.cluster, first.local), MemoryStorage(), wal, True)
 
 
@@ -167,7 +167,7 @@ def resumed(wal: Wal, snapshot: Snapshot | None, backend: Backend) -> Booted:
     replay = wal.replay
     assert replay is not None
     wal.replay = None
-    who = etcdserver.Metadata.FromString(replay.metadata)
+    local, cluster = decode_metadata(replay.metadata or b"")
     storage = MemoryStorage()
     if snapshot is not None:
         storage.apply_snapshot(snapshot)
@@ -185,7 +185,7 @@ def resumed(wal: Wal, snapshot: Snapshot | None, backend: Backend) -> Booted:
         state = HardState(state.term, state.vote, done)
     storage.set_hard_state(state)
     storage.append(replay.entries)
-    members = Members(ClusterId(who.ClusterID), MemberId(who.NodeID))
+    members = Members(ClusterId(cluster), MemberId(local))
     members.restore(
         backend.range(schema.MEMBERS),
         backend.range(schema.MEMBERS_REMOVED),

@@ -12,7 +12,8 @@ from dataclasses import replace
 from corum import system
 from corum.membership.members import Member
 from corum.pb import etcdserver, raftpb
-from corum.raft import Entry, EntryType, HardState, Snapshot
+from corum.raft import ConfChange, ConfChangeType, Entry, EntryType, HardState, Snapshot
+from corum.raft.conf_entry import encode
 from corum.values import MemberId
 from corum.wal import Wal
 from corum.wal.errors import naming
@@ -34,24 +35,20 @@ def make_sole_member(
     commit = min(max(state.commit, consistent_index), last)
     kept = [entry for entry in found.entries if entry.index <= commit]
     members = members_after(snapshot, kept)
-    changes: list[raftpb.ConfChange] = []
+    changes: list[ConfChange] = []
     if local not in members:  # add this member first, because a cluster always needs a voter
         context = Member(MemberId(local), ["http://localhost:2380"]).to_json()
-        changes.append(
-            raftpb.ConfChange(type=raftpb.ConfChangeAddNode, node_id=local, context=context)
-        )
+        changes.append(ConfChange(ConfChangeType.ADD_NODE, local, context))
     elif learner := _as_learner(local, stored, [e for e in kept if e.index > consistent_index]):
         context = Member(learner.id, learner.peer_urls).to_json(promote=True)
-        changes.append(
-            raftpb.ConfChange(type=raftpb.ConfChangeAddNode, node_id=local, context=context)
-        )
+        changes.append(ConfChange(ConfChangeType.ADD_NODE, local, context))
     changes += [
-        raftpb.ConfChange(type=raftpb.ConfChangeRemoveNode, node_id=member)
+        ConfChange(ConfChangeType.REMOVE_NODE, member)
         for member in sorted(members)
         if member != local
     ]
     added = [
-        Entry(state.term, commit + place, EntryType.CONF_CHANGE, change.SerializeToString())
+        Entry(state.term, commit + place, *encode(change))
         for place, change in enumerate(changes, 1)
     ]
     state = HardState(state.term, state.vote, commit + len(added))

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from corum.pb.varints import PAIRS, VARINTS, varint
-from corum.raft.messages import ConfChange, ConfState, Entry, EntryType, HardState, Snapshot
+from corum.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
 from corum.values import value
 
 _ENTRY_TYPES: Final = tuple(EntryType)
@@ -241,14 +241,3 @@ def decode_metadata(data: bytes) -> tuple[int, int]:
     """Decode an etcdserverpb.Metadata into (member id, cluster id)."""
     numbers, _ = numbers_and_bytes(data)
     return numbers.get(1, 0), numbers.get(2, 0)
-
-
-def encode_conf_change(change: ConfChange) -> bytes:
-    """Encode a raftpb.ConfChange, the data of a configuration-change entry."""
-    head = b"\x08%b\x10%b\x18%b" % (
-        varint(change.id),
-        VARINTS[change.type],
-        varint(change.node_id),
-    )
-    context = change.context
-    return head + b'"' + varint(len(context)) + context if context else head

@@ -30,6 +30,7 @@ from corum.cli.etcdutl.rewriting import (
 )
 from corum.cli.etcdutl.stopped import Log, consistent_index, read_log, request_of, v2_store_of
 from corum.membership.members import Member
+from corum.raft.conf_entry import encode
 from corum.raft.messages import (
     ConfChange,
     ConfChangeType,
@@ -193,8 +194,7 @@ def _add_placeholder(entries: list[Entry], originals: list[Entry], who: Identity
         if entry.type != EntryType.NORMAL:
             context = Member(MemberId(who.placeholder), [PLACEHOLDER_URL]).to_json()
             change = ConfChange(ConfChangeType.ADD_NODE, who.placeholder, context)
-            data = codec.encode_conf_change(change)
-            entries[place] = Entry(entry.term, entry.index, EntryType.CONF_CHANGE, data)
+            entries[place] = Entry(entry.term, entry.index, *encode(change))
             return
 
 

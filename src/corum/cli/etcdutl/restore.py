@@ -20,19 +20,12 @@ from corum.backend.backend import Backend
 from corum.backend.bbolt import commit, load
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import open_saved
+from corum.daemon.boot import first_entries
 from corum.daemon.host_names import resolver
 from corum.membership.bootstrap import FirstList, static
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.revision import main_of, stored_key
-from corum.raft.messages import (
-    ConfChange,
-    ConfChangeType,
-    ConfState,
-    Entry,
-    EntryType,
-    HardState,
-    Snapshot,
-)
+from corum.raft.messages import ConfState, HardState, Snapshot
 from corum.telemetry import logs
 from corum.v2store import snapshot as v2_snapshot
 from corum.v2store.store import Store as V2Store
@@ -138,7 +131,7 @@ class Restore:
                 data.wal,
                 codec.encode_metadata(first.local, first.cluster),
                 hard_state=HardState(TERM, first.members[0].id, index),
-                entries=first_entries(first),
+                entries=first_entries(first)[1],
                 snapshot=WalSnapshot(index, TERM, conf_state),
             ).close()
         finally:
@@ -185,17 +178,6 @@ class Restore:
         revision = (main_of(last[0]) if last else 0) + self.bump_revision
         backend.put(schema.META, schema.SCHEDULED_COMPACT, stored_key(revision, 0))
         logs.get().info("marking revision compacted", revision=revision)
-
-
-def first_entries(first: FirstList) -> list[Entry]:
-    """Return the log of a new cluster: a configuration change per member."""
-    changes = [
-        ConfChange(ConfChangeType.ADD_NODE, member.id, member.to_json()) for member in first.members
-    ]
-    return [
-        Entry(TERM, index, EntryType.CONF_CHANGE, codec.encode_conf_change(change))
-        for index, change in enumerate(changes, 1)
-    ]
 
 
 def v2_members(first: FirstList) -> bytes:

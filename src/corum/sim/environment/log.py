@@ -17,7 +17,7 @@ from corum.sim.environment.disk import DIRECTORY, NO_SPACE, Disk, Segment
 from corum.sim.environment.world import World
 from corum.values import TransportEvent
 from corum.wal import records
-from corum.wal.codec import WalSnapshot, encode_wal_snapshot
+from corum.wal.codec import WalSnapshot, encode_metadata, encode_wal_snapshot
 from corum.wal.errors import WalCorrupt, WalTorn
 from corum.wal.replay import Replay, SegmentName, _Reader, segment_path, snapshots_in
 from corum.wal.segments import Cut, Wal
@@ -250,7 +250,7 @@ def create(
 ) -> SimWal:
     """Create and sync a log atomically. It is empty for a member that `joins` a cluster."""
     state, entries = (HardState(), []) if joins else boot.first_entries(first)
-    metadata = boot.metadata(first.local, first.cluster)
+    metadata = encode_metadata(first.local, first.cluster)
     content: Sequence[tuple[int, bytes]] = [
         (records.METADATA, metadata),
         (records.SNAPSHOT, encode_wal_snapshot(WalSnapshot())),
