@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from corum.versions import EMULATED, version_text
+from corum.versions import EMULATED, numbers_of, version_text
 
 
 @pytest.mark.parametrize("minor", sorted(EMULATED))
@@ -16,3 +16,18 @@ def test_version_text(minor: str) -> None:
     assert match
     assert match[1] == minor
     assert EMULATED[minor].cluster == f"{minor}.0"
+
+
+@pytest.mark.parametrize(
+    ("text", "numbers"),
+    [("3.6", (3, 6, 0)), ("3.5.21", (3, 5, 21)), ("3.10.0-rc.1", (3, 10, 0)), ("3.7.x", (3, 7, 0))],
+)
+def test_a_version_is_parsed_into_numbers(text: str, numbers: tuple[int, int, int]) -> None:
+    assert numbers_of(text) == numbers
+
+
+@pytest.mark.parametrize(
+    "text", ["", "3", "not_decided", "3.x", "3.6x", "9" * 5_000 + ".0.0"], ids=len
+)
+def test_an_invalid_version_is_parsed_as_zeros(text: str) -> None:
+    assert numbers_of(text) == (0, 0, 0)

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import os
 import platform
+import re
 import sys
-from typing import Final
+from typing import Final, TypeAlias
 
 from corum import native
 from corum.values import value
@@ -44,6 +45,27 @@ EMULATED: Final[dict[str, Emulated]] = {
 
 GIT_SHA: Final = f"corum-{CORUM_VERSION}"
 """Printed in place of etcd's commit hash."""
+
+Version: TypeAlias = tuple[int, int]
+"""Major and minor."""
+INVALID: Final[Version] = (0, 0)
+_NUMBERS: Final = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})(?:\.([0-9]{0,18})|$)")
+
+
+def numbers_of(version: str) -> tuple[int, int, int]:
+    """Parse a version such as "3.6", "3.6.1" or "3.7.0-rc.1". Returns zeros if it is invalid."""
+    found = _NUMBERS.match(version)
+    return (int(found[1]), int(found[2]), int(found[3] or 0)) if found else (0, 0, 0)
+
+
+def major_minor(version: str) -> Version:
+    """Parse a version without its patch number. Returns `INVALID` if it is invalid."""
+    return numbers_of(version)[:2]
+
+
+def without_patch(version: str) -> str:
+    """Strip the patch number: "3.7.0" becomes "3.7"."""
+    return ".".join(version.split(".")[:2])
 
 
 def go_version() -> str:

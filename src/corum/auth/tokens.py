@@ -13,6 +13,7 @@ from typing import Any, Final
 from corum import errors
 from corum.auth.store import Identity
 from corum.values import NS_PER_S, value
+from corum.versions import numbers_of
 
 PREFIX_LETTERS: Final = 16
 SIMPLE_TTL_NS: Final = 300 * NS_PER_S
@@ -156,7 +157,7 @@ def draw_prefix(rng: Random) -> str:
 
 def names_previous_index(go_version: str) -> bool:
     """Whether tokens of this Go etcd version carry their entry's index minus one."""
-    return [int(number) for number in re.findall(r"[0-9]{1,9}", go_version)[:3]] >= [3, 5, 3]
+    return numbers_of(go_version) >= (3, 5, 3)
 
 
 def index_of(token: str) -> int | None:

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from corum.config.urls import BadUrl, parse_cluster
 from corum.daemon import host_names
 from corum.membership.bootstrap import BootstrapError, FirstList, static
-from corum.peer.rules import minor
 from corum.telemetry.logger import Logger
+from corum.versions import major_minor
 
 if TYPE_CHECKING:
     from corum import _transport
@@ -64,7 +64,7 @@ def of_flags(settings: Settings, config: Config, logger: Logger) -> Settings:
 
 def check_version(found: str | None, own: str) -> None:
     """Raise BootstrapError if the cluster's version is too new for this member."""
-    if found is not None and minor(own) < minor(found):
+    if found is not None and major_minor(own) < major_minor(found):
         raise BootstrapError(
             "invalid downgrade; server version is lower than determined cluster version"
         )

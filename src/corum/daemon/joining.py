@@ -16,8 +16,8 @@ from corum.membership.bootstrap import (
     difference,
 )
 from corum.membership.members import Member
-from corum.peer.rules import minor
 from corum.values import ClusterId, MemberId, value
+from corum.versions import INVALID, major_minor
 
 CLUSTER_ID: Final = "x-etcd-cluster-id"
 ASK_MS: Final = 1_000
@@ -52,7 +52,7 @@ def join(
     if len(running.members) != len(mine.members):
         raise _refused(running, "member count is unequal")
     known_version = cluster_version(_others(mine), tls, local_address)
-    if known_version is not None and minor(version) < minor(known_version):
+    if known_version is not None and major_minor(version) < major_minor(known_version):
         raise BootstrapError("incompatible with current running cluster")
     left = list(running.members)
     members: list[Member] = []
@@ -149,7 +149,7 @@ def cluster_version(
                 found = str(json.loads(answer.body)["etcdcluster"])
             except (ValueError, KeyError, TypeError):
                 continue
-            return found if minor(found) != (0, 0) else None
+            return found if major_minor(found) != INVALID else None
     return None
 
 

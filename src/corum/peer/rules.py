@@ -7,7 +7,7 @@ from typing import Final
 
 from corum.server.writes.compatibility import LEVEL_HEADER
 from corum.values import TransportEvent, value
-from corum.versions import CORUM_VERSION
+from corum.versions import CORUM_VERSION, major_minor
 
 MIN_VERSION: Final = "3.0.0"
 """The oldest cluster that we understand."""
@@ -70,22 +70,13 @@ class Identity:
 
         Header names must be in lower case.
         """
-        theirs = minor(headers.get("x-server-version", OLDEST))
-        needed = minor(headers.get("x-min-cluster-version", OLDEST))
-        if theirs < minor(MIN_VERSION) or needed > minor(self.server_version):
+        theirs = major_minor(headers.get("x-server-version", OLDEST))
+        needed = major_minor(headers.get("x-min-cluster-version", OLDEST))
+        if theirs < major_minor(MIN_VERSION) or needed > major_minor(self.server_version):
             return 412, INCOMPATIBLE
         if headers.get("x-etcd-cluster-id") != f"{self.cluster:x}":
             return 412, OTHER_CLUSTER
         return None
-
-
-def minor(version: str) -> tuple[int, int]:
-    """Return (major, minor) of a version like `3.5.1`, or (0, 0) if it is invalid."""
-    parts = version.split(".")
-    try:
-        return int(parts[0]), int(parts[1])
-    except (ValueError, IndexError):
-        return 0, 0
 
 
 def member_id(text: str) -> int:

@@ -25,6 +25,7 @@ from corum.server.writes.proposals import Answer
 from corum.telemetry.logger import Logger
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, Request, Store
 from corum.values import NS_PER_S
+from corum.versions import major_minor
 
 FIRST_WITHOUT_V2: Final = (3, 6)
 HOLD_NS: Final = 5 * NS_PER_S
@@ -80,7 +81,7 @@ class Guard:
 
     def member_runs(self, member: int, version: str, *, corum: bool) -> None:
         """Record the version that a member runs."""
-        too_new = not corum and numbers_of(version) >= FIRST_WITHOUT_V2
+        too_new = not corum and major_minor(version) >= FIRST_WITHOUT_V2
         found = version if too_new else ""
         if member not in self._members.by_id or self._runs.get(member) == found:
             return
@@ -178,11 +179,3 @@ def refused(why: str) -> errors.EtcdError:
     """Return the error that a client gets."""
     text = f"etcdserver: v2 requests are refused while a member cannot take them ({why})"
     return errors.EtcdError(errors.FAILED_PRECONDITION, text)
-
-
-def numbers_of(version: str) -> tuple[int, int]:
-    """Return major and minor of a version like "3.6.1", or (0, 0) if it is invalid."""
-    parts = version[:99].split(".")
-    if len(parts) < 2 or not (parts[0].isdecimal() and parts[1].isdecimal()):
-        return 0, 0
-    return int(parts[0]), int(parts[1])

@@ -29,9 +29,8 @@ from corum.gotext import GoSyntaxError, parse_int
 from corum.telemetry import logs
 from corum.v2store import Request
 from corum.values import NS_PER_S
+from corum.versions import INVALID, Version, major_minor
 from corum.wal import DataDir
-
-Version = tuple[int, int]
 
 OLDEST: Final = (3, 5)
 NEWEST: Final = (3, 7)
@@ -120,11 +119,10 @@ def storage_version(saved: Saved) -> Version:
     """
     text = value_in(saved, schema.META, schema.STORAGE_VERSION)
     if text:
-        parts = text.decode("utf-8", "replace").split(".")
-        try:
-            return int(parts[0]), int(parts[1])
-        except (ValueError, IndexError):
-            raise Refused(f"storage version {text!r} is none") from None
+        version = major_minor(text.decode("utf-8", "replace"))
+        if version == INVALID:
+            raise Refused(f"invalid storage version {text!r}")
+        return version
     if not schema.from_u64(value_in(saved, schema.META, schema.TERM)):
         raise Refused("cannot detect storage schema version: missing term information")
     return OLDEST
@@ -166,11 +164,7 @@ def _needed(request: Any) -> Version:
         return OLDEST
     if not request.HasField("downgrade_version_test"):
         return OLDEST
-    text: str = request.downgrade_version_test.ver
-    major, _, rest = text.partition(".")
-    minor = rest.partition(".")[0]
-    named = (int(major), int(minor)) if major.isdecimal() and minor.isdecimal() else WITH_FIELD
-    return max(WITH_FIELD, named)
+    return max(WITH_FIELD, major_minor(request.downgrade_version_test.ver))
 
 
 def _short(version: Version) -> str:

@@ -19,6 +19,7 @@ from corum.pb.wire import without_surrogates
 from corum.server.v2_members import V2Members
 from corum.server.writes import operations as op
 from corum.telemetry.logger import Logger
+from corum.versions import major_minor, without_patch
 
 VERSION_PATH: Final = "/0/version"
 ATTRIBUTES_PATH: Final = re.compile(r"/0/members/([0-9a-f]+)/attributes")
@@ -90,7 +91,7 @@ class ClusterInfo:
         first = members.version is None
         write_rows(backend, members.set_version(request.ver))
         self.mirror(op.CLUSTER_VERSION_SET, request)
-        if self.reports_storage and numbers_of(request.ver) >= STORAGE_SINCE:
+        if self.reports_storage and major_minor(request.ver) >= STORAGE_SINCE:
             backend.put(schema.META, schema.STORAGE_VERSION, request.ver.encode())
         elif backend.get(schema.META, schema.STORAGE_VERSION) is not None:
             backend.delete(schema.META, schema.STORAGE_VERSION)  # etcd 3.5 does not know this key
@@ -113,14 +114,3 @@ def _attributes_in(request: Any) -> tuple[str, list[str]]:
     attributes = request.member_attributes
     urls = [without_surrogates(url) for url in attributes.client_urls]
     return without_surrogates(attributes.name), urls
-
-
-def numbers_of(version: str) -> tuple[int, int]:
-    """Parse a version into a comparable (major, minor) tuple."""
-    parts = version.split(".")
-    return int(parts[0]), int(parts[1])
-
-
-def without_patch(version: str) -> str:
-    """Strip the patch number: "3.7.0" becomes "3.7"."""
-    return ".".join(version.split(".")[:2])

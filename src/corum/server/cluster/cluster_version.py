@@ -10,7 +10,6 @@ from corum import errors
 from corum.membership.bootstrap import FIRST_TERM
 from corum.membership.members import Members
 from corum.pb import membershippb, rpc
-from corum.server.cluster.cluster_info import numbers_of, without_patch
 from corum.server.cluster.peering import Network
 from corum.server.ports import NodeConfig
 from corum.server.state import NodeState
@@ -18,6 +17,7 @@ from corum.server.writes import operations as op
 from corum.server.writes.proposals import Proposals
 from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
+from corum.versions import INVALID, major_minor, without_patch
 
 RETRY_NS: Final = 2 * NS_PER_S
 VERSIONS_WAIT_NS: Final = 3 * NS_PER_S
@@ -65,24 +65,24 @@ class Versions:
         known = members.version
         alone = len(members) == 1
         others = [] if alone else self._network.peers.versions_of_others()
-        if others is None:
+        if others is None or INVALID in map(major_minor, others):
             if known is None and now_ns - self._state.leader_since_ns >= VERSIONS_WAIT_NS:
                 self._set_version(OLDEST_CLUSTER)
             return
-        versions = [numbers_of(version) for version in [*others, self.config.cluster_version]]
+        versions = [major_minor(version) for version in [*others, self.config.cluster_version]]
         target = members.downgrade_target
         wanted = min(versions)
         if known is not None and target is not None:
-            if min(versions) == max(versions) == numbers_of(target):
+            if min(versions) == max(versions) == major_minor(target):
                 self._logger("info", "the cluster has been downgraded", version=target)
                 self._set_downgrade(None, lambda _, result: None)
                 return
-            if wanted < numbers_of(target):
+            if wanted < major_minor(target):
                 return
-            wanted = numbers_of(target)
-        elif known is not None and wanted <= numbers_of(known):
+            wanted = major_minor(target)
+        elif known is not None and wanted <= major_minor(known):
             return
-        if known is None or wanted != numbers_of(known):
+        if known is None or wanted != major_minor(known):
             self._set_version(f"{wanted[0]}.{wanted[1]}.0")
 
     def leader_changed(self) -> None:
@@ -167,7 +167,7 @@ class Versions:
         target = _parsed(request.version)
         if version is None:
             raise errors.CLUSTER_VERSION_UNAVAILABLE()
-        major, minor = (int(n) for n in version.split(".")[:2])
+        major, minor = major_minor(version)
         if target != f"{major}.{minor - 1}":
             raise errors.INVALID_DOWNGRADE_TARGET_VERSION()
         if members.downgrade_target is not None:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from corum.server.node import Node
 from corum.server.writes.operations import DELETE_RANGE, PUT, RANGE, TXN
 from corum.telemetry.metrics import Metrics, Mvcc, Server
-from corum.versions import Emulated, go_version
+from corum.versions import Emulated, go_version, without_patch
 
 _V2_READS = {"gets": "get"}
 _V2_WRITES = {
@@ -130,8 +130,7 @@ def refresh(
         server.alarms.labels(f"{member:x}", _ALARMS.get(alarm, "UNKNOWN")).set(1)
     server.cluster_version.clear()
     if node.members.version:
-        minor = ".".join(node.members.version.split(".")[:2])
-        server.cluster_version.labels(minor).set(1)
+        server.cluster_version.labels(without_patch(node.members.version)).set(1)
     for version, count in versions.items():
         if not count:
             continue
