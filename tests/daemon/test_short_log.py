@@ -7,6 +7,7 @@ import pytest
 from corum.backend import schema
 from corum.backend.bbolt import commit, image_of
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.cli.etcdutl.stopped import read_log
 from corum.daemon import boot
 from corum.wal import DataDir
 from support.servers import Program, Server, free_port
@@ -60,16 +61,25 @@ def test_one_of_several_members_refuses_to_start(our_program: Program, tmp_path:
     assert "etcdctl member remove" in server.log()
 
 
-def test_a_lone_member_starts(our_program: Program, tmp_path: Path) -> None:
-    assert starts(shortened(our_program, tmp_path, is_alone=True)[0])
-
-
-@pytest.mark.parametrize("flag", ["--force-new-cluster", "--unsafe-no-fsync"])
-def test_a_flag_that_accepts_lost_writes_allows_the_start(
+@pytest.mark.parametrize("flag", ["", "--unsafe-no-fsync", "--force-new-cluster"])
+def test_a_sole_voter_refuses_to_start_and_names_the_restore(
     our_program: Program, tmp_path: Path, flag: str
 ) -> None:
+    server, _ = shortened(our_program, tmp_path, is_alone=flag != "--force-new-cluster")
+    server.flags = flag.split()
+    data = DataDir(server.data_dir)
+    before = read_log(data).replay.entries
+    assert not starts(server)
+    assert "but the database holds entry" in server.log()
+    assert "etcdutl snapshot restore --skip-hash-check" in server.log()
+    assert read_log(data).replay.entries == before
+
+
+def test_one_of_several_members_starts_if_it_does_not_sync(
+    our_program: Program, tmp_path: Path
+) -> None:
     server, _ = shortened(our_program, tmp_path)
-    server.flags = [flag]
+    server.flags = ["--unsafe-no-fsync"]
     assert starts(server)
 
 

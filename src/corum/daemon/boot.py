@@ -32,6 +32,7 @@ from corum.wal import (
     DataDir,
     SnapshotFiles,
     Wal,
+    WalBehindBackend,
     WalSnapshot,
     WalTorn,
     newest_snapshot,
@@ -106,7 +107,7 @@ def restart(
     """Load an existing member from its newest snapshot and the log after it.
 
     `force_new_cluster` removes all other members. `sync` is False for `--unsafe-no-fsync`.
-    Raises WalError (damaged, missing or locked files), BackendError, LogLost.
+    Raises WalError (damaged, missing, locked or short files), BackendError, LogLost.
     """
     files = SnapshotFiles(data.snap)
     try:
@@ -115,42 +116,43 @@ def restart(
         repair(data.wal)
         # The repair may have cut off the snapshot's record, which was not synced then.
         wal, snapshot = _open_newest(data, files, segment_bytes)
-    # Do this only after the repair. If that removed the snapshot's record, installing the snapshot
-    # would put the backend ahead of the log.
-    if snapshot is not None and snapshot.index > received_databases.consistent_index(backend):
-        try:
+    try:
+        # Do this only after the repair. If that removed the snapshot's record, installing the
+        # snapshot would put the backend ahead of the log.
+        if snapshot is not None and snapshot.index > received_databases.consistent_index(backend):
             received_databases.take_over(files.database_path(snapshot.index), backend, snapshot)
-        except BaseException:
-            wal.close()
-            raise
-    # an older version wrote an index with other rows, or a crash interrupted the rebuild
-    if needs_index(backend):
-        rebuild_index(backend)
-    if force_new_cluster:
+        # an older version wrote an index with other rows, or a crash interrupted the rebuild
+        if needs_index(backend):
+            rebuild_index(backend)
+        applied = received_databases.consistent_index(backend)
         stored = [Member.from_json(row) for _, row in backend.range(schema.MEMBERS)]
-        make_sole_member(wal, snapshot, received_databases.consistent_index(backend), stored)
-    booted = resumed(wal, snapshot, backend)
-    if sync and not force_new_cluster:
-        try:
-            _check_log(data, booted, received_databases.consistent_index(backend))
-        except BaseException:
-            wal.close()
-            raise
-    return booted
+        assert wal.replay is not None
+        local, _ = decode_metadata(wal.replay.metadata or b"")
+        is_alone = force_new_cluster or all(one.id == local or one.is_learner for one in stored)
+        last = (snapshot.index if snapshot else 0) + len(wal.replay.entries)
+        _check_log(data, last, applied, is_alone=is_alone, sync=sync)
+        if force_new_cluster:
+            make_sole_member(wal, snapshot, applied, stored)
+        return resumed(wal, snapshot, backend)
+    except BaseException:
+        wal.close()
+        raise
 
 
-def _check_log(data: DataDir, booted: Booted, applied: int) -> None:
-    """Raise LogLost if this member could elect another that lacks acknowledged writes.
+def _check_log(data: DataDir, last: int, applied: int, *, is_alone: bool, sync: bool) -> None:
+    """Refuse a log that ends before the backend's last entry, unless a leader can safely refill it.
 
-    corum applies only synced entries, so a log that ends before `applied` has lost some.
-    Go etcd may apply an entry while writing it, so its database proves nothing.
+    A sole voter would reuse the missing indexes for new writes, and skip those as already applied.
+    Any other member could elect one that lacks acknowledged writes, because corum applies only
+    synced entries. Go etcd may apply an entry while writing it, so its database proves nothing.
     """
-    last, members = booted.storage.last_index(), booted.members
-    is_alone = all(voter.id == members.local for voter in members.voters)
-    if applied > last and not is_alone and applied > received_databases.taken_over_index(data):
-        raise LogLost(
-            f"the log in {data.wal} ends at entry {last}, but the database holds entry {applied}"
-        )
+    if applied <= last:
+        return
+    text = f"the log in {data.wal} ends at entry {last}, but the database holds entry {applied}"
+    if is_alone:
+        raise WalBehindBackend(text)
+    if sync and applied > received_databases.taken_over_index(data):
+        raise LogLost(text)
 
 
 def _open_newest(

@@ -8,7 +8,7 @@ from typing import Final
 from corum.backend import BackendCorrupt, BackendError, BackendFull
 from corum.membership.bootstrap import AlreadyBootstrapped
 from corum.raft import LogLost
-from corum.wal import SnapshotNotFound, WalCorrupt, WalFilesMissing
+from corum.wal import SnapshotNotFound, WalBehindBackend, WalCorrupt, WalFilesMissing
 
 FREE_SPACE: Final = "free space on the disk or raise its quota, then start this member again"
 REPLACE_FILES: Final = (
@@ -22,6 +22,11 @@ CHECK_DISK: Final = (
 REJOIN: Final = (
     "this member has lost data and must not vote under its old id: check --data-dir, or remove it "
     "(etcdctl member remove), add it again and start it with an empty data directory"
+)
+RESTORE_DATABASE: Final = (
+    "restore the database into a new data directory (etcdutl snapshot restore --skip-hash-check "
+    "DATA_DIR/member/snap/db.lmdb, with this member's --name and --initial-* flags), and start "
+    "this member on it; that keeps all v3 keys, but no v2 keys"
 )
 DATA_LOST: Final = (AlreadyBootstrapped, LogLost)
 _BY_ERRNO: Final = {
@@ -49,6 +54,8 @@ def _in_words(error: BaseException) -> str:
 def _remedy(error: BaseException) -> str | None:
     if isinstance(error, DATA_LOST):
         return REJOIN
+    if isinstance(error, WalBehindBackend):
+        return RESTORE_DATABASE
     if isinstance(error, BackendFull):
         return FREE_SPACE
     if isinstance(error, WalCorrupt | WalFilesMissing | SnapshotNotFound | BackendCorrupt):

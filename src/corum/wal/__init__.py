@@ -15,6 +15,7 @@ from corum.wal.datadir import DataDir
 from corum.wal.errors import (
     DataDirLocked,
     SnapshotNotFound,
+    WalBehindBackend,
     WalCorrupt,
     WalError,
     WalFilesMissing,
@@ -34,6 +35,7 @@ __all__ = [
     "SnapshotFiles",
     "SnapshotNotFound",
     "Wal",
+    "WalBehindBackend",
     "WalCorrupt",
     "WalError",
     "WalFilesMissing",

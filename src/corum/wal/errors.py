@@ -45,6 +45,10 @@ class SnapshotNotFound(WalError):
     """The log does not hold the record of the snapshot it was asked to start from."""
 
 
+class WalBehindBackend(WalError):
+    """The log ends before the backend's last entry, and no other member can supply the rest."""
+
+
 @contextmanager
 def naming(path: Path) -> Generator[None]:
     """Add `path` to any OSError that has no file name."""
