@@ -16,6 +16,7 @@ from corum.v2store.gojson import format_time
 from corum.values import JsonObject, value
 from corum.versions import Emulated
 
+_PROBED_KEY: Final = b"\0"
 _ALARMS: Final = {NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}
 _STATES: Final = {
     Role.FOLLOWER: "StateFollower",
@@ -55,12 +56,20 @@ class Monitoring:
         """Probe the read path, and call `then(None)` or `then(error text)`."""
 
         def failed(error: BaseException) -> None:
-            then(error.text if isinstance(error, errors.EtcdError) else str(error))
+            then(error.text if isinstance(error, errors.EtcdError) else str(error) or repr(error))
+
+        def read_store() -> None:
+            try:
+                self._node.store.get(_PROBED_KEY)
+            except Exception as error:  # whatever the storage engine raises is the probe's answer
+                failed(error)
+            else:
+                then(None)
 
         if serializable:
-            then(None)
+            read_store()
         else:
-            self._node.reads.confirm(lambda: then(None), failed)
+            self._node.reads.confirm(read_store, failed)
 
     def set_constants(self, emulated: Emulated, features: Mapping[str, bool]) -> None:
         node_metrics.set_constants(self._node.metrics, self._node, emulated, features)

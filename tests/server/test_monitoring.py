@@ -1,0 +1,26 @@
+"""The reads behind the health probes."""
+
+import pytest
+
+from corum.backend import BackendCorrupt, schema
+from corum.server.services.monitoring import Monitoring
+from support.lone_node import Lone
+
+
+class Damaged:
+    def get(self, key: bytes) -> bytes:
+        raise BackendCorrupt("a page is damaged")
+
+
+@pytest.mark.parametrize("serializable", [True, False])
+def test_a_probe_fails_if_the_store_cannot_be_read(serializable: bool) -> None:
+    lone = Lone()
+    results: list[str | None] = []
+
+    def probe() -> None:
+        Monitoring(lone.node).read(serializable, results.append)
+
+    lone.turn(0, probe)
+    lone.backend.buckets[schema.CURRENT].committed(Damaged())
+    lone.turn(0, probe)
+    assert results == [None, "a page is damaged"]
