@@ -1,4 +1,4 @@
-"""Go's `etcdutl snapshot restore --bump-revision` leaves an empty row that no compaction removes.
+"""`etcdutl snapshot restore --bump-revision` leaves an empty row that no compaction removes.
 
 Go's etcd treats it as the empty key: no request sees it, but the hash covers it.
 """

@@ -13,6 +13,7 @@ from corum.backend.bbolt import Database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
+from corum.mvcc.revision import stored_key
 from corum.mvcc.store import Store
 from corum.raft.messages import ConfState, EntryType, HardState
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot, codec, valid_snapshots
@@ -249,6 +250,7 @@ def test_bumped_revision_marks_all_before_as_compacted(run, deep: Path, tmp_path
     backend = LmdbBackend(DataDir(tmp_path / "n").backend)
     store = Store(backend)
     assert (store.revision, store.compacted) == (1464, 1464)
+    assert backend.bucket(schema.KEY).last() == (stored_key(1464, 0), b"")  # as in Go's etcdutl
     backend.close()
 
 

@@ -173,9 +173,11 @@ class Restore:
         """Raise the revision, so that revisions that clients saw in the old cluster are not reused.
 
         It is stored as a scheduled compaction, so all earlier revisions are compacted at start.
+        Go's etcdutl also writes an empty row at that revision, which the members' hashes cover.
         """
         last = backend.bucket(schema.KEY).last()
         revision = (main_of(last[0]) if last else 0) + self.bump_revision
+        backend.put(schema.KEY, stored_key(revision, 0), b"")
         backend.put(schema.META, schema.SCHEDULED_COMPACT, stored_key(revision, 0))
         logs.get().info("marking revision compacted", revision=revision)
 
