@@ -3,14 +3,14 @@ wrong permissions that they must find."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
 
-from corum.auth.records import Role
-from corum.auth.store import AuthStore
 from corum.auth.tokens import SimpleTokens
 from corum.server.auth.authenticator import Auth
+from corum.server.auth.user_operations import UserOperations
 from corum.sim.checkers.auth_model import ALL, OFF, Fact, Facts
 from corum.sim.cluster_simulation import ClusterSimulation
 from corum.sim.environment.world import Violation
@@ -64,10 +64,21 @@ def test_a_range_permission_covers_each_key_and_disabled_auth_allows_all() -> No
     assert not facts.may_do("u", "read", ("p0", ""), 20, 20)
 
 
-def _put_role_without_looking(self: AuthStore, role: Role) -> None:
-    """A broken version that keeps using the old permissions of a role that was used before."""
-    self._roles[role.name] = role
-    self._backend.put("authRoles", role.name.encode(), role.encode())
+def _keeping_old_permissions(
+    self: UserOperations, by_number: Any = UserOperations.by_number
+) -> dict[int, Any]:
+    """Return operations after which users keep the permissions that they have used before.
+
+    `AuthStore` is compiled, so its own methods cannot be replaced.
+    """
+
+    def run(operation: Any, request: Any) -> bytes:
+        cached = dict(self._store._access)
+        result = operation(request)
+        self._store._access.update(cached)
+        return result
+
+    return {number: partial(run, operation) for number, operation in by_number(self).items()}
 
 
 def _nothing(self: Any, *_: Any) -> None:
@@ -78,7 +89,7 @@ def _nothing(self: Any, *_: Any) -> None:
 @pytest.mark.parametrize(
     ("where", "name", "broken"),
     [
-        (AuthStore, "_put_role", _put_role_without_looking),
+        (UserOperations, "by_number", _keeping_old_permissions),
         (SimpleTokens, "forget_user", _nothing),
         (Auth, "refusal", _nothing),
     ],
@@ -92,5 +103,5 @@ def test_wrong_permissions_are_detected(
         for seed in range(80_001, 80_031):
             ClusterSimulation(seed, features=Features(auth=True)).run()
 
-    with pytest.raises(Violation, match=r"right|token|differ"):
+    with pytest.raises(Violation, match=r"right|permissions|token|differ"):
         run_some()
