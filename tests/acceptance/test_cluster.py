@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shutil
-import time
 
 import pytest
 
@@ -193,12 +192,12 @@ def test_initial_cluster_must_match(t):
     """-initial-cluster must agree with -initial-advertise-peer-urls, or the member does not
     start."""
     s = t.etcd(name="infra0", cluster="infra0=http://127.0.0.1:1", ready=False)
-    t.check(s.wait_exit(10) != 0, "exit status 0")
+    t.check(s.wait_exit() != 0, "exit status 0")
     t.check(
         "initial-cluster" in s.log() and "initial-advertise-peer-urls" in s.log(), s.log()[-500:]
     )
     s = t.etcd(name="infra9", cluster="infra0=http://127.0.0.1:1", ready=False)
-    t.check(s.wait_exit(10) != 0, "a name that is not in -initial-cluster")
+    t.check(s.wait_exit() != 0, "a name that is not in -initial-cluster")
 
 
 def test_the_cluster_token_determines_the_ids(t):
@@ -222,7 +221,7 @@ def test_members_of_another_cluster_are_rejected(t):
     b = t.etcd(
         name="b", peer=peer, cluster=f"a={a.peer_url},b={peer}", state="existing", ready=False
     )
-    t.check(b.wait_exit(15) != 0, "a member that nobody added must not start")
+    t.check(b.wait_exit() != 0, "a member that nobody added must not start")
     t.check([m["name"] for m in a.members()] == ["a"], "members")
     t.run("etcdctl put foo bar", "OK", server=a)
 
@@ -341,7 +340,7 @@ def test_v3_stays_available_after_failures_and_restarts(t):
     """once complete, a member that fails or a restart of the cluster changes nothing for v3."""
     ms = t.cluster(3, start=False)
     ms[0].start(ready=False), ms[1].start(ready=False)
-    time.sleep(1.5)
+    t.leader(ms[:2])
     ms[2].start(ready=False)
     for m in ms:
         m.ready()
@@ -429,7 +428,7 @@ def test_remove_member(t):
         lambda: t.run("etcdctl member remove " + i, rc=None, server=lead).rc == 0,
         every=0.5,
     )
-    gone.wait_exit(15)
+    gone.wait_exit()
     t.check(gone.name not in [m["name"] for m in lead.members()], "members")
     t.run("etcdctl put foo bar", "OK", server=lead)
 

@@ -1,7 +1,5 @@
 """Proxy mode: an etcd that is no member and forwards."""
 
-import time
-
 import pytest
 
 from support.acceptance.commands import wait_until
@@ -78,7 +76,6 @@ def test_forwards_watch(t):
     m = t.etcd(name="infra0")
     p = proxy(t, [m], "on")
     w = t.wait_http("curl http://127.0.0.1:2379/v2/keys/foo?wait=true", p)
-    time.sleep(0.7)
     t.curl("curl http://127.0.0.1:2379/v2/keys/foo -XPUT -d value=bar", m).expect(201)
     t.check(w.result().json["node"]["value"] == "bar", "event")
 

@@ -167,7 +167,7 @@ def test_wal_crc(t):
         f.seek(at)
         f.write(b"WWWW")
     s.start(ready=False)
-    t.check(s.wait_exit(15) != 0, "a server with a damaged log must not start")
+    t.check(s.wait_exit() != 0, "a server with a damaged log must not start")
     t.check("crc" in s.log().lower(), s.log()[-500:])
 
 

@@ -3,11 +3,11 @@ locks, queues, election, load balancing."""
 
 import json
 import threading
-import time
 
 import pytest
 
 from support.acceptance.commands import wait_until
+from support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
 K = "curl http://127.0.0.1:2379/v2/keys"
@@ -23,7 +23,7 @@ def together(n, fn):
 
     ths = [threading.Thread(target=work, args=(i,), daemon=True) for i in range(n)]
     [x.start() for x in ths]
-    [x.join(20) for x in ths]
+    [x.join(WAIT_S) for x in ths]
     return out
 
 
@@ -31,8 +31,8 @@ def test_service_discovery(t):
     """services register under a topic with a TTL, renew it, and are found; a dead one drops
     out."""
     t.etcd()
-    t.curl(K + "/services/web/a -XPUT -d value=10.0.0.1:80 -d ttl=2").expect(201)
-    t.curl(K + "/services/web/b -XPUT -d value=10.0.0.2:80 -d ttl=2").expect(201)
+    t.curl(K + "/services/web/a -XPUT -d value=10.0.0.1:80 -d ttl=600").expect(201)
+    t.curl(K + "/services/web/b -XPUT -d value=10.0.0.2:80 -d ttl=600").expect(201)
     w = t.wait_http(
         f"curl 'http://127.0.0.1:2379/v2/keys/services/web?wait=true&recursive=true&waitIndex={int(t.curl(K + '/services').headers['X-Etcd-Index']) + 1}'"
     )
@@ -41,11 +41,10 @@ def test_service_discovery(t):
         return sorted(n["key"] for n in t.curl(K + "/services/web").json["node"].get("nodes", []))
 
     t.check(names() == ["/services/web/a", "/services/web/b"], "registered")
-    for _ in range(8):
-        t.curl(K + "/services/web/a?prevExist=true -XPUT -d value=10.0.0.1:80 -d ttl=2").expect(200)
-        time.sleep(0.4)
-    t.check(names() == ["/services/web/a"], "b sent no heartbeat")
-    t.check(w.result().json["action"] in ("update", "expire"), "the change is told")
+    t.curl(K + "/services/web/a?prevExist=true -XPUT -d value=10.0.0.1:80 -d ttl=600").expect(200)
+    t.curl(K + "/services/web/b?prevExist=true -XPUT -d value=10.0.0.2:80 -d ttl=1").expect(200)
+    wait_until("b drops out", lambda: names() == ["/services/web/a"])
+    t.check(w.result().json["action"] == "update", "the watcher sees the heartbeat")
 
 
 def test_configuration(t):
@@ -61,7 +60,7 @@ def test_configuration(t):
         while got[i][-1] != "v3":
             r = t.curl(
                 f"curl 'http://127.0.0.1:2379/v2/keys/config/db?wait=true&waitIndex={at}'",
-                timeout=10,
+                timeout=WAIT_S,
             )
             got[i].append(r.json["node"]["value"])
             at = r.json["node"]["modifiedIndex"] + 1
@@ -71,7 +70,7 @@ def test_configuration(t):
     wait_until("both have read", lambda: all(got))
     for v in ("v1", "v2", "v3"):
         t.curl(K + "/config/db -XPUT -d value=" + v).expect(200)
-    [x.join(10) for x in ths]
+    [x.join(WAIT_S) for x in ths]
     t.check(got == [["v0", "v1", "v2", "v3"]] * 2, str(got))
 
 
@@ -112,7 +111,7 @@ def test_progress_reports(t):
     """a sub-task reports progress in a temporary directory; its manager watches; it goes with the
     task."""
     t.etcd()
-    t.curl(K + "/tasks/1 -XPUT -d dir=true -d ttl=3").expect(201)
+    t.curl(K + "/tasks/1 -XPUT -d dir=true -d ttl=600").expect(201)
     at = int(t.curl(K + "/tasks").headers["X-Etcd-Index"]) + 1
     for p in ("10", "60", "100"):
         w = t.wait_http(
@@ -122,10 +121,12 @@ def test_progress_reports(t):
         r = w.result().json
         t.check(r["node"]["value"] == p, str(r))
         at = r["node"]["modifiedIndex"] + 1
+    last = t.curl(K + "/tasks/1?prevExist=true -XPUT -d dir=true -d ttl=1").json
+    at = last["node"]["modifiedIndex"] + 1
     w = t.wait_http(
         f"curl 'http://127.0.0.1:2379/v2/keys/tasks?wait=true&recursive=true&waitIndex={at}'"
     )
-    r = w.result(8).json
+    r = w.result().json
     t.check((r["action"], r["node"]["key"]) == ("expire", "/tasks/1"), str(r))
 
 
@@ -188,13 +189,14 @@ def test_queue_condition(t):
     t.etcd()
     t.curl(K + "/queue/condition -XPUT -d value=0").expect(201)
     started = []
+    first = int(t.curl(K + "/queue").headers["X-Etcd-Index"]) + 1
 
     def runner():
-        at = int(t.curl(K + "/queue").headers["X-Etcd-Index"]) + 1
+        at = first
         while True:
             r = t.curl(
                 f"curl 'http://127.0.0.1:2379/v2/keys/queue/condition?wait=true&waitIndex={at}'",
-                timeout=10,
+                timeout=WAIT_S,
             ).json
             at = r["node"]["modifiedIndex"] + 1
             if r["node"]["value"] == "4":
@@ -211,7 +213,6 @@ def test_queue_condition(t):
 
     th = threading.Thread(target=runner, daemon=True)
     th.start()
-    time.sleep(0.3)
 
     def ready(i):
         t.curl(K + f"/queue -XPOST -d value=task{i}")
@@ -221,21 +222,16 @@ def test_queue_condition(t):
                 return
 
     together(4, ready)
-    th.join(10)
+    th.join(WAIT_S)
     t.check(started == [4], f"all four tasks must be there when the work starts: {started}")
 
 
 def test_monitoring(t):
     """heartbeats with a TTL: a silent node is noticed by its watcher at once."""
     t.etcd()
-    t.curl(K + "/nodes/n1 -XPUT -d value=alive -d ttl=1").expect(201)
-    w = t.wait_http("curl http://127.0.0.1:2379/v2/keys/nodes/n1?wait=true")
-    began = time.monotonic()
-    r = w.result(6).json
-    t.check(
-        r["action"] == "expire",
-        f"{r} after {time.monotonic() - began:.1f} s",
-    )
+    beat = t.curl(K + "/nodes/n1 -XPUT -d value=alive -d ttl=1").json["node"]["modifiedIndex"]
+    r = t.wait_http(f"curl 'http://127.0.0.1:2379/v2/keys/nodes/n1?wait=true&waitIndex={beat + 1}'")
+    t.check(r.result().json["action"] == "expire", r.result().text)
 
 
 def test_election(t):
@@ -243,18 +239,15 @@ def test_election(t):
     t.etcd()
 
     def stand(i):
-        return t.curl(K + f"/leader?prevExist=false -XPUT -d value=node{i} -d ttl=2").status
+        return t.curl(K + f"/leader?prevExist=false -XPUT -d value=node{i} -d ttl=600").status
 
     got = together(5, stand)
     t.check(sorted(got) == [201] + [412] * 4, str(got))
     leader = t.curl(K + "/leader").json["node"]["value"]
-    for _ in range(4):
-        t.curl(K + f"/leader?prevValue={leader} -XPUT -d value={leader} -d ttl=2").expect(200)
-        time.sleep(0.7)
-    t.check(
-        t.curl(K + "/leader").json["node"]["value"] == leader,
-        "the leader keeps its term by heartbeats",
-    )
+    heartbeat = K + f"/leader?prevValue={leader} -XPUT -d value={leader} -d ttl="
+    t.curl(heartbeat + "600").expect(200)
+    t.check(stand(9) == 412, "the leader keeps its term by heartbeats")
+    t.curl(heartbeat + "1").expect(200)
     wait_until("the term ends", lambda: t.curl(K + "/leader").status == 404)
     got = together(4, stand)
     t.check(sorted(got) == [201] + [412] * 3, str(got))

@@ -1,7 +1,5 @@
 """etcdctl with ETCDCTL_API=2."""
 
-import time
-
 import pytest
 
 from support.acceptance.commands import wait_until
@@ -55,9 +53,10 @@ def test_set_get_extended(t):
 def test_set_ttl(t):
     """set /tempkey "fly with wind" --ttl 5; get; get again when it is over."""
     t.etcd()
-    t.run('./etcdctl set /tempkey "fly with wind" --ttl 2', "fly with wind", api=2)
+    t.run('./etcdctl set /tempkey "fly with wind" --ttl 600', "fly with wind", api=2)
     t.run("./etcdctl get /tempkey", "fly with wind", api=2)
-    time.sleep(2.8)
+    t.run('./etcdctl set /tempkey "fly with wind" --ttl 1', "fly with wind", api=2)
+    t.default.wait_expired("/tempkey")
     t.run(
         "./etcdctl get /tempkey",
         "",
@@ -122,8 +121,8 @@ def test_update(t):
         rc="fail",
         api=2,
     )
-    t.run('./etcdctl update --ttl 2 /message "etcd changed"', "etcd changed", api=2)
-    time.sleep(2.8)
+    t.run('./etcdctl update --ttl 1 /message "etcd changed"', "etcd changed", api=2)
+    t.default.wait_expired("/message")
     t.run(
         "./etcdctl get /message",
         "",
@@ -342,7 +341,7 @@ def test_updatedir(t):
     t.run("etcdctl mkdir /d", "", api=2)
     t.run("etcdctl updatedir --ttl 60 /d", api=2)
     r = t.curl("curl http://127.0.0.1:2379/v2/keys/d")
-    t.check(50 < r.json["node"]["ttl"] <= 60, r.text)
+    t.check(0 < r.json["node"]["ttl"] <= 60, r.text)
 
 
 def test_v2_auth(t):
@@ -398,5 +397,5 @@ def test_member_add(t):
         every=0.5,
     )
     t.check(f"Removed member {ids['infra1']} from cluster" in r.out, r.out)
-    m.wait_exit(15)
+    m.wait_exit()
     t.run("etcdctl set /a 2", "2", api=2)

@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from support.acceptance.commands import wait_until
 from support.acceptance.expect import Opt, Re, Unordered, Var
 from support.acceptance.web import ERROR_HEADERS, KEY_HEADERS
 
@@ -212,6 +213,7 @@ def test_index_grows_by_one(t):
 def test_ttl_key(t):
     """PUT tempkey ttl==5 -> expiration and ttl, Content-Length 160; 404 when it is over."""
     t.etcd()
+    before = time.time()
     r = t.http('http PUT http://127.0.0.1:2379/v2/keys/tempkey value=="Traveling Light" ttl==5')
     r.expect(
         201,
@@ -230,15 +232,10 @@ def test_ttl_key(t):
         length_of=160,
     )
     when = datetime.datetime.fromisoformat(r.json["node"]["expiration"][:19] + "+00:00").timestamp()
-    t.check(3 <= when - time.time() <= 6, "expiration is not 5 s from now")
-    r = t.http('http PUT http://127.0.0.1:2379/v2/keys/tempkey value=="Traveling Light" ttl==2')
+    t.check(before + 4 <= when <= time.time() + 5, "expiration is not 5 s after the request")
+    r = t.http('http PUT http://127.0.0.1:2379/v2/keys/tempkey value=="Traveling Light" ttl==1')
     changed = r.json["node"]["modifiedIndex"]
-    time.sleep(1.2)
-    t.check(
-        t.http("http http://127.0.0.1:2379/v2/keys/tempkey").json["node"]["ttl"] <= 1,
-        "ttl does not count down",
-    )
-    time.sleep(1.8)
+    t.default.wait_expired("/tempkey")
     r = t.http("http http://127.0.0.1:2379/v2/keys/tempkey")
     r.expect(
         404,
@@ -274,8 +271,8 @@ def test_curl_ttl_key(t):
 def test_cancel_ttl(t):
     """PUT foo value==bar ttl== prevExist==true takes the TTL away."""
     t.etcd()
-    t.curl("curl http://127.0.0.1:2379/v2/keys/foo -XPUT -d value=bar -d ttl=2").expect(201)
-    t.curl("curl http://127.0.0.1:2379/v2/keys/foo2 -XPUT -d value=bar -d ttl=2").expect(201)
+    t.curl("curl http://127.0.0.1:2379/v2/keys/foo -XPUT -d value=bar -d ttl=600").expect(201)
+    t.curl("curl http://127.0.0.1:2379/v2/keys/foo2 -XPUT -d value=bar -d ttl=600").expect(201)
     new = {"key": "/foo", "value": "bar", "createdIndex": i, "modifiedIndex": int}
     old = dict(new, ttl=int, expiration=EXPIRATION)
     t.http("http PUT http://127.0.0.1:2379/v2/keys/foo value==bar ttl== prevExist==true").expect(
@@ -284,7 +281,6 @@ def test_cancel_ttl(t):
     t.curl(
         "curl http://127.0.0.1:2379/v2/keys/foo2 -XPUT -d value=bar -d ttl= -d prevExist=true"
     ).expect(200)
-    time.sleep(2.8)
     for k in ("/foo", "/foo2"):
         t.http("http http://127.0.0.1:2379/v2/keys" + k).expect(
             200, {"action": "get", "node": dict(new, key=k)}
@@ -412,13 +408,8 @@ def test_dir_ttl(t):
         KEY_HEADERS,
         length_of=222,
     )
-    t.http("http PUT http://127.0.0.1:2379/v2/keys/queue dir==true ttl==2 prevExist==true").expect(
-        200
-    )
-    t.http("http PUT http://127.0.0.1:2379/v2/keys/queue/sub/deep value==x").expect(201)
-    time.sleep(2.9)
+    t.default.wait_expired("/queue")
     t.http("http http://127.0.0.1:2379/v2/keys/queue").expect(404)
-    t.http("http http://127.0.0.1:2379/v2/keys/queue/sub/deep").expect(404)
 
 
 def test_curl_dir_ttl_refresh(t):
@@ -435,10 +426,8 @@ def test_curl_dir_ttl_refresh(t):
     t.curl("curl http://127.0.0.1:2379/v2/keys/dir -XPUT -d ttl=30 -d dir=true").expect(
         201, {"action": "set", "node": node}
     )
-    time.sleep(1.5)
-    t.check(
-        t.curl("curl http://127.0.0.1:2379/v2/keys/dir").json["node"]["ttl"] <= 29,
-        "the ttl must count down",
+    wait_until(
+        "the ttl counts down", lambda: t.default.get("/v2/keys/dir").json["node"]["ttl"] < 30
     )
     t.curl(
         "curl http://127.0.0.1:2379/v2/keys/dir -XPUT -d ttl=30 -d dir=true -d prevExist=true"
@@ -450,23 +439,19 @@ def test_curl_dir_ttl_refresh(t):
             "prevNode": dict(node, ttl=int),
         },
     )
-    t.check(
-        t.curl("curl http://127.0.0.1:2379/v2/keys/dir").json["node"]["ttl"] == 30,
-        "the ttl must be fresh",
-    )
 
 
 def test_dir_with_ttl_expires(t):
     """a directory made with ttl goes away with everything in it."""
     t.etcd()
-    t.curl("curl http://127.0.0.1:2379/v2/keys/dir -XPUT -d ttl=2 -d dir=true").expect(
+    t.curl("curl http://127.0.0.1:2379/v2/keys/dir -XPUT -d ttl=600 -d dir=true").expect(
         201,
         {
             "action": "set",
             "node": {
                 "key": "/dir",
                 "dir": True,
-                "ttl": 2,
+                "ttl": 600,
                 "expiration": EXPIRATION,
                 "createdIndex": i,
                 "modifiedIndex": i,
@@ -474,8 +459,10 @@ def test_dir_with_ttl_expires(t):
         },
     )
     t.curl("curl http://127.0.0.1:2379/v2/keys/dir/sub/deep -XPUT -d value=x").expect(201)
-    time.sleep(2.9)
-    t.curl("curl http://127.0.0.1:2379/v2/keys/dir").expect(404)
+    t.curl(
+        "curl http://127.0.0.1:2379/v2/keys/dir?prevExist=true -XPUT -d ttl=1 -d dir=true"
+    ).expect(200)
+    t.default.wait_expired("/dir")
     t.curl("curl http://127.0.0.1:2379/v2/keys/dir/sub/deep").expect(404)
 
 

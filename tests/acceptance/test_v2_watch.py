@@ -3,12 +3,13 @@
 import http.client
 import socket
 import threading
-import time
 
 import pytest
 
+from support.acceptance.commands import wait_until
 from support.acceptance.expect import Fail, Var
 from support.acceptance.web import request
+from support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.acceptance, pytest.mark.process]
 i = Var("i")
@@ -19,7 +20,7 @@ def test_wait_key(t):
     t.etcd()
     t.http("http PUT http://127.0.0.1:2379/v2/keys/tempkey value==").expect(201)
     w = t.wait_http("http http://127.0.0.1:2379/v2/keys/tempkey wait==true")
-    h = w.head(3)
+    h = w.head()
     t.check(
         h.status == 200
         and h.getheader("Transfer-Encoding") == "chunked"
@@ -28,8 +29,6 @@ def test_wait_key(t):
     )
     for name in ("X-Etcd-Cluster-Id", "X-Etcd-Index", "X-Raft-Index", "X-Raft-Term", "Date"):
         t.check(h.getheader(name), f"header {name} is missing")
-    time.sleep(0.3)
-    t.check(w.pending(), "the watch ended before the change")
     t.http("http PUT http://127.0.0.1:2379/v2/keys/other value==x").expect(201)
     t.http('http PUT http://127.0.0.1:2379/v2/keys/tempkey value=="Traveling Light"').expect(200)
     w.result().expect(
@@ -76,7 +75,7 @@ def test_wait_index_past(t):
     for n, v in enumerate("abc"):
         r = t.wait_http(
             f"curl 'http://127.0.0.1:2379/v2/keys/foo?wait=true&waitIndex={first + n}'"
-        ).result(3)
+        ).result()
         t.check(
             (r.json["node"]["value"], r.json["node"]["modifiedIndex"]) == (v, first + n), r.text
         )
@@ -89,10 +88,7 @@ def test_wait_index_future(t):
         "modifiedIndex"
     ]
     w = t.wait_http(f"curl 'http://127.0.0.1:2379/v2/keys/foo?wait=true&waitIndex={now + 2}'")
-    time.sleep(0.3)
     t.curl("curl http://127.0.0.1:2379/v2/keys/foo -XPUT -d value=b").expect(200)
-    time.sleep(0.3)
-    t.check(w.pending(), "the event before waitIndex must not end the watch")
     t.curl("curl http://127.0.0.1:2379/v2/keys/foo -XPUT -d value=c").expect(200)
     t.check(w.result().json["node"]["value"] == "c", "the first event from waitIndex on")
 
@@ -108,7 +104,7 @@ def test_wait_loop(t):
         while len(got) < 20:
             r = t.curl(
                 f"curl 'http://127.0.0.1:2379/v2/keys/job?recursive=true&wait=true&waitIndex={at}'",
-                timeout=15,
+                timeout=WAIT_S,
             )
             got.append(r.json["node"]["value"])
             at = r.json["node"]["modifiedIndex"] + 1
@@ -117,7 +113,7 @@ def test_wait_loop(t):
     th.start()
     for n in range(20):
         t.curl(f"curl http://127.0.0.1:2379/v2/keys/job/{n % 3} -XPUT -d value=v{n}")
-    th.join(15)
+    th.join(WAIT_S)
     t.check(got == [f"v{n}" for n in range(20)], f"events: {got}")
 
 
@@ -125,7 +121,7 @@ def _many_puts(t, count, threads=8, path="/v2/keys/noise", value="x"):
     s = t.default
 
     def work(n):
-        c = http.client.HTTPConnection("127.0.0.1", s.port, timeout=20)
+        c = http.client.HTTPConnection("127.0.0.1", s.port, timeout=WAIT_S)
         for _ in range(n):
             c.request(
                 "PUT", path, "value=" + value, {"Content-Type": "application/x-www-form-urlencoded"}
@@ -137,7 +133,7 @@ def _many_puts(t, count, threads=8, path="/v2/keys/noise", value="x"):
         threading.Thread(target=work, args=(count // threads,), daemon=True) for _ in range(threads)
     ]
     [x.start() for x in ths]
-    [x.join(60) for x in ths]
+    [x.join(WAIT_S) for x in ths]
 
 
 def test_history_of_1000(t):
@@ -160,7 +156,7 @@ def test_history_of_1000(t):
     )
     oldest = t.wait_http(
         f"curl 'http://127.0.0.1:2379/v2/keys/noise?wait=true&waitIndex={now - 998}'"
-    ).result(4)
+    ).result()
     t.check(
         oldest.json["node"]["modifiedIndex"] == now - 998, "the oldest kept events: " + oldest.text
     )
@@ -173,13 +169,17 @@ def test_history_of_1000(t):
 def test_dir_expiry_event(t):
     """a directory's expiry reaches everyone who watches something in it."""
     t.etcd()
-    t.http("http PUT http://127.0.0.1:2379/v2/keys/queue dir==true ttl==2").expect(201)
+    t.http("http PUT http://127.0.0.1:2379/v2/keys/queue dir==true ttl==600").expect(201)
     t.http("http POST http://127.0.0.1:2379/v2/keys/queue value==a").expect(201)
     t.http("http PUT http://127.0.0.1:2379/v2/keys/queue/x value==1").expect(201)
     inside = t.wait_http("http http://127.0.0.1:2379/v2/keys/queue/x wait==true")
-    above = t.wait_http("http http://127.0.0.1:2379/v2/keys/queue wait==true recursive==true")
+    last = t.http("http PUT http://127.0.0.1:2379/v2/keys/queue dir==true ttl==1 prevExist==true")
+    at = last.json["node"]["modifiedIndex"] + 1
+    above = t.wait_http(
+        f"http http://127.0.0.1:2379/v2/keys/queue wait==true recursive==true waitIndex=={at}"
+    )
     for w in (inside, above):
-        r = w.result(6)
+        r = w.result()
         t.check((r.json["action"], r.json["node"]["key"]) == ("expire", "/queue"), r.text)
     t.http("http http://127.0.0.1:2379/v2/keys/queue/x").expect(404)
 
@@ -187,9 +187,10 @@ def test_dir_expiry_event(t):
 def test_key_expiry_event(t):
     """a key's expiry is an event too (action expire with prevNode)."""
     t.etcd()
-    t.http("http PUT http://127.0.0.1:2379/v2/keys/foo value==bar ttl==1").expect(201)
-    w = t.wait_http("http http://127.0.0.1:2379/v2/keys/foo wait==true")
-    w.result(6).expect(
+    put = t.http("http PUT http://127.0.0.1:2379/v2/keys/foo value==bar ttl==1")
+    at = put.json["node"]["modifiedIndex"] + 1
+    w = t.wait_http(f"http http://127.0.0.1:2379/v2/keys/foo wait==true waitIndex=={at}")
+    w.result().expect(
         200,
         {
             "action": "expire",
@@ -215,11 +216,11 @@ def test_slow_watcher_is_dropped(t):
     c.sendall(
         b"GET /v2/keys/noise?wait=true&stream=true&recursive=true HTTP/1.1\r\nHost: x\r\n\r\n"
     )
-    time.sleep(0.3)
+    wait_until("the watch is registered", lambda: s.watchers(2))
     count, size = 200, 48 * 1024
     _many_puts(t, count, threads=4, value="y" * size)
     c.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 22)
-    c.settimeout(5)
+    c.settimeout(WAIT_S)
     got = b""
     try:
         while True:

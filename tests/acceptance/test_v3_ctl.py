@@ -3,7 +3,6 @@
 import base64
 import json
 import re
-import time
 
 import pytest
 
@@ -247,7 +246,6 @@ def test_watch_interactive(t):
     """watch -i with `watch foo`, `watch zoo` typed in."""
     t.etcd()
     w = t.spawn("./etcdctl watch -i", stdin="watch foo\nwatch zoo\n")
-    time.sleep(0.5)
     t.run("./etcdctl put foo bar", "OK")
     w.wait_lines(3)
     t.run("./etcdctl put zoo val", "OK")
@@ -363,22 +361,23 @@ def test_lease_keep_alive(t):
     t.etcd()
     i = grant(t, 60)
     t.run(f"./etcdctl put --lease={i} foo bar", "OK")
-    i3 = grant(t, 3)
-    w = t.spawn("./etcdctl lease keep-alive " + i3)
-    w.wait_lines(3, 10)
-    t.check(w.out.startswith(f"lease {i3} keepalived with TTL(3)\n" * 3), repr(w.out))
+    short = grant(t, 12)
+    w = t.spawn("./etcdctl lease keep-alive " + short)
+    w.wait_lines(2)
+    t.check(w.out.startswith(f"lease {short} keepalived with TTL(12)\n" * 2), repr(w.out))
     t.run("./etcdctl lease keep-alive --once " + i, f"lease {i} keepalived with TTL(60)")
 
 
+@pytest.mark.long
 def test_lease_expiry(t):
     """a lease that runs out takes its keys along; keep-alive prevents it."""
     t.etcd()
-    i, j = grant(t, 8), grant(t, 8)
+    j = grant(t, 20)
+    t.spawn("./etcdctl lease keep-alive " + j)
+    i = grant(t, 20)  # without renewals, j would end first
     for k, lease in (("a1", i), ("a2", i), ("b", j)):
         t.run(f"./etcdctl put --lease={lease} {k} x", "OK")
-    t.spawn("./etcdctl lease keep-alive " + j)
     wait_until("a1 and a2 are gone", lambda: t.run("./etcdctl get --prefix a").out == "", every=0.3)
-    time.sleep(1)
     t.run("./etcdctl get b", "b\nx")
 
 
@@ -461,7 +460,7 @@ def test_watch_beyond_1000(t):
     g.send(w, {"create": {"key": "k", "start_revision": 2}})
     got = []
     while len(got) < 1200:
-        got += g.recv(w, 10)["events"]
+        got += g.recv(w)["events"]
     t.check(
         [e["kv"]["mod_revision"] for e in got] == list(range(2, 1202)),
         "all events, in revision order",

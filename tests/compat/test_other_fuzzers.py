@@ -17,6 +17,8 @@ pytestmark = [pytest.mark.compat, pytest.mark.process, pytest.mark.long]
 
 SEEDS = range(1, 51)
 OPS = 1_000
+TTL_TOLERANCE_S = 45
+"""A restart renews all leases, and the two programs may need this long for theirs."""
 WRONG = re.compile(r"^WRONG (.+?): answered", re.MULTILINE)
 
 
@@ -49,6 +51,7 @@ def test_the_differential_fuzzer_finds_only_known_differences(
     said = run(
         *(tools.need("differ"), "--ref", folder_of(newest), "--sut", folder_of(our_program)),
         *("--seed", seed, "--ops", OPS, "--out", tmp_path),
+        *("--ttl-tolerance", TTL_TOLERANCE_S),
         *("--ignore", ",".join(left_out)),
     )
     assert said.splitlines()[-1].startswith("ok: "), said

@@ -211,6 +211,15 @@ class Etcd:
     def members(self):
         return self.get("/v2/members").json["members"]
 
+    def wait_expired(self, key):
+        wait_until(f"{key} expires", lambda: self.get("/v2/keys" + key).status == 404)
+
+    def watchers(self, api):
+        if api == 2:
+            return self.get("/v2/stats/store").json["watchers"]
+        metrics = self.get("/metrics").text
+        return int(re.search(r"^etcd_debugging_mvcc_watcher_total (\d+)", metrics, re.M)[1])
+
     def grpc(self, timeout=WAIT_S):
         u = urllib.parse.urlsplit(self.client_url)
         c = grpcmini.Client(u.hostname, u.port, timeout)

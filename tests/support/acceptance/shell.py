@@ -8,7 +8,6 @@ import signal
 import struct
 import subprocess
 import sys
-import time
 import urllib.parse
 from pathlib import Path
 
@@ -210,33 +209,20 @@ class Shell:
             same_text(errors, err, what + " error output")
         return r
 
-    def spawn(self, line, api=3, server=None, endpoints=None, env=None, stdin=None, connected=True):
-        """Start a command in the background (a watch, say) and wait until it has connected."""
+    def spawn(self, line, api=3, server=None, endpoints=None, env=None, stdin=None):
+        """Start a command in the background, and wait until the member has registered its watches."""
         server = server or self.default
-        before = self._links(server) if connected and server else 0
+        count = stdin.count("watch ") if stdin else int("watch " in line)
+        wanted = server.watchers(api) + count if count else 0
         p = Proc(self.argv(line, server, endpoints), self._env(api, env), self.dir, stdin)
         self.procs.append(p)
-        if connected and server:
+        if count:
             wait_until(
-                f"`{line}` connected",
-                lambda: self._links(server) > before or p.p.poll() is not None,
+                f"`{line}` watches",
+                lambda: server.watchers(api) >= wanted or p.p.poll() is not None,
                 every=0.05,
             )
-            time.sleep(0.6)
         return p
-
-    def _links(self, server):
-        """Established connections to a server's client port."""
-        n = 0
-        for path in ("/proc/net/tcp", "/proc/net/tcp6"):
-            try:
-                with open(path) as f:
-                    for row in f.readlines()[1:]:
-                        cols = row.split()
-                        n += cols[3] == "01" and int(cols[2].rsplit(":", 1)[1], 16) == server.port
-            except OSError:
-                pass
-        return n
 
     # ---- HTTP
     def _here(self, url, server):
@@ -260,10 +246,11 @@ class Shell:
         return self._send(parse_httpie(line), server, timeout)
 
     def wait_http(self, line, server=None, timeout=WAIT_S):
-        """A watch (curl or httpie command line) in the background."""
+        """Start a watch (curl or httpie command line), and wait until it is registered."""
         method, url, _, _ = (parse_curl if line.startswith("curl") else parse_httpie)(line)
         w = Waiter(method, self._here(url, server), timeout)
         self.closers.append(w.close)
+        w.head()
         return w
 
     def post(self, path, body, server=None, headers=None, timeout=WAIT_S):

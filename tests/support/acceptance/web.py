@@ -15,6 +15,7 @@ from pathlib import Path
 
 from support.acceptance.expect import Fail, same_json
 from support.certificates import Authority
+from support.waiting import WAIT_S
 
 
 class Resp:
@@ -81,7 +82,7 @@ def tls_file(name):
     return _certificates()[name]
 
 
-def request(method, url, body=None, headers=None, timeout=8, follow=True, cert=None):
+def request(method, url, body=None, headers=None, timeout=WAIT_S, follow=True, cert=None):
     """cert (https only): None any server certificate, with the client's own; True / False: the
     server's certificate is checked, with / without the client's own."""
     u = urllib.parse.urlsplit(url)
@@ -174,7 +175,7 @@ class Waiter:
             self.error = e
         self.headed.set()
 
-    def head(self, timeout=5):
+    def head(self, timeout=WAIT_S):
         if not self.headed.wait(timeout) or self.r is None:
             raise Fail(f"the waiting request got no response headers ({self.error})")
         return self.r
@@ -189,7 +190,7 @@ class Waiter:
     def pending(self):
         return self.raw is None and self.error is None
 
-    def result(self, timeout=8):
+    def result(self, timeout=WAIT_S):
         self.thread.join(timeout)
         if self.raw is None:
             raise Fail("the waiting request got no body (%s)" % (self.error or "still waiting"))
