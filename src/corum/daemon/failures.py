@@ -12,15 +12,17 @@ from corum.wal import SnapshotNotFound, WalBehindBackend, WalCorrupt, WalFilesMi
 
 FREE_SPACE: Final = "free space on the disk or raise its quota, then start this member again"
 REPLACE_FILES: Final = (
-    "in a cluster: remove this member (etcdctl member remove), delete its data directory, add it "
-    "again; alone: restore the newest snapshot (etcdutl snapshot restore)"
+    "in a cluster: start this member with `corum member run`, or remove it (etcdctl member "
+    "remove), move its data directory aside and add it again; alone: restore the newest snapshot "
+    "(etcdutl snapshot restore)"
 )
 CHECK_DISK: Final = (
     "check the disk (dmesg, smartctl), then start this member again: it has every acknowledged "
     f"write; if the disk has to be replaced, {REPLACE_FILES}"
 )
 REJOIN: Final = (
-    "this member has lost data and must not vote under its old id: check --data-dir, or remove it "
+    "this member has lost data and must not vote under its old id: check --data-dir, or start it "
+    "with `corum member run`, or remove it "
     "(etcdctl member remove), add it again and start it with an empty data directory"
 )
 RESTORE_DATABASE: Final = (

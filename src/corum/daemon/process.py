@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from corum import versions
 from corum.config import Config
-from corum.daemon import descriptors, failures, other_cluster, tls
+from corum.daemon import data_loss, descriptors, failures, other_cluster, tls
 from corum.daemon.from_flags import settings_of
 from corum.daemon.initial_members import of_flags
 from corum.daemon.settings import Settings
@@ -51,12 +51,14 @@ def _exit_during_start(number: int, frame: FrameType | None) -> None:
     os._exit(0)
 
 
+def _data_dir(settings: Settings) -> DataDir:
+    wal_dir = Path(settings.wal_dir) if settings.wal_dir else None
+    return DataDir(Path(settings.data_dir or ""), wal_dir)
+
+
 def has_run(settings: Settings) -> bool:
     """Whether a log exists, in which case the bootstrap flags are ignored."""
-    data = DataDir(
-        Path(settings.data_dir or ""), Path(settings.wal_dir) if settings.wal_dir else None
-    )
-    return data.has_wal()
+    return _data_dir(settings).has_wal()
 
 
 class Daemon:
@@ -133,6 +135,7 @@ class Daemon:
         try:
             self.runtime.run()
         except failures.DATA_LOST as error:
+            data_loss.record(_data_dir(settings), error)
             _log.fatal("this member has lost its data", **failures.fields(error))
             return 1
         # caused by a bug, or by impossible data from a disk or peer: stopping is safer than
@@ -273,6 +276,7 @@ class Daemon:
         logs.get(name).log(level, message, fields)
 
     def _ready(self) -> None:
+        data_loss.forget(_data_dir(self.runtime.settings))
         for address in self.runtime.addresses:
             _log.info("ready to serve client requests")
             secure = any(tls.is_secure(url) for url in self.config.listen_client_urls)

@@ -9,6 +9,9 @@ import pytest
 
 import corum
 from corum.cli.member.local_data import examine, set_aside, was_set_aside
+from corum.daemon import boot, data_loss
+from corum.membership.bootstrap import AlreadyBootstrapped
+from corum.raft import LogLost
 from corum.wal import DataDir
 from support import servers
 
@@ -49,6 +52,7 @@ CASES: dict[str, tuple[Callable[[DataDir], object], str]] = {
     "log overwritten": (lambda d: overwrite(segment(d), 5_000, 8), "damaged"),
     "log emptied": (lambda d: os.truncate(segment(d), 0), "damaged"),
     "log cut short": (lambda d: os.truncate(segment(d), 5_000), "doubtful"),
+    "loss noted by etcd": (lambda d: data_loss.record(d, LogLost("too short")), "doubtful"),
     "log missing": (lambda d: shutil.rmtree(d.wal), "damaged"),
     "database missing": (lambda d: d.backend.unlink(), "damaged"),
     "database emptied": (lambda d: os.truncate(d.backend, 0), "damaged"),
@@ -68,6 +72,18 @@ def test_the_state_is_recognized(data: DataDir, case: str) -> None:
 def test_a_lone_member_with_a_shortened_log_is_recognized(data: DataDir) -> None:
     os.truncate(segment(data), 5_000)
     assert examine(data).is_alone
+
+
+def test_a_log_that_etcd_created_under_a_used_id_is_damaged(tmp_path: Path) -> None:
+    data, urls = DataDir(tmp_path), ["http://127.0.0.1:2380"]
+    data.create()
+    first = boot.new_members({"m1": urls}, "token", "m1", urls)
+    wal = boot.create(data, first, segment_bytes=1 << 16).wal
+    assert wal is not None
+    wal.close()
+    assert (examine(data).state, examine(data).is_blank) == ("good", True)
+    data_loss.record(data, AlreadyBootstrapped(first.local))
+    assert examine(data).state == "damaged"
 
 
 def test_an_unreadable_directory_is_an_error_and_not_damage(data: DataDir) -> None:

@@ -11,6 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from corum.daemon import boot, data_loss
+from corum.membership.bootstrap import FirstList
+from corum.raft import LogLost
+from corum.values import ClusterId, MemberId
+from corum.wal import DataDir
 from support.member_run import (
     MEMBER_RUN,
     checked_load,
@@ -21,7 +26,7 @@ from support.member_run import (
 )
 from support.production import Production, running
 from support.servers import Program, Server
-from support.waiting import until
+from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(400)]
 
@@ -83,6 +88,19 @@ def test_a_member_that_still_runs_is_not_removed(three: Production) -> None:
     assert member_ids(three) == before
 
 
+def test_a_forgotten_force_new_cluster_does_not_split_the_cluster(three: Production) -> None:
+    member = three.follower()
+    flags = member.flags
+    member.stop()
+    member.flags = [*flags, "--force-new-cluster"]
+    try:
+        assert member.spawn().wait(WAIT_S) == 1
+    finally:
+        member.flags = flags
+    assert "would start a second cluster" in member.tail()
+    wait_until_voting(member.spawn())
+
+
 def test_no_second_cluster_starts_beside_a_survivor(three: Production) -> None:
     survivor, *lost = three.members.values()
     for member in three.members.values():
@@ -141,6 +159,43 @@ def test_damaged_files_are_kept_and_a_kill_at_each_step_does_no_harm(three: Prod
     assert kept.read_bytes() == b"damaged" * 9_000
     assert member_ids(three).keys() == three.members.keys()
     assert member_ids(three)[member.name] != old_id
+
+
+@pytest.mark.long
+def test_a_member_that_etcd_found_outdated_returns_at_its_next_start(three: Production) -> None:
+    member = three.follower()
+    old_id = member_ids(three)[member.name]
+    member.stop()
+    data_loss.record(DataDir(member.data_dir), LogLost("commit 39 is after the last index 18"))
+    wait_until_voting(member.spawn())
+    assert member_ids(three)[member.name] != old_id
+
+
+@pytest.mark.long
+def test_a_learner_that_was_removed_before_it_got_data_joins_again(three: Production) -> None:
+    member = three.follower()
+    with three.client() as root:
+        cluster_id = ClusterId(root.status().header.cluster_id)
+    wipe(member)
+    data = DataDir(member.data_dir)
+    data.create()
+    wal = boot.join(data, FirstList(cluster_id, MemberId(7), ())).wal
+    assert wal is not None
+    wal.close()
+    wait_until_voting(member.spawn())
+
+
+@pytest.mark.long
+def test_a_founder_that_was_removed_before_its_start_joins_again(three: Production) -> None:
+    member = three.follower()
+    with three.client() as root:
+        cluster_id = root.status().header.cluster_id
+    wipe(member)
+    wait_until_voting(member.spawn())  # this removes the founder's id
+    wipe(member)
+    (member.data_dir / "member").mkdir(parents=True)
+    (member.data_dir / f"member/bootstrap-{cluster_id:x}").touch()
+    wait_until_voting(member.spawn())
 
 
 @pytest.mark.long

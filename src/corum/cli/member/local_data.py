@@ -15,7 +15,10 @@ from corum.backend import BackendCorrupt, schema
 from corum.backend.bbolt_format import BboltError
 from corum.backend.lmdb_read import check_rows
 from corum.cli.etcdutl.stopped import consistent_index, open_backend, read_log
-from corum.daemon.received_databases import whole_of
+from corum.daemon import data_loss
+from corum.daemon.received_databases import taken_over_index, whole_of
+from corum.membership.bootstrap import FIRST_TERM
+from corum.membership.members import Member
 from corum.pb import etcdserver
 from corum.values import value
 from corum.wal import DataDir, SnapshotFiles, SnapshotNotFound, WalCorrupt, WalFilesMissing
@@ -35,7 +38,10 @@ class Examined:
     reason: str = ""
     member_id: int = 0
     is_alone: bool = False
-    """Whether the data lists this member as the only one. Set only for doubtful data."""
+    """Whether the data lists this member as the only voter. Set only for doubtful data."""
+    cluster_id: int = 0
+    is_blank: bool = False
+    """Whether the log holds nothing from a leader yet."""
 
 
 def examine(data: DataDir) -> Examined:
@@ -80,19 +86,24 @@ def _read(data: DataDir) -> Examined:
             return Examined("damaged", f"{data.wal} holds no log")
         return Examined("empty")
     log = read_log(data)
-    member_id = etcdserver.Metadata.FromString(log.replay.metadata or b"").NodeID
-    if not member_id:
+    ids = etcdserver.Metadata.FromString(log.replay.metadata or b"")
+    if not ids.NodeID:
         return Examined("damaged", f"the log in {data.wal} names no member")
     applied = _read_backend(data)
     first = log.snapshot.index if log.snapshot else 0
     newer = (whole_of(data.backend, first), SnapshotFiles(data.snap).database_path(first))
     if applied < first and not any(path.exists() for path in (*newer, data.bbolt)):
         return Examined("damaged", f"{data.backend} is missing or older than the log's snapshot")
-    last = log.replay.entries[-1].index if log.replay.entries else first
-    if applied > last and not data.bbolt.exists():
+    entries = log.replay.entries
+    is_blank = not first and (not entries or entries[-1].term <= FIRST_TERM)
+    if lost := data_loss.recorded(data):
+        return Examined("damaged" if is_blank else "doubtful", lost, ids.NodeID)
+    last = entries[-1].index if entries else first
+    # Go etcd may apply an entry while writing it, so its database proves nothing.
+    if applied > last and not data.bbolt.exists() and applied > taken_over_index(data):
         reason = f"the log ends at entry {last}, but the database holds entry {applied}"
-        return Examined("doubtful", reason, member_id, _count_members(data) == 1)
-    return Examined("good", "", member_id)
+        return Examined("doubtful", reason, ids.NodeID, _voters(data) == [ids.NodeID])
+    return Examined("good", member_id=ids.NodeID, cluster_id=ids.ClusterID, is_blank=is_blank)
 
 
 def _read_backend(data: DataDir) -> int:
@@ -106,10 +117,11 @@ def _read_backend(data: DataDir) -> int:
         return consistent_index(saved)
 
 
-def _count_members(data: DataDir) -> int:
+def _voters(data: DataDir) -> list[int]:
     with open_backend(data) as saved:
         found = (bucket for bucket in saved.buckets() if bucket.name == schema.MEMBERS.encode())
-        return sum(len(rows) for bucket in found for rows in bucket.scan())
+        rows = [row for bucket in found for batch in bucket.scan() for _, row in batch]
+        return [member.id for member in map(Member.from_json, rows) if not member.is_learner]
 
 
 def set_aside(data: DataDir) -> Path:

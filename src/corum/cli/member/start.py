@@ -33,7 +33,7 @@ from corum.daemon import boot, failures, host_names, tls
 from corum.daemon.from_flags import settings_of
 from corum.daemon.initial_members import check_version
 from corum.daemon.joining import Running, cluster_version
-from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, USER_EMPTY
+from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS, USER_EMPTY
 from corum.membership.bootstrap import BootstrapError, FirstList, static
 from corum.membership.members import cluster_id, member_id
 from corum.telemetry import logs
@@ -107,8 +107,15 @@ class Start:
         self._data.create()
         self._data.lock()
         found = local_data.examine(self._data)
+        is_forced = self._config.force_new_cluster
+        answers = self._ask(self._other_urls) if found.is_blank or is_forced else {}
+        if is_forced:
+            _require_none_runs(answers)
+        if _is_void(answers, found.cluster_id, found.member_id):
+            reason = "the log holds no data, and the cluster does not expect this member"
+            found = local_data.Examined("damaged", reason)
         # With a shortened log, this member could elect another that lacks acknowledged writes.
-        votes_alone = found.is_alone or self._config.force_new_cluster
+        votes_alone = found.is_alone or is_forced
         if found.state == "good" or (found.state == "doubtful" and votes_alone):
             _log.info("starting with the existing data", member_id=f"{found.member_id:x}")
         else:
@@ -141,6 +148,8 @@ class Start:
                 except (AUTH_FAILED, AUTH_PERMISSION_DENIED, USER_EMPTY) as error:
                     reason = f"{error}: log in as root, with --user or with --cert and --key"
                     pause_s = LOGIN_PAUSE_S
+                except TOO_MANY_LEARNERS as error:
+                    reason = f"{error}: if no other member is joining, remove or promote a learner"
                 except (Blocked, ClientError) as error:
                     reason = str(error)
                 if reason != reported or time.monotonic() > remind_s:
@@ -158,7 +167,8 @@ class Start:
     def _attempt(self, beacon: Beacon) -> None:
         answers = self._ask(self._other_urls)
         running = {answer.cluster for answer in answers.values() if isinstance(answer, Running)}
-        if beacon.state == "agreed" and running == {self._new_id}:
+        is_founded = beacon.state == "agreed" and running == {self._new_id}
+        if is_founded and not _is_void(answers, self._new_id, self._founder_id()):
             return self._bootstrap()
         if running:
             return self._join(self._view(answers), beacon)
@@ -206,6 +216,10 @@ class Start:
             )
         if time.monotonic() < beacon.started_s + LISTEN_S:
             raise Blocked("listening for members of an earlier cluster")
+
+    def _founder_id(self) -> int:
+        config = self._config
+        return member_id(config.members[config.name], config.initial_cluster_token)
 
     def _bootstrap(self) -> None:
         config = self._config
@@ -285,6 +299,24 @@ class Start:
                 raise Blocked(f"{label(old)} still runs at {url}: stop it, or use another --name")
         if self._admin.is_connected(view, old):
             raise Blocked(f"{label(old)} still runs: the cluster is connected to it")
+
+
+def _require_none_runs(answers: Answers) -> None:
+    """Keep a forgotten --force-new-cluster from splitting a cluster that has recovered."""
+    for url, answer in answers.items():
+        if isinstance(answer, Running):
+            raise BootstrapError(
+                f"--force-new-cluster would start a second cluster beside the member at {url}: "
+                "remove the flag, or stop that member"
+            )
+
+
+def _is_void(answers: Answers, cluster: int, member: int) -> bool:
+    """Whether running members show that an id without data was removed, or has served before."""
+    running = [answer for answer in answers.values() if isinstance(answer, Running)]
+    known = [one for answer in running if answer.cluster == cluster for one in answer.members]
+    listed = [one for one in known if one.id == member]
+    return any(one.client_urls for one in listed) if listed else bool(known)
 
 
 def _own_tls(port: tls.PortTls | None) -> Tls | None:
