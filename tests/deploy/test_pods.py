@@ -13,6 +13,7 @@ from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.timeout(900)]
 MEMBERS = "StatefulSet/corum"
+ETCDCTL = ("etcdctl", "--dial-timeout=30s", "--command-timeout=30s")
 
 
 @pytest.fixture
@@ -38,7 +39,7 @@ def scale_up(node: Node, replicas: int, *values: str) -> None:
 
 
 def etcdctl(pod: Pod, words: str) -> str:
-    done = pod.execute("etcdctl", "--dial-timeout=30s", "--command-timeout=30s", *words.split())
+    done = pod.execute(*ETCDCTL, *words.split())
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -85,7 +86,7 @@ def test_first_start_lost_volume_new_addresses_and_scaling(node: Node) -> None:
     five = voters(node)
     assert len(five) == 5
     for name in ("corum-4", "corum-3"):
-        remove = ("etcdctl", "member", "remove", five[name])
+        remove = (*ETCDCTL, "member", "remove", five[name])
         until(lambda words=remove: "unhealthy" not in node.pods["corum-0"].execute(*words).stderr)
         node.pods[name].process.wait(2 * WAIT_S)
         node.delete(name)

@@ -28,6 +28,9 @@ spec:
               etcdctl auth enable
           env:
             - {name: ETCDCTL_ENDPOINTS, value: {{ include "corum.serviceUrl" . | quote }}}
+            # On a busy node, etcdctl's defaults of 2 s and 5 s would use up the Job's retries.
+            - {name: ETCDCTL_DIAL_TIMEOUT, value: 30s}
+            - {name: ETCDCTL_COMMAND_TIMEOUT, value: 30s}
             {{- include "corum.login" . | indent 12 }}
           resources:
             requests: {cpu: 50m, memory: 64Mi}
