@@ -18,7 +18,7 @@ from support.certificates import Authority
 from support.clusters import Cluster, call
 from support.moving import get, id_of, members, put
 from support.servers import Program, Server, free_port, go_newest
-from support.waiting import until
+from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -61,14 +61,14 @@ def test_a_member_that_lost_its_data_does_not_bootstrap_again(
     shutil.rmtree(wiped.data_dir)
     for state in ("existing", "new"):
         cluster.spawn(wiped.name, state)
-        assert wiped.wait() == 1
+        assert wiped.wait(WAIT_S) == 1
         assert not wiped.data_dir.exists()
 
     witness.stop()  # nobody can be asked at the next start
     wiped.spawn()
     until((wiped.data_dir / "member" / "wal").exists)
     witness.spawn()
-    assert wiped.wait() == 1
+    assert wiped.wait(WAIT_S) == 1
     assert said(wiped) == [refusal] * 3
     assert "Traceback" not in wiped.log()
     assert data_loss.recorded(DataDir(wiped.data_dir)) == refusal
@@ -103,11 +103,11 @@ def test_joining_needs_a_matching_member_list(cluster: Cluster, our_program: Pro
     everybody = f"a={first.peer_url},b={late.peer_url}"
     late.flags = [f"--initial-cluster={everybody}", "--initial-cluster-state=existing"]
     late.spawn()
-    assert late.wait() == 1
+    assert late.wait(WAIT_S) == 1
     assert said(late)[-1].endswith("member count is unequal")
     assert call(first, "cluster/member/add", {"peerURLs": ["http://127.0.0.1:1"]})
     late.spawn()
-    assert late.wait() == 1
+    assert late.wait(WAIT_S) == 1
     assert said(late)[-1].endswith("unmatched member while checking PeerURLs")
     assert not (late.data_dir / "member").exists()
 
@@ -148,7 +148,7 @@ def test_a_proxy_restarts_as_a_proxy(cluster: Cluster, our_program: Program) -> 
     proxy.stop()
     (proxy.data_dir / "member").mkdir()
     proxy.spawn()
-    assert proxy.wait() == 1
+    assert proxy.wait(WAIT_S) == 1
     assert said(proxy) == ["invalid datadir; both member and proxy directories exist"]
     del cluster.members["p"]
 
@@ -208,12 +208,12 @@ def test_v2_discovery(cluster: Cluster, our_program: Program, host: Server) -> N
         server.wait_ready()
         assert names(server) == ["a", "b"]
     late = alone(cluster, our_program, "c", *flags, "--discovery-fallback=exit")
-    assert late.wait() == 1
+    assert late.wait(WAIT_S) == 1
     assert said(late) == ["failed to join discovery cluster (discovery: cluster is full)"]
     second.kill()
     shutil.rmtree(second.data_dir)
     second.spawn()
-    assert second.wait() == 1
+    assert second.wait(WAIT_S) == 1
     assert said(second)[-1] == "failed to join discovery cluster (discovery: found duplicate id)"
     assert "member has been registered with discovery service" in second.log()
 
@@ -278,7 +278,7 @@ def test_v3_discovery(cluster: Cluster, our_program: Program, host: Server) -> N
         f"--discovery-endpoints={host.client_url}",
     ]
     early = alone(cluster, our_program, "e", *flags)
-    assert early.wait() == 1
+    assert early.wait(WAIT_S) == 1
     assert said(early) == ["failed to join discovery cluster (discovery: size key not found)"]
     assert put(host, size, "2")
     first = alone(cluster, our_program, "a", *flags)
@@ -290,7 +290,7 @@ def test_v3_discovery(cluster: Cluster, our_program: Program, host: Server) -> N
         server.wait_ready()
         assert names(server) == ["a", "b"]
     late = alone(cluster, our_program, "c", *flags, "--discovery-fallback=exit")
-    assert late.wait() == 1
+    assert late.wait(WAIT_S) == 1
     assert said(late) == ["failed to join discovery cluster (discovery: cluster is full)"]
     registered = {f"{int(id_of(m)):x}": f"{m.name}={m.peer_url}" for m in (first, second)}
     for identity, value in registered.items():
