@@ -108,7 +108,7 @@ class Start:
         self._data.lock()
         found = local_data.examine(self._data)
         is_forced = self._config.force_new_cluster
-        answers = self._ask(self._other_urls) if found.is_blank or is_forced else {}
+        answers: Answers = self._ask(self._other_urls) if found.is_blank or is_forced else {}
         if is_forced:
             _require_none_runs(answers)
         if _is_void(answers, found.cluster_id, found.member_id):
