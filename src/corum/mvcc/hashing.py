@@ -1,4 +1,4 @@
-"""HashKV and Hash: the same 32 bits as Go etcd has for the same history.
+"""Computes HashKV and Hash, with the same results as Go etcd for the same history.
 
 Both are CRC-32C over keys and values in order (etcd: server/storage/mvcc/hash.go@v3.6). They read
 everything, so they run in a worker on a view.
@@ -33,11 +33,12 @@ def _over(rows: Iterable[Row], crc: int) -> int:
 class HashKvJob:
     """Computes HashKV. Call `run` in a worker; it closes the view.
 
-    At revision R of a store compacted at C, the hash covers all revisions above C, and of those up
-    to C the ones that are alive at R, be they deleted later or not; if no key at all is alive at R,
-    the ones alive at C (an accident of etcd's that has become part of the format). A tombstone
-    exactly at C never counts: whether it is kept differs between etcd's versions. The result does
-    not depend on the progress of a running compaction. A revision before the first hashes no rows.
+    At revision R of a store compacted at C, the hash covers all revisions above C, plus the older
+    revisions that are alive at R, even if they are deleted later. If no key is alive at R, it
+    covers those alive at C instead (a quirk of etcd that has become part of the format). A
+    tombstone exactly at C never counts: whether it is kept differs between etcd's versions. The
+    result does not depend on the progress of a running compaction. A revision before the first
+    hashes no rows.
     """
 
     __slots__ = ("_compacts", "_reads", "_revision", "_view")
