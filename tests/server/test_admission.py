@@ -77,6 +77,19 @@ def test_a_joining_member_answers_no_method() -> None:
     assert wire.failures == dict.fromkeys(calls, TIMED_OUT)
 
 
+def test_each_ended_call_is_counted_once_by_its_status() -> None:
+    member = Member()
+    watch = "/etcdserverpb.Watch/Watch"
+    member.start(KV + "Put", rpc.PutRequest(key=b"k"))
+    member.start(KV + "Put", rpc.PutRequest())
+    member.start(KV + "Put", rpc.PutRequest(key=b"k", lease=7))  # fails when it is applied
+    member.calls.hang_up(member.start(watch))
+    handled = member.calls.grpc.handled
+    puts, watches = (handled[member.calls.index[path]] for path in (KV + "Put", watch))
+    assert (puts[0], puts[errors.INVALID_ARGUMENT], puts[errors.NOT_FOUND]) == (1, 1, 1)
+    assert (sum(puts), sum(watches), watches[errors.CANCELLED]) == (3, 1, 1)
+
+
 def test_waiting_calls_run_when_the_member_has_caught_up_unless_cancelled() -> None:
     member = Member(elect=False)
     member.calls.hang_up(member.start(KV + "Put", rpc.PutRequest(key=b"cancelled")))

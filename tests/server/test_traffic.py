@@ -92,7 +92,7 @@ def test_slow_requests_are_logged_without_values_at_a_limited_rate() -> None:
 
 def test_waiting_for_a_lock_is_not_slow() -> None:
     member = Member()
-    member.meter.request(1, LOCK + "Lock", b"\n\x01l", META)
+    member.meter.request(1, LOCK + "Lock", b"\n\x01l", META, [0, 0])
     member.turn(5_000, lambda: member.meter.close(1))
     assert (member.stats, member.rows()["Lock", "l"]["seconds"]) == ([], 0)
 

@@ -31,7 +31,6 @@ Handler = Callable[[TransportEvent], None]
 
 VERSION: Final = re.compile(r"[0-9]{1,4}(\.[0-9]{1,4}){1,2}")
 VERSIONS_MAX: Final = 50
-AUTHENTICATE: Final = "/etcdserverpb.Auth/Authenticate"
 BACKLOG_BYTES_MAX: Final = 16 * MIB
 """Limit for the messages of all postponed streams together."""
 MESSAGE_OVERHEAD_BYTES: Final = 64
@@ -69,12 +68,13 @@ class Calls:
         self._open: dict[int, _Stream] = {}
         self._postponed: set[int] = set()
         self._backlog_bytes = 0
-        handlers = message_handlers(services, partial(self.refuse, self.index[AUTHENTICATE]))
+        handlers = message_handlers(services)
         self._handlers: list[OnMessage] = [handlers[path] for path in self.index]
 
     def dispatch(self, events: list[TransportEvent], others: Mapping[int, Handler]) -> None:
         """Take unary calls, and give every other event to the handler of its kind, in order."""
         unary_kind, started, versions = _transport.UNARY, self.grpc.started, self.versions
+        handled = self.grpc.handled
         method: int
         for event in events:
             if event[0] == unary_kind:
@@ -84,7 +84,8 @@ class Calls:
                     versions[meta[CLIENT_VERSION]] += 1
                 except KeyError:
                     versions[self._version_of(meta[CLIENT_VERSION])] += 1
-                self._meter.request(call, self._policies[method].method, message, meta)
+                path = self._policies[method].method
+                self._meter.request(call, path, message, meta, handled[method])
                 self._unary(call, method, message, meta)
             else:
                 others[event[0]](event)
@@ -127,19 +128,14 @@ class Calls:
         self._postponed.add(call)
         self._admission.wait(reason, again, size_bytes)
 
-    def refuse(self, method: int, call: int, error: errors.EtcdError) -> None:
-        """End a call with an error, and count it."""
-        self.grpc.handled[method][error.code] += 1
-        self._out.error(call, error)
-
     def _fail(self, method: int, call: int, error: Exception) -> None:
         self._forget(call)
         if isinstance(error, errors.EtcdError):
-            self.refuse(method, call, error)
+            self._out.error(call, error)
         else:
             self._services.report_bug(METHODS[method][0], error)
             text = f"{type(error).__name__}: {error}"
-            self.refuse(method, call, errors.EtcdError(errors.INTERNAL, text))
+            self._out.error(call, errors.EtcdError(errors.INTERNAL, text))
 
     def hang_up(self, call: int) -> None:
         """Clean up after a client has cancelled its call."""
@@ -155,7 +151,7 @@ class Calls:
         self.grpc.started[method] += 1
         stream = _Stream(method, meta, self._stream_services[METHODS[method][0]])
         self._open[call] = stream
-        self._meter.open_stream(call, METHODS[method][0], meta)
+        self._meter.open_stream(call, METHODS[method][0], meta, self.grpc.handled[method])
         self._admit_stream(call, stream)
 
     def _admit_stream(self, call: int, stream: _Stream) -> None:

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, Protocol
 
-from corum import errors
 from corum.api.grpc.decoding import Decoder, OnMessage
 from corum.api.grpc.health import Health, Reflection
 from corum.api.grpc.kv import KvHandlers
@@ -38,8 +37,6 @@ _VALIDATORS: Final[dict[str, Callable[[Any], object]]] = {
 }
 """Checks that etcd makes before it looks at the caller."""
 
-Refuse = Callable[[int, errors.EtcdError], None]
-
 
 class StreamService(Protocol):
     """Follows the life cycle of bidirectional streams."""
@@ -62,7 +59,7 @@ def stream_services(services: Services) -> dict[str, StreamService]:
     }
 
 
-def message_handlers(services: Services, refuse_login: Refuse) -> dict[str, OnMessage]:
+def message_handlers(services: Services) -> dict[str, OnMessage]:
     """Return the handlers of requests and stream messages, by gRPC path."""
     kv = KvHandlers(services.kv, services.config.txn_ops_max)
     handlers: dict[str, OnMessage] = {
@@ -73,16 +70,14 @@ def message_handlers(services: Services, refuse_login: Refuse) -> dict[str, OnMe
         policies.KV + "Txn": kv.txn,
         **dict.fromkeys(policies.REFLECTION, Reflection(services.out).message),
     }
-    for service, methods in _methods(services, refuse_login).items():
+    for service, methods in _methods(services).items():
         for name, serve in methods.items():
             path = service + name
             handlers[path] = Decoder(services.admission, path, serve, _VALIDATORS.get(path)).handle
     return handlers
 
 
-def _methods(
-    services: Services, refuse_login: Refuse
-) -> dict[str, dict[str, Callable[[Rpc], None]]]:
+def _methods(services: Services) -> dict[str, dict[str, Callable[[Rpc], None]]]:
     lease, auth, cluster = services.lease, services.auth, services.cluster
     maintenance, election, health = services.maintenance, services.election, Health(services.out)
     return {
@@ -96,7 +91,7 @@ def _methods(
             "LeaseLeases": lease.leases,
         },
         policies.AUTH: {
-            "Authenticate": partial(auth.authenticate, refuse=refuse_login),
+            "Authenticate": auth.authenticate,
             "UserAdd": auth.user_add,
             "UserChangePassword": auth.user_change_password,
             **{name: partial(auth.propose, each) for name, each in _AUTH_OPERATIONS.items()},

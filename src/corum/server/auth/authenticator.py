@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from corum import errors
 from corum.auth import (
@@ -74,8 +74,6 @@ _REVOKING: Final = (
 
 A grant can do so because it replaces the existing permission for the same range.
 """
-
-Refuse: TypeAlias = Callable[[int, errors.EtcdError], None]
 
 
 def token_of(meta: Meta) -> str | None:
@@ -296,11 +294,11 @@ class Auth:
             if isinstance(result, BaseException):
                 self._out.error(call, result)
             else:
-                self._guarded(call, lambda: then(pack_hash(result)), self._out.refuse)
+                self._guarded(call, lambda: then(pack_hash(result)))
 
         self.logins.start(LoginAttempt(), HashPassword(password, self._cost).run, hashed)
 
-    def authenticate(self, call: int, request: Any, address: str, refuse: Refuse) -> None:
+    def authenticate(self, call: int, request: Any, address: str) -> None:
         """Check the password, then propose an entry that assigns the token on every member.
 
         If the permissions change meanwhile, the password is checked anew.
@@ -322,24 +320,22 @@ class Auth:
             if self.store.revision == job.revision or isinstance(result, errors.EtcdError):
                 self._out.answer(call, result)
             else:
-                self._guarded(
-                    call, lambda: self.authenticate(call, request, address, refuse), refuse
-                )
+                self._guarded(call, lambda: self.authenticate(call, request, address))
 
         self.logins.check(
             LoginAttempt(request.name, address),
             CheckPasswords(job.password, (job.password_hash,)),
-            lambda result: self._guarded(call, lambda: checked(result), refuse),
+            lambda result: self._guarded(call, lambda: checked(result)),
         )
 
-    def _guarded(self, call: int, do: Callable[[], None], refuse: Refuse) -> None:
+    def _guarded(self, call: int, do: Callable[[], None]) -> None:
         """Run code outside of a handler. If it fails, the call ends with its error."""
         try:
             if self._state.stopping:
                 raise errors.STOPPED()
             do()
         except errors.EtcdError as error:
-            refuse(call, error)
+            self._out.refuse(call, error)
 
     # ---- applied
 

@@ -30,7 +30,7 @@ def services_of(node: Node) -> Services:
             config, state, node.watch, node.applier, auth, node.open_readers, out, ports.rng
         ),
         lease=_lease(node),
-        auth=AuthService(admission, auth, proposals, reads),
+        auth=AuthService(admission, auth, proposals, reads, out),
         cluster=ClusterService(
             state, node.members, node.reconfiguration, reads, node.headers, out, ports
         ),

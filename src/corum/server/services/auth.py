@@ -12,6 +12,7 @@ from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
 from corum.server.auth.logins import LoginAttempt, address_of
 from corum.server.callers import PEER
+from corum.server.outbox import Outbox
 from corum.server.reads.linearizable import Reads
 from corum.server.services.calls import Rpc
 from corum.server.writes import operations as op
@@ -26,6 +27,7 @@ class AuthService:
     _auth: Auth
     _proposals: Proposals
     _reads: Reads
+    _out: Outbox
 
     def propose(self, operation: int, call: Rpc) -> None:
         """Replicate a request that holds no password."""
@@ -55,14 +57,14 @@ class AuthService:
         user = self._auth.authorizer.admin(call.meta)
         self._proposals.add(operation, request.SerializeToString(), request, call.id, prefix=user)
 
-    def authenticate(self, call: Rpc, refuse: Callable[[int, errors.EtcdError], None]) -> None:
+    def authenticate(self, call: Rpc) -> None:
         """Issue a token. A read index comes first, so a changed password counts at once."""
 
         def log_in(call_id: int, request: Any, _: object) -> None:
             try:
-                self._auth.authenticate(call_id, request, address_of(call.meta[PEER]), refuse)
+                self._auth.authenticate(call_id, request, address_of(call.meta[PEER]))
             except errors.EtcdError as error:
-                refuse(call_id, error)
+                self._out.error(call_id, error)
 
         self._reads.add(log_in, call.id, call.request)
 

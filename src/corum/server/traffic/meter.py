@@ -10,12 +10,13 @@ from math import log
 from random import Random
 from typing import Final
 
+from corum.errors import CANCELLED
 from corum.mvcc.watch import WatchHub
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import token_of
 from corum.server.auth.logins import address_of
 from corum.server.callers import PEER, Meta
-from corum.server.outbox import Outbox
+from corum.server.outbox import GRPC_OK, Outbox
 from corum.server.ports import Clock
 from corum.server.state import NodeState
 from corum.server.traffic.request_keys import HEAD_BYTES, key_range
@@ -81,6 +82,12 @@ class _Call:
         self.start_ns = start_ns
         self.user = ""
         self.streamed_bytes = 0
+        self.handled: list[int] | None = None
+        """The gRPC method's number of ended calls, by status code."""
+
+    def count(self, code: int) -> None:
+        if self.handled is not None:
+            self.handled[code] += 1
 
     def method(self) -> str:
         return self.path.rpartition("/")[2]
@@ -120,11 +127,13 @@ class Meter:
         self._users: dict[str, str] = {}
         out.subscribe(self._answered)
 
-    def request(self, call: int, path: str, message: bytes, meta: Meta) -> None:
+    def request(self, call: int, path: str, message: bytes, meta: Meta, handled: list[int]) -> None:
+        """Start tracking a gRPC request. Its end is counted in `handled`, by status code."""
         if len(self._calls) < OPEN_MAX:
             size = len(message)
             head = message if size < LARGE_BYTES else message[:HEAD_BYTES]
-            self._calls[call] = _Call(path, head, size, meta, self._state.now_ns)
+            pending = self._calls[call] = _Call(path, head, size, meta, self._state.now_ns)
+            pending.handled = handled
 
     def v2_request(
         self, call: int, verb: str, key: str, size_bytes: int, meta: Meta, user: str
@@ -143,9 +152,10 @@ class Meter:
             self._streams[call] = pending
             self.stream_message(call, pending.head)
 
-    def open_stream(self, call: int, path: str, meta: Meta) -> None:
+    def open_stream(self, call: int, path: str, meta: Meta, handled: list[int]) -> None:
         if len(self._streams) < OPEN_MAX:
             stream = _Call(path, b"", 0, meta, 0)
+            stream.handled = handled
             self._user(stream)  # the stream may outlive its token
             self._streams[call] = stream
 
@@ -160,8 +170,14 @@ class Meter:
     def close(self, call: int) -> None:
         """End a call whose client has left or timed out."""
         self._advance(self._state.now_ns)
-        self._streams.pop(call, None)
-        self._finish(self._calls.pop(call, None), 0, "cancelled")
+        self._end(call, CANCELLED, "cancelled")
+
+    def _end(self, call: int, code: int, outcome: str) -> None:
+        """End a request or a stream with a status and no message."""
+        stream = self._streams.pop(call, None)
+        if stream is not None:
+            stream.count(code)
+        self._finish(self._calls.pop(call, None), 0, outcome, code)
 
     def _advance(self, now_ns: int) -> None:
         self._now_ns = max(now_ns, self._now_ns)
@@ -181,8 +197,7 @@ class Meter:
             size = len(reply) if isinstance(reply, bytes) else sum(map(len, reply))
             self._finish(calls.pop(call, None), size, "ok")
         for call, code, _ in out.failures:
-            self._streams.pop(call, None)
-            self._finish(calls.pop(call, None), 0, "failed" if code else "ok")
+            self._end(call, code, "failed" if code else "ok")
         for call, status, _, body in out.pages:
             pending = calls.pop(call, None)
             if pending is not None and status == _UNAUTHORIZED:
@@ -202,9 +217,12 @@ class Meter:
             pending.streamed_bytes += size
             self._totals(pending, pending.head).sent_bytes += size
 
-    def _finish(self, call: _Call | None, sent_bytes: int, outcome: str) -> None:
+    def _finish(
+        self, call: _Call | None, sent_bytes: int, outcome: str, code: int = GRPC_OK
+    ) -> None:
         if call is None:
             return
+        call.count(code)
         took_ns = self._now_ns - call.start_ns
         size = call.size_bytes + sent_bytes
         if size + call.streamed_bytes >= EXPENSIVE_BYTES:
