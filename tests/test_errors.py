@@ -5,7 +5,7 @@ import pytest
 from corum import errors
 
 
-def test_a_kind_is_raised_caught_and_carries_its_text() -> None:
+def test_an_error_class_carries_its_code_and_text() -> None:
     """`raise errors.COMPACTED()` is an EtcdError with code, text and HTTP status of its own."""
     with pytest.raises(errors.COMPACTED) as caught:
         raise errors.COMPACTED()
@@ -15,7 +15,7 @@ def test_a_kind_is_raised_caught_and_carries_its_text() -> None:
     assert str(error) == "etcdserver: mvcc: required revision has been compacted" == error.text
 
 
-def test_kinds_are_the_module_constants() -> None:
+def test_every_error_class_is_exported_under_its_name() -> None:
     """Every kind stands in the module under the name it reports, and its text leads back to it."""
     for name, kind in errors.KINDS.items():
         assert getattr(errors, name) is kind

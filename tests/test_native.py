@@ -74,7 +74,7 @@ def test_compiled_base_classes_allow_their_interpreted_subclasses():
         assert "allow_interpreted_subclasses=True" in above, base
 
 
-def test_spelled_out_source_means_the_same_on_the_same_lines():
+def test_source_rewriting_preserves_meaning_and_line_numbers():
     source = """from __future__ import annotations
 TAIL: Final = slice(-2, None)
 @value

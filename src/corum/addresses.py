@@ -1,4 +1,4 @@
-"""Addresses of servers as people type them. Pure; nothing here resolves a name.
+"""Parses server addresses in the forms that people type. Nothing here resolves a name.
 
 In: "127.0.0.1:2379", " HTTPS://[::1]:2379/\\r", "::1:2379", "unix:///run/etcd.sock", lists of them.
 Out: `Address`, or `BadAddress` with a sentence that says what is wrong.

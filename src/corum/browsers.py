@@ -38,7 +38,7 @@ def foreign_origin(headers: Mapping[str, str], allowed: Iterable[str]) -> str:
 
     An origin is foreign unless it matches the `Host` header or one of the `allowed` URLs.
 
-    Without an `Origin` header a page cannot read the answer, and changes nothing.
+    Without an `Origin` header a page can neither read the answer nor change anything.
     """
     origin = headers.get("origin", "")
     if not origin or headers.get("sec-fetch-site") == "same-origin":

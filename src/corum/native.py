@@ -48,7 +48,7 @@ class Finder:
     """An import hook for compiled modules. Clients import none, so they skip the checksums."""
 
     def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
-        """Return how to load the compiled module of this name; None leaves it to Python."""
+        """Return the spec of this module's compiled form, or None to use the normal import."""
         if not name.startswith("corum."):
             return None
         file = os.path.join(FOLDER, f"{name}.so")
@@ -60,6 +60,6 @@ class Finder:
 
 
 def install() -> None:
-    """Have later imports prefer compiled modules."""
+    """Make later imports prefer compiled modules."""
     if os.path.isdir(FOLDER):
         sys.meta_path.insert(0, Finder())

@@ -1,9 +1,9 @@
-"""Fixtures for tests of programs that use etcd; pytest finds them by itself (docs/testing.md).
+"""Fixtures for tests of programs that use etcd; pytest loads them automatically (docs/testing.md).
 
 `etcd` is a member in this process, empty for every test; `etcd_client` and `etcd_async_client` talk
 to it; `etcd_cluster` is three real processes that can be killed, paused and cut off;
-`etcd_simulated` lives in virtual time.
-Nothing of corum is imported before a test asks for one of these.
+`etcd_simulated` runs in virtual time. The rest of corum is imported only when a test uses one of
+these.
 """
 
 from __future__ import annotations

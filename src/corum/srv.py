@@ -1,4 +1,4 @@
-"""DNS SRV lookups (RFC 2782). dnspython is imported by the first one."""
+"""DNS SRV lookups (RFC 2782). The first lookup imports dnspython."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ _MCL_FUTURE: Final = 2
 _MCL_ONFAULT: Final = 4
 _NETLINK_DIAG: Final = 4
 _DIAG_BY_FAMILY: Final = 20
-_DIAG_INODE_AT: Final = 84  # idiag_inode, behind the netlink header
+_DIAG_INODE_AT: Final = 84  # offset of idiag_inode, after the netlink header
 _SIOCGIFADDR: Final = 0x8915 if is_linux else 0xC0206921
 
 

@@ -72,8 +72,8 @@ def encoding_of(data: bytes) -> tuple[bytes, str]:
 def lines(stream: BinaryIO) -> Iterator[str]:
     """Yield each line as soon as it arrives, so that interactive input works.
 
-    All end with "\\n", whatever their ends were, except a last one that was cut off. Bytes that
-    are not UTF-8 stay as `surrogateescape` keeps them: keys and values may be any bytes.
+    Line endings become "\\n", and an unterminated last line stays unterminated. Bytes that are not
+    UTF-8 are kept with `surrogateescape`, because keys and values may be any bytes.
     """
     line = stream.readline()
     mark, encoding = encoding_of(line)
@@ -102,9 +102,9 @@ def _whole_lines(text: str) -> Iterator[str]:
 def read_settings(data: bytes, parse: Callable[[str], T]) -> T:
     """Parse a file of settings. Raises TextError and the errors of `parse`.
 
-    The fence of ``` around a file that was copied from a README or a chat is left out; lines keep
-    their numbers. Trailing padding from old editors is dropped too. Bytes that are not UTF-8 matter
-    only within a setting: comments are often written in a code page.
+    A ``` fence around text copied from a README or a chat is ignored, without changing line
+    numbers. Trailing padding from old editors is dropped too. Bytes that are not UTF-8 matter only
+    within a setting: comments are often written in a code page.
     """
     try:
         return parse(_without_surroundings(decode(data)))

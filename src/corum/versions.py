@@ -1,7 +1,7 @@
 """The etcd version that corum reports, and the behaviour that depends on it.
 
-`--emulate-version 3.4|3.5|3.6|3.7` changes reported versions and JSON shapes for old clients. It
-takes nothing away: every RPC, flag and endpoint stays.
+`--emulate-version 3.4|3.5|3.6|3.7` changes reported versions and JSON shapes for old clients. Every
+RPC, flag and endpoint stays available.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Emulated:
     minor: str  # "3.7"
     server: str  # the full version in /version, Status and X-Server-Version
     old_gateway: bool  # error bodies with "error", 408 for Canceled, plain 404/405 (up to 3.5)
-    health_reason: bool  # /health says why (since 3.5)
+    health_reason: bool  # whether /health includes a reason (since 3.5)
     storage_version: bool  # /version and Status name the storage version (since 3.6)
     range_stream: bool  # KV/RangeStream exists (since 3.7)
 

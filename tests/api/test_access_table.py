@@ -254,7 +254,7 @@ ORDERED = sorted(methods(), key=lambda path: "AuthDisable" in path)
 
 
 @pytest.mark.parametrize("caller", CALLERS)
-def test_a_caller_gets_what_the_table_says(world: World, caller: str) -> None:
+def test_access_matches_the_table(world: World, caller: str) -> None:
     """Through gRPC and through the JSON gateway."""
     for path in ORDERED:
         if caller == "root" and path.endswith("/AuthDisable"):
@@ -266,7 +266,7 @@ def test_a_caller_gets_what_the_table_says(world: World, caller: str) -> None:
             check(world, path, caller, lambda f, t, route=route: by_json(world, route, f, t))
 
 
-def test_a_certificate_is_the_user_that_it_names(world: World) -> None:
+def test_a_certificate_authenticates_the_user_that_it_names(world: World) -> None:
     """Where --client-cert-auth is on, and no token says otherwise."""
     for path in ORDERED:
         check(

@@ -119,7 +119,7 @@ def test_the_audit_log_contains_no_secrets() -> None:
     assert shown(b"\xff" + b"k" * 5_000).endswith("k…")
 
 
-def test_a_renamed_file_is_followed(tmp_path: Path) -> None:
+def test_a_renamed_audit_file_is_reopened(tmp_path: Path) -> None:
     """After logrotate has renamed the file, lines go to a new one."""
     path, aside = tmp_path / "audit.log", tmp_path / "audit.log.1"
     file = AuditFile(str(path))
@@ -180,7 +180,9 @@ def status(port: int, path: str) -> int:
 
 
 @pytest.mark.process
-def test_a_refused_request_need_not_be_valid(our_program: servers.Program, tmp_path: Path) -> None:
+def test_a_long_unauthenticated_request_is_refused_and_audited_without_decoding(
+    our_program: servers.Program, tmp_path: Path
+) -> None:
     """Long requests of strangers are refused before they are decoded."""
     path = tmp_path / "audit.log"
     flags = (f"--audit-log={path}", "--bcrypt-cost=4")

@@ -113,7 +113,7 @@ def test_a_member_refuses_oversized_requests(member: corum.Member) -> None:
 
 
 @pytest.mark.slow
-def test_invented_client_versions_are_counted_as_one() -> None:
+def test_excess_client_versions_share_one_counter() -> None:
     """Each would be a line of /metrics for ever."""
     with corum.Member() as member, grpc.insecure_channel(member.endpoint) as channel:
         check = channel.unary_unary("/grpc.health.v1.Health/Check")

@@ -25,7 +25,7 @@ def context_of(cluster: production.Production, name: str | None) -> ssl.SSLConte
     return context
 
 
-def test_a_certificate_without_a_name_is_told_to_log_in(
+def test_a_certificate_without_a_common_name_must_log_in(
     our_program: Program, tmp_path: Path
 ) -> None:
     with production.running(tmp_path, programs=[our_program]) as cluster:

@@ -77,7 +77,7 @@ def test_dns_and_metadata_reload_after_a_restore(etcd: Restorable) -> None:
     run(main())
 
 
-def test_a_watch_raises_unless_it_starts_in_the_future(etcd: Restorable) -> None:
+def test_a_restore_fails_existing_watches_but_not_future_ones(etcd: Restorable) -> None:
     with corum.Client(etcd.endpoint, timeout_s=WAIT_S) as client, client.watch("k") as watch:
         etcd.restore()
         with pytest.raises(Compacted, match="restored"):
@@ -90,7 +90,7 @@ def test_a_watch_raises_unless_it_starts_in_the_future(etcd: Restorable) -> None
 
 @pytest.mark.process
 @pytest.mark.parametrize("ordered", ["false", "true"])
-def test_the_grpc_proxy_starts_afresh(
+def test_the_grpc_proxy_drops_its_state_after_a_restore(
     etcd: Restorable, our_program: servers.Program, tmp_path: Path, ordered: str
 ) -> None:
     flag = f"--experimental-serializable-ordering={ordered}"

@@ -61,7 +61,7 @@ def allowed(check: Callable[[], None]) -> bool:
     return True
 
 
-def test_the_revision_starts_at_1_and_moves_with_every_change(store: AuthStore) -> None:
+def test_the_revision_starts_at_1_and_increases_with_every_change(store: AuthStore) -> None:
     """Enabling does not move it, disabling does; no-ops do not."""
     assert store.revision == 1
     store.user_add("root", b"h")
@@ -166,7 +166,7 @@ def test_changes_of_roles_take_effect_at_once(enabled: AuthStore) -> None:
     assert enabled.user_get("u") == []
 
 
-def test_a_second_range_at_a_key_hides_the_later_ones(enabled: AuthStore) -> None:
+def test_regranting_a_second_range_at_a_key_adds_a_duplicate(enabled: AuthStore) -> None:
     """Granting a range that is not the first at its key adds it again, as in etcd."""
     for kind in (READ, WRITE):
         enabled.role_grant_permission("r", Permission(kind, b"q", b"\0"))
@@ -292,7 +292,7 @@ def test_password_checks(enabled: AuthStore) -> None:
         enabled.password_check("u", "x")
 
 
-def test_hashes_travel_as_base64() -> None:
+def test_hashes_are_encoded_as_base64() -> None:
     """A hash that is not base64 gets etcd's error, which does not mention that."""
     assert unpack_hash("JDJhJA==") == b"$2a$"
     with pytest.raises(errors.NO_PASSWORD_USER):

@@ -136,7 +136,7 @@ def test_signed_tokens() -> None:
     assert tokens.identify("nonsense", 1_000) is None
 
 
-def test_a_verifier_does_not_sign() -> None:
+def test_a_provider_without_a_private_key_cannot_sign() -> None:
     """Without the private key tokens are only checked; mismatched keys are refused at once."""
     public, private = keys()
     verifier = JwtTokens("ES256", public, None, 300)

@@ -55,7 +55,7 @@ def write_failing(backend: LmdbBackend, batch, *failures: lmdb.Error) -> Backend
         backend.env = env
 
 
-def test_a_write_is_seen_in_every_stage_of_its_commit(backend: Backend) -> None:
+def test_a_write_is_visible_in_every_stage_of_its_commit(backend: Backend) -> None:
     """Pending, sealed, written, committed: the value is there all the time."""
     backend.put(schema.AUTH, b"k", b"v")
     seen = [backend.get(schema.AUTH, b"k")]
@@ -69,7 +69,7 @@ def test_a_write_is_seen_in_every_stage_of_its_commit(backend: Backend) -> None:
     assert seen == [b"v"] * 4
 
 
-def test_the_newest_layer_decides(backend: Backend) -> None:
+def test_the_newest_layer_wins(backend: Backend) -> None:
     """Committed, sealed and pending versions of one key; a pending delete hides the others."""
     backend.put(schema.AUTH, b"k", b"1")
     commit(backend, 1)
@@ -108,7 +108,7 @@ def test_one_batch_at_a_time(backend: Backend) -> None:
     assert backend.seal(2, 1) is not None
 
 
-def test_an_index_never_goes_back(backend: Backend) -> None:
+def test_the_index_never_decreases(backend: Backend) -> None:
     """That would apply entries twice after a restart."""
     commit(backend, 5)
     with pytest.raises(AssertionError, match="index"):
@@ -142,7 +142,7 @@ def test_the_reported_size_grows_with_the_data(backend: Backend) -> None:
     assert backend.size >= backend.size_in_use
 
 
-def test_defragmenting_gives_space_back(backend: Backend) -> None:
+def test_defragmentation_shrinks_the_file(backend: Backend) -> None:
     """After deletes the size stays; after defragmenting it is what is in use, with all data."""
     for number in range(100):
         backend.put(schema.AUTH, b"%d" % number, bytes(4_000))
@@ -184,7 +184,7 @@ def test_last_returns_the_greatest_live_key_of_all_layers(backend: Backend) -> N
     st.one_of(st.none(), st.integers(0, 61)),
     st.integers(0, 12),
 )
-def test_ranges_are_those_of_a_dict(
+def test_ranges_match_a_dict_model(
     steps: list[tuple[str, int]], low: int, high: int | None, limit: int
 ) -> None:
     """With pending, sealed and committed rows, a range is always a sorted slice of one dict."""
@@ -276,7 +276,7 @@ def test_a_full_disk_loses_nothing(tmp_path: Path, error: lmdb.Error) -> None:
 
 
 @pytest.mark.parametrize("full", [True, False])
-def test_a_write_that_ends_early_means_a_full_disk_only_if_the_file_cannot_grow(
+def test_a_short_write_counts_as_disk_full_only_if_the_file_cannot_grow(
     tmp_path: Path, full: bool
 ) -> None:
     """LMDB says "Input/output error" to both."""
@@ -299,7 +299,7 @@ def test_a_write_that_ends_early_means_a_full_disk_only_if_the_file_cannot_grow(
     backend.close()
 
 
-def test_a_database_that_takes_no_commit_any_more_is_not_called_full(tmp_path: Path) -> None:
+def test_a_broken_database_is_not_reported_as_full(tmp_path: Path) -> None:
     """After a failure in the last step of a commit, LMDB refuses all commits until the file is
     opened again. More free space would not help."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
@@ -401,7 +401,7 @@ def test_a_full_memory_disk_behaves_like_a_real_one() -> None:
     assert MemoryBackend(disk).range(schema.AUTH) == [(b"a", b"1")]
 
 
-def test_a_worker_frees_the_file_that_was_defragmented(tmp_path: Path) -> None:
+def test_a_worker_frees_the_old_file_after_a_defragmentation(tmp_path: Path) -> None:
     """Its blocks stay until then, however many; the new file may be read by those who read it."""
     path = tmp_path / "db.lmdb"
     backend = LmdbBackend(path)

@@ -19,7 +19,7 @@ ROLES = schema.AUTH_ROLES
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_bucket_and_its_views_read_like_a_dict_in_every_stage_of_a_commit(tmp_path, seed):
+def test_buckets_and_views_match_a_dict_model_throughout_a_commit(tmp_path, seed):
     rng, model, views = Random(seed), {}, []
     backend = LmdbBackend(tmp_path / "db", durable=False)
 
@@ -67,7 +67,7 @@ def test_long_names_survive_a_bbolt_file_and_are_read_offline(tmp_path):
         assert [value_in(saved, ROLES, key) for key in KEYS] == KEYS
 
 
-def test_long_keys_of_the_index_are_stored_and_sent_as_in_data_format_1(tmp_path):
+def test_long_index_keys_keep_data_format_1(tmp_path):
     key, birth = b"k" * 512, schema.u64(2) + schema.u64(0)
     with closing(LmdbBackend(tmp_path / "db")) as backend:
         write = Store(backend).begin()

@@ -67,7 +67,7 @@ def test_a_reader_pins_free_pages_until_it_is_killed(backend):
     assert backend.size_reusable > MIB
 
 
-def test_a_copy_that_began_before_a_defragmentation_is_whole(backend):
+def test_a_copy_started_before_a_defragmentation_is_complete(backend):
     backend.put(schema.AUTH, b"k", bytes(20 * MIB))
     commit(backend, 1, 1)
     size = backend.path.stat().st_size

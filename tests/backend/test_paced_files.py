@@ -32,7 +32,7 @@ def test_a_failed_producer_fails_the_copy(tmp_path):
         paced_files.write_synced(file.fileno(), lambda fd: 1 / 0)
 
 
-def test_only_a_file_without_a_name_and_without_readers_is_freed(tmp_path):
+def test_only_an_unlinked_file_without_readers_is_freed(tmp_path):
     path = tmp_path / "old"
     with path.open("wb") as file:
         file.truncate(40 * MIB)

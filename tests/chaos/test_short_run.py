@@ -32,7 +32,7 @@ RUNS = {
 @pytest.mark.compat
 @pytest.mark.timeout(900)  # the run has its own limits, which grow with the machine's load
 @pytest.mark.parametrize("name", RUNS)
-def test_a_short_run_finds_nothing(name: str, newest: Program, tmp_path: Path) -> None:
+def test_a_short_run_finds_no_violation(name: str, newest: Program, tmp_path: Path) -> None:
     builds = {TESTED: Path(sys.executable).parent, GO: Path(newest.argv[0]).parent}
     outcome = run_seed(1, *RUNS[name], builds, tmp_path)
     assert not outcome.findings, f"the logs are in {tmp_path}"
@@ -41,7 +41,7 @@ def test_a_short_run_finds_nothing(name: str, newest: Program, tmp_path: Path) -
 
 @pytest.mark.compat
 @pytest.mark.timeout(900)  # Go's build cache may be empty
-def test_the_judge_passes_its_own_tests() -> None:
+def test_the_history_checker_passes_its_own_tests() -> None:
     command = [need("go"), "test", "-trimpath", "-vet=off", "./chaos"]
     subprocess.run(command, cwd=REPOSITORY / "benchmarks/go", check=True)
 
@@ -52,7 +52,7 @@ def test_seeds_draw_every_fault_and_operation() -> None:
     assert {name for step in steps for name in step.split("+")} == {*FAULTS, *OPERATIONS}
 
 
-def test_naming_the_mix_repeats_a_setup_without_the_other_releases() -> None:
+def test_an_explicit_mix_reproduces_the_setup_of_a_seed() -> None:
     for seed in range(100):
         setup = draw_setup(seed, ["old", "older"])
         assert draw_setup(seed, [], setup.mix) == setup

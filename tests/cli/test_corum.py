@@ -63,7 +63,7 @@ def test_etcdctls_variables_reach_the_client(environment, arguments):
     assert given.items() >= arguments.items()
 
 
-def test_certificates_may_go_unchecked_by_a_variable():
+def test_a_variable_can_disable_certificate_verification():
     given = {}
 
     @click.command()
@@ -75,7 +75,7 @@ def test_certificates_may_go_unchecked_by_a_variable():
     assert given["tls"].skip_verify
 
 
-def test_all_members_that_cannot_be_reached_are_named():
+def test_all_unreachable_members_are_listed():
     ran = CliRunner().invoke(program, ["copy-v2", "--endpoints", "127.0.0.1:1, 127.0.0.1:2"])
     assert ran.exit_code == 1
     assert "http://127.0.0.1:1: " in ran.output
@@ -100,7 +100,7 @@ def test_a_typo_gets_a_suggestion(words, meant, capfd):
     assert re.search(f"did you mean.*{meant}", told)
 
 
-def test_an_unknown_command_of_a_cluster_names_the_nearest():
+def test_an_unknown_cluster_command_gets_a_suggestion():
     with pytest.raises(ClusterError, match="did you mean status"):
         execute(None, ["stauts"])
 

@@ -37,7 +37,9 @@ def endpoint() -> Iterator[str]:
         yield member.endpoint
 
 
-def test_a_file_a_cluster_and_a_member_report_the_same(endpoint: str, tmp_path: Path) -> None:
+def test_usage_is_the_same_from_a_file_a_cluster_and_a_member(
+    endpoint: str, tmp_path: Path
+) -> None:
     with corum.Client(endpoint) as client, (tmp_path / "db").open("wb") as file:
         client.snapshot(file)
     report = json.loads(run("usage", "/a/", "--json", "--endpoints", endpoint))

@@ -71,7 +71,7 @@ def test_each_endpoint_is_named_with_its_cause() -> None:
             client.renew(5)
 
 
-def test_a_watch_on_a_cluster_that_is_not_there_says_so() -> None:
+def test_a_watch_on_an_unreachable_cluster_reports_the_cause() -> None:
     """However it is begun."""
     with Client(NOBODY, timeout_s=0.2) as client:
         with pytest.raises(DeadlineExceeded, match="connection refused"):
@@ -110,7 +110,7 @@ def test_a_certificate_that_is_not_trusted_is_reported_at_once(tmp_path: Path) -
                 client.put("k", "v")
 
 
-def test_a_cluster_that_was_reached_is_waited_for() -> None:
+def test_the_client_waits_for_a_cluster_that_it_has_reached_before() -> None:
     """Names and certificates may be gone while members are replaced."""
     with corum.Member() as member, Client(member.endpoint, timeout_s=0.3) as client:
         client.put("k", "v")

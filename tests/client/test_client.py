@@ -128,7 +128,7 @@ def test_watch_past_and_present(client: Client) -> None:
         assert watch.next_revision == start + 4
 
 
-def test_receive_gives_whole_revisions_or_times_out(client: Client) -> None:
+def test_receive_returns_whole_revisions_or_times_out(client: Client) -> None:
     """The changes of one transaction arrive together. Without events, `receive` raises
     TimeoutError, and the watch continues."""
     start = client.put("r/0", "").header.revision

@@ -141,14 +141,14 @@ def test_a_watch_resumes_after_the_last_delivered_event() -> None:
     assert (again.start_revision, again.key, again.prev_kv) == (13, b"k", True)
 
 
-def test_watch_keeps_the_start_it_was_given() -> None:
+def test_an_interrupted_watch_keeps_its_start_revision() -> None:
     """A watch from the past that breaks before its first event begins there again."""
     state = WatchState(rpc.WatchCreateRequest(key=b"k", start_revision=3))
     _tell(state, _created(100))
     assert state.request().start_revision == 3
 
 
-def test_progress_moves_the_watch_on() -> None:
+def test_a_progress_notification_advances_the_watch() -> None:
     """After a progress notice at 50, nothing before 51 is asked for again."""
     state = WatchState(rpc.WatchCreateRequest(key=b"k"))
     _tell(state, _created(7))
@@ -170,7 +170,7 @@ def test_fragments_are_delivered_together() -> None:
     assert state.next_revision == 3
 
 
-def test_end_of_a_watch_reports_why() -> None:
+def test_an_ended_watch_reports_the_reason() -> None:
     """Compaction is its own error, with the oldest revision left."""
     state = WatchState(rpc.WatchCreateRequest(key=b"k"))
     with pytest.raises(Compacted) as compacted:
@@ -180,7 +180,7 @@ def test_end_of_a_watch_reports_why() -> None:
         _tell(state, rpc.WatchResponse(canceled=True, cancel_reason="watcher range is empty"))
 
 
-def test_a_response_is_put_together_as_it_was_sent() -> None:
+def test_a_response_is_reassembled_exactly() -> None:
     """Kinds, keys and what was before, of pieces as of one; nothing is made up or left out."""
     sent = [
         kv.Event(kv=kv.KeyValue(key=b"a", value=b"1", mod_revision=4, version=2, lease=-7)),
@@ -212,7 +212,7 @@ def test_a_malformed_event_is_an_error() -> None:
         state.received(rpc.WatchResponse(), [(0, b"\x0a\xff", b"")])
 
 
-def test_lease_is_renewed_after_a_third_and_lost_after_its_ttl() -> None:
+def test_a_lease_is_renewed_after_a_third_of_its_ttl_and_lost_after_all_of_it() -> None:
     """Counted from when the renewal was sent, not from when its answer came."""
     clock = LeaseClock(9, now_ns=0)
     assert clock.wait_ns(0) == 3 * S

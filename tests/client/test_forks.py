@@ -38,7 +38,7 @@ def test_a_client_works_in_a_child(client: corum.Client) -> None:
     assert client.get("a").text == "child"
 
 
-def test_a_client_can_be_given_to_a_process(client: corum.Client) -> None:
+def test_a_client_can_be_passed_to_a_child_process(client: corum.Client) -> None:
     """`multiprocessing` sends its arguments where it does not fork."""
     with pickle.loads(pickle.dumps(client)) as sent:
         assert sent.put("a", "b").header.revision > 0
@@ -93,7 +93,7 @@ def test_a_child_does_not_release_the_parents_leases(client: corum.Client) -> No
         assert client.get("own") is not None
 
 
-def test_a_child_that_ends_unwinds_without_hanging(client: corum.Client) -> None:
+def test_a_child_exits_without_hanging(client: corum.Client) -> None:
     """`sys.exit` in a child leaves every block of the parent."""
 
     def work() -> str:
@@ -133,7 +133,7 @@ def test_a_v2_client_works_in_a_child(member: corum.Member) -> None:
         assert client.read("/a").value == "2"
 
 
-def test_a_member_stays_when_a_child_stops_it(client: corum.Client, member: corum.Member) -> None:
+def test_a_child_cannot_stop_the_parents_member(client: corum.Client, member: corum.Member) -> None:
     """It runs in its parent only."""
     in_child(member.stop)
     client.put("a", "b")

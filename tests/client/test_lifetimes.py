@@ -153,7 +153,7 @@ def test_a_wrong_type_names_the_accepted_ones(client: corum.Client, wrong: objec
             call(wrong)
 
 
-def test_the_reset_of_a_working_stream_is_no_outage(client: corum.Client) -> None:
+def test_the_reset_of_a_working_stream_is_not_reported_as_an_outage(client: corum.Client) -> None:
     with client.watch("idle") as watch:
         reset = RpcError(13, "stream terminated by RST_STREAM with error code: 2")
         client.session.part(Watches)._stream.ended(reset)

@@ -62,7 +62,7 @@ def test_many_watches_share_one_stream(server: servers.Server) -> None:
         assert started(server, "Watch") == before + 1
 
 
-def test_a_watch_begins_with_its_block(client: Client) -> None:
+def test_a_watch_sees_all_changes_made_inside_its_block(client: Client) -> None:
     """Changes made inside the `with` block are received, however fast they come."""
     for n in range(20):
         with client.watch("b") as watch:
@@ -70,7 +70,7 @@ def test_a_watch_begins_with_its_block(client: Client) -> None:
             assert next(watch).value == b"%d" % n
 
 
-def test_refused_watch_leaves_the_others(client: Client) -> None:
+def test_a_refused_watch_does_not_affect_the_others(client: Client) -> None:
     """One that the server refuses, or that is compacted, ends alone."""
     revisions = [client.put("c", str(n)).header.revision for n in range(3)]
     client.compact(revisions[2])
@@ -139,7 +139,7 @@ def test_watch_survives_the_server(own_server: servers.Server) -> None:
             assert [event.value for event in other.receive(30)] == [b"x"]
 
 
-def test_compaction_while_the_watch_was_away(own_server: servers.Server) -> None:
+def test_a_compaction_during_a_disconnect_raises(own_server: servers.Server) -> None:
     """A watch that comes back too late is told, not silently moved on."""
     with Client(own_server.endpoint, timeout_s=30) as client, client.watch("g") as watch:
         assert client.put("g", "1") is not None
@@ -203,7 +203,7 @@ def test_loss_of_a_lease_is_reported_once(client: Client) -> None:
     assert told == [mine.lease_id]
 
 
-def test_renewing_by_hand(client: Client) -> None:
+def test_a_lease_can_be_renewed_manually(client: Client) -> None:
     """One renewal, at once; of a lease that is gone it raises."""
     lease = client.lease(100)
     assert lease.renew() == 100

@@ -123,7 +123,7 @@ def test_watching(client: v2.Client) -> None:
     ]
 
 
-def test_old_events_are_dropped(client: v2.Client) -> None:
+def test_watching_a_cleared_index_raises(client: v2.Client) -> None:
     """A watch from before the last thousand events is refused by name."""
     first = client.write("/h", "0")
     for n in range(1_001):
@@ -282,7 +282,7 @@ def test_paths_follow_the_redirect(client: v2.Client) -> None:
         client.read("/services//web")
 
 
-def test_a_waiters_ttl_begins_when_it_holds_the_lock(client: v2.Client) -> None:
+def test_a_lock_ttl_starts_at_acquisition(client: v2.Client) -> None:
     """Its place in the queue is refreshed meanwhile, so waiting costs it nothing."""
     first, second = v2.Lock(client, "t"), v2.Lock(client, "t")
     assert first.acquire(lock_ttl=60)

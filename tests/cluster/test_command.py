@@ -142,7 +142,7 @@ def test_a_member_that_cannot_start_reports_why(tmp_path):
         until(lambda: "log:" in terminal.shown())
 
 
-def test_run_ends_with_addresses_console_and_the_next_command(tmp_path):
+def test_run_prints_addresses_console_and_a_first_command(tmp_path):
     client, peer = free_port(), free_port()
     words = [f"--listen-client-urls=http://127.0.0.1:{client}"]
     words += [f"--advertise-client-urls=http://127.0.0.1:{client}"]

@@ -128,7 +128,7 @@ def test_a_close_during_a_cut_arrives_after_healing(wires: Wires) -> None:
     assert far.recv(1) == b""
 
 
-def test_a_dial_that_was_given_up_meanwhile_is_not_made(wires: Wires) -> None:
+def test_a_dial_abandoned_during_a_cut_is_not_completed(wires: Wires) -> None:
     """If a client disconnects before the link is healed, the other side never sees its
     connection."""
     wires.network.cut([("a", "b")])

@@ -39,7 +39,7 @@ def test_defaults() -> None:
     assert not parse("--v2-deprecation=write-only").serves_v2
 
 
-def test_flags_without_effect_are_named() -> None:
+def test_ineffective_flags_are_reported() -> None:
     """A flag without effect is reported only if its value is not the default."""
     found = parse(
         "--backend-bbolt-freelist-type=array", "--enable-v2=true", "--experimental-enable-v2v3=x"
@@ -63,7 +63,7 @@ def test_spellings(argv: tuple[str, ...]) -> None:
     assert parse(*argv).name == "n"
 
 
-def test_booleans_take_no_separate_word() -> None:
+def test_boolean_flags_take_no_separate_value() -> None:
     """`--force-new-cluster false` is a switch and a stray word, as in Go."""
     assert parse("--force-new-cluster").force_new_cluster
     assert not parse("--pre-vote=0").pre_vote

@@ -67,7 +67,7 @@ def warnings(found: Config) -> list[dict[str, Any]]:
         pytest.param(f"---\n{LINES}---\n".encode(), id="document marks"),
     ],
 )
-def test_a_file_means_the_same_however_it_was_saved(file: Path, saved: bytes) -> None:
+def test_a_file_is_parsed_in_any_encoding_and_line_ending(file: Path, saved: bytes) -> None:
     found = read(file, saved)
     assert (found.name, found.heartbeat_interval, found.election_timeout) == ("node-1", 200, 2000)
     assert (found.pre_vote, found.log_level, found.client_cert_auth) == (False, "warn", True)
@@ -98,14 +98,14 @@ def test_a_parse_error_is_reported_with_its_line(
     assert refused(file, text).startswith(complaint)
 
 
-def test_texts_are_taken_as_they_are_written(file: Path) -> None:
+def test_strings_are_not_converted_to_numbers_or_dates(file: Path) -> None:
     """YAML would make numbers, dates and booleans of them."""
     assert read(file, "name: 007\ninitial-cluster-token: 12:30\nwal-dir: 1.10").name == "007"
     found = read(file, "initial-cluster-token: 12:30\nwal-dir: 1.10\nproxy: off")
     assert (found.initial_cluster_token, found.wal_dir, found.proxy) == ("12:30", "1.10", "off")
 
 
-def test_numbers_as_go_etcd_takes_them(file: Path) -> None:
+def test_numbers_are_parsed_as_in_go_etcd(file: Path) -> None:
     found = read(file, "quota-backend-bytes: 8e9\nsnapshot-count: 5_000\nmax-txn-ops: 0x10")
     assert (found.quota_backend_bytes, found.snapshot_count) == (8_000_000_000, 5_000)
     assert found.max_txn_ops == 16
@@ -118,7 +118,7 @@ def test_numbers_as_go_etcd_takes_them(file: Path) -> None:
         "name:\ta\t# the first\n\t# and only\nlog-outputs: [\n\tstderr]\n\t\n",
     ],
 )
-def test_tabs_may_stand_where_they_do_not_indent(file: Path, text: str) -> None:
+def test_tabs_are_allowed_except_as_indentation(file: Path, text: str) -> None:
     """As in etcd, tabs are allowed within JSON and lists, and after colons and values."""
     found = read(file, text)
     assert (found.name, found.log_outputs) == ("a", ("stderr",))
@@ -156,7 +156,7 @@ def test_a_flag_name_is_accepted_inside_its_section(file: Path) -> None:
     assert warnings(found) == []
 
 
-def test_unknown_keys_are_named_with_the_nearest_known_one(file: Path) -> None:
+def test_unknown_keys_get_a_suggestion(file: Path) -> None:
     found = read(file, "datadir: /x\nquux: 1\nsocket-reuse-port: true\nname: a\nname: b")
     assert found.name == "b"
     assert warnings(found) == [
@@ -216,7 +216,7 @@ def test_an_overridden_security_setting_prevents_startup(file: Path) -> None:
     assert read(file, one + one.replace("client-cert-auth: true", "ca-file: x")).client_cert_auth
 
 
-def test_security_flags_beside_a_file_stop_the_start(file: Path) -> None:
+def test_security_flags_combined_with_a_config_file_prevent_startup(file: Path) -> None:
     """The file replaces all other flags and the environment."""
     complaint = f"--client-cert-auth has no effect beside --config-file, which replaces all other flags and the environment: {BELOW} into FILE"  # noqa: E501
     assert refused(file, "name: a", "--client-cert-auth") == complaint

@@ -125,7 +125,7 @@ def test_an_in_memory_member_restarts_empty() -> None:
         assert value_of(member, "k") == []
 
 
-def test_two_members_know_nothing_of_each_other() -> None:
+def test_two_members_are_independent() -> None:
     """Each has ports and keys of its own."""
     with corum.Member() as one, corum.Member() as two:
         assert one.endpoint != two.endpoint

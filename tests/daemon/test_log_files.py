@@ -54,7 +54,7 @@ def fatal(message: str, error: BaseException) -> None:
 
 
 @pytest.mark.parametrize("code", [errno.EIO, errno.ENOSPC])
-def test_nothing_is_written_behind_a_failed_write(tmp_path: Path, code: int) -> None:
+def test_nothing_is_written_after_a_failed_write(tmp_path: Path, code: int) -> None:
     """Neither later nor at once: the bytes before it may not be on the disk."""
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
     jobs, told = HandJobs(), list[str]()
@@ -74,7 +74,7 @@ def test_nothing_is_written_behind_a_failed_write(tmp_path: Path, code: int) -> 
 
 @pytest.mark.parametrize("code", [errno.EIO, errno.ENOSPC, errno.EDQUOT])
 @pytest.mark.parametrize("short", [False, True])
-def test_a_failed_sync_stops_the_member_and_leaves_what_was_synced(
+def test_a_failed_sync_stops_the_member_and_keeps_the_synced_data(
     tmp_path: Path, code: int, short: bool
 ) -> None:
     """Repeating the write would put its records behind themselves; leaving it there would have the

@@ -33,7 +33,7 @@ def flags(*words):
         ),
     ],
 )
-def test_the_conflict_is_named(words, told):
+def test_a_conflict_between_flags_and_stored_members_is_described(words, told):
     members = stored(a=A, b=B)
     found = conflict(members, flags(*words))
     assert told in found

@@ -90,7 +90,7 @@ def test_streamed_and_buffered_imports_are_equal(tmp_path: Path, image: bytes) -
     assert ways[0][schema.KEY]
 
 
-def test_a_copy_holds_every_layer(tmp_path: Path) -> None:
+def test_a_copy_includes_uncommitted_layers(tmp_path: Path) -> None:
     """The copy has committed, sealed and pending rows, exactly as the view saw them, whatever the
     sender writes meanwhile."""
     backend = filled(tmp_path / "source")
@@ -131,7 +131,9 @@ def test_a_copy_holds_every_layer(tmp_path: Path) -> None:
         assert found == {name: rows for name, rows in expected.items() if name != schema.META}
 
 
-def test_without_descriptors_there_is_no_copy(tmp_path: Path, patch_io: pytest.MonkeyPatch) -> None:
+def test_no_raw_copy_is_made_without_free_descriptors(
+    tmp_path: Path, patch_io: pytest.MonkeyPatch
+) -> None:
     """The loop asks for the file: it must hear of it as an answer. A bbolt file is sent then."""
     backend = filled(tmp_path / "source")
     view = backend.view()
@@ -199,7 +201,9 @@ def test_an_incomplete_transfer_leaves_no_files(tmp_path: Path, image: bytes) ->
     assert [each.name for each in data.backend.parent.glob("db.lmdb*")] == []
 
 
-def test_a_snapshot_that_the_repair_cuts_off_is_not_taken(tmp_path: Path, image: bytes) -> None:
+def test_a_snapshot_whose_record_the_repair_removes_is_not_installed(
+    tmp_path: Path, image: bytes
+) -> None:
     """Its record stood behind a torn write: the database of it would be ahead of the log."""
     data = data_dir(tmp_path)
     first = FirstList(ClusterId(7), MemberId(1), ())

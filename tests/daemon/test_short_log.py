@@ -83,7 +83,7 @@ def test_one_of_several_members_starts_if_it_does_not_sync(
     assert starts(server)
 
 
-def test_a_database_of_go_etcd_may_be_ahead_at_every_start(
+def test_an_imported_go_database_may_be_ahead_of_the_log_across_restarts(
     our_program: Program, tmp_path: Path
 ) -> None:
     server, image = shortened(our_program, tmp_path)

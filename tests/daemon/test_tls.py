@@ -113,7 +113,9 @@ def test_old_suites_are_left_out(tmp_path: Path, authority: Authority) -> None:
     assert client.cipher_suites == new
 
 
-def test_members_found_by_dns_belong_to_the_domain(tmp_path: Path, authority: Authority) -> None:
+def test_certificates_of_members_found_by_dns_must_name_the_domain(
+    tmp_path: Path, authority: Authority
+) -> None:
     """Their certificates name it, unless a CA of ours says who belongs to us."""
     cert, key = authority.issue("one", "one")
     files = {"peer_cert_file": cert, "peer_key_file": key, "discovery_srv": "example.com"}
@@ -124,7 +126,7 @@ def test_members_found_by_dns_belong_to_the_domain(tmp_path: Path, authority: Au
     assert (found.server_name, certified.server_name) == ("example.com", "")
 
 
-def test_calls_to_others_may_have_their_own_certificate(
+def test_outgoing_calls_may_use_a_separate_certificate(
     tmp_path: Path, authority: Authority
 ) -> None:
     """--peer-client-cert-file replaces --peer-cert-file in calls, not on the port."""

@@ -81,7 +81,7 @@ def test_every_setting_of_the_manual_is_a_flag() -> None:
             assert name in flags, f"{page.name}: {name}"
 
 
-def test_texts_to_look_up_are_printed_by_the_program() -> None:
+def test_messages_quoted_in_the_manual_exist_in_the_program() -> None:
     """The first column of the tables quotes errors and log lines; `…` stands for what varies."""
     source = ROOT / "src" / "corum"
     texts = [os.strerror(errno.ENOSPC).lower(), *(kind.text for kind in errors.KINDS.values())]

@@ -101,7 +101,7 @@ def test_leases_expire_in_order_and_in_limited_batches() -> None:
     assert lessor.expired(7 * S, 2) == []
 
 
-def test_revocation_is_asked_for_again_after_three_seconds() -> None:
+def test_a_revocation_is_retried_after_three_seconds() -> None:
     """The proposal may have been lost; until applied the lease stays, not to be renewed."""
     lessor = leader()
     lessor.grant(LeaseId(1), 5, 0)
@@ -116,7 +116,7 @@ def test_revocation_is_asked_for_again_after_three_seconds() -> None:
     assert lessor.expired(100 * S, 10) == []
 
 
-def test_keepalive_starts_the_ttl_again() -> None:
+def test_keepalive_restarts_the_ttl() -> None:
     """Any number of renewals costs no queue entries."""
     lessor = leader()
     lessor.grant(LeaseId(1), 5, 0)
@@ -240,7 +240,7 @@ def test_lease_bytes_of_extreme_numbers() -> None:
         assert decode_lease(data) == (lease_id, 9_000_000_000, 0)
 
 
-def test_restore_brings_back_everything_but_deadlines() -> None:
+def test_restore_recovers_everything_but_deadlines() -> None:
     """Leases, remaining TTLs and attachments; a key of a vanished lease is attached to nothing."""
     before = leader()
     for number in (1, 2):

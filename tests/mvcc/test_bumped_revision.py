@@ -16,7 +16,7 @@ PUT = encode_kv(b"a", 2, 2, 1, b"v", 0)
 
 
 @pytest.mark.parametrize("bumps", [[100], [50, 100]])
-def test_the_empty_row_is_hashed_but_is_no_key(bumps: list[int]) -> None:
+def test_the_empty_row_is_hashed_but_not_indexed(bumps: list[int]) -> None:
     backend = MemoryBackend()
     backend.put(schema.KEY, stored_key(2, 0), PUT)
     for revision in bumps:

@@ -82,7 +82,7 @@ def test_a_key_deleted_and_put_in_one_revision_affects_only_the_compaction_hash(
 
 
 @pytest.mark.parametrize("emptied", [False, True])
-def test_hashes_do_not_depend_on_how_far_the_compaction_is(store: Store, emptied: bool) -> None:
+def test_hashes_do_not_depend_on_compaction_progress(store: Store, emptied: bool) -> None:
     """Members of a cluster delete at their own pace."""
     if emptied:
         write = store.begin()

@@ -134,7 +134,7 @@ def backends(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[B
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_computed_rows_are_those_that_would_be_written(
+def test_an_overlay_yields_the_same_rows_as_a_plain_deletion(
     backends: tuple[Backend, Backend], seed: int
 ) -> None:
     """Whatever is written, compacted and committed in between, in whichever stage a commit is."""

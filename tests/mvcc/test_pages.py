@@ -44,7 +44,7 @@ def served(store: Store, start: bytes, options: RangeOptions) -> RangeResult:
 
 @pytest.mark.parametrize("keys_only", [False, True])
 @pytest.mark.parametrize("limit", [100, 1_500])
-def test_a_page_looks_at_its_own_keys_only(limit: int, keys_only: bool) -> None:
+def test_a_page_reads_only_its_own_keys(limit: int, keys_only: bool) -> None:
     """At most twice the rows of a page at the newest revision, however many keys follow."""
     for number in (5_000, 20_000):
         store = store_of(number)
@@ -82,7 +82,7 @@ def test_a_scan_that_starts_in_the_past_counts_once() -> None:
 
 
 @pytest.mark.parametrize("compacts", [False, True])
-def test_a_recent_revision_is_counted_from_the_changes_since(compacts) -> None:
+def test_a_recent_revision_is_counted_without_scanning_the_range(compacts) -> None:
     store, random, alive = store_of(20_000), Random(1), {}
     for _ in range(200):
         write = store.begin()
@@ -118,7 +118,7 @@ def test_skipped_pages_are_counted_from_the_nearest_known_key() -> None:
     assert pages.count(6, b"50", b"90", walk) is pages.count(5, b"50", None, walk) is None
 
 
-def test_no_more_counts_are_kept_than_the_limit() -> None:
+def test_the_count_cache_is_bounded() -> None:
     """The oldest goes first."""
     pages = PageCounts(3)
     for key in (b"4", b"1", b"3", b"2", b"2"):
@@ -126,7 +126,7 @@ def test_no_more_counts_are_kept_than_the_limit() -> None:
     assert [mark[2] for mark in pages._marks] == [b"1", b"2", b"3"]
 
 
-def test_a_page_in_a_transaction_is_not_remembered() -> None:
+def test_a_page_in_a_transaction_is_not_cached() -> None:
     """The data that a transaction reads at its own revision may change before it ends."""
     store = store_of(50)
     write = store.begin()

@@ -83,14 +83,14 @@ def test_changes_are_listed_only_on_request(store: Store) -> None:
     assert len(store.changes_since(2, 10)) == 2
 
 
-def test_deleting_nothing_is_not_a_revision(store: Store) -> None:
+def test_deleting_nothing_creates_no_revision(store: Store) -> None:
     """Also in a range."""
     delete(store, b"a")
     delete(store, b"a", b"\0")
     assert store.revision == 1
 
 
-def test_refused_revisions(store: Store) -> None:
+def test_compacted_and_future_revisions_are_refused(store: Store) -> None:
     """Exactly the compacted and the current revision are readable; one beyond is not."""
     for number in range(4):
         put(store, b"%d" % number)
@@ -171,7 +171,7 @@ def test_pages_share_one_workers_count() -> None:
     assert plan_range(store, b"k", b"l", page) == store.range(b"k", b"l", page)
 
 
-def test_a_failed_count_is_forgotten() -> None:
+def test_a_failed_count_is_discarded() -> None:
     """A job that never ran leaves nothing behind; the next one counts anew."""
     store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=1))
     put(store, *[b"k%04d" % n for n in range(2_000)])
@@ -351,7 +351,7 @@ def test_hash_excludes_corum_specific_buckets(tmp_path: Path) -> None:
     on_disk.close()
 
 
-def test_large_values_behind_small_ones_come_in_small_steps() -> None:
+def test_large_values_after_small_ones_are_read_in_small_steps() -> None:
     """A watch that catches up reads by bytes: 1,000 small values say nothing of the next ones."""
     store = Store(backend := MeteredBackend())
     for number in range(990):
@@ -368,7 +368,7 @@ def test_large_values_behind_small_ones_come_in_small_steps() -> None:
 
 
 @pytest.mark.parametrize("options", [RangeOptions(), RangeOptions(limit=15), RangeOptions(2)])
-def test_few_keys_with_large_values_are_a_workers_job(options: RangeOptions) -> None:
+def test_a_few_large_values_are_read_by_a_worker(options: RangeOptions) -> None:
     """The loop reads one step of them at most, and the worker copies a few at a time."""
     store = Store(backend := MeteredBackend())
     put(store, *[b"k%03d" % n for n in range(20)], value=bytes(1 << 20))
@@ -397,7 +397,7 @@ def test_heartbeats_go_out_between_the_chunks_of_a_deletion(large_deletion_keys:
         assert len(beats) >= 9
 
 
-def test_a_start_after_a_crash_reads_few_large_values() -> None:
+def test_recovery_after_a_crash_reads_a_bounded_number_of_bytes() -> None:
     disk = MemoryDisk()
     store = Store(MemoryBackend(disk, thresholds=Thresholds(unindexed_bytes_max=64_000)))
     for number in range(1, 141):

@@ -47,7 +47,7 @@ NO_LEASE, NO_KEY = put("b", "1", lease=8), put("b", ignore_value=True)
         ((get("a", revision=-(2**63)),), errors.COMPACTED),
     ],
 )
-def test_the_first_operation_that_fails_names_the_error_and_nothing_is_written(
+def test_the_first_failing_operation_sets_the_error_and_nothing_is_written(
     store: Store, requests: tuple[Any, ...], error: type[errors.EtcdError]
 ) -> None:
     """etcd 3.7 does so, too; members of one cluster must agree on what is written."""

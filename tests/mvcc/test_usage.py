@@ -38,7 +38,7 @@ def test_each_prefix_has_the_sum_of_its_rows(
     }
 
 
-def test_countless_prefixes_merge_into_their_parent() -> None:
+def test_excess_prefixes_merge_into_their_parent() -> None:
     tally = Tally(Query(), prefixes_max=64)
     tally.add(b"/config/large/k", 9_000, True, 1)
     for number in range(1_000):

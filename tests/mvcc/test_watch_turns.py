@@ -26,7 +26,7 @@ def test_a_watcher_does_not_wait_for_older_ones_of_another_client() -> None:
     assert OTHER in dict(hub.sync_slice() + hub.sync_slice())
 
 
-def test_a_client_with_many_unread_streams_waits_until_it_reads() -> None:
+def test_a_client_with_many_unread_streams_is_paused() -> None:
     hub = flooded_hub()
     hub.blocked(0)
     hub.blocked(1)

@@ -71,7 +71,7 @@ def test_nesting_has_no_limit(depth: int) -> None:
     assert count == depth
 
 
-def test_texts_keep_the_bytes_that_are_not_utf8() -> None:
+def test_strings_preserve_non_utf8_bytes() -> None:
     data = rpc.AuthUserAddRequest(name="Q").SerializeToString().replace(b"Q", b"\xff")
     assert lenient.read(rpc.AuthUserAddRequest, data).name == "\udcff"
 

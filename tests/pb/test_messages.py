@@ -80,7 +80,7 @@ assert rpc.PutRequest.FromString(b"\\n\\x01k").key == b"k"
     subprocess.run([sys.executable, "-c", script], check=True, timeout=60)
 
 
-def test_importing_rpc_leaves_the_rest_unbuilt() -> None:
+def test_importing_rpc_builds_no_other_messages() -> None:
     """Only what is asked for is loaded: start-up time of etcdctl depends on it."""
     script = """
 import json, sys

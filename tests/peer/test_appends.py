@@ -4,7 +4,7 @@ from corum.server.cluster.peering import RECENT_MAX, Appends
 from corum.values import NS_PER_S
 
 
-def test_rates_are_those_of_the_last_batches() -> None:
+def test_rates_cover_the_most_recent_batches() -> None:
     """Messages and bytes per second between the oldest and the newest that are remembered."""
     appends = Appends()
     for number in range(3 * RECENT_MAX):
@@ -17,7 +17,7 @@ def test_rates_are_those_of_the_last_batches() -> None:
     assert abs(bytes_s - 500 * RECENT_MAX / seconds) < 0.1
 
 
-def test_without_two_points_there_is_no_rate() -> None:
+def test_a_rate_needs_two_recent_batches() -> None:
     """Neither at first, nor for one batch, nor a second after the last one."""
     appends = Appends()
     assert appends.rates(0) == (0, 0)

@@ -141,7 +141,7 @@ def test_consecutive_appends_are_sent_as_entries_only() -> None:
 
 
 @given(st.lists(st.integers(1, 40), max_size=60))
-def test_a_stream_may_arrive_in_any_pieces(cuts: list[int]) -> None:
+def test_a_stream_can_be_split_at_any_byte(cuts: list[int]) -> None:
     """The same messages come out, however the bytes were cut; heartbeats of the link do not."""
     sent = [app(2, b"a", b"b", log_term=1), app(4, b"x" * 30), app(5), app(9, term=7)]
     writer = AppWriter()

@@ -102,7 +102,7 @@ class Peers:
 
 
 @pytest.mark.parametrize("ticks", [0, 45, 20_000])
-def test_keepalive_bytes_do_not_change_the_transfer(ticks: int) -> None:
+def test_keepalive_bytes_do_not_corrupt_the_transfer(ticks: int) -> None:
     """One byte every two seconds, as long as there is a message to take them from."""
     peers = Peers()
     whole = peers.transfer(while_it_is_made=ticks)

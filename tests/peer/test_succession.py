@@ -70,7 +70,7 @@ def test_candidates_campaign_one_after_the_other(local: int, ticks: int) -> None
         assert raft.campaigns == 1
 
 
-def test_nobody_campaigns_against_a_new_leader() -> None:
+def test_no_member_campaigns_against_a_new_leader() -> None:
     """The first candidate has won meanwhile."""
     state, raft, succession = made(3)
     succession.gone(1, now_ns=0)

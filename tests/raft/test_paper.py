@@ -178,7 +178,7 @@ def test_entries_are_sent_and_applied_everywhere() -> None:
     assert [peer.data() for peer in network.peers.values()] == [[b"a"]] * 3
 
 
-def test_majority_commits_without_the_slow() -> None:
+def test_a_majority_commits_without_the_slow_member() -> None:
     """Raft §5.3: a log entry is committed once replicated on a majority of the servers."""
     network = Network((1, 2, 3, 4, 5))
     network.elect(1)
@@ -192,7 +192,7 @@ def test_majority_commits_without_the_slow() -> None:
     assert network[1].data() == [b"a"]
 
 
-def test_append_checks_the_entry_before() -> None:
+def test_an_append_checks_the_preceding_entry() -> None:
     """Raft §5.3: if the follower does not find an entry with the same index and term before the
     new ones, it refuses the new entries."""
     network = Network(**PLAIN)
@@ -219,7 +219,7 @@ def test_late_append_does_not_shorten_the_log() -> None:
     assert network[1].node.status().last_index == 3
 
 
-def test_commit_is_no_more_than_what_was_matched() -> None:
+def test_the_commit_index_never_exceeds_the_last_matching_entry() -> None:
     """Raft fig. 2: commitIndex = min(leaderCommit, index of last new entry)."""
     network = Network(**PLAIN)
     network[1].node.step(append(2, (1, 1), Entry(2, 2), Entry(2, 3)))
@@ -336,7 +336,7 @@ def test_joint_consensus_needs_both_majorities() -> None:
     assert network[1].data()[-1] == b"stored on 1 2 3"
 
 
-def test_vote_requests_are_ignored_while_the_leader_is_heard() -> None:
+def test_vote_requests_are_ignored_while_the_leader_is_active() -> None:
     """diss. §4.2.3: if a server receives a RequestVote within the minimum election timeout of
     hearing from a current leader, it does not update its term or grant its vote."""
     network = Network(check_quorum=True, pre_vote=False)
@@ -432,7 +432,7 @@ def test_partitioned_leader_steps_down() -> None:
     assert not network[1].node.is_leader
 
 
-def test_pre_vote_keeps_the_term_of_the_isolated() -> None:
+def test_pre_vote_keeps_an_isolated_member_from_raising_its_term() -> None:
     """diss. §9.6: a server increments its term only if it first learns that it could win."""
     network = Network(pre_vote=True)
     network.elect(1)

@@ -55,7 +55,7 @@ def leader(**settings: object) -> tuple[RawNode, MemoryStorage]:
 # Entries
 
 
-def test_proposed_entries_come_out_by_identity() -> None:
+def test_proposed_entry_objects_are_returned_in_ready() -> None:
     """The objects that were proposed are in Ready.entries, the log and committed_entries."""
     node, storage = leader()
     batch = [Entry(data=b"%d" % number, request=object()) for number in range(50)]
@@ -106,7 +106,7 @@ def test_corrupt_conf_change_is_refused_not_fatal() -> None:
     assert entry.type == EntryType.NORMAL
 
 
-def test_dropped_proposal_leaves_its_entries_alone() -> None:
+def test_a_dropped_proposal_does_not_modify_its_entries() -> None:
     """After ProposalDropped the same entries can be proposed again."""
     network = Network()
     entry = Entry(data=b"a")
@@ -119,7 +119,7 @@ def test_dropped_proposal_leaves_its_entries_alone() -> None:
 # Refusals
 
 
-def test_local_messages_do_not_come_from_the_network() -> None:
+def test_local_messages_from_the_network_are_refused() -> None:
     """A peer cannot make us campaign or believe that our disk has answered."""
     node, _ = leader()
     local = [

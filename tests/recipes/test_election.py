@@ -33,7 +33,7 @@ def test_one_leads_and_the_next_follows(client: Client, name: str) -> None:
         assert keys(client, name) == []
 
 
-def test_proclaim_is_for_leaders(client: Client, name: str) -> None:
+def test_only_the_leader_may_proclaim(client: Client, name: str) -> None:
     """A leader changes its value; who is deposed or never led cannot."""
     with Session(client) as session:
         election = Election(session, name)
@@ -49,7 +49,7 @@ def test_proclaim_is_for_leaders(client: Client, name: str) -> None:
             election.proclaim("c")
 
 
-def test_dead_leader_is_followed_and_fenced(client: Client, name: str) -> None:
+def test_a_dead_leader_is_succeeded_and_fenced(client: Client, name: str) -> None:
     """The lease of the leader goes: the next leads, and the old one's writes are refused."""
     one, other = Session(client, 2).open(), Session(client).open()
     old, new = Election(one, name), Election(other, name)
@@ -67,7 +67,7 @@ def test_dead_leader_is_followed_and_fenced(client: Client, name: str) -> None:
     other.close()
 
 
-def test_campaign_times_out_without_a_trace(client: Client, name: str) -> None:
+def test_a_timed_out_campaign_leaves_no_key(client: Client, name: str) -> None:
     """A candidate that gives up is none any more."""
     with Session(client) as one, Session(client) as other:
         Election(one, name).campaign("a")

@@ -56,7 +56,7 @@ def test_unseen_changes_are_at_most_one_per_key() -> None:
     assert state.revision == 9
 
 
-def test_mirror_is_current_and_whole(client: Client, name: str) -> None:
+def test_a_mirror_shows_current_and_complete_transactions(client: Client, name: str) -> None:
     """Keys of one transaction are seen together; changes are told; a snapshot is one's own."""
     client.put(f"{name}/a", "0")
     client.put(f"{name}/b", "0")
@@ -134,7 +134,7 @@ def test_mirror_of_many_keys_survives_compaction(client: Client, name: str) -> N
         }
 
 
-def test_mirror_that_is_ended_says_why(endpoint: str, name: str) -> None:
+def test_a_failed_mirror_reports_the_cause_to_its_waiters(endpoint: str, name: str) -> None:
     """When it cannot follow any more, who waits is told."""
     other = Client(endpoint)
     mirror = Mirror(other, name).open()
@@ -225,7 +225,7 @@ def test_services_come_and_go(client: Client, name: str) -> None:
     one.close()
 
 
-def test_a_later_presence_takes_over(client: Client, name: str) -> None:
+def test_a_later_presence_replaces_the_earlier_one(client: Client, name: str) -> None:
     """A restarted process has the key; the end of the old one does not take it away."""
     one, other = Session(client).open(), Session(client).open()
     old, new = Presence(one, name, "old"), Presence(other, name, "new")

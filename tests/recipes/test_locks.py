@@ -20,7 +20,7 @@ from corum.recipes import (
 from support.waiting import WAIT_S, beside, keys, until
 
 
-def test_keys_go_with_the_session(client: Client, name: str) -> None:
+def test_keys_are_deleted_with_the_session(client: Client, name: str) -> None:
     """Closing revokes the lease, so everything under it is gone at once."""
     with Session(client, 60) as session:
         client.put(name, "x", lease=session.lease_id)
@@ -246,7 +246,7 @@ def test_releasing_an_unheld_lock_raises(client: Client, name: str) -> None:
             mutex.condition()
 
 
-def test_waiting_over_a_compaction(client: Client, name: str) -> None:
+def test_a_lock_waiter_survives_a_compaction(client: Client, name: str) -> None:
     """A waiter whose watch would begin in forgotten history looks again."""
     with Session(client) as one, Session(client) as other:
         mine, theirs = Mutex(one, name), Mutex(other, name)

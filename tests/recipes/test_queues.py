@@ -34,7 +34,7 @@ def test_first_in_first_out(client: Client, name: str) -> None:
         queue.get(0.02)
 
 
-def test_order_is_that_of_the_cluster_not_of_clocks(client: Client, name: str) -> None:
+def test_order_follows_revisions_and_not_clocks(client: Client, name: str) -> None:
     """An item under an earlier name is behind those that were there before it."""
     queue = Queue(client, name)
     queue.put("first")
@@ -60,7 +60,7 @@ def test_every_item_goes_to_one_consumer(client: Client, name: str) -> None:
         assert [n for n in mine if n < 30] == sorted(n for n in mine if n < 30)
 
 
-def test_waiting_over_a_compaction(client: Client, name: str) -> None:
+def test_a_consumer_survives_a_compaction(client: Client, name: str) -> None:
     """A waiting client continues after a compaction."""
     queue = Queue(client, name)
     waiting = beside(queue.get, WAIT_S)
@@ -187,7 +187,7 @@ def test_double_barrier_waits_and_gives_up(client: Client, name: str) -> None:
         DoubleBarrier(session, name, 0)
 
 
-def test_double_barrier_does_not_wait_for_the_dead(client: Client, name: str) -> None:
+def test_a_double_barrier_does_not_wait_for_dead_participants(client: Client, name: str) -> None:
     """A client that dies inside does not keep others from leaving. A client that dies while waiting
     gets an error."""
     one, other = Session(client, 2).open(), Session(client).open()

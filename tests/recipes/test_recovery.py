@@ -72,7 +72,7 @@ def test_reopening_a_session_does_not_revive_its_holders(client: corum.Client, n
         assert election.is_leader
 
 
-def test_a_new_thread_is_not_taken_for_the_successor(client: corum.Client, name: str) -> None:
+def test_a_reused_thread_id_does_not_inherit_a_hold(client: corum.Client, name: str) -> None:
     def in_thread(work: Callable[[], object]) -> object:
         with ThreadPoolExecutor() as pool:  # the system reuses the ids of ended threads
             return pool.submit(work).result(WAIT_S)
@@ -166,7 +166,7 @@ def test_a_config_follows_again_when_its_permission_is_back(
     assert caplog.text.count("is not followed") == 1
 
 
-def test_queued_additions_share_the_failure_of_an_outage() -> None:
+def test_queued_counter_additions_share_the_error_of_an_outage() -> None:
     class WithoutQuorum:
         calls = 0
 
@@ -196,7 +196,7 @@ def test_concurrent_additions_cost_one_entry_each(endpoint: str, name: str) -> N
     run(main())
 
 
-def test_recipes_work_on_the_simulator_or_say_why_not() -> None:
+def test_recipes_work_on_the_simulator_or_raise_a_clear_error() -> None:
     etcd = SimulatedEtcd()
     assert Counter(etcd, "n").add(2) == 2
     assert atomically(etcd, lambda txn: txn.get("n")) == b"2"

@@ -99,7 +99,7 @@ def test_waiting_calls_run_when_the_member_has_caught_up_unless_cancelled() -> N
     assert member.node.store.revision == 2
 
 
-def test_a_waiting_stream_keeps_its_order_and_its_end() -> None:
+def test_a_postponed_stream_replays_its_messages_and_half_close_in_order() -> None:
     member = Member(elect=False)
     call = member.start(
         LEASE + "LeaseKeepAlive", *[rpc.LeaseKeepAliveRequest(ID=n) for n in (1, 2)]
@@ -155,7 +155,7 @@ def test_a_snapshot_that_enables_authentication_ends_watches() -> None:
     assert member.watch_responses()[-1].canceled
 
 
-def test_lease_owners_are_forgotten_with_a_snapshot() -> None:
+def test_installing_a_snapshot_clears_the_lease_owners() -> None:
     member = Member()
     member.add_users()
     member.start(AUTH + "AuthEnable")
@@ -174,7 +174,9 @@ def test_lease_owners_are_forgotten_with_a_snapshot() -> None:
 
 
 @pytest.mark.parametrize(("cache_ns", "checks"), [(10**9, 1), (0, 3)])
-def test_repeated_logins_need_one_check_and_no_tick(cache_ns: int, checks: int) -> None:
+def test_repeated_logins_use_the_cache_and_do_not_wait_for_a_tick(
+    cache_ns: int, checks: int
+) -> None:
     member = Member(password_cache_ns=cache_ns)
     member.add_users()
     member.start(AUTH + "AuthEnable")

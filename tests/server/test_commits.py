@@ -131,7 +131,7 @@ def test_a_waiter_added_during_a_commit_waits_for_the_next(bench: Bench) -> None
     assert called == [[b"a", b"b"]]
 
 
-def test_a_full_disk_is_tried_again(bench: Bench) -> None:
+def test_a_commit_is_retried_on_a_full_disk(bench: Bench) -> None:
     """The member repeats the same batch every second. Later writes follow, and waiting callers
     still get their answer."""
     called: list[list[bytes]] = []

@@ -93,7 +93,7 @@ def put(key: bytes = b"k") -> Any:
     return rpc.PutRequest(key=key, value=b"v")
 
 
-def test_the_compaction_hash_covers_the_state_before_it() -> None:
+def test_later_writes_do_not_change_a_compaction_hash() -> None:
     """Kept under its revision, with the compaction before; later writes do not change it."""
     member = Lone()
     for key in (b"a", b"b", b"a"):

@@ -154,7 +154,7 @@ def kinds(messages: list[Message]) -> set[MessageType]:
     return {message.type for message in messages}
 
 
-def test_a_leader_whose_segment_is_cut_continues_with_heartbeats() -> None:
+def test_a_leader_keeps_sending_heartbeats_during_a_segment_cut() -> None:
     """Only the log waits: followers must not think that their leader died of a full segment."""
     bench = Bench()
     bench.lead()
@@ -166,7 +166,7 @@ def test_a_leader_whose_segment_is_cut_continues_with_heartbeats() -> None:
     assert sorted(beats) == [LEADER, THIRD]
 
 
-def test_a_member_without_free_space_keeps_silent() -> None:
+def test_a_member_with_a_full_disk_sends_no_messages() -> None:
     """A leader that cannot write must not keep others from leading."""
     bench = Bench()
     bench.lead()
@@ -236,7 +236,7 @@ def test_entries_that_arrive_during_a_write_are_batched() -> None:
     assert answered(bench) == [3, 7]
 
 
-def test_a_commit_index_alone_waits_for_no_disk() -> None:
+def test_a_new_commit_index_does_not_wait_for_a_sync() -> None:
     """It goes to the page cache while the log is idle, else with the next write. The leader hears
     nothing of it: it knows what is here."""
     bench = Bench()
@@ -271,7 +271,7 @@ def test_a_lost_acknowledgement_is_sent_again() -> None:
     assert answered(bench) == [3]
 
 
-def test_a_vote_is_on_the_disk_before_it_is_given() -> None:
+def test_a_vote_is_durable_before_it_is_sent() -> None:
     """Also behind a write that is under way."""
     bench = Bench()
     bench.turn(bench.append(1, 2))
@@ -372,7 +372,7 @@ def test_forwarded_proposals_wait_for_the_end_of_a_handover() -> None:
     assert not bench.proposals.forwarded
 
 
-def test_forwarded_proposals_that_find_no_leader_are_given_up() -> None:
+def test_forwarded_proposals_expire_without_a_leader() -> None:
     """They are dropped after the request timeout, when their clients have got an error already."""
     clock = HandClock()
     queue = proposals(clock, timeout_ns=10)
@@ -406,7 +406,7 @@ def test_a_snapshots_hard_state_is_written_after_its_record() -> None:
     assert bench.machine.installed_behind == [len(bench.log.states)]
 
 
-def test_a_new_leader_holds_a_change_of_members_until_raft_would_accept_it() -> None:
+def test_a_new_leader_holds_a_membership_change_until_raft_can_accept_it() -> None:
     """The removal of a busy leader reaches its successor at that moment."""
     bench = Bench()
     bench.lead()

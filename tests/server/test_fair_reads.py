@@ -74,7 +74,7 @@ def test_a_cheap_list_overtakes_expensive_ones(connections: int) -> None:
     assert member.answered.index(OTHER) <= 2
 
 
-def test_a_turn_ends_when_its_time_for_reads_is_used() -> None:
+def test_a_turn_ends_when_its_read_time_slice_is_used_up() -> None:
     member = Member()
     member.clock_step_ns = SLICE_NS
     member.ask("greedy", FLOOD, MEDIUM)
@@ -87,7 +87,7 @@ def test_a_turn_ends_when_its_time_for_reads_is_used() -> None:
 
 
 @pytest.mark.parametrize(("keys", "method"), [(ALL, "serve"), (MEDIUM, "serve"), (1, "serve_key")])
-def test_unread_answers_beyond_the_budget_stop_only_their_client(keys: int, method: str) -> None:
+def test_unread_answers_over_the_budget_block_only_their_own_client(keys: int, method: str) -> None:
     member = Member(medium_answers_bytes=80_000, large_answers_bytes=80_000)
     member.transport.unread.update(FLOOD)
     member.ask("greedy", FLOOD, keys, method)

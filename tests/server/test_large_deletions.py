@@ -71,7 +71,7 @@ def test_a_compaction_right_after_a_deletion_cancels_no_watcher(member, operatio
     assert member.node.lessor.lease_of(KEYS[5]) == 0
 
 
-def test_a_compaction_keeps_its_rows_only_for_a_watcher_that_was_synced(member):
+def test_a_compaction_is_delayed_only_for_watchers_that_were_synced(member):
     watch(member, 1)
     member.node.watch.blocked(1)
     delete_and_compact(member)

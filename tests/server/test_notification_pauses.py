@@ -58,7 +58,7 @@ def test_changes_are_batched_for_many_watchers() -> None:
 
 
 @pytest.mark.parametrize("kind", ["create", "progress"])
-def test_requests_see_what_was_applied(kind: str) -> None:
+def test_a_watch_created_during_a_notification_pause_gets_no_old_events(kind: str) -> None:
     """A watch that begins in a pause begins after what was answered before it: no old events."""
     lone = watched(MANY_MESSAGES)
     put(lone)

@@ -38,7 +38,7 @@ def test_header_is_what_protobuf_writes(member: int) -> None:
         ids._next += 63  # not every one of them: they are alike
 
 
-def test_ids_ascend_and_name_member_and_start() -> None:
+def test_ids_increase_and_encode_the_member_and_start_time() -> None:
     """Two bytes of the member, five of the time, and a counter that begins at 1."""
     ids = RequestIds(MEMBER, START_MS)
     given = [ids.next()[0] for _ in range(1_000)]
@@ -117,7 +117,7 @@ def test_user_and_auth_revision_are_in_the_header() -> None:
         assert entry.data == wanted.SerializeToString()
 
 
-def test_the_decoded_request_travels_beside_its_entry() -> None:
+def test_the_decoded_request_is_attached_to_its_entry() -> None:
     """The proposer finds the request, the call and the operation on the entry and in the table,
     under one id."""
     request = rpc.PutRequest(key=b"k")

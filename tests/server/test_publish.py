@@ -116,7 +116,7 @@ def test_a_downgrade_begins_and_is_cancelled() -> None:
     assert lone.node.members.downgrade_target is None
 
 
-def test_cancelling_no_downgrade_is_an_error_in_etcd_3_5_alone() -> None:
+def test_cancelling_without_a_downgrade_fails_only_in_etcd_3_5() -> None:
     """Later versions answer with the version of the cluster."""
     assert downgrade(Lone(reports_storage=True), CANCEL) == "3.7"
     old = Lone(reports_storage=False)
@@ -146,7 +146,7 @@ def later(lone: Lone) -> None:
         lone.turn(2_500)
 
 
-def test_a_cluster_goes_down_by_one_and_the_job_ends() -> None:
+def test_a_downgrade_lowers_the_version_by_one_and_then_ends() -> None:
     """The cluster's version and the storage's go first, then the members, one by one; when the last
     one is down, the job is over (as etcd 3.7.3 does it)."""
     lone = Lone(reports_storage=True)
@@ -166,7 +166,7 @@ def test_a_cluster_goes_down_by_one_and_the_job_ends() -> None:
     assert lone.node.members.version == "3.6.0"
 
 
-def test_a_cancelled_downgrade_goes_up_again() -> None:
+def test_a_cancelled_downgrade_restores_the_version() -> None:
     """All members are still new."""
     lone = Lone()
     with_others(lone, "3.7.3")
@@ -178,7 +178,7 @@ def test_a_cancelled_downgrade_goes_up_again() -> None:
     assert lone.node.members.version == "3.7.0"
 
 
-def test_the_cluster_is_as_new_as_its_oldest_member() -> None:
+def test_the_cluster_version_is_that_of_the_oldest_member() -> None:
     """It goes up with the last member that is replaced, never down by itself."""
     lone = Lone(cluster_version="3.5.0", reports_storage=False)
     lone.node.versions.config = replace(lone.node.config, cluster_version="3.7.0")
@@ -193,7 +193,7 @@ def test_the_cluster_is_as_new_as_its_oldest_member() -> None:
     assert lone.node.members.version == "3.6.0"
 
 
-def test_a_lone_member_raises_the_version_it_finds() -> None:
+def test_a_lone_member_upgrades_the_stored_version() -> None:
     """A data directory taken over from an older etcd."""
     lone = Lone(cluster_version="3.5.0")
     lone.node.versions.config = replace(lone.node.config, cluster_version="3.7.0")

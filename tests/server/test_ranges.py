@@ -28,7 +28,7 @@ def lone() -> Lone:
     return lone
 
 
-def test_pages_wait_for_one_count(lone: Lone) -> None:
+def test_concurrent_first_pages_share_one_count(lone: Lone) -> None:
     """Of many first pages, a worker reads only one and counts the keys. The loop then answers the
     others."""
     ranges = lone.node.ranges
@@ -74,7 +74,7 @@ def test_a_large_read_transaction_runs_on_a_worker(lone: Lone) -> None:
     assert lone.transport.failures[1_003][1] == errors.FUTURE_REV().text
 
 
-def test_hashes_and_snapshots_are_refused_when_too_many_read(lone: Lone) -> None:
+def test_hashes_and_snapshots_are_refused_over_the_reader_limit(lone: Lone) -> None:
     """The client gets a clear error before the backend has no free reader left."""
     node = lone.node
     for call in range(DOWNLOADS_MAX):
@@ -121,7 +121,7 @@ def test_a_page_of_large_values_is_answered_on_the_loop(lone: Lone) -> None:
 
 
 @pytest.mark.parametrize("runs", [0, 1, 3])
-def test_json_in_parts_equals_json_of_the_whole(runs: int) -> None:
+def test_json_encoded_in_parts_equals_json_encoded_at_once(runs: int) -> None:
     fields = [{"header": {"revision": 2}}, *[{"kvs": [{"key": b"k"}]}, {}] * runs, {"count": runs}]
     parts = [rpc.RangeResponse(**one).SerializeToString() for one in fields]
     method = gateway.find("/v3/kv/range")

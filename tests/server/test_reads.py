@@ -72,7 +72,7 @@ def test_an_unknown_confirmation_is_ignored() -> None:
     assert calls_of(reads.ready(1)) == [1]
 
 
-def test_a_lost_round_is_asked_again() -> None:
+def test_a_lost_read_index_round_is_retried() -> None:
     """Every half second while no answer comes, not after it."""
     reads = gathered(1)
     context = reads.begin_round(100)

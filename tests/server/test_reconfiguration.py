@@ -168,7 +168,9 @@ def test_membership_changes_need_connected_members() -> None:
 @pytest.mark.parametrize(
     ("voters", "down", "grows"), [(3, 1, False), (4, 1, True), (5, 1, True), (5, 2, False)]
 )
-def test_a_large_cluster_grows_with_one_down(voters: int, down: int, grows: bool) -> None:
+def test_a_large_cluster_can_add_a_member_while_one_is_down(
+    voters: int, down: int, grows: bool
+) -> None:
     """If the quorum stands while the newcomer does not (as in etcd 3.7)."""
     lone = Lone(name="one")
     others = [MemberId(number) for number in range(2, voters + 1)]
@@ -181,7 +183,7 @@ def test_a_large_cluster_grows_with_one_down(voters: int, down: int, grows: bool
     assert refused is (None if grows else errors.UNHEALTHY)
 
 
-def test_conf_state_is_kept_as_go_keeps_it() -> None:
+def test_the_conf_state_is_stored_in_gos_format() -> None:
     """The backend's row names voters always, the rest when there is some."""
     lone = Lone()
     change(lone, LEARN, OTHER.id, OTHER.to_json())
@@ -191,7 +193,7 @@ def test_conf_state_is_kept_as_go_keeps_it() -> None:
     assert lone.backend.get(schema.META, schema.CONF_STATE) == wanted
 
 
-def test_a_leader_that_deletes_for_long_keeps_sending_heartbeats() -> None:
+def test_a_leader_keeps_sending_heartbeats_during_a_long_deletion() -> None:
     """While 10,000 keys go, each thousand in 40 ms, the others hear of it every 100 ms."""
     lone = Lone()
     assert change(lone, LEARN, OTHER.id, OTHER.to_json()) is None

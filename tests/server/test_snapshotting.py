@@ -90,7 +90,7 @@ def test_a_snapshot_is_taken_after_snapshot_count_entries(lone: Lone, keeper: Ke
     assert [snapshot.index for snapshot in keeper.saved] == [COUNT + 1, 2 * COUNT + 2]
 
 
-def test_large_entries_leave_memory_sooner() -> None:
+def test_large_entries_trigger_an_earlier_snapshot() -> None:
     """The number of entries between two snapshots, and after one, also depends on their size."""
     limits = Thresholds(log_bytes_max=20_000, catch_up_bytes_max=10_000)
     lone = Lone(log=Keeper(), thresholds=limits)

@@ -17,7 +17,7 @@ from support.lone_node import Lone
 
 @pytest.mark.parametrize("member", [0, 1, 0x8E9E05C52164694D])
 @pytest.mark.parametrize("alarm", [0, NOSPACE, CORRUPT])
-def test_alarms_are_kept_as_protobuf_writes_them(member: int, alarm: int) -> None:
+def test_alarms_are_stored_in_protobuf_encoding(member: int, alarm: int) -> None:
     """The key of a row in bucket `alarm`, the same as Go's."""
     wanted = rpc.AlarmMember(memberID=member, alarm=alarm)  # type: ignore[arg-type]
     assert alarm_bytes(member, alarm) == wanted.SerializeToString()
@@ -38,7 +38,7 @@ def test_an_alarm_lasts_until_it_is_cleared() -> None:
     assert backend.range(schema.ALARM) == []
 
 
-def test_an_alarm_of_one_member_counts_for_all() -> None:
+def test_an_alarm_of_one_member_applies_to_all() -> None:
     """Space is short until the last of them has cleared it."""
     alarms = Alarms(MemoryBackend(), Lone().logger)
     alarms.activate(1, NOSPACE)
@@ -163,7 +163,7 @@ def test_free_pages_of_an_opened_or_received_file_count_before_the_first_tick() 
     assert not Space(member.backend, size, lambda: None, reuses_pages=True).exceeded(1)
 
 
-def test_a_script_that_compacts_and_disarms_finds_the_alarm_on() -> None:
+def test_the_alarm_stays_active_briefly_after_space_is_freed() -> None:
     member = full_member()
     free(member, turns=12)
     assert member.node.alarms.no_space
@@ -180,7 +180,7 @@ def test_the_alarm_stays_while_an_etcd_member_takes_part() -> None:
     assert member.node.alarms.no_space
 
 
-def test_the_alarm_of_another_member_is_left_to_that_member() -> None:
+def test_a_member_does_not_clear_another_members_alarm() -> None:
     member = Lone(recovers_space=True)
     member.propose(op.ALARM, rpc.AlarmRequest(action="ACTIVATE", memberID=7, alarm="NOSPACE"))
     for _ in range(40):

@@ -97,7 +97,7 @@ def test_waiting_for_a_lock_is_not_slow() -> None:
     assert (member.stats, member.rows()["Lock", "l"]["seconds"]) == ([], 0)
 
 
-def test_samples_estimate_clients_that_take_turns() -> None:
+def test_sampling_is_unbiased_when_clients_alternate() -> None:
     sampler, counts, samples = Sampler(), Counter[int](), 0
     for _ in range(60):
         sampler.restart()

@@ -23,7 +23,7 @@ def test_non_utf8_keys_and_values_are_preserved() -> None:
     assert rb"a\ufffdb" in v2store.capture(store).encode()
 
 
-def test_changes_of_the_member_list_count_as_with_etcd() -> None:
+def test_member_changes_are_counted_in_the_v2_stats_as_in_etcd() -> None:
     """Additions are creations, new URLs updates; the counts are saved and replicated."""
     lone = Lone()
     v2, counts = lone.node.v2_members, lone.node.v2.store.stats.counts

@@ -181,7 +181,7 @@ def test_a_member_that_applied_v2_before_is_assumed_to_support_it(lone: Lone) ->
     assert not Client(lone).told
 
 
-def test_expiry_waits_too(lone: Lone) -> None:
+def test_the_guard_also_holds_sync_requests(lone: Lone) -> None:
     """The leader's SYNC is a v2 request."""
     due = Request("PUT", "/1/t", "v", expiration_ns=lone.unix_time_ns() + NS_PER_MS)
     lone.turn(0, lambda: lone.node.v2.propose(due, None, lambda *_: None))

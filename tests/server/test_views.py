@@ -52,7 +52,7 @@ def test_without_a_free_view_compactions_are_applied_and_readers_are_refused():
     assert member.node.store.compacted == 2
 
 
-def test_a_stalled_download_that_does_no_harm_expires_late():
+def test_a_harmless_stalled_download_expires_after_the_long_timeout():
     member = Lone()
     stall_a_download(member)
     member.turn(60_000)
@@ -61,7 +61,7 @@ def test_a_stalled_download_that_does_no_harm_expires_late():
     assert (member.backend.open_views, member.transport.failures[DOWNLOAD][1]) == (0, STALLED)
 
 
-def test_a_stalled_download_neither_outgrows_the_quota_nor_stops_writes_for_good(tmp_path):
+def test_a_stalled_download_near_the_quota_does_not_block_writes_permanently(tmp_path):
     with closing(LmdbBackend(tmp_path / "db", durable=False)) as backend:
         member = Lone(backend=backend, recovers_space=True, quota_bytes=4 * MIB)
         stall_a_download(member)

@@ -187,7 +187,7 @@ def test_leadership_stays_when_all_disks_are_slow(sync_ms: int) -> None:
     assert scene.leader.node.state.term == term
 
 
-def test_leadership_comes_to_rest_when_all_backends_hang() -> None:
+def test_handovers_stop_when_all_backends_hang() -> None:
     scene = healthy()
     for machine in scene.cluster.machines:
         machine.backend_hangs_until_ns = scene.world.now_ns + 60 * NS_PER_S
@@ -207,7 +207,9 @@ def test_a_leader_is_elected_although_syncs_take_longer_than_the_election_timeou
 
 
 @pytest.mark.parametrize("offset_s", [0, 0.3, 0.6])
-def test_a_leader_that_hears_nobody_steps_down_after_one_election_timeout(offset_s: float) -> None:
+def test_a_leader_that_receives_no_messages_steps_down_after_one_election_timeout(
+    offset_s: float,
+) -> None:
     scene = healthy()
     scene.wait(offset_s)
     old = scene.leader

@@ -52,7 +52,7 @@ def test_a_leader_that_was_cut_off_serves_no_linearizable_read() -> None:
     assert scene.get(b"k", at=old) == b"new"
 
 
-def test_a_leader_with_a_slow_disk_does_not_deny_a_lease_its_followers_have() -> None:
+def test_a_leader_with_a_slow_disk_does_not_report_a_committed_lease_as_missing() -> None:
     scene = ClusterScene()
     leader = scene.leader
     leader.sync_ns = 500 * NS_PER_MS
@@ -61,7 +61,7 @@ def test_a_leader_with_a_slow_disk_does_not_deny_a_lease_its_followers_have() ->
     assert asked.response.grantedTTL == 60
 
 
-def test_a_leader_that_was_paused_renews_no_lease_that_its_successor_has_ended() -> None:
+def test_a_paused_leader_does_not_renew_a_lease_that_its_successor_revoked() -> None:
     scene = ClusterScene()
     scene.grant(7, 3)
     old = scene.leader
@@ -74,7 +74,7 @@ def test_a_leader_that_was_paused_renews_no_lease_that_its_successor_has_ended()
     assert renewals[0].response is None or renewals[0].response.TTL == 0
 
 
-def test_a_lease_is_called_gone_only_when_its_revocation_is_applied() -> None:
+def test_a_lease_is_reported_gone_only_after_its_revocation_is_applied() -> None:
     """Before that a new leader may find it alive, as seed 1191 told."""
     scene = ClusterScene()
     scene.grant(7, 2)
@@ -136,7 +136,7 @@ def test_all_members_see_a_promotion_sent_through_a_follower() -> None:
     scene.converge()
 
 
-def test_a_learner_that_moved_and_was_promoted_is_a_voter_after_a_restart_too() -> None:
+def test_a_moved_and_promoted_learner_stays_a_voter_after_a_restart() -> None:
     """Replaying the log checks changes against the v2 member list. There, the change of peer URLs
     must not turn the learner into a voter."""
     scene = ClusterScene()
@@ -166,7 +166,7 @@ def test_a_learner_that_moved_and_was_promoted_is_a_voter_after_a_restart_too() 
         ("database: installed", True),
     ],
 )
-def test_a_member_that_dies_while_it_gets_a_snapshot_gets_it_again(effect: str, slow: bool) -> None:
+def test_a_snapshot_is_resent_if_the_receiver_crashes(effect: str, slow: bool) -> None:
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
     behind = scene.followers[0]
     scene.cut_off(behind)
@@ -217,7 +217,7 @@ def test_installing_a_received_database_waits_for_disk_space() -> None:
     assert scene.get(b"k", at=behind) == b"29"
 
 
-def test_a_member_that_works_long_on_a_snapshot_is_sent_it_once() -> None:
+def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
     """The snapshot is sent once, even if the connections between the two members break."""
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
     behind, leader = scene.followers[0], scene.leader
@@ -256,7 +256,7 @@ def test_a_member_that_works_long_on_a_snapshot_is_sent_it_once() -> None:
 
 
 @pytest.mark.parametrize("is_there", [True, False])
-def test_large_entries_are_kept_for_a_member_that_is_slow_not_for_one_that_is_gone(
+def test_large_entries_are_kept_for_a_slow_member_but_not_a_disconnected_one(
     is_there: bool,
 ) -> None:
     """While writes go on, a snapshot would be old when it arrives, and the next one as well."""
@@ -317,7 +317,7 @@ def test_a_restarted_member_has_applied_all_that_its_backend_holds() -> None:
 
 
 @pytest.mark.parametrize(("power", "soon"), [(False, True), (True, False)])
-def test_a_killed_leader_is_succeeded_at_once_and_a_silent_one_after_the_timeout(
+def test_a_killed_leader_is_replaced_at_once_and_a_silent_one_after_the_timeout(
     power: bool, soon: bool
 ) -> None:
     """Only a machine that runs refuses to be dialled (decision 6)."""
@@ -364,7 +364,7 @@ def _always(typical_ns: int) -> int:
 
 
 @pytest.mark.parametrize("slow", [1, 3])
-def test_a_slow_disk_costs_time_but_no_write(slow: int) -> None:
+def test_a_slow_disk_delays_writes_but_loses_none(slow: int) -> None:
     """Syncs of the leader, or of all members, take longer than an election timeout. Leadership
     moves only to a faster disk, and every acknowledged write is on a majority's disks."""
     scene = ClusterScene()
@@ -386,7 +386,7 @@ def test_a_slow_disk_costs_time_but_no_write(slow: int) -> None:
 
 
 @pytest.mark.parametrize("jump_s", [-86_400, 86_400])
-def test_wall_clocks_that_jump_cost_neither_a_write_nor_a_lease_nor_a_leader(jump_s: int) -> None:
+def test_wall_clock_jumps_do_not_affect_writes_leases_or_the_leader(jump_s: int) -> None:
     """Elections, timeouts and leases are on clocks that do not jump; a restart with a clock that
     went back tells its requests from those of its past."""
     scene = ClusterScene()
@@ -447,7 +447,7 @@ def test_a_leader_with_a_full_disk_reports_no_leader(log: bool) -> None:
     scene.converge()
 
 
-def test_no_write_is_lost_on_its_way_to_a_leader_that_hands_over() -> None:
+def test_no_write_is_lost_during_a_handover() -> None:
     """Writes that other members send during the transfer wait, and then go to the next leader."""
     scene = ClusterScene()
     old, (heir, third) = scene.leader, scene.followers
@@ -483,7 +483,7 @@ def _knows_a_way(machine: Machine, other: Machine) -> bool:
 
 
 @pytest.mark.parametrize("asked", [0, 1])
-def test_a_leader_that_is_removed_hands_over_before_it_goes(asked: int) -> None:
+def test_a_removed_leader_hands_over_before_it_exits(asked: int) -> None:
     """Whether it is asked itself or another member: nobody waits for an election."""
     scene = ClusterScene()
     old, (one, other) = scene.leader, scene.followers

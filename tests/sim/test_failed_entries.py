@@ -77,7 +77,9 @@ def restart(machine: Machine, *names: str) -> None:
 
 
 @pytest.mark.parametrize("members", [1, 3])
-def test_a_skipped_entry_brings_the_cluster_back(members: int, lines: list[dict[str, Any]]) -> None:
+def test_skipping_a_failing_entry_restores_service(
+    members: int, lines: list[dict[str, Any]]
+) -> None:
     scene = ClusterScene(members=members)
     scene.put(b"before", b"kept")
     poison(scene)
@@ -128,7 +130,7 @@ def test_an_entry_that_another_member_has_applied_is_not_skipped() -> None:
     assert has_applied(404, b"404 page not found", f"{index + 1}-00000000")
 
 
-def test_another_entry_at_the_index_is_applied() -> None:
+def test_a_wrong_checksum_skips_nothing() -> None:
     """A wrong checksum skips nothing."""
     scene = ClusterScene(members=1)
     machine = scene.leader

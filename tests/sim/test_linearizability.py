@@ -22,18 +22,18 @@ def test_a_read_between_two_writes_sees_the_first() -> None:
     assert is_linearizable([write(1, 2, b"a"), read(3, 4, b"a"), write(5, 6, b"b")])
 
 
-def test_a_read_of_what_was_overwritten_before_it_began_is_stale() -> None:
+def test_reading_an_overwritten_value_is_stale() -> None:
     assert is_linearizable([write(1, 2, b"a"), write(3, 4, b"b"), read(5, 6, b"a")]) is False
 
 
-def test_operations_at_the_same_time_may_come_in_any_order() -> None:
+def test_concurrent_operations_may_take_any_order() -> None:
     overlapping = [write(1, 9, b"a"), write(2, 8, b"b")]
     assert is_linearizable([*overlapping, read(10, 11, b"a")])
     assert is_linearizable([*overlapping, read(10, 11, b"b")])
     assert is_linearizable([*overlapping, read(10, 11, b"a"), read(12, 13, b"b")]) is False
 
 
-def test_an_unknown_write_may_happen_at_any_time_after_it_began_or_never() -> None:
+def test_an_unknown_write_may_apply_later_or_never() -> None:
     unknown = write(1, NEVER, b"a")
     assert is_linearizable([unknown, read(2, 3, None)])
     assert is_linearizable([unknown, read(2, 3, None), read(8, 9, b"a")])

@@ -8,7 +8,7 @@ from corum.client.requests import get, put, version
 from corum.sim.playground import SimulatedEtcd
 
 
-def test_an_hour_passes_at_once() -> None:
+def test_an_hour_of_virtual_time_passes_instantly() -> None:
     """A lease holds until its time is over and takes its keys with it then; who renews keeps it."""
     etcd = SimulatedEtcd()
     lost, kept = etcd.lease(3600), etcd.lease(3600)
@@ -75,7 +75,7 @@ def test_acknowledged_writes_survive_power_failures() -> None:
     assert [event.value for event in changes.take()] == [b"%d" % n for n in range(10)]
 
 
-def test_the_same_seed_is_the_same_run() -> None:
+def test_the_same_seed_gives_the_same_run() -> None:
     """Revisions, leases and time."""
 
     def run() -> tuple[object, ...]:
@@ -89,7 +89,7 @@ def test_the_same_seed_is_the_same_run() -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_an_hour_passes_at_once_for_three_members(seed: int) -> None:
+def test_an_hour_of_virtual_time_passes_instantly_with_three_members(seed: int) -> None:
     """The leader stays, and what is due gets done."""
     etcd = SimulatedEtcd(seed, members=3)
     leader = etcd.leader()
@@ -133,7 +133,7 @@ def test_another_member_leads_when_the_leader_cannot() -> None:
     assert [event.value for event in changes.take()] == [b"%d" % n for n in range(5)]
 
 
-def test_a_minority_does_nothing() -> None:
+def test_a_minority_serves_neither_reads_nor_writes() -> None:
     """One of three neither writes nor reads; with a second one both are possible again."""
     etcd = SimulatedEtcd(members=3)
     assert etcd.members == ["m1", "m2", "m3"]

@@ -51,7 +51,7 @@ def test_an_isolated_removed_leader_exits_after_a_timeout() -> None:
 
 
 @pytest.mark.parametrize("power", [False, True])
-def test_a_removed_leader_that_dies_before_the_others_know_elects_one_of_them(power: bool) -> None:
+def test_a_removed_leader_that_crashes_early_still_helps_elect_a_successor(power: bool) -> None:
     """When it comes back: its vote is asked for, as they have not heard that it counts no more."""
     scene = ClusterScene(members=2)
     old = _removed_unheard(scene)

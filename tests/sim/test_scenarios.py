@@ -22,7 +22,7 @@ def test_an_acknowledged_write_survives_a_power_failure_right_after_its_answer()
 
 
 @pytest.mark.parametrize("effect", ["log: before the short path", "log: before a write"])
-def test_a_write_that_never_reached_the_disk_is_not_there_after_a_crash(effect: str) -> None:
+def test_an_unsynced_write_is_absent_after_a_crash(effect: str) -> None:
     scene = Scene()
     warm_up = 4 if "short" in effect else 0  # a client alone gets the short path after a while
     for number in range(warm_up):
@@ -36,7 +36,7 @@ def test_a_write_that_never_reached_the_disk_is_not_there_after_a_crash(effect: 
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_torn_write_is_cut_off_and_the_log_continues_behind_it(seed: int) -> None:
+def test_a_torn_write_is_truncated_and_the_log_continues(seed: int) -> None:
     scene = Scene(seed)
     for number in range(3):
         scene.put(b"k", b"%d" % number)
@@ -52,7 +52,7 @@ def test_a_torn_write_is_cut_off_and_the_log_continues_behind_it(seed: int) -> N
     assert scene.get(b"k") == b"after"
 
 
-def test_a_member_has_voters_after_the_second_snapshot_since_its_configuration_changed() -> None:
+def test_voters_survive_repeated_snapshots_and_restarts() -> None:
     scene = Scene(snapshot_count=5, snapshot_catchup_entries=1)
     for number in range(40):
         scene.put(b"k", b"%d" % number)
@@ -62,7 +62,7 @@ def test_a_member_has_voters_after_the_second_snapshot_since_its_configuration_c
     assert scene.get(b"k") == b"39"
 
 
-def test_a_backend_ahead_of_the_logs_commit_index_is_committed_again_as_it_is() -> None:
+def test_a_backend_ahead_of_the_logs_commit_index_survives_a_restart() -> None:
     scene = Scene(batch_interval_ns=NS_PER_MS, snapshot_count=3, snapshot_catchup_entries=1)
     for number in range(30):
         scene.put(b"k", b"%d" % number)
@@ -73,7 +73,7 @@ def test_a_backend_ahead_of_the_logs_commit_index_is_committed_again_as_it_is() 
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_renewal_just_after_a_restart_does_not_call_a_living_lease_dead(seed: int) -> None:
+def test_a_live_lease_can_be_renewed_right_after_a_restart(seed: int) -> None:
     scene = Scene(seed)
     assert scene.grant(7, 60).succeeded
     scene.member.crash(power=True)
@@ -84,7 +84,7 @@ def test_a_renewal_just_after_a_restart_does_not_call_a_living_lease_dead(seed: 
     assert renewal.response.TTL == 60
 
 
-def test_a_lease_lives_through_restarts_and_ends_when_nobody_renews_it() -> None:
+def test_a_lease_survives_restarts_and_expires_without_renewal() -> None:
     scene = Scene()
     scene.grant(7, 4)
     scene.put(b"l", b"leased", lease=7)
@@ -98,7 +98,7 @@ def test_a_lease_lives_through_restarts_and_ends_when_nobody_renews_it() -> None
     assert scene.keep_alive(7).response.TTL == 0
 
 
-def test_a_lease_with_a_negative_id_is_one_like_any_other_also_after_a_restart() -> None:
+def test_a_lease_with_a_negative_id_works_across_restarts() -> None:
     scene = Scene()
     assert scene.grant(-5, 3_600).response.ID == -5
     scene.put(b"k", b"v", lease=-5)
@@ -148,7 +148,7 @@ def test_a_full_log_disk_refuses_writes_until_space_is_freed() -> None:
 @pytest.mark.parametrize("power", [False, True])
 @pytest.mark.parametrize("warm_up", [0, 4])
 @pytest.mark.parametrize("failure", range(3))
-def test_a_failed_sync_ends_the_member_and_costs_no_acknowledged_write(
+def test_a_failed_sync_stops_the_member_and_loses_no_acknowledged_write(
     failure: int, warm_up: int, power: bool
 ) -> None:
     """After any error (EIO, ENOSPC, EDQUOT), on the short path or not, nothing is written after
@@ -200,7 +200,7 @@ def test_a_crash_around_a_snapshot_or_a_new_segment_loses_nothing(step: str, wha
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_snapshot_that_ends_while_a_segment_is_cut_waits_for_it(seed: int) -> None:
+def test_a_snapshot_record_waits_for_a_running_segment_cut(seed: int) -> None:
     scene = Scene(seed, segment_bytes=256, snapshot_count=2, snapshot_catchup_entries=1)
     answers: list[object] = []
     for number in range(60):
@@ -213,7 +213,7 @@ def test_a_snapshot_that_ends_while_a_segment_is_cut_waits_for_it(seed: int) -> 
     assert scene.get(b"k") is not None
 
 
-def test_a_watch_continues_where_it_was_when_the_member_comes_back() -> None:
+def test_a_watch_resumes_after_a_member_restart() -> None:
     scene = Scene()
     for number in range(12):
         scene.put(b"k", b"%d" % number)
@@ -240,7 +240,7 @@ def test_a_compaction_interrupted_by_a_crash_is_finished_after_it() -> None:
     assert old.text == errors.COMPACTED.text
 
 
-def test_a_compaction_under_way_brings_no_deleted_key_back_to_life() -> None:
+def test_a_running_compaction_does_not_revive_deleted_keys() -> None:
     scene = Scene(compaction_rows=1, compaction_pause_ns=20 * NS_PER_MS)
     for number in range(5):
         scene.put(b"k", b"%d" % number)
@@ -297,7 +297,7 @@ def test_a_stale_read_is_detected() -> None:
         scene.judge()
 
 
-def test_an_acknowledged_write_that_nobody_can_see_is_detected() -> None:
+def test_a_lost_acknowledged_write_is_detected() -> None:
     scene = Scene()
     scene.put(b"k", b"seen")
     scene.settle()
@@ -306,7 +306,7 @@ def test_an_acknowledged_write_that_nobody_can_see_is_detected() -> None:
         scene.judge()
 
 
-def test_an_event_that_comes_twice_is_detected() -> None:
+def test_a_duplicate_event_is_detected() -> None:
     scene = Scene()
     scene.put(b"k", b"1")
     scene.settle()

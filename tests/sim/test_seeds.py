@@ -26,7 +26,7 @@ def test_random_faults_preserve_safety_and_liveness(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_the_same_seed_is_exactly_the_same_run_here_and_in_another_process() -> None:
+def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     """Neither the order of sets nor addresses of objects get into a run."""
     here = simulate(3)
     assert simulate(3) == here

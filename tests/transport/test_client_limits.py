@@ -128,7 +128,7 @@ def test_refused_calls_are_repeated(client: _transport.Transport, listener: sock
 
 
 @pytest.mark.parametrize("streams_max", [100, 10_000])
-def test_many_calls_are_given_up_at_once(
+def test_many_calls_can_be_cancelled_at_once(
     client: _transport.Transport, start_server: Callable[..., EchoServer], streams_max: int
 ) -> None:
     """The connection goes on, and so do the calls of others on it."""
@@ -185,7 +185,7 @@ def test_only_unsent_calls_end_with_a_connection_error(
     assert is_repeatable == {sent: False, queued: True}
 
 
-def test_no_call_is_sent_before_the_server_speaks(
+def test_no_call_is_sent_before_the_servers_settings_arrive(
     client: _transport.Transport, listener: socket.socket
 ) -> None:
     channel = dial(client, listener)

@@ -96,7 +96,7 @@ def test_metadata_is_interned(server: EchoServer, channel: grpc.Channel) -> None
     assert first[4] is None
 
 
-def test_deadline_is_carried_and_kept(server: EchoServer, channel: grpc.Channel) -> None:
+def test_a_deadline_is_propagated_and_enforced(server: EchoServer, channel: grpc.Channel) -> None:
     """The deadline is on Python's monotonic clock; when it passes, the call ends on both sides."""
     before = time.monotonic_ns()
     with pytest.raises(grpc.RpcError) as caught:

@@ -176,7 +176,7 @@ def test_long_poll_disconnect(server: EchoServer, address: str) -> None:
     assert server.wait_for(_transport.CANCELLED) == [(_transport.CANCELLED, request[1], 1)]
 
 
-def test_header_lines_that_repeat(server: EchoServer, address: str) -> None:
+def test_repeated_header_blocks_are_cached_correctly(server: EchoServer, address: str) -> None:
     """Equal header lines are understood once; any difference is seen, in either direction."""
     kinds: list[object] = []
 

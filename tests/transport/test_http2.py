@@ -236,9 +236,7 @@ HI = struct.pack(">BI", 0, 2) + b"hi"
 
 
 @pytest.mark.parametrize("behind", [HI, b"\x01\x02", b"\x07" * 100])
-def test_nothing_is_read_behind_the_message_of_a_unary_call(
-    connect: Connect, behind: bytes
-) -> None:
+def test_data_after_a_unary_message_is_ignored(connect: Connect, behind: bytes) -> None:
     """In one frame with it or in the next."""
     _, wire = connect()
     wire.send(HEADERS, END_HEADERS, 1, request_block(b"/test.Echo/Unary"))

@@ -129,7 +129,7 @@ def test_a_failed_sync_is_final(
         os.close(pipe)
 
 
-def test_a_write_that_cannot_be_taken_back_is_final(
+def test_a_write_that_cannot_be_truncated_is_final(
     inbox: _transport.Transport, writer: _transport.LogWriter
 ) -> None:
     """Part of it may stand where its repetition would follow. (A pipe that is full.)"""

@@ -31,7 +31,7 @@ def told(waiter: Waiter) -> list[tuple[str, str]]:
     return [(event.action, event.node.key) for event in waiter.take()]
 
 
-def test_a_waiter_gets_one_event_and_is_gone() -> None:
+def test_a_waiter_is_removed_after_one_event() -> None:
     """wait=true: the next event on the key, then nothing."""
     store = Store()
     waiter = wait(store, "/1/a")
@@ -57,7 +57,7 @@ def test_a_future_index_waits_and_the_start_index_is_reported() -> None:
     assert told(waiter) == [("set", "/1/a")]
 
 
-def test_recursive_waiters_see_below_but_not_hidden() -> None:
+def test_recursive_waiters_see_descendants_except_hidden_ones() -> None:
     """A waiter on the hidden path itself sees it."""
     store = Store()
     above = wait(store, "/1/a", recursive=True, stream=True)
@@ -72,7 +72,7 @@ def test_recursive_waiters_see_below_but_not_hidden() -> None:
     assert told(flat) == []
 
 
-def test_a_stream_hears_of_its_own_deletion_twice() -> None:
+def test_a_stream_gets_two_events_for_its_own_deletion() -> None:
     """Once as removed, once as changed: measured on etcd 3.5.1."""
     store = Store()
     put(store, "/1/a")
@@ -126,7 +126,7 @@ def test_the_history_keeps_1000_events_of_all_keys() -> None:
     assert raised.value.http_status == 400
 
 
-def test_refreshes_wake_nobody_and_are_skipped() -> None:
+def test_refreshes_notify_no_waiter_and_are_skipped_in_the_history() -> None:
     """They move the index and the expiry, and keep the value."""
     store = Store()
     put(store, "/1/a", "x", ttl_s=5)
@@ -140,7 +140,7 @@ def test_refreshes_wake_nobody_and_are_skipped() -> None:
     assert told(waiter) == [("expire", "/1/a")]
 
 
-def test_expiry_comes_in_order_and_with_children() -> None:
+def test_nodes_expire_in_order_with_their_children() -> None:
     """The earliest first, equal ones by path; a directory takes everything with it."""
     store = Store()
     for path, ttl_s in (("/1/c", 3), ("/1/b", 1), ("/1/a", 3), ("/1/late", 4)):
@@ -157,7 +157,7 @@ def test_expiry_comes_in_order_and_with_children() -> None:
     assert not store.has_ttl_keys
 
 
-def test_an_expiry_before_2000_means_never_at_creation() -> None:
+def test_a_node_created_with_an_expiry_before_2000_never_expires() -> None:
     """On update it is what it says: long due."""
     store = Store()
     event = store.set("/1/a", "x", expire_ns=YEAR_2000_NS - 1, now_ns=NOW)

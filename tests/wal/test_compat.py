@@ -78,7 +78,7 @@ def test_go_starts_from_our_log(
     assert [entry.index for entry in found.entries] == list(range(1, found.last_index + 1))
 
 
-def test_go_and_we_lock_each_other_out(go_program: servers.Program, tmp_path: Path) -> None:
+def test_go_etcd_and_corum_lock_each_other_out(go_program: servers.Program, tmp_path: Path) -> None:
     """While Go's etcd runs we are refused; while we hold the log, Go's does not start."""
     with servers.running(go_program, tmp_path) as server:
         layout = DataDir(server.data_dir)

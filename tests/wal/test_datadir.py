@@ -57,7 +57,7 @@ def test_member_and_proxy_directories_are_recognized(
     assert data.contents() is expected
 
 
-def test_only_a_log_makes_a_member(data: DataDir) -> None:
+def test_a_directory_counts_as_a_member_only_with_a_log(data: DataDir) -> None:
     """A start that died before its log was there is a first start again."""
     data.create()
     assert not data.has_wal()
@@ -106,7 +106,7 @@ def test_purge_keeps_the_newest(data: DataDir) -> None:
     assert names(data.snap) == sorted([*kept, "db"])
 
 
-def test_purge_spares_what_is_locked(data: DataDir) -> None:
+def test_purge_skips_locked_segments(data: DataDir) -> None:
     """Segments that entries after the newest snapshot need stay, however many they are."""
     wal = with_segments(data, 8)
     assert data.purge(0, 2) == []

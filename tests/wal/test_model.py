@@ -156,7 +156,7 @@ def tear(path: Path, begin: int, length: int, data: st.DataObject) -> None:
 
 @settings(max_examples=80)
 @given(STEPS, SAVE, st.data())
-def test_one_wrong_bit_is_never_a_silent_loss(
+def test_a_flipped_bit_never_causes_silent_loss(
     steps: list[object], last: tuple[int, list[int], bool], data: st.DataObject
 ) -> None:
     """In what was synced, a flipped bit is refused, or it was in bytes that mean nothing."""

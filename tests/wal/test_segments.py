@@ -123,7 +123,7 @@ def test_cut_begins_the_next_segment(directory: Path) -> None:
     assert [entry.index for entry in read(directory).entries] == list(range(1, 23))
 
 
-def test_what_was_replaced_below_a_snapshot_does_not_come_back(directory: Path) -> None:
+def test_entries_overwritten_before_a_snapshot_stay_overwritten(directory: Path) -> None:
     """Entries 5 to 8 of term 1 were never committed: others took the place from 3 on."""
     wal = create(directory)
     save(wal, entries(1, 8), commit=2)
@@ -138,7 +138,7 @@ def test_what_was_replaced_below_a_snapshot_does_not_come_back(directory: Path) 
 
 
 @pytest.mark.parametrize("index", [3, 4])
-def test_what_a_leaders_snapshot_replaced_does_not_come_back(directory: Path, index: int) -> None:
+def test_entries_replaced_by_a_leaders_snapshot_stay_replaced(directory: Path, index: int) -> None:
     """The log's own entry at its index was another one, or it had none; behind a snapshot that the
     member made itself, entries stay."""
     wal = create(directory)
@@ -163,7 +163,7 @@ def test_what_a_leaders_snapshot_replaced_does_not_come_back(directory: Path, in
     assert read(own, WalSnapshot(index, 1)).entries == entries(index + 1, 8)
 
 
-def test_a_snapshot_without_entries_behind_it_names_the_next_segment(directory: Path) -> None:
+def test_a_snapshot_without_later_entries_names_the_next_segment(directory: Path) -> None:
     """Also after a restart: a segment named older would hide the snapshot's record for ever."""
     wal = create(directory)
     save(wal, entries(1, 3), commit=3)
@@ -194,7 +194,9 @@ def test_new_segment_repeats_the_hard_state(directory: Path) -> None:
         read(directory, WalSnapshot(20, 1))
 
 
-def test_a_restart_reads_only_what_it_needs(directory: Path, patch_io: pytest.MonkeyPatch) -> None:
+def test_a_restart_reads_only_the_needed_segments(
+    directory: Path, patch_io: pytest.MonkeyPatch
+) -> None:
     """No segment before the newest snapshot's record, and of the others no entry before it."""
     files = SnapshotFiles(directory.parent)
     wal = create(directory)
@@ -228,7 +230,9 @@ def test_a_restart_reads_only_what_it_needs(directory: Path, patch_io: pytest.Mo
     assert len(decoded) == 11
 
 
-def test_a_part_that_cannot_be_read_is_named(directory: Path, patch_io: pytest.MonkeyPatch) -> None:
+def test_a_read_error_names_the_file_and_offset(
+    directory: Path, patch_io: pytest.MonkeyPatch
+) -> None:
     """File and offset, so that it is known what is lost."""
     create(directory).close()
 
@@ -479,7 +483,7 @@ def test_a_torn_hard_state_hides_no_snapshot(directory: Path) -> None:
         assert valid_snapshots(directory) == [WalSnapshot(), known]
 
 
-def test_leftovers_behind_the_end_do_not_come_back(directory: Path) -> None:
+def test_stale_bytes_after_a_torn_write_are_removed_on_open(directory: Path) -> None:
     """Bytes of a torn batch behind a lost sector are gone once the log was opened."""
     wal = create(directory, 64 * 1024)
     save(wal, entries(1, 2))
@@ -543,7 +547,7 @@ def test_leftover_of_a_cut_is_removed(directory: Path) -> None:
     assert read(directory).entries == entries(1, 3)
 
 
-def test_log_that_begins_with_content(directory: Path) -> None:
+def test_a_log_can_be_created_with_initial_records(directory: Path) -> None:
     """First entries, hard state and a snapshot's record come with the creation, in one piece."""
     state = HardState(1, 7, 3)
     known = WalSnapshot(3, 1, ConfState(voters=(7,)))

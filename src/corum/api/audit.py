@@ -1,8 +1,8 @@
 """The audit log: records each change and each refusal, with the user and the address.
 
-A call is noted when it arrives, and logged when its answer is in the outbox. Keys and names
-are logged; values and passwords never are. Bounds: `OPEN_MAX` calls, `CHANGES_MAX` keys of a
-transaction, `TEXT_MAX` characters of a key.
+A call is noted when it arrives, and logged when its answer is in the outbox. Keys and names are
+logged; values and passwords never are. The limits are `OPEN_MAX` open calls, `CHANGES_MAX` keys per
+transaction and `TEXT_MAX` characters per key.
 """
 
 from __future__ import annotations

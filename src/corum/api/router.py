@@ -22,7 +22,7 @@ PEER_KINDS: Final = (
 
 
 class PeerEvents(Protocol):
-    """Takes events of the peer port, and of our requests to other members (`corum.peer`)."""
+    """Handles events of the peer port and of outgoing peer requests (`corum.peer`)."""
 
     def event(self, event: TransportEvent, /) -> None: ...
     def closed(self, call: int, /) -> bool: ...

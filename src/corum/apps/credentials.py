@@ -1,4 +1,5 @@
-"""Converts a client's credentials for HTTP requests, and for learners, which issue no token."""
+"""Converts a client's credentials for HTTP requests, and for learners, which cannot issue
+tokens."""
 
 from __future__ import annotations
 
@@ -15,7 +16,7 @@ from corum.pb import rpc
 
 
 def ssl_context(tls: Tls) -> ssl.SSLContext:
-    """Return a context that accepts what the client accepts. Raises OSError."""
+    """Return an SSL context that verifies servers as the client does. Raises OSError."""
     context = tls_context(tls.ca_file, tls.cert_file, tls.key_file, skip_verify=tls.skip_verify)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context

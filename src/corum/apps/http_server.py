@@ -70,8 +70,8 @@ class HttpPort:
     def listen(self, address: str, handler: Handler, *, private: bool = False) -> str:
         """Serve "host:port" with `handler`, and return the bound address.
 
-        `private`: the port accepts writes, so public host names are refused for all loopback
-        clients, not only for browsers. Raises OSError, ValueError.
+        `private` means that the port accepts writes, so public host names are refused for all
+        loopback clients, not only for browsers. Raises OSError, ValueError.
         """
         listener = self._transport.listen(f"http://{address}", grpc=False)
         self._handlers[listener.id] = handler

@@ -1,9 +1,9 @@
 """Authentication: users, roles, permissions and tokens (rpc.md §9).
 
-In: committed changes (`AuthStore`), identities to check. Out: the client's error or nothing; jobs
+In: committed changes (`AuthStore`), identities to check. Out: an error if access is denied; jobs
 (`CheckPassword`, `HashPassword`) that the server runs in a worker, since bcrypt takes 50 ms.
 Invariant: users, roles and the auth revision are the same on every member at the same log index,
-and any change of them moves the revision. Tokens belong to one member.
+and every change increments the revision. Tokens belong to one member.
 
 Reading order: `permissions` (ranges), `records` (bytes), `store`, `passwords`, `tokens`.
 """

@@ -1,7 +1,8 @@
 """Remembers successful password checks for a short time, so that repeated logins skip bcrypt.
 
 Entries are keyed hashes of user name, password and stored hashes. A new password has a new stored
-hash, so the entries of the old one never match again. Bound: `ENTRIES_MAX`.
+hash, so the entries of the old one never match again. The cache holds at most `ENTRIES_MAX`
+entries.
 """
 
 from __future__ import annotations

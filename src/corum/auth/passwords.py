@@ -1,7 +1,7 @@
 """Password hashing with bcrypt, as jobs for a worker thread: a hash takes 50 ms and more.
 
-This is the only module of the package that takes long and draws random bytes (the salt). The jobs
-carry all they need.
+This is the only module in the package that is slow or uses randomness (for the salt). The jobs are
+self-contained.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ COST_DEFAULT: Final = 10
 COST_MIN: Final = 4
 COST_MAX: Final = 31
 _HASH_BYTES: Final = 60
-_SETTINGS: Final = 7  # bytes of a hash that say how it was made: "$2a$10$"
+_SETTINGS: Final = 7  # the length of a hash's prefix with version and cost, such as "$2a$10$"
 _SALT_LETTERS: Final = 22
 _BASE64: Final = (ascii_uppercase + ascii_lowercase + digits + "+/").encode()
 _TO_BCRYPT: Final = bytes.maketrans(_BASE64, b"./" + _BASE64[:-2])

@@ -1,6 +1,7 @@
 """Merges a user's permissions into the key ranges that they cover.
 
-Ranges are etcd's: end b"" = the key alone, b"\\0" = all keys from it on, else [key, end).
+As in etcd, an empty end means the key alone, b"\\0" means all keys from it on, and any other end
+means [key, end).
 """
 
 from __future__ import annotations
@@ -95,7 +96,7 @@ def _interval(bounds: tuple[bytes, bytes]) -> tuple[bytes, bytes | None]:
 
 
 class Access:
-    """The ranges that one user may read and write, by all its roles together."""
+    """The ranges that a user may read and write, merged from all its roles."""
 
     __slots__ = ("read", "write")
 

@@ -1,4 +1,4 @@
-"""Users, roles, their permissions and the auth revision (rpc.md §9). Replicated: changed by apply.
+"""Users, roles, their permissions and the auth revision (rpc.md §9). They change only at apply.
 
 Everything is in memory (members check each request) and in etcd's buckets. A refused change raises
 the client's error and changes nothing. Checks cost a dict lookup and a bisection.
@@ -237,7 +237,7 @@ class AuthStore:
             raise errors.INVALID_AUTH_MGMT()
         granted = list(self._role(name).permissions)
         # Only the first permission at this key is compared, as in etcd: with two ranges at one key,
-        # granting the later one again adds it a second time (revoking removes both).
+        # granting the second one again adds a duplicate (revoking removes both).
         at = bisect_left(granted, permission.key, key=lambda each: each.key)
         if granted[at : at + 1] and granted[at].bounds == permission.bounds:
             granted[at] = permission
@@ -259,7 +259,8 @@ class AuthStore:
     # -- authentication ------------------------------------------------------------------------
 
     def password_check(self, name: str, password: str) -> CheckPassword:
-        """Return the password check. For an unknown user it takes as long, and fails.
+        """Return a job that checks the password. For an unknown user it fails, but takes just as
+        long.
 
         Raises AUTH_NOT_ENABLED, NO_PASSWORD_USER.
         """
@@ -283,7 +284,7 @@ class AuthStore:
         if user is None or user.no_password:
             raise errors.AUTH_FAILED()
 
-    # -- checks: nothing happens, or the client's error is raised ------------------------------
+    # -- permission checks: each raises the client's error if access is denied ------------------
 
     def check_admin(self, who: Identity) -> None:
         """Require the root role. Raises USER_EMPTY, USER_NOT_FOUND, AUTH_PERMISSION_DENIED."""
@@ -332,7 +333,7 @@ class AuthStore:
         if user is None or role not in user.roles:
             self.check_admin(who)
 
-    # -- inside --------------------------------------------------------------------------------
+    # -- internals -----------------------------------------------------------------------------
 
     def _checked(self, who: Identity) -> Access | None:
         """Return the user's permitted ranges, or None if auth is off or the user has role root."""

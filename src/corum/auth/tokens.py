@@ -1,6 +1,7 @@
 """Tokens: simple ones, which each member remembers, and stateless JSON Web Tokens.
 
-Pure but for the signing library: times and the random prefix come in, key files are read elsewhere.
+This module does no I/O. The caller passes in the time, the random prefix and the key files'
+contents.
 """
 
 from __future__ import annotations
@@ -83,16 +84,16 @@ def _seconds(text: str) -> int:
 class SimpleTokens:
     """Tokens of the form `<16 letters>.<log index>`, which expire when unused for their TTL.
 
-    Every member that applied the Authenticate entry knows the token. One that gets the token
-    before it applied that entry has to wait for it, see `index_of`. Newer Go members name the
-    previous index in the same token, so both forms are valid.
+    Every member that applied the Authenticate entry knows the token. A member that receives the
+    token earlier must wait for that entry (see `index_of`). Newer Go members put the entry's index
+    minus one in the token, so both forms are accepted.
     """
 
     def __init__(self, ttl_ns: int = SIMPLE_TTL_NS) -> None:
         self._ttl_ns = ttl_ns
         self._users: dict[str, str] = {}
         self._deadlines: dict[str, int] = {}
-        # deadlines may be too early; they are corrected when they come up
+        # a renewed token keeps its old deadline here until that is reached
         self._heap: list[tuple[int, str]] = []
 
     def __len__(self) -> int:

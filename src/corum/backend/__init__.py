@@ -4,9 +4,9 @@ In: puts and deletes by bucket. Out: reads that see them at once, one batch to w
 immutable views for worker threads. Invariant: a committed batch always carries the consistent index
 and term, so that a restart replays the log from there and applies nothing twice.
 
-Read `backend` (who may call what from which thread), `schema` (names and bytes), `layers`
-(pending over sealed over committed), `layered` (what a batch holds, of either backend), then
-`views` (their number and age), `lmdb_backend` and `memory_backend`. The limits of LMDB stay in
+Read `backend` (who may call what from which thread), `schema` (names and bytes), `layers` (pending
+over sealed over committed), `layered` (batches, shared by both backends), then `views` (limits on
+the number and age of views), `lmdb_backend` and `memory_backend`. The limits of LMDB stay in
 `lmdb_long_keys` and `lmdb_map`. `bbolt` is Go etcd's format.
 """
 

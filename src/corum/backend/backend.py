@@ -1,4 +1,4 @@
-"""The backend as its users see it: buckets of sorted keys, read views, and one write batch.
+"""The backend's interface: buckets of sorted keys, read views, and one write batch.
 
 The loop thread owns the backend and is the only one to call it, with two exceptions. `Batch.write`
 and everything on a `View` run in worker threads.
@@ -6,9 +6,9 @@ and everything on a `View` run in worker threads.
     loop:    put, delete, get, range ──▶ seal ─▶ Batch ································▶ committed
     worker:                                      └──▶ write: one transaction, synced ┘
 
-Reads on the loop see three layers: what was written since `seal` (pending), what is on its way to
-the disk (sealed), and what is committed. After a crash only the committed layer is left; the log
-brings back the rest from the consistent index on, which every committed batch carries.
+Reads on the loop see three layers: pending (written since `seal`), sealed (being written to disk)
+and committed. Only the committed layer survives a crash. The rest is replayed from the log,
+starting at the consistent index that every committed batch records.
 """
 
 from __future__ import annotations
@@ -86,11 +86,11 @@ class Reader(Protocol):
 
 
 class Bucket(Reader, Protocol):
-    """A bucket as the loop sees and changes it."""
+    """A writable bucket, for use on the loop thread."""
 
     pending: dict[bytes, bytes | None]
-    """Rows written since the last `seal`; None = deleted. Hot paths assign to it directly (never
-    delete from it). It is replaced by `seal`: do not keep a reference."""
+    """Rows written since the last `seal`; None marks a deletion. Hot paths assign to this dict
+    directly, but must never remove a key from it. Do not keep a reference: `seal` replaces it."""
 
     def put(self, key: bytes, value: bytes, /) -> None: ...
 
@@ -123,8 +123,9 @@ class Batch(Protocol):
 class View(Protocol):
     """The whole backend at one moment, pending writes included.
 
-    Made on the loop, used by one thread at a time, any thread. Close it soon: while it is open,
-    the file cannot reuse pages that later commits free. `close` may be called by any thread.
+    It is created on the loop. Any thread may use it, but only one at a time. Close it soon: while
+    it is open, the file cannot reuse pages that later commits free. `close` may be called by any
+    thread.
     """
 
     def bucket(self, name: str, /) -> Reader: ...
@@ -165,8 +166,8 @@ class Backend(Protocol):
     """
 
     defer_own: bool
-    """Whether `seal` may leave our own buckets (`schema.OWN_BUCKETS`) pending until they hold
-    `own_pending_max` entries. Only set it if the rows that a crash then loses can be rebuilt."""
+    """Whether `seal` may leave corum's own buckets (`schema.OWN_BUCKETS`) pending until they hold
+    `own_pending_max` entries. Only set it if the rows lost in a crash can be rebuilt."""
 
     def bucket(self, name: str, /) -> Bucket:
         """Return the bucket `name` of `schema.BUCKETS`."""
@@ -190,19 +191,22 @@ class Backend(Protocol):
     def overlay(self, overlay: Overlay) -> None:
         """Change very many rows at once; the next batch writes them.
 
-        Rows that are pending or sealed stay as they are: write the changed ones to `pending`.
+        The overlay does not affect pending or sealed rows, so write changes to those through
+        `pending`.
         """
         ...
 
     @property
     def pending_operations(self) -> int:
-        """Distinct keys of etcd's buckets written since `seal`; commit at 10,000
-        (`--backend-batch-limit`)."""
+        """The number of distinct keys written to etcd's buckets since `seal`.
+
+        A commit is due at `--backend-batch-limit` (10,000).
+        """
         ...
 
     @property
     def own_pending(self) -> int:
-        """Entries of our own buckets written since they were last part of a batch."""
+        """The number of rows in corum's own buckets that are not part of a batch yet."""
         ...
 
     def seal(self, consistent_index: int, term: int) -> Batch | None:
@@ -237,7 +241,7 @@ class Backend(Protocol):
 
     @property
     def size(self) -> int:
-        """Bytes of the file that were ever used. The quota limits this number."""
+        """The file's size up to its highest page ever used. The quota limits this number."""
         ...
 
     @property
@@ -251,11 +255,11 @@ class Backend(Protocol):
         ...
 
     def defragment(self) -> DefragmentJob | None:
-        """Begin to rewrite the file; None while a batch is in flight: try again later."""
+        """Start rewriting the file. Returns None while a batch is in flight; retry later."""
         ...
 
     def defragmented(self, job: DefragmentJob) -> None:
-        """Put the rewritten file in place of the old one, or give up if `run` failed.
+        """Replace the old file with the rewritten one, or give up if `run` failed.
 
         Open views keep the old file, which is freed when the last of them closes.
         """

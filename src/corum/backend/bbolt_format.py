@@ -1,10 +1,10 @@
 """The format of bbolt files: constants and the checksum.
 
-A file is pages of 4096 bytes (or what its meta pages say). Pages 0 and 1 are metas; the valid one
-with the higher transaction number names the root bucket's page. A bucket is a B+tree of branch and
-leaf pages; its place is a value in the root bucket's leaves. A page that does not fit into 4096
-bytes runs on into `overflow` more. Numbers are little endian (bbolt: the machine's own order).
-(bbolt: page.go, bucket.go, db.go at v1.3.6)
+A file consists of pages, usually of 4096 bytes. Pages 0 and 1 are meta pages: they give the page
+size, and the valid one with the higher transaction number points to the root bucket. A bucket is a
+B+tree of branch and leaf pages, and a value in the root bucket points to it. Content that does not
+fit in one page continues in `overflow` further pages. Numbers are little endian (bbolt: the
+machine's own order). (bbolt: page.go, bucket.go, db.go at v1.3.6)
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ NO_FREELIST: Final = 2**64 - 1
 
 HEADER: Final = Struct("<QHHI")  # id, kind, count, overflow
 HEADER_BYTES: Final = HEADER.size
-ELEMENT_BYTES: Final = 16  # of leaf and branch alike
+ELEMENT_BYTES: Final = 16  # the same for leaf and branch elements
 META_BODY: Final = Struct("<IIIIQQQQQ")
 LEAF_ELEMENT: Final = Struct("<IIII")  # flags, position, key size, value size
 BRANCH_ELEMENT: Final = Struct("<IIQ")  # position, key size, page

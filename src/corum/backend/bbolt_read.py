@@ -1,7 +1,7 @@
-"""Reading a bbolt file.
+"""Reads a bbolt file.
 
-Only meta pages carry a checksum, so everything else is checked for sense: ids, kinds, bounds, the
-order of keys, and that no page is met twice. The freelist is not needed.
+Only meta pages carry a checksum, so everything else is checked for consistency: ids, kinds, bounds,
+key order, and that no page is reached twice. The freelist is not needed.
 """
 
 from __future__ import annotations
@@ -50,9 +50,9 @@ class Page(NamedTuple):
 
 
 class Database:
-    """A bbolt file, mapped and read only. A context manager.
+    """A memory-mapped, read-only bbolt file. A context manager.
 
-    A trailer as saved snapshots have is ignored. Raises BboltError, OSError.
+    The SHA-256 trailer of a saved snapshot is ignored. Raises BboltError, OSError.
     """
 
     def __init__(self, path: Path) -> None:

@@ -1,11 +1,10 @@
 """Reads a bbolt file while it arrives, if its writer stored the pages in the order of the keys.
 
-A page of a bbolt file does not tell which bucket it belongs to, or whether it is in use; the end of
-the file does. Corum's writer therefore adds this to page 0, after the part that bbolt reads: the
-first and last page of each bucket, whose leaves are in the order of their keys. Files without it,
-such as those of Go's etcd, can be read only when they are complete. The reader checks that page 0,
-the numbers in the pages and the catalog at the end agree. Pure; holds the pages of one piece in
-memory.
+A bbolt page does not record its bucket or whether it is in use; that only follows from the end of
+the file. So corum's writer adds a marker to page 0, after the part that bbolt reads. It lists the
+first and last page of each bucket, whose leaves are in key order. Files without the marker, such as
+those of Go's etcd, can be read only when they are complete. The reader checks that page 0, the
+numbers in the pages and the catalog at the end agree. Pure; holds the pages of one piece in memory.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Imports a bbolt file into a backend, and exports a backend as bbolt.
 
-etcd's buckets have the same keys and values on both sides, so rows are copied as they are. Our own
-buckets (the key index) are derived: they are left out on the way out, rebuilt on the way in.
+etcd's buckets have the same keys and values on both sides, so rows are copied as they are. Corum's
+own buckets (the key index) are derived data: an export omits them, and an import rebuilds them.
 """
 
 from __future__ import annotations

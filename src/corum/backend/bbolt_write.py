@@ -6,8 +6,8 @@ a quarter of the work), the second yields the file from front to back. A tempora
 write and a read of the whole store instead. Memory use is one page per level of a tree.
 
 Pages are filled completely. Leaves and branches are written as they fill, and the catalog of
-buckets comes last. Page 0 describes this order, so that a member of corum can read the file while
-it arrives (`bbolt_stream`). No freelist is written: etcd never writes one, and bbolt rebuilds it on
+buckets comes last. Page 0 describes this order, so that a corum member can read the file while it
+arrives (`bbolt_stream`). No freelist is written: etcd never writes one, and bbolt rebuilds it on
 opening.
 """
 
@@ -50,7 +50,7 @@ from corum.backend.bbolt_stream import MARK_AT, Span, mark_of
 class Source(NamedTuple):
     """One bucket to write: `scan()` yields sorted batches, with the same rows on every call.
 
-    `lambda: view.bucket(name).scan()` fits.
+    For example: `lambda: view.bucket(name).scan()`.
     """
 
     name: bytes
@@ -96,7 +96,7 @@ class Image:
     def chunks(self, least_bytes: int = _CHUNK_BYTES) -> Iterator[bytes]:
         """Yield the whole file in pieces of about `least_bytes`.
 
-        Raises BboltError if a source does not yield what it did the first time.
+        Raises BboltError if a source yields different rows than in the first pass.
         """
         layout = _Layout()
         parts = [self._meta(0), self._meta(1)]
@@ -188,7 +188,7 @@ class _Level:
 
     def __init__(self) -> None:
         self.children: list[Child] = []
-        self._fit = 0  # leading children that fill one page, at least two
+        self._fit = 0  # how many leading children fill one page; at least two
         self._used = HEADER_BYTES
 
     def add(self, child: Child) -> list[Child]:

@@ -1,6 +1,6 @@
 """The code that both backends share: reads, pending writes, and sealing them into batches.
 
-A backend adds the committed layer: where it is, and how a batch gets there. No I/O here.
+Subclasses provide the committed layer and write batches to it. This module does no I/O.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """A bucket in three layers: pending over sealed over committed.
 
-Both backends and their views are made of this; they differ only in `Base`, the committed layer.
-No I/O, no threads here. A layer is a dict of key -> value, None for a deleted key; its sorted keys
-are made when a range first needs them and merged lazily, since most keys are never ranged over
-before they are committed.
+Both backends and their views use these classes, and differ only in `Base`, the committed layer.
+There is no I/O or threading here. A layer is a dict from key to value, with None for a deleted key.
+Its keys are sorted lazily, because most are committed before any range reads them.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ class Base(Protocol):
 
     @property
     def get(self) -> Get:
-        """The function that gives the value of a key."""
+        """The function that looks up a key's value."""
         ...
 
     def get_many(self, keys: Sequence[bytes], /) -> list[bytes | None]: ...
@@ -216,7 +215,7 @@ class LayeredReader:
             at = bisect_left(keys, start)
             if at < len(keys) and keys[at] < end and (found is None or keys[at] <= found[0]):
                 value = data[keys[at]]
-                if value is None:  # only a merge can tell what follows a deleted row
+                if value is None:  # finding the row after a deleted one needs a full merge
                     rows = self.range(start, end, 1)
                     return rows[0] if rows else None
                 found = keys[at], value
@@ -257,8 +256,8 @@ class LayeredReader:
         value = self.get(top) if top else None
         if value is not None:
             return (top, value)
-        # The greatest key was deleted and the deletion is not committed yet. This is rare, so take
-        # the slow way.
+        # The greatest key was deleted and the deletion is not committed yet. This is rare, so use
+        # the slow path.
         last: Row | None = None
         for rows in self.scan():
             last = rows[-1]
@@ -318,8 +317,8 @@ def _cut(
 ) -> tuple[list[tuple[Data, list[bytes]]], bytes | None]:
     """Return up to `rows` keys of each layer, cut off at a common bound.
 
-    Rows beyond the last key taken from a layer are unknown, so all parts end at the smallest such
-    key, `bound`. It is None when all layers are exhausted.
+    A layer may have more rows after the last key taken from it, so all parts are cut at the
+    smallest of these last keys, `bound`. It is None when all layers are exhausted.
     """
     for _, keys, low, high in slices:
         if high > low + rows and (bound is None or keys[low + rows - 1] < bound):
@@ -357,7 +356,7 @@ class LayeredBucket(LayeredReader):
         return self._sealed
 
     def lay(self, name: str, overlay: Overlay) -> None:
-        """Apply the changes that `overlay` has for this bucket, whose name is `name`."""
+        """Apply the changes that `overlay` makes to this bucket, `name`."""
         self._base = overlay.over(name, self._base)
 
     def committed(self, base: Base) -> None:

@@ -1,8 +1,8 @@
 """The backend on disk: one LMDB file, one named database per bucket.
 
-Why LMDB: a commit is one write and two syncs, readers never wait for the writer, and opening costs
-nothing whatever the size. The file is memory-mapped read-only, so what the kernel keeps of it is
-its page cache and not our heap. All calls hold or release the GIL inside py-lmdb; no lock of ours.
+Why LMDB: a commit is one write and two syncs, readers never wait for the writer, and opening takes
+constant time. The file is memory-mapped read-only, so cached data lives in the kernel's page cache
+instead of the heap. py-lmdb manages the GIL in each call, and this module needs no lock.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class _Batch:
         self._data = data
         self._overlays = overlays
         self.long_keys = backend.long_keys
-        """The long keys after this batch; complete before its transaction is visible."""
+        """The long keys as of this batch. They are set before its transaction becomes visible."""
         self.operations = operations(data)
 
     def write(self) -> BackendError | None:
@@ -248,10 +248,10 @@ class LmdbBackend(LayeredBackend):
         self._defragmenting = None
 
     def adopt(self, path: Path) -> None:
-        """Put another file, made by `LmdbBackend` and closed, in place of this one.
+        """Replace the database with another closed file that `LmdbBackend` created.
 
-        Pending writes are dropped. Only while no batch is in flight and nothing is rewritten. Open
-        views keep the old file, which is freed when the last of them closes.
+        Pending writes are dropped. No batch or defragmentation may be in progress. Open views keep
+        the old file, which is freed when the last of them closes.
         """
         assert self._in_flight is None, "a batch is being written"
         assert self._defragmenting is None, "the file is being rewritten"

@@ -1,4 +1,4 @@
-"""LMDB's errors as errors of the backend: no free space, a damaged file, or a failing disk."""
+"""Translates LMDB's errors into backend errors: disk full, damaged file or failing disk."""
 
 from __future__ import annotations
 

@@ -36,7 +36,10 @@ _BIRTH_BYTES: Final = 16
 
 
 class LongKeys:
-    """The rows with long keys, by bucket. Once readers use an instance, change only a `copy`."""
+    """The rows with long keys, by bucket.
+
+    An instance that readers use must not change: use `copy`.
+    """
 
     def __init__(self) -> None:
         self._buckets: dict[str, SortedRows] = {}

@@ -1,7 +1,7 @@
 """Opens an LMDB file with a map that fits into the process's address space.
 
 The map's size limits the file until it is opened again. A defragmentation and a received snapshot
-each map another file beside it, so one map must not take all of a limited address space.
+each need a second map, so one map must not take all of a limited address space.
 """
 
 from __future__ import annotations

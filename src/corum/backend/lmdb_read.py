@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from lmdb import Environment
 
 _MAGIC: Final = (0xBEEFC0DE).to_bytes(4, "little")
-_MAGIC_AT: Final = 16  # behind the header of the first page
+_MAGIC_AT: Final = 16  # offset just after the first page's header
 _BATCH_ROWS: Final = 1_000
 
 
@@ -97,7 +97,7 @@ class LmdbFile:
     def copy_to(self, path: Path) -> None:
         """Write a compacted, synced copy of all buckets, with mode 0600.
 
-        A commit that came after this was opened may be in the copy. Raises BackendError, OSError.
+        The copy may include commits made after this file was opened. Raises BackendError, OSError.
         """
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:

@@ -88,7 +88,8 @@ class LmdbView(LayeredView):
     def open_file(self) -> CommittedFile | None:
         """Open the file of committed rows. Call it on the loop, right after making the view.
 
-        Returns None if etcd's buckets have long keys: an earlier release would overlook them.
+        Returns None if etcd's buckets have long keys: an earlier release would not find them in the
+        copy.
         """
         assert self._source is not None, "the view is closed"
         for name in schema.ETCD_BUCKETS:

@@ -1,7 +1,7 @@
-"""The backend without a disk: for the simulator and for in-process tests.
+"""An in-memory backend, for the simulator and for in-process tests.
 
-Same layers, same commit protocol; the committed layer is dicts. `MemoryDisk` survives a crash: make
-a new `MemoryBackend` on the disk of the old one.
+It has the same layers and commit protocol as the LMDB backend, but its committed layer consists of
+dicts. To simulate a crash, create a new `MemoryBackend` on the old one's `MemoryDisk`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.backend.views import LayeredView
 
 _PAGE: Final = 4_096
-_PAGES_EMPTY: Final = 5  # pages of a new file, so that sizes resemble those of a disk
+_PAGES_EMPTY: Final = 5  # the page count of an empty file, so that sizes resemble those on disk
 _ROW_OVERHEAD: Final = 32
 
 

@@ -1,8 +1,9 @@
-"""Names and encodings of the backend's buckets: etcd's, and a few of our own.
+"""Names and encodings of the backend's buckets: etcd's, and a few of corum's own.
 
 Only constants and codecs; no reading or writing. etcd's buckets hold etcd's keys and values byte
-for byte (etcd: server/storage/schema@v3.6). Our own start with an underscore: they are derived from
-the others, so exports, hashes and bbolt files leave them out and an import rebuilds them.
+for byte (etcd: server/storage/schema@v3.6). The names of corum's buckets start with an underscore:
+they are derived from the others, so exports, hashes and bbolt files leave them out and an import
+rebuilds them.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ ETCD_BUCKETS: Final = (
     META,
 )
 
-# Ours: the key index (see docs/decisions/0001-index-in-lmdb.md and mvcc/index.py).
+# Corum's own buckets: the key index (see docs/decisions/0001-index-in-lmdb.md and mvcc/index.py).
 CURRENT: Final = "_current"
 HISTORY: Final = "_history"
 DEAD: Final = "_dead"

@@ -1,7 +1,7 @@
-"""The sizes at which storage code changes its method, such as handing a read to a worker.
+"""The sizes at which storage code switches strategy, such as handing a read to a worker.
 
-No threshold changes the result of applying an entry, so members may differ in them. Tests and the
-simulator pass small values to reach the rare paths with little data. All must be at least 1.
+No threshold changes the result of applying an entry, so members may use different values. Tests and
+the simulator pass small values to reach the rare paths with little data. All must be at least 1.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ class Thresholds:
 
     # ---- the backend
     own_pending_max: int = 50_000
-    """Index rows that may wait in memory (about 15 MB). Each dirties a page of its own, so the
-    more are committed together, the fewer bytes compete with the log's syncs."""
+    """The number of index rows that may wait in memory (about 15 MB). Each row dirties a separate
+    page, so committing more of them together writes fewer bytes that compete with the log's syncs.
+    """
     unindexed_bytes_max: int = 64 * MIB
     """Bytes of KeyValues that may be committed before their index rows.
 
@@ -27,27 +28,27 @@ class Thresholds:
     views_max: int = 256
     """Views that may be open at once."""
     view_idle_ns: int = 600 * NS_PER_S
-    """A view expires when its remote reader has taken nothing for this long."""
+    """A view expires when its remote reader has read nothing for this long."""
     view_idle_short_ns: int = 10 * NS_PER_S
     """Replaces `view_idle_ns` while open views make a nearly full file grow."""
 
     # ---- the store
     inline_keys_max: int = 1_000
-    """Keys that a read may look at on the loop (about 3 ms), with 4 KiB each."""
+    """The number of keys that a read may examine on the loop (about 3 ms), at 4 KiB per key."""
     chunk_keys: int = 1_000
     """Keys that are read, deleted or encoded at a time. Heartbeats go out between chunks."""
     large_deletion_keys: int = 5_000
-    """From this many keys on, a worker writes a deletion's rows."""
+    """A worker writes the rows of a deletion of at least this many keys."""
     segment_rows: int = 128
     """Index rows in a new segment of `KeyCounts`."""
     spare_segments: int = 64
     """The number of `KeyCounts` segments allowed regardless of the number of rows."""
     journal_keys_max: int = 100_000
-    """A worker's count is discarded when more keys changed while it ran."""
+    """A worker's count is discarded if more than this many keys changed while it ran."""
     page_counts_max: int = 1_000
-    """Counts at past revisions that are cached, of all ranges together."""
+    """The total number of cached range counts at past revisions."""
     long_revision_changes: int = 2_000
-    """A revision with this many changes beyond a catch-up step is read in parts."""
+    """A revision is read in parts if it exceeds a catch-up step by this many changes."""
 
     # ---- reads of clients
     medium_answers_bytes: int = 64 * MIB
@@ -57,7 +58,7 @@ class Thresholds:
     waiting_reads_max: int = 1_024
     """The maximum number of one client's reads in each queue: the loop's and the workers'."""
     stalled_answer_ms: int = 5_000
-    """While reads wait for memory, an answer is dropped when it is not read for this long."""
+    """While reads wait for memory, an answer that stays unread for this long is dropped."""
 
     # ---- watch
     blocked_streams_max: int = 32

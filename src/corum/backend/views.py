@@ -31,7 +31,10 @@ class LayeredView:
         self._on_expiry, self._idle_since_ns = on_expiry, None
 
     def expire_if_idle(self, now_ns: int, idle_ns: int) -> None:
-        """Ask the holder to close the view. Only the holder knows whether a worker is reading."""
+        """Ask the holder to close the view.
+
+        Only the holder knows whether a worker is still reading it.
+        """
         on_expiry = self._on_expiry
         if self._idle_since_ns is None:
             self._idle_since_ns = now_ns

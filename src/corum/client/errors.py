@@ -1,6 +1,6 @@
 """Errors of the client: one class per gRPC code, all below `ClientError`.
 
-`code` is the gRPC code, `text` the server's own words ("etcdserver: permission denied"). An error
+`code` is the gRPC code, and `text` the server's message ("etcdserver: permission denied"). An error
 that etcd has a name for also derives from the class of that name: `except errors.LEASE_NOT_FOUND`
 (see `corum.errors`) works like `except NotFound`. Every timeout is a `DeadlineExceeded`. Its
 `detail` says why the call got no answer.
@@ -152,7 +152,7 @@ _BY_CODE: dict[int, type[ClientError]] = {
 
 
 def is_unavailable(code: int, text: str) -> bool:
-    """Whether the member could not serve a call, or a load balancer broke the call off."""
+    """Whether the member could not serve a call, or a load balancer interrupted it."""
     return code == UNAVAILABLE or (code in (INTERNAL, CANCELED) and text.startswith(_INTERRUPTED))
 
 

@@ -51,7 +51,8 @@ class Lock:
 
     def release(self) -> None:
         made = self._made.get(None)
-        if made is not None and made.locked():  # else the process was forked inside the block
+        # It is unlocked if the process forked inside the block.
+        if made is not None and made.locked():
             made.release()
 
     if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""How a client reaches its cluster: endpoints, TLS, credentials, times. Pure values."""
+"""Client options: endpoints, TLS, credentials and timeouts."""
 
 from __future__ import annotations
 

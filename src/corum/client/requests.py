@@ -1,7 +1,7 @@
 """Requests and conditions made from Python values. Pure.
 
-The operations here go into transactions; the client's own methods are made of the same ones.
-Conditions are written with Python's operators:
+The operations here go into transactions; the client's methods use the same builders. Conditions are
+written with Python's operators:
 
     client.txn(
         [version("lock") == 0],

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from corum.pb import kv as kvpb
     from corum.pb import rpc
 
-Fields: TypeAlias = "tuple[Any, ...]"  # of a KeyValue
+Fields: TypeAlias = "tuple[Any, ...]"  # the fields of a KeyValue
 RawEvent: TypeAlias = "tuple[int, bytes, bytes]"  # type, kv and prev_kv of an Event (mvccpb)
 
 

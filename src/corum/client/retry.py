@@ -1,9 +1,8 @@
 """Decides what to do after a call failed. Pure. The rules are those of Go's clientv3 (errors §1).
 
 A call that changes nothing is repeated elsewhere when the member is unavailable. Any other call is
-repeated only when it certainly never left this machine; an unknown outcome is reported to the
-caller.
-A refused token is renewed once, and the call sent again: it was refused, so nothing happened.
+repeated only if it was certainly never sent; an unknown outcome is reported to the caller. A
+rejected token is renewed once and the call is resent, which is safe because it had no effect.
 """
 
 from __future__ import annotations
@@ -34,7 +33,8 @@ def never_sent(code: int, text: str) -> bool:
 def _may_be_forwarded(code: int, text: str) -> bool:
     """Whether a call may have reached the server although its trailers match `never_sent`.
 
-    A proxy's "connection error" may have struck after it forwarded the call, unless it was dialing.
+    A proxy's "connection error" may have occurred after it forwarded the call, unless the error is
+    about dialling.
     """
     return never_sent(code, text) and text.startswith("connection") and "while dialing" not in text
 

@@ -1,8 +1,8 @@
-"""The progress of a watch, and the events to hand out for each response. Pure.
+"""Tracks a watch's progress, and decides which events of each response to deliver. Pure.
 
-A watch may lose its stream at any time; `request` then asks for what comes after the last event
-handed out, so that none is lost or repeated. Pieces of a response (`fragment`) are put together
-before they are handed out: a revision is seen whole or not at all.
+A watch may lose its stream at any time; `request` then resumes after the last delivered event, so
+that none is lost or repeated. Fragments of a response are reassembled before delivery, so a
+revision is never seen in part.
 """
 
 from __future__ import annotations

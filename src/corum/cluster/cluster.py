@@ -1,4 +1,4 @@
-"""A cluster of real processes inside a `with`: tests, experiments, demonstrations.
+"""Runs a cluster of real processes in a `with` block, for tests, experiments and demos.
 
     with corum.LocalCluster(3) as cluster, corum.Client(cluster.endpoints) as client:
         client.put("greeting", "hello")

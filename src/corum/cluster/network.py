@@ -1,9 +1,9 @@
 """TCP relays between the members of a local cluster, for simulating partitions.
 
-Every member advertises the address of a *relay* of this process, which passes TCP on to where the
-member really listens. All members use the same address for a peer, so a relay's port does not
-identify the caller; it asks the kernel for the owner of the other socket (`owners`). This works for
-any etcd, with TLS too, and without root.
+Every member advertises the address of a *relay* in this process, which forwards TCP to the member's
+real port. All members use the same address for a peer, so a relay's port does not identify the
+caller; the relay asks the kernel which process owns the other socket (`owners`). This works for any
+etcd, with TLS too, and without root.
 
 A cut direction stalls without losing data: bytes and closes wait in buffers, and connection
 attempts get no answer. After healing, traffic continues unless either side has timed out.
@@ -150,7 +150,7 @@ class Network:
             try:
                 await self._loop.create_connection(lambda: _Half.answering(half), LOOPBACK, port)
             except OSError:
-                half.abort()  # the caller sees this like a delayed connection refusal
+                half.abort()  # to the caller this looks like a delayed connection refusal
 
         task = self._loop.create_task(dialled())
         self._dials.add(task)

@@ -1,4 +1,4 @@
-"""One member of a local cluster: a daemon in a process of its own, its folder and its ports."""
+"""One member of a local cluster: its process, directory and ports."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from typing import Any, Final, cast
 
 LOOPBACK: Final = "127.0.0.1"
 PORTS: Final = range(20_000, 32_000)
-"""These lie below the ephemeral range, where another program could take a stopped member's port."""
+"""These ports lie below the ephemeral range, so that no other program is assigned a stopped
+member's port."""
 STOP_TIMEOUT_S: Final = 15.0
 ANSWER_TIMEOUT_S: Final = 2.0
 LOG_TAIL_BYTES: Final = 4_000

@@ -1,8 +1,9 @@
-"""Flags, ETCD_* environment and YAML file -> one validated Config.
+"""Builds one validated Config from flags, ETCD_* variables and the YAML file.
 
-The daemon calls `parse`; programs that embed a member call `of`. Precedence: the command line wins
-over the environment (etcd since 3.4 refuses both; we warn and start), either over the defaults; a
-configuration file replaces both.
+The daemon calls `parse`; programs that embed a member call `of`. Precedence: the command line
+overrides the environment, which overrides the defaults. A configuration file replaces both. If a
+flag and its variable are both set, corum warns and starts, whereas etcd 3.4 and later refuse to
+start.
 
 Reading order: `model` (the table), `kinds`, `commandline`, `yamlfile`, `unknown_settings`, `rules`.
 """
@@ -32,7 +33,7 @@ _NEVER_EMPTY: Final = frozenset(
         *("log-format", "log-level", "log-outputs", "logger"),
     )
 )
-"""Flags for which an empty value, as templates leave for unset variables, means the default."""
+"""Flags for which an empty value means the default. Templates leave one for an unset variable."""
 
 
 def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:

@@ -1,6 +1,6 @@
 """Go's flag syntax: `-x`, `--x`, `--x=v`, `--x v`; booleans only `--b` and `--b=v`; the last wins.
 
-Every text is converted at once, so the first bad word in reading order is the one reported.
+Values are converted as they are read, so the first invalid argument is the one reported.
 """
 
 from __future__ import annotations

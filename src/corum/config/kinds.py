@@ -1,6 +1,6 @@
 """Flag types: parsers from text to value, with the error messages of Go's flag package.
 
-A kind never sees where the text came from (command line, environment, YAML).
+The parsers are the same for the command line, the environment and YAML.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ _MINUTE: Final = 60 * NS_PER_S
 
 @value
 class Flag:
-    """How the command line describes one field of Config."""
+    """The description of one Config field as a command-line flag."""
 
     name: str
     group: str

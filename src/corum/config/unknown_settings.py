@@ -2,7 +2,7 @@
 
 A misspelt key in the configuration file leaves a default in place. For a security setting, that
 would open the member to unauthenticated clients. The start then fails with an error that says where
-the setting belongs, unless the setting is off or in force anyway.
+the setting belongs, unless the setting is turned off or already takes effect by other means.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ class Answer:
 
 
 class _Collecting:
-    """An answer that is arriving."""
+    """A response that is still being received."""
 
     def __init__(self) -> None:
         self.status = 0

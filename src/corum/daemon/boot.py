@@ -114,14 +114,14 @@ def restart(
         wal, snapshot = _open_newest(data, files, segment_bytes)
     except WalTorn:
         repair(data.wal)
-        # The repair may have cut off the snapshot's record, which was not synced then.
+        # The repair may have removed the snapshot's record, if it was never synced.
         wal, snapshot = _open_newest(data, files, segment_bytes)
     try:
         # Do this only after the repair. If that removed the snapshot's record, installing the
         # snapshot would put the backend ahead of the log.
         if snapshot is not None and snapshot.index > received_databases.consistent_index(backend):
             received_databases.take_over(files.database_path(snapshot.index), backend, snapshot)
-        # an older version wrote an index with other rows, or a crash interrupted the rebuild
+        # an older release wrote another index layout, or a crash interrupted the rebuild
         if needs_index(backend):
             rebuild_index(backend)
         applied = received_databases.consistent_index(backend)

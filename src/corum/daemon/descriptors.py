@@ -21,7 +21,7 @@ LOOK_NS: Final = 5 * NS_PER_S
 
 
 class TooFew(OSError):
-    """The limit leaves nothing for clients."""
+    """The descriptor limit is too low to allow any client connection."""
 
     TEXT: Final = "file descriptor limit of etcd process is too low; please set higher"
 

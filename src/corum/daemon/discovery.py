@@ -5,7 +5,7 @@
 
 A member registers once and waits until the others have registered. From then on it does not need
 the service. A member that registered and then lost its data cannot use the same token again,
-because the others may count on its data.
+because the others may rely on its data.
 """
 
 from __future__ import annotations

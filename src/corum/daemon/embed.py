@@ -3,7 +3,7 @@
     with corum.Member() as member:
         client = corum.Client(member.endpoint)
 
-In memory unless `data_dir` is given, on free loopback ports unless told otherwise.
+In memory unless `data_dir` is given, on free loopback ports by default.
 """
 
 from __future__ import annotations
@@ -33,10 +33,11 @@ class Member:
         log: Callable[..., None] | None = None,
         **options: Any,
     ) -> None:
-        """`data_dir` None keeps everything in memory.
+        """Configure the member.
 
-        `log(level, message, **fields)` gets the lines a daemon would log. `options` are fields of
-        `NodeConfig` (quota_bytes, request_bytes_max, ...).
+        Without `data_dir`, all data stays in memory. `log(level, message, **fields)` receives the
+        log lines. `options` are fields of `NodeConfig`, such as `quota_bytes` and
+        `request_bytes_max`.
         """
         peer = "http://localhost:2380" if peer_url.endswith(":0") else peer_url
         self._settings = Settings(

@@ -25,7 +25,7 @@ def make_sole_member(
 ) -> None:
     """Rewrite the membership in the log, durably, and in its replayed entries.
 
-    `stored`: the backend's member list, as of `consistent_index`.
+    `stored` is the backend's member list, as of `consistent_index`.
     """
     found = wal.replay
     assert found is not None

@@ -1,4 +1,4 @@
-"""Translates the daemon's flags into a member's settings, a line for each setting."""
+"""Translates the daemon's flags into a member's settings."""
 
 from __future__ import annotations
 

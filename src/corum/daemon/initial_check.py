@@ -1,8 +1,7 @@
 """The corruption check at the start (`--feature-gates=InitialCorruptCheck=true`).
 
-The member compares its hash with the others' before it serves or votes. It does not start if it
-differs at the same revision and the same compaction. Members that cannot be reached, or that are
-behind, do not count.
+The member compares its hash with the others' before it serves or votes. It refuses to start if a
+hash differs at the same revision and compact revision. Unreachable and lagging members are ignored.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ def join(
 ) -> FirstList:
     """Fetch the member list and check it against the flags. Raises BootstrapError.
 
-    `version`: the newest cluster version that this member understands.
+    `version` is the newest cluster version that this member understands.
     """
     running = next(ask_members(_others(mine), tls, TIMEOUT_MS, local_address), None)
     if running is None:
@@ -113,7 +113,7 @@ def ask_members(
     timeout_ms: int,
     local_address: str | None = None,
 ) -> Iterator[Running]:
-    """Yield the cluster as each of `urls` knows it, in the order of their answers."""
+    """Yield each URL's view of the cluster, in the order in which the answers arrive."""
     with _transport.Transport() as transport:
         for _, answer in ask_all(
             transport,

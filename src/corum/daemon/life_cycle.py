@@ -54,7 +54,8 @@ REMOVED: Final = "the member has been permanently removed from the cluster"
 
 T = TypeVar("T", bound=Answers)
 Turns: TypeAlias = Generator[int, list[TransportEvent], None]
-"""Yields the longest time to wait for events, in ms, and is sent the events that arrived."""
+"""A generator that yields how long to wait for events, in ms, and receives the events that
+arrived."""
 
 
 class ReceivedBackends(Protocol):
@@ -120,7 +121,7 @@ class LifeCycle(ABC, Generic[T]):
     # ---- start
 
     def _join(self, first: FirstList) -> None:
-        """Remember a running cluster's members, which the empty log does not name yet."""
+        """Register a running cluster's members, which are not in the empty log yet."""
         self._others = [each for each in first.members if each.id != first.local]
 
     def _make_node(self, config: NodeConfig, booted: Booted, *, pre_vote: bool) -> None:
@@ -189,7 +190,7 @@ class LifeCycle(ABC, Generic[T]):
             self.peer_events.turn()
 
     def _do_chores(self, now_ns: int) -> int:
-        """Do the infrequent work that is due, and return when to look again."""
+        """Run the periodic tasks that are due, and return the time of the next check."""
         if now_ns >= self._next_purge_ns:
             self._next_purge_ns = now_ns + self._purge_ns
             self.jobs.start(self._purge, self._purged)
@@ -213,7 +214,7 @@ class LifeCycle(ABC, Generic[T]):
     # ---- stop
 
     def _leave(self, _: object = None) -> None:
-        """Begin to stop. A leader hands over first, unless it is told to stop a second time."""
+        """Start the shutdown. A leader hands over first, unless it gets a second stop request."""
         successor = self.node.handover.successor()
         if not successor or self._is_handing_over:
             self._stop_wanted = True

@@ -49,7 +49,7 @@ def listen_all(
     for url in urls:
         places.setdefault(url.partition(":")[2], []).append(url)
     listeners: dict[str, Listener] = {}
-    # 0.0.0.0 comes last: it also takes IPv6, unless another URL has that port already.
+    # Bind 0.0.0.0 last: it also listens on IPv6, unless another URL already uses that port.
     for place in sorted(places, key=lambda place: place.startswith("//0.0.0.0:")):
         named = places[place]
         url = min(named)  # "http" before "https", "unix" before "unixs"
@@ -72,7 +72,7 @@ def listen_all(
 
 
 def _bind_error(url: str, error: OSError) -> str:
-    """Describe a failed bind in Go's words."""
+    """Describe a failed bind with Go's error text."""
     where = urlsplit(url)
     if isinstance(error, socket.gaierror):
         return f"listen tcp: lookup {where.hostname}: no such host"

@@ -93,11 +93,11 @@ class LogFiles:
         self._quick = True
         """The last sync took at most `QUICK_NS`."""
         self._saving = 0
-        """Snapshot files that must be on the disk before the next write."""
+        """The number of snapshot files that must be durable before the next write."""
         self.finished_total = 0
         self._full: str | None = None
         self._synced_bytes = wal.offset
-        """Bytes of the segment in use that are synced."""
+        """The number of synced bytes in the current segment."""
         self._stuck_cut: Cut | None = None
         self._later: list[Callable[[], object]] = []
         self._under_way: dict[int, Write] = {}

@@ -1,4 +1,4 @@
-"""A log that keeps nothing: for members in memory, whose state ends with the process."""
+"""A log that stores nothing, for in-memory members."""
 
 from __future__ import annotations
 

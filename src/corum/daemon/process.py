@@ -47,7 +47,7 @@ def _lock_memory() -> None:
 
 
 def _exit_during_start(number: int, frame: FrameType | None) -> None:
-    """Exit at once, like the default action. Every step of a start survives a crash."""
+    """Exit at once, like the default signal action. This is safe at any step of the start."""
     os._exit(0)
 
 
@@ -169,7 +169,8 @@ class Daemon:
         return replace(settings, client_tls=client, peer_tls=peer)
 
     def _compare_with_flags(self) -> None:
-        """Warn when the data directory is that of another member or cluster than the flags name."""
+        """Warn if the data directory belongs to a different member or cluster than the flags
+        describe."""
         stored = self.runtime.node.members
         difference = other_cluster.conflict(stored, self.config)
         if difference:
@@ -318,7 +319,7 @@ def notify(state: str) -> None:
 
 
 def run(config: Config, ready: Callable[[Config], None] | None = None) -> int:
-    """Run `etcd` with these settings; returns the exit status. `ready` is that of `Daemon`."""
+    """Run `etcd` with these settings and return the exit status. For `ready`, see `Daemon`."""
     try:
         return Daemon(config, ready).run()
     except BootstrapError as error:

@@ -117,8 +117,8 @@ class Received:
     def take_over_etcd(self, logger: Logger) -> None:
         """Import Go etcd's database at the start, if it is newer than the backend.
 
-        Its file stays, under a name that Go etcd does not open: it would take the outdated data for
-        current. Raises DataDirLocked while a Go etcd uses it.
+        The file is kept but renamed, so that Go etcd cannot start on the outdated data. Raises
+        DataDirLocked if a Go etcd is using it.
         """
         if not self._etcd.exists():
             return
@@ -323,7 +323,7 @@ def consistent_index(backend: Backend) -> int:
 
 
 def take_over(database: Path, backend: Backend, snapshot: Snapshot) -> None:
-    """Install a snapshot's backend at the start, after a crash that followed its log record.
+    """Finish installing a snapshot at startup, if the member crashed after logging it.
 
     Raises FileNotFoundError when the database is not there.
     """

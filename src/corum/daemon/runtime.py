@@ -47,8 +47,8 @@ if TYPE_CHECKING:
 EVENTS_MAX: Final = 4_096
 GC_THRESHOLD: Final = 100_000
 SWITCH_S: Final = 0.001
-"""The loop waits this long for a busy worker whenever it has released the GIL, which it does
-many times for one put. Python's default is 5 ms."""
+"""The interpreter's thread switch interval (Python's default is 5 ms). The loop releases the GIL
+many times per put, and each time waits up to this long for a busy worker to return it."""
 PURGE_NS: Final = 30_000 * NS_PER_MS
 
 
@@ -68,9 +68,11 @@ class Runtime(LifeCycle[_transport.Transport]):
         embedded: bool = False,
     ) -> None:
         """`ready()` is called once, when the member has published itself and serves clients.
-        `embedded`: another program owns the process, so the interpreter's settings are left alone.
+        `embedded` means that another program owns the process, so the interpreter's settings are
+        left alone.
 
-        Opens everything and listens; raises BootstrapError, WalError, BackendError, OSError."""
+        Opens everything and listens; raises BootstrapError, WalError, BackendError, OSError.
+        """
         super().__init__(random.Random(), random.SystemRandom(), purge_ns=PURGE_NS)
         self.settings = settings
         self._logger = logger
@@ -228,7 +230,8 @@ class Runtime(LifeCycle[_transport.Transport]):
             booted = boot.restart(
                 data, self.backend, force_new_cluster=settings.force_new_cluster, sync=settings.sync
             )
-            self._received.forget()  # delete received backends that are unrecorded or installed
+            # Delete received backends that the log does not record, or that are already installed.
+            self._received.forget()
             if settings.defragment_bytes:
                 self._defragment(settings.defragment_bytes)
         elif self._others:

@@ -1,4 +1,4 @@
-"""Refuse `--unsafe-skip-entry` where another member has applied the entry.
+"""Refuses `--unsafe-skip-entry` if another member has applied the entry.
 
 The check runs before anything is applied. Unreachable members are ignored: one that has applied the
 entry refuses the flag itself.

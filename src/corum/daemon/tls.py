@@ -107,7 +107,7 @@ def prepare(config: Config, data_dir: str, logger: Logger) -> tuple[PortTls | No
     fixtures = Path(data_dir) / "fixtures"
     suites = usable_suites(config.cipher_suites, logger)
     # DNS answers can be forged. A member found by DNS must therefore have a certificate for the
-    # domain, or one signed by our authority.
+    # domain, or one signed by the configured CA.
     domain = "" if config.peer_trusted_ca_file else config.discovery_srv
     peer = _port(
         config,
@@ -143,7 +143,7 @@ def prepare(config: Config, data_dir: str, logger: Logger) -> tuple[PortTls | No
 
 
 def _check_metrics_urls(config: Config, logger: Logger) -> None:
-    """Report metrics URLs that are more open than their operator may think."""
+    """Report metrics URLs that are less protected than the operator may expect."""
     checks_clients = bool(config.trusted_ca_file or config.client_cert_auth)
     if config.metrics_client_cert_auth and not checks_clients:
         raise TlsError("--metrics-client-cert-auth needs --trusted-ca-file to verify clients")

@@ -30,7 +30,7 @@ class WasRemoved(BootstrapError):
 class AlreadyBootstrapped(BootstrapError):
     """This member has no data, but the cluster knows that it has run before.
 
-    It must not vote under its old id: a majority may count on entries that it has lost.
+    It must not vote under its old id: a majority may rely on entries that it has lost.
     """
 
     def __init__(self, member: int) -> None:
@@ -47,7 +47,7 @@ class ClusterFull(BootstrapError):
 
 @value
 class FirstList:
-    """The first member list of a new cluster, and its ids."""
+    """The initial member list of a new cluster, and its ids."""
 
     cluster: ClusterId
     local: MemberId

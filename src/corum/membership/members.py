@@ -1,9 +1,9 @@
 """The replicated list of members, with the cluster version and the downgrade job.
 
-Every member applies the same configuration changes in the same order, so every list is the same.
-Rules of a change are checked when it is applied, not when it is proposed (etcd:
-`ValidateConfigurationChange`).
-Ids are etcd's: the first eight bytes of a SHA-1 over URLs and token (peer-wire §7, rpc §7).
+Every member applies the same configuration changes in the same order, so every list is the same. A
+change is validated when it is applied, not when it is proposed (etcd:
+`ValidateConfigurationChange`). Ids are etcd's: the first eight bytes of a SHA-1 over URLs and token
+(peer-wire §7, rpc §7).
 """
 
 from __future__ import annotations
@@ -216,7 +216,7 @@ class Members:
     def _row(member: Member) -> tuple[str, bytes, bytes | None]:
         return (MEMBERS_BUCKET, b"%x" % member.id, member.to_json())
 
-    # ---- what the backend holds
+    # ---- loading from the backend
 
     def restore(
         self,

@@ -37,7 +37,7 @@ _UNREADABLE: Final = (DecodeError, ValueError, LookupError)
 _ENTRY_TYPES: Final[tuple[EntryType, ...]] = tuple(EntryType)
 _MESSAGE_TYPES: Final[dict[int, MessageType]] = {int(kind): kind for kind in MessageType}
 
-_member_varint: Final = lru_cache(64)(varint)  # ids have 64 bits, which take long to encode
+_member_varint: Final = lru_cache(64)(varint)  # cached, because 64-bit ids are slow to encode
 
 
 class CodecError(Exception):

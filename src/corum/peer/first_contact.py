@@ -1,6 +1,6 @@
 """Keeps a member whose data directory was wiped from voting under its old id.
 
-Such a member looks like a new one, and the members that know better may be down when it starts. So
+Such a member looks like a new one, and the members that remember it may be down when it starts. So
 until it has an entry from a leader, it asks each member for its member list before Raft sees any of
 that member's messages. A member publishes its client URLs only after it has stored such an entry.
 If the list already names them, this member has lost its log.
@@ -18,7 +18,7 @@ from corum.peer.port import Port
 from corum.raft import Message, RawNode
 
 HELD_MAX: Final = 64
-"""Messages per member that wait for its answer. Raft sends dropped ones again."""
+"""Limit on messages held per member until its member list arrives. Raft resends dropped ones."""
 TIMEOUT_MS: Final = 2_000
 
 
@@ -62,7 +62,7 @@ class FirstContact:
         if self.is_needed:
             published = _published_members(body) if status == 200 else None
             if published is None:
-                return  # its next message repeats the question
+                return  # the member's next message triggers another request
             if local in published:
                 raise AlreadyBootstrapped(local)
         self._checked.add(sender)

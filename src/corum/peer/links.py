@@ -36,7 +36,7 @@ class Channel(Protocol):
 
 
 class Call(Protocol):
-    """Receives the outcome of one of our requests."""
+    """Receives the outcome of an outgoing request."""
 
     def head(self, status: int, headers: Headers, now_ns: int) -> None: ...
     def chunk(self, data: bytes, now_ns: int) -> None: ...
@@ -152,7 +152,7 @@ class Peer:
         self._drop_channel()
 
     def failed(self, channel: Channel | None) -> None:
-        """Go on with the next URL and new connections, which look the host name up again.
+        """Switch to the next URL and to new connections, which resolve the host name again.
 
         Idle connections of the channel may be dead, or lead to another member or cluster.
         """
@@ -267,7 +267,10 @@ class Peer:
     # ---- sending
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Send messages by the stream for their kind, else by the other stream, else by POST."""
+        """Send messages on the stream for their type.
+
+        Fall back to the other stream, then to POST.
+        """
         if not self.message.attached:
             for message in messages:
                 if message.type == MessageType.APP and self.app.attached:
@@ -285,7 +288,7 @@ class Peer:
             self._send_by(self.message, [m for m in messages if m.type != MessageType.APP], 0)
 
     def _send_by(self, stream: OutStream, messages: Sequence[Message], appends: int) -> None:
-        """Send messages by a stream, and count the appends among them."""
+        """Send messages on a stream, and count the appends among them."""
         hub, before = self._hub, stream.sent_bytes
         if not stream.send(messages, hub.now_ns):
             hub.unreachable(self.id)

@@ -1,8 +1,8 @@
 """Routes messages to and from all other members (http §6).
 
-The list follows the member list as it is applied. An unknown member that dials us (a new member
-that has our address from its flags) is remembered as a *remote*, so that it can be answered before
-the log names it.
+The set of peers follows the applied member list. An unknown member that connects (a new one that
+has this member's address from its flags) is tracked as a *remote*, so that it can be answered
+before it appears in the list.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ STREAMS: Final = "/raft/stream/"
 REMOTES_MAX: Final = 64
 """Limit on tracked members that are not in the member list."""
 UNREADABLE_MAX: Final = 64
-"""Addresses whose unreadable messages are counted separately; others share one counter."""
+"""Limit on addresses whose malformed messages are counted separately. The rest share one
+counter."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)  # the simulator subclasses this
@@ -188,7 +189,7 @@ class Peers:
             self._log("warn", "a peer URL is no address", url=url)
             return self._channels(NOWHERE)
 
-    # ---- out
+    # ---- sending
 
     def send(self, messages: list[Message]) -> None:
         """Send Raft's messages."""
@@ -227,7 +228,7 @@ class Peers:
             verb, path, headers, body, timeout_ms, lambda status, _, found: done(status, found)
         )
 
-    # ---- what links report
+    # ---- callbacks of the links
 
     def received(self, messages: list[Message]) -> None:
         """Deliver messages received from another member."""

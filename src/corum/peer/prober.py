@@ -39,12 +39,14 @@ class Health:
         self.trip_ns = 0
         """Smoothed round-trip time."""
         self.drift_ns = 0
-        """Our clock minus theirs."""
+        """This member's clock minus the peer's."""
         self.error = "probe is not finished"
 
     def answered(self, trip_ns: int, sent_unix_ns: int, theirs_ns: int) -> None:
-        """Record an answer: the member's clock showed `theirs_ns` half a round trip after
-        `sent_unix_ns`."""
+        """Record a probe's answer, in which the peer's clock showed `theirs_ns`.
+
+        The peer is assumed to have read its clock half a round trip after `sent_unix_ns`.
+        """
         self.trip_ns = (self.trip_ns + trip_ns) // 2 if self.trip_ns else trip_ns
         self.drift_ns = sent_unix_ns + trip_ns // 2 - theirs_ns
         self.error = ""

@@ -35,7 +35,7 @@ The longer timeout tolerates a slow or paused sender, at the cost of occupying o
 `RECEIVED_MAX` slots.
 """
 STEP_MAX_NS: Final = NS_PER_S
-"""The most idle time that one tick adds, because a paused loop cannot receive data."""
+"""The maximum idle time counted per tick, because a paused loop cannot receive data."""
 
 
 class DatabaseStore(Protocol):
@@ -172,14 +172,14 @@ class Reception:
         self._file: Any = None
         self._waiting: list[bytes] = []
         self._ahead = 0
-        """Bytes taken from the transport and not written."""
+        """Bytes that were received but are not written yet."""
         self._owed = 0
         """Consumed bytes that are not reported to the transport yet."""
         self._writing = False
         self._whole = False
         self._gone = False
         self._idle_ns = 0
-        """Time without new data, while all received data was written."""
+        """How long no new data has arrived since all received data was written."""
         self._began_ns = peers.now_ns
         self._saved_ns = self._synced_ns = 0
 
@@ -192,7 +192,7 @@ class Reception:
             self._refuse(500, f"failed to save KV snapshot (silent for {IDLE_NS // NS_PER_S} s)")
 
     def replaced(self) -> None:
-        """Abort an incomplete reception, because its sender has started again."""
+        """Abort an incomplete reception, because its sender has started a new transfer."""
         if not self._whole:
             self._refuse(500, "failed to save KV snapshot (its sender sends another one)")
 

@@ -10,9 +10,9 @@ from corum.values import TransportEvent, value
 from corum.versions import CORUM_VERSION, major_minor
 
 MIN_VERSION: Final = "3.0.0"
-"""The oldest cluster that we understand."""
+"""The oldest supported cluster version."""
 OLDEST: Final = "2.0.0"
-"""The version assumed for a member that names none."""
+"""The version assumed for a member that does not report one."""
 
 INCOMPATIBLE: Final = "incompatible version"
 OTHER_CLUSTER: Final = "cluster ID mismatch"

@@ -32,8 +32,8 @@ PIECE_BYTES: Final = 1 << 20
 ASK_NS: Final = 5 * NS_PER_S
 """After this time without progress, a corum member is asked whether it is still receiving."""
 STALLED_NS: Final = 20 * NS_PER_S
-"""A transfer without progress is given up after this time. The time doubles for the next attempt,
-so that a slow link or disk succeeds in the end."""
+"""A transfer is aborted after this long without progress. The timeout doubles with each attempt, so
+that a slow link or disk eventually succeeds."""
 STALLED_MAX_NS: Final = 600 * NS_PER_S
 """The longest stall timeout. It also applies while the receiver confirms that it is saving."""
 RETRY_NS: Final = NS_PER_S // 10
@@ -70,7 +70,7 @@ class Outgoing:
         self._backoffs: dict[int, Backoff] = {}
 
     def start(self, peer: Peer, message: Message) -> None:
-        """Send this member's present state in place of the snapshot that Raft named."""
+        """Send this member's current state instead of the snapshot that Raft asked for."""
         is_due = self._peers.now_ns >= self._backoff(peer).next_start_ns
         state = self._source.capture() if is_due and len(self._transfers) < SENT_MAX else None
         if state is None:
@@ -110,7 +110,7 @@ class Outgoing:
         self._peers.snapshot_ended(peer.id, ok)
 
     def tick(self, now_ns: int) -> None:
-        """Keep the receivers' connections alive, and give up stalled transfers."""
+        """Keep the receivers' connections alive, and abort stalled transfers."""
         for transfer in list(self._transfers.values()):
             transfer.feed(now_ns)
             backoff, waited_ns = self._backoff(transfer.peer), transfer.waited_ns(now_ns)
@@ -263,7 +263,6 @@ class Transfer:
             self.give_up("the member is not receiving it")
 
     def give_up(self, why: str) -> None:
-        """Abort the transfer."""
         self._peers.calls.pop(self.call, None)
         self._peers.wire.http_abort(self.call)
         self._finish(False, why)

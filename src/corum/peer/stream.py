@@ -22,7 +22,7 @@ CONSUMED_BYTES: Final = 128 * 1024
 transport's thread."""
 REDIAL_NS: Final = 100 * NS_PER_MS
 REDIAL_MAX_NS: Final = 500 * NS_PER_MS
-"""The pause doubles after each failed dial up to this, which is below an election timeout."""
+"""The maximum redial delay, which doubles after each failure. It is below the election timeout."""
 APP: Final = "msgapp"
 MESSAGE: Final = "message"
 
@@ -120,7 +120,6 @@ class OutStream:
             self._write(self._writer.encode((self._waiting.popleft(),)), now_ns)
 
     def heartbeat(self, now_ns: int) -> None:
-        """Send a link heartbeat."""
         if self.call is not None and not self._blocked_ns:
             self._write(self._writer.heartbeat, now_ns)
 
@@ -157,8 +156,10 @@ class Dialler(Protocol):
 
 
 class InStream:
-    """A stream that we opened to receive another member's messages. It is reopened whenever it
-    ends."""
+    """An incoming stream of another member's messages.
+
+    This member opens it, and reopens it if it ends.
+    """
 
     def __init__(
         self, wire: Wire, peer: Dialler, kind: str, timeouts: PeerTimeouts = TIMEOUTS

@@ -25,7 +25,7 @@ NOBODY_LISTENS: Final = "connection refused"
 
 
 class Succession:
-    """Watches one node's leader; see the module's docstring. Owned by the loop."""
+    """Detects that the leader is gone, and schedules this member's campaign. Owned by the loop."""
 
     def __init__(
         self, state: NodeState, raft: RawNode, members: Members, logger: Logger, tick_ns: int
@@ -48,8 +48,8 @@ class Succession:
         if members.local not in candidates:
             return
         self._raft.forget_leader()
-        # All members notice the loss within about a tick. The first candidate waits for them, and
-        # each further one leaves time for the one before it to win.
+        # All members notice the loss within about a tick. The first candidate waits that long, and
+        # each later one gives the previous one time to win.
         turn = 1 + 2 * candidates.index(members.local)
         self._campaign_ns = now_ns + turn * self._tick_ns
 

@@ -1,7 +1,7 @@
 """Asks the other members for their versions (peer-wire §4).
 
-The leader needs them for the cluster's version, and every member to know whether v2 requests would
-harm another one.
+The leader needs them to decide the cluster version. Every member needs them to know whether v2
+requests would crash a peer.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ TIMEOUT_MS: Final = 2_000
 
 
 class VersionPoll:
-    """Asks `GET /version` of every member; only a leader remembers the versions."""
+    """Polls `GET /version` on every member. Only a leader stores the results."""
 
     def __init__(self, peers: Port, state: NodeState, observer: MemberObserver) -> None:
         self._state = state
@@ -52,7 +52,8 @@ class VersionPoll:
 
         def done(status: int, body: bytes) -> None:
             self._asking.discard(member)
-            if not status:  # wait as long as the failure took, to dial a silent member less often
+            # Wait as long as the failure took, so that a silent member is dialled less often.
+            if not status:
                 resume_ns = self._peers.now_ns + min(self._peers.now_ns - asked_ns, ASK_NS)
                 self._ask_ns[member] = max(self._ask_ns.get(member, 0), resume_ns)
             peer = self._peers.get(member)

@@ -4,9 +4,9 @@ Each recipe takes a client or a session, and a name. Every class states what it 
 it does not. The same names with `Async` in front are for asyncio. `tools/unasync.py` generates
 `_sync` from `_async`.
 
-Reading order: `session`, `wait_queue`, `locks`, `election`; `mirror` (a range kept
-current) and what follows from it: `config`, `discovery`, `liveness`; `standing`, `queues`, `tasks`,
-`signals`, `barriers`, `counter`, `stm`. Pure parts are here: `balance`, `stm_sets`, `range_state`.
+Reading order: `session`, `wait_queue`, `locks`, `election`; `mirror` (a range kept current) and the
+recipes built on it: `config`, `discovery`, `liveness`; `standing`, `queues`, `tasks`, `signals`,
+`barriers`, `counter`, `stm`. Pure parts are here: `balance`, `stm_sets`, `range_state`.
 """
 
 from __future__ import annotations

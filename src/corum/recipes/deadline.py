@@ -1,4 +1,4 @@
-"""A deadline, with a description of the awaited thing."""
+"""A deadline, with a description of what is being waited for."""
 
 from __future__ import annotations
 

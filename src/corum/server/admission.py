@@ -27,7 +27,7 @@ from corum.server.writes.proposals import APPLY_GAP_MAX
 from corum.values import value
 
 LIGHT_BYTES: Final = 4_096
-"""Shorter messages are cheap to decode, whatever is in them."""
+"""Messages below this size are cheap to decode, whatever they contain."""
 
 
 @value
@@ -119,7 +119,7 @@ class Admission:
         return policy.permission(self._auth.authorizer, meta, request)
 
     def wait(self, reason: Postponed, again: Again, size_bytes: int = 0) -> None:
-        """Call `again` when a postponed request of this size can be decided, or is overdue."""
+        """Call `again` once a postponed request can be decided or has timed out."""
         if isinstance(reason, NotReady):
             self._readiness.wait(reason.is_local, size_bytes, again)
         else:

@@ -16,7 +16,7 @@ METADATA_KEYS: Final = ("token", "authorization", "hasleader", "client-api-versi
 TOKEN: Final = 0
 AUTHORIZATION: Final = 1
 HAS_LEADER: Final = 2
-"""\"true\" from clients that want an error when there is no leader."""
+"""The header that is "true" if the client wants an error when there is no leader."""
 CLIENT_VERSION: Final = 3
 CONNECTION: Final = 4
 PEER: Final = 5

@@ -39,14 +39,14 @@ from corum.server.writes.proposals import Forwarded, Proposals
 from corum.values import MIB, NS_PER_MS
 
 LONE_ENTRIES_MAX: Final = 1
-"""The loop writes batches of up to this many entries itself, bypassing the log thread."""
+"""The largest batch, in entries, that the loop writes itself instead of using the log thread."""
 LONE_STREAK: Final = 1
 """The loop bypasses the log thread only after this many consecutive single-entry writes, because
 other clients may be about to write."""
 BACKLOG_MAX: Final = 4_096
 """Limit on batches that wait for a slow or hanging log."""
 AHEAD_BYTES_MAX: Final = 64 * MIB
-"""Size of the entries by which a leader may run ahead of its own disk."""
+"""How many bytes of entries a leader may propose ahead of its own disk."""
 SETTLE_NS: Final = 100 * NS_PER_MS
 """How long a follower holds membership changes, so that a new leader can apply earlier entries."""
 EMPTY_WRITE: Final = 0
@@ -122,11 +122,11 @@ class Driver:
         A new commit index is deferred to the next write; etcd writes it at once, without a sync.
         """
         self._was_alone = not raft.raft.peers
-        """Whether the member was alone at the last write."""
+        """Whether the member was the only one in its cluster at the last write."""
         self._sync_ns = 0
         """Duration of the last write."""
         self._has_synced = False
-        """Whether a write has ended since the last batch."""
+        """Whether a log write has finished since the last batch was proposed."""
         self.race = CommitRace(raft)
 
     @property
@@ -183,7 +183,8 @@ class Driver:
         """Keep this member's disk from delaying the clients of other members."""
         raft = self.raft.raft
         if not self.raft.is_leader:
-            self._propose(proposals, with_own=False)  # forward what it queued while it was leader
+            # Forward the proposals that this member queued as leader.
+            self._propose(proposals, with_own=False)
         elif (
             raft.peers
             and raft.log.committed == raft.log.last_index
@@ -212,8 +213,10 @@ class Driver:
 
     @property
     def _leader_is_new(self) -> bool:
-        """Whether the leader may not have applied the entries of earlier terms yet. Until it has,
-        Raft silently replaces a change of members by an empty entry, in Go etcd too."""
+        """Whether the leader may not have applied the entries of earlier terms yet.
+
+        Until it has, Raft silently replaces a membership change with an empty entry, as in Go etcd.
+        """
         state, raft = self._state, self.raft.raft
         if self.raft.is_leader:
             return state.applied_term != raft.term
@@ -239,7 +242,7 @@ class Driver:
             try:
                 self.raft.propose(own)
             except ProposalDropped:
-                # keep them until there is a leader or their time is up
+                # keep them until a leader is elected or they time out
                 proposals.queued = own + proposals.queued
                 self._streak = 0
         for waits in forwarded:
@@ -400,8 +403,7 @@ def _changes_members(waits: Forwarded) -> bool:
 
 
 def hard_state_of(message: Message) -> HardState | None:
-    """Return the hard state a STORAGE_APPEND carries in its term, vote and commit; None when
-    unchanged."""
+    """Return the term, vote and commit index of a STORAGE_APPEND, or None if they are unchanged."""
     if not (message.term or message.vote or message.commit):
         return None
     return HardState(message.term, message.vote, message.commit)

@@ -1,4 +1,4 @@
-"""ResponseHeader bytes, made once per term and spliced in front of every answer (rpc §3)."""
+"""Encodes the ResponseHeader once per term, for splicing in front of every answer (rpc §3)."""
 
 from __future__ import annotations
 

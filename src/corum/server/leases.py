@@ -1,7 +1,7 @@
 """Renews, expires and checkpoints leases on this member (rpc §6).
 
-The leader is the primary: it alone knows deadlines. Every 500 ms it proposes revokes for what is
-due (at most 1,000 a second) and, when the feature is on, checkpoints of remaining TTLs.
+Only the leader (the primary) tracks deadlines. Every 500 ms it proposes to revoke expired leases
+(at most 1,000 a second) and, when the feature is on, checkpoints of remaining TTLs.
 
 A leader's view can be stale: it may have been paused and deposed, or apply later than its
 followers. So it answers only after a read index confirms that it leads and has applied all
@@ -89,7 +89,10 @@ class Leases:
                 self._renew_all(renewals)
 
     def renew(self, lease: LeaseId, asker: Asker, call: int) -> None:
-        """Renew on the primary, and tell `asker`. Raises TOO_MANY_REQUESTS."""
+        """Renew a lease on the primary, and report the result to `asker`.
+
+        Raises TOO_MANY_REQUESTS.
+        """
         if not self.primary:
             self._leader.renew(lease, asker, call, lambda: self._renew_anew((lease, asker, call)))
             return
@@ -104,7 +107,7 @@ class Leases:
         self._renewals.append((lease, asker, call))
 
     def _take(self, batch: list[Renewal]) -> list[Renewal]:
-        """Return the batch, or nothing if it was handled before."""
+        """Remove and return a batch of renewals. The result is empty if it was already handled."""
         return self._unconfirmed.pop(id(batch), [])
 
     def _renew_all(self, batch: list[Renewal]) -> None:

@@ -10,7 +10,7 @@ from corum import errors
 GRPC_OK = 0
 
 Message = bytes | list[bytes]
-"""One message, whole or in pieces. Joining 300 MB would keep all other callers waiting."""
+"""One message, whole or in pieces. Joining a 300 MB message would delay all other callers."""
 
 
 def whole(message: Message) -> bytes:
@@ -39,7 +39,8 @@ class Converter(Protocol):
     def prepare(self, parts: Iterable[bytes]) -> int:
         """Encode the answer ahead of `reply`, on any thread, and return the encoded size.
 
-        `parts`: the whole message, or a range's header, runs of KeyValues and remaining fields.
+        `parts` is either the whole message, or a range response in pieces: the header, groups of
+        KeyValues, and the remaining fields.
         """
         ...
 
@@ -57,7 +58,7 @@ class Caller(Protocol):
 
 
 Call: TypeAlias = int | Caller | None
-"""The receiver of an answer: a client's call by its id, code of this process, or nobody."""
+"""The receiver of an answer: a client's call id, an internal `Caller`, or None."""
 
 
 class Outbox:
@@ -77,7 +78,7 @@ class Outbox:
         self._observers: list[Callable[[Outbox], None]] = []
 
     def subscribe(self, observer: Callable[[Outbox], None]) -> None:
-        """Show all answers to `observer` before they leave."""
+        """Pass every answer to `observer` before it is sent."""
         self._observers.append(observer)
 
     def answer(self, call: int, result: object) -> None:

@@ -24,7 +24,7 @@ Tokens: TypeAlias = SimpleTokens | JwtTokens
 
 @value
 class NodeConfig:
-    """Settings of a node; times in ns unless named otherwise."""
+    """Settings of a node. Times are in nanoseconds unless the name has another unit."""
 
     tick_ns: int = 100 * NS_PER_MS
     election_ticks: int = 10
@@ -64,7 +64,7 @@ class NodeConfig:
     slow_request_ns: int = 300 * NS_PER_MS
     """A warning is logged if a request takes longer than this."""
     hurries: bool = False
-    """Once the other members are reachable, most of the first election timeout is skipped."""
+    """Whether to skip most of the first election timeout once the other members are reachable."""
     auto_compaction: Callable[[], Policy] | None = None
     """Creates the compaction policy. None disables automatic compaction."""
     tokens: Callable[[], Tokens] = SimpleTokens
@@ -72,14 +72,14 @@ class NodeConfig:
     password_cache_ns: int = 60_000 * NS_PER_MS
     """How long a successful password check is remembered; 0: not at all."""
     client_cert_auth: bool = False
-    """The CN of a client's certificate names the user of calls without a token."""
+    """Whether a call without a token runs as the user named by its client certificate's CN."""
 
     thresholds: Thresholds = DEFAULT
     finish_ms: int = 500
     """Time that a stopping member has for its open calls."""
     wal_path: str = ""
     backend_path: str = ""
-    """The paths by which logs and metrics name a stalled disk."""
+    """Identifies a stalled disk in logs and metrics."""
     skip_entries: tuple[str, ...] = ()
     """Names of entries that no member can apply, see `SkippedEntries`."""
 
@@ -138,9 +138,10 @@ class Log(Protocol):
 
     @property
     def full(self) -> str | None:
-        """The error while the disk has no space left, else None.
+        """The disk-full error, or None while there is free space.
 
-        A member with a full disk keeps silent, so that another one may lead."""
+        A member with a full disk sends no Raft messages, so that another one can become leader.
+        """
         ...
 
     @property
@@ -158,7 +159,7 @@ class Log(Protocol):
 
     @property
     def in_flight(self) -> bool:
-        """Whether the log waits for the disk, other than for free space."""
+        """Whether a write is waiting for the disk. Waiting for free space does not count."""
         ...
 
     @property
@@ -228,7 +229,7 @@ class Ports(Clock, Protocol):
         ...
 
     def logger(self, level: str, message: str, /, **fields: object) -> None:
-        """Write a line for operators."""
+        """The member's logger."""
         ...
 
     def published(self) -> None:

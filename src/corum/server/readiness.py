@@ -22,11 +22,11 @@ from corum.values import MIB, NS_PER_S
 WAITING_MAX: Final = 10_000
 WAITING_BYTES_MAX: Final = 64 * MIB
 STALLED_NS: Final = NS_PER_S
-"""Time after the start in which a member is expected to find its leader."""
+"""How long a member may take to find its leader after a start."""
 
 
 class NotReady(Postponed):
-    """The member has not caught up. `is_local`: see `Policy`."""
+    """The member has not caught up. For `is_local`, see `Policy`."""
 
     def __init__(self, is_local: bool) -> None:
         super().__init__(errors.TIMEOUT.code, errors.TIMEOUT.text)
@@ -49,8 +49,8 @@ class Readiness:
     def is_ready(self, is_local: bool) -> bool:
         """Whether the member can serve a method now.
 
-        Once published, it serves all methods. If it is stalled before that, it serves only local
-        ones, unless it is the only voter and so has missed nothing.
+        After publishing its attributes, it serves all methods. If it stalls before that, it serves
+        only local methods, unless it is the only voter and so cannot have missed any writes.
         """
         state = self._state
         if state.published:

@@ -51,7 +51,7 @@ class NodeState:
         If so, all earlier entries are applied, and the users and members are up to date.
         """
         self.log_full = False
-        """The log's disk has no space left: writes are refused until it has."""
+        """Whether the log's disk is full. Writes are refused while it is."""
         self.backend_full = False
         """The backend's disk is full."""
         self.leader = 0
@@ -59,13 +59,13 @@ class NodeState:
         self.role = Role.FOLLOWER
         self.is_leader = False
         self.leader_since_ns = 0
-        """When the present leader, or the last one, became known."""
+        """When the current or most recent leader became known."""
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
         self.conf_state: ConfState = snapshot.conf_state
         """The voters and learners at the applied index."""
         self.consistent_index = schema.from_u64(backend.get(schema.META, schema.CONSISTENT_INDEX))
-        """Last entry that the backend held when this member started; entries up to it are not
-        applied to the backend again."""
+        """The last entry in the backend when this member started. Entries up to it are not applied
+        to the backend again."""
         self.consistent_term = schema.from_u64(backend.get(schema.META, schema.TERM))
         self.first_commit = self.committed
         """The commit index at this start."""

@@ -1,4 +1,4 @@
-"""Ends requests that were not decided in time, with the reason that etcd would give."""
+"""Times out requests, with the same errors as etcd."""
 
 from __future__ import annotations
 

@@ -67,10 +67,10 @@ class V2:
     # ---- through the log
 
     def propose(self, request: Request, call: Call, answer: Answer) -> None:
-        """Replicate a request; `answer(call, Event | V2Error)`.
+        """Replicate a request, then call `answer(call, result)` with an Event or a V2Error.
 
-        --max-request-bytes is for v3 only, as in etcd. The caller has limited the size
-        (`api/v2/forms`).
+        As in etcd, --max-request-bytes applies only to v3. `api/v2/forms` limits the size of v2
+        requests.
         """
         if self.guard.open or not self.guard.keeps(request, call, answer):
             self.queue(request, call, answer)

@@ -59,10 +59,10 @@ class Guard:
         self._queue = queue
         self.open = True
         self._runs: dict[int, str] = {}
-        """Maps each known member to its version if that is too new for v2, else to ""."""
+        """For each known member, its version if that is too new for v2, otherwise an empty
+        string."""
         self._unknown: dict[int, int] = {}
-        """For each member whose version is unknown, the time (ns) since when it has been
-        unknown."""
+        """For each member whose version is unknown, when the wait for it began (ns)."""
         self._held: deque[tuple[Request, Any, Answer, int]] = deque()
         self._v2_at = 0  # index of the last entry with a v2 request
         self._looked_at = 0  # index of the last examined entry
@@ -130,7 +130,7 @@ class Guard:
                 self._out.refuse(call, error)
 
     def _refusal(self) -> tuple[errors.EtcdError | None, bool]:
-        """Return (the error for v2 requests or None, whether it may clear soon)."""
+        """Return the error for v2 requests (None if they are safe), and whether it is temporary."""
         for member, version in self._runs.items():
             if version:
                 why = f"member {member:x} runs etcd {version}, the last with v2 is 3.5"

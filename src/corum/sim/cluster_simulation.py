@@ -212,7 +212,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
     def _survive_minority(self) -> None:
         """Check availability while a minority fails.
 
-        Every seed does this, because phase one seldom leaves a majority healthy for long.
+        Every seed does this, because phase one rarely leaves a majority healthy for long.
         """
         strike_minority(self.cluster)
         self.world.run_for(FAULT_NS)

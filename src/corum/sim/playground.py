@@ -1,4 +1,4 @@
-"""A simulated etcd to test with: real members, virtual time.
+"""A simulated etcd for tests, with real server code in virtual time.
 
     etcd = SimulatedEtcd()
     lease = etcd.lease(3600)
@@ -6,9 +6,9 @@
     etcd.advance(3601)
     assert etcd.get("k") is None
 
-Every call returns when a simulated member has answered; time passes only inside calls and by
-`advance`, an hour in a few milliseconds. The same seed gives the same run. Several members can be
-killed, paused and cut off from each other:
+Every call returns when a simulated member has answered; time passes only during calls and through
+`advance`, which simulates an hour in a few milliseconds. The same seed gives the same run. Several
+members can be killed, paused and cut off from each other:
 
     etcd = SimulatedEtcd(members=3)
     etcd.partition([etcd.leader()])

@@ -1,7 +1,7 @@
 """The file of the audit log: JSON lines, written by a thread of its own.
 
 A slow or full disk loses lines but never blocks the member. When the file was renamed or deleted
-(as logrotate does), the next lines begin a new one. Bound: `QUEUE_MAX` lines.
+(as logrotate does), the next lines begin a new one. At most `QUEUE_MAX` lines are queued.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ QUEUE_MAX: Final = 20_000
 GATHER_S: Final = 0.05
 """How long lines are batched. Waking the thread for each line would slow the loop."""
 CLOSE_S: Final = 5.0
-"""How long a member that stops waits for its last lines."""
+"""How long a stopping member waits for its last lines to be written."""
 FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
 MODE: Final = 0o600
 
@@ -45,7 +45,7 @@ class AuditFile:
         return self._overflowed + self._failed
 
     def write(self, record: Record) -> None:
-        """Queue a line; it is lost if too many wait."""
+        """Queue a line, or drop it if the queue is full."""
         try:
             self._queue.put_nowait(record)
         except Full:

@@ -6,8 +6,8 @@
      "msg":"became leader","term":3}
 
 A message is constant; values go into fields (`_` in a field's name becomes `-`). There is one log
-per process: `configure` says where it goes, before that it is stderr at level info. Writing is one
-`os.write` per record and output; a disk that fails loses log lines, never requests.
+per process: it goes to stderr at level info until `configure` changes that. Each record is one
+`os.write` per output. A failing disk loses log lines, but never fails a request.
 """
 
 from __future__ import annotations
@@ -203,7 +203,8 @@ def configure(
 ) -> None:
     """Set the level, format and outputs. `rotation` is the log file's rotation settings as JSON.
 
-    Raises OSError for a file that cannot be opened; the log then stays what it was.
+    Raises OSError for a file that cannot be opened; the previous configuration then stays in
+    effect.
     """
     from corum.telemetry import log_sinks
 

@@ -2,9 +2,10 @@
 `etcd_server_has_leader`.
 
 `Metrics()` belongs to one member, so that several can live in one process. Each part of a member
-gets the group that it feeds. Kinds, labels and buckets are etcd's (3.4 to 3.7), misleading ones
-included: some `_total` are gauges. Families with labels appear after their first use. Metrics that
-dashboards expect but corum does not measure are declared by `unmeasured`, and stay at 0.
+gets only the group of metrics that it updates. Kinds, labels and buckets are etcd's (3.4 to 3.7),
+misleading ones included: some `_total` are gauges. Families with labels appear after their first
+use. Metrics that dashboards expect but corum does not measure are declared by `unmeasured`, and
+stay at 0.
 """
 
 from __future__ import annotations

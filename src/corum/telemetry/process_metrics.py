@@ -1,7 +1,7 @@
 """Metrics of the process: `process_*`, `os_fd_*`, and stand-ins for `go_*`. Read from /proc.
 
-Dashboards made for etcd look at go_goroutines and go_memstats_*: they get threads and resident
-memory, which is what these panels are used for. Everything is read when asked for, nothing is kept.
+Dashboards made for etcd show go_goroutines and go_memstats_*, so these report the closest
+equivalents: threads and resident memory. Values are read on demand and not cached.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Counters, gauges, histograms, and their text form for Prometheus. Knows no metric by name.
 
-Increments are plain attribute arithmetic, and one thread does them; `text` may be called by it too.
-Hot paths count in batches: `counter.add(len(batch))`, `histogram.observe_ns(took_ns)`.
-Source: Prometheus exposition format 0.0.4.
+There are no locks: one thread updates the values, and the same thread may call `text`. Hot paths
+count in batches: `counter.add(len(batch))`, `histogram.observe_ns(took_ns)`. Source: Prometheus
+exposition format 0.0.4.
 """
 
 from __future__ import annotations
@@ -126,19 +126,16 @@ class Registry:
         self._metrics[name] = (kind, meaning, metric)
 
     def counter(self, name: str, meaning: str) -> Counter:
-        """Declare a counter."""
         made = Counter()
         self._add(name, made.TYPE, meaning, made)
         return made
 
     def gauge(self, name: str, meaning: str) -> Gauge:
-        """Declare a gauge."""
         made = Gauge()
         self._add(name, made.TYPE, meaning, made)
         return made
 
     def histogram(self, name: str, meaning: str, bounds: Sequence[float]) -> Histogram:
-        """Declare a histogram."""
         made = Histogram(bounds)
         self._add(name, made.TYPE, meaning, made)
         return made

@@ -17,7 +17,7 @@ class Sink:
 
 
 class FileDescriptor(Sink):
-    """Standard output or error; never closed by us."""
+    """Standard output or standard error. This sink never closes it."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd

@@ -2,8 +2,8 @@
 
 In: hard states, entries and snapshots of Raft. Out: bytes that are written elsewhere (the
 transport's log thread, or the caller), so that group commit runs off the loop; and, after a
-restart, the log. Invariants: nothing is written behind a gap; synced records are found again, or
-the start is refused.
+restart, the log. Invariants: nothing is written after a gap, and a member either finds all its
+synced records or refuses to start.
 
 Reading order: `codec` (protobuf of what the log holds), `records` (frames and the CRC chain, pure),
 `segments` (the files), `replay` (reading them back, repair), `preallocation`, `snapshot_files`,

@@ -1,10 +1,9 @@
 """Encodes and decodes the log's records, without the protobuf library.
 
-Every entry passes here once, so the encoders are tuned; they write what etcd 3.5's do: proto2, with
-all scalar fields present even when zero, and `data` absent when empty. The decoders accept any
-order and omission of fields (etcd 3.7 omits zeros).
-(etcd: raft/raftpb/raft.proto, server/wal/walpb/record.proto,
-server/etcdserver/api/snap/snappb/snap.proto at v3.5.1)
+Every entry passes here once, so the encoders are tuned; they match etcd 3.5 byte for byte: proto2,
+with all scalar fields present even when zero, and `data` absent when empty. The decoders accept any
+order and omission of fields (etcd 3.7 omits zeros). (etcd: raft/raftpb/raft.proto,
+server/wal/walpb/record.proto, server/etcdserver/api/snap/snappb/snap.proto at v3.5.1)
 """
 
 from __future__ import annotations

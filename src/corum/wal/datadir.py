@@ -1,8 +1,8 @@
 """A member's data directory: its layout, file modes, lock and purging.
 
 <data-dir>/member/wal/    segments of the log (or elsewhere: `--wal-dir`)
-<data-dir>/member/snap/   *.snap, *.snap.db, db.lmdb (ours), db (bbolt: of a Go etcd)
-<data-dir>/proxy/         of a v2 proxy instead
+<data-dir>/member/snap/   *.snap, *.snap.db, db.lmdb (corum), db (Go etcd's bbolt file)
+<data-dir>/proxy/         a v2 proxy's state, in place of member/
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class DataDir:
             return False
 
     def create(self) -> None:
-        """Create the folders down to `member/snap` with mode 0700; `Wal.create` makes the log's.
+        """Create the folders down to `member/snap` with mode 0700; `Wal.create` makes `wal`.
 
         Directories that exist get the mode too. Raises OSError.
         """
@@ -79,8 +79,8 @@ class DataDir:
     def lock(self) -> None:
         """Keep other corum processes out until `unlock`. Raises DataDirLocked.
 
-        The log's segments carry locks that a Go etcd sees; this one also guards a directory that
-        has no log yet, and the backend.
+        The locks on the log's segments keep a Go etcd out. This lock also protects the backend, and
+        a directory that has no log yet.
         """
         assert self._lock_fd is None, "locked twice"
         fd = os.open(self.member, os.O_RDONLY | os.O_CLOEXEC)

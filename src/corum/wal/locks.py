@@ -1,4 +1,4 @@
-"""File locks that keep a second process away, Go's etcd included."""
+"""File locks that keep out other processes, including Go's etcd."""
 
 from __future__ import annotations
 

@@ -2,8 +2,8 @@
 
 Syncing a write into pages that were written before takes about 30 % less time than into pages that
 are only reserved (230 against 330 µs for 8 kB, ext4), because the file's extents do not change. But
-writing 64 MB of zeros at start-up takes longer than the whole start-up may. So a segment is
-reserved at once and zeroed a few MiB ahead of the log, in slices, by a worker.
+writing 64 MB of zeros at start-up would make the start too slow. So a segment is reserved at once
+and zeroed a few MiB ahead of the log, in slices, by a worker.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ AHEAD_BYTES: Final = 8 * MIB
 """How far ahead of the log zeros are written."""
 
 SLICE_BYTES: Final = 256 * KIB
-"""Bytes written and synced at a time, which a sync of the log may have to wait for."""
+"""Bytes written and synced at a time. A sync of the log may have to wait for one such slice."""
 
 _ZEROS: Final = bytes(SLICE_BYTES)
 
@@ -58,7 +58,7 @@ class ZeroAhead:
     def passed(self, offset: int) -> None:
         """Record that the log is about to write up to `offset`, so that zeroing skips that part."""
         self._log = offset
-        # `_position` only grows, so an outdated value costs at most an unneeded lock, never data.
+        # `_position` only grows, so a stale value can cause an unnecessary lock, but no data loss.
         if offset > self._position:
             with self._lock:
                 self._position = max(self._position, offset)

@@ -3,9 +3,9 @@
 A frame is a length field (u64, little endian), a walpb.Record and zeros up to a multiple of 8. The
 low 56 bits of the length field are the record's length; the top byte is 0x80 | padding, or 0 when
 there is none. A record is a kind, a CRC and data; the CRC is CRC-32C running over the data of all
-records of the log, so that no record can be lost or exchanged. A CRC record begins each segment and
-carries the value so far. A length of 0 ends the segment.
-(etcd: server/wal/encoder.go, server/wal/decoder.go at v3.5.1)
+records of the log, so that a lost or swapped record is detected. A CRC record begins each segment
+and carries the value so far. A length of 0 ends the segment. (etcd: server/wal/encoder.go,
+server/wal/decoder.go at v3.5.1)
 """
 
 from __future__ import annotations
@@ -146,7 +146,8 @@ class Segment:
 def decode(image: bytes, crc: int, *, is_last: bool) -> Segment:
     """Parse a segment and verify its checksums, continuing from `crc` (0 if unknown).
 
-    Only the last segment of a log can be torn; in others a cut-off record is damage like any other.
+    Only the last segment of a log can be torn; in the others, a truncated record counts as
+    corruption.
     """
     found = Segment(image, crc)
     while True:
@@ -237,11 +238,11 @@ def _has_zero_sector(image: bytes, offset: int) -> bool:
 
 
 def _is_flipped(image: bytes, offset: int, crc: int) -> bool:
-    """Whether one wrong bit in the length field is why the log seems to end or tear at `offset`.
+    """Whether a flipped bit in the length field makes the log seem to end or tear at `offset`.
 
     A length of 0 looks like the end of the log, and one that extends into the trailing zeros looks
-    like a torn write. Repairing either would drop synced records. If the record is whole under a
-    length that differs in one bit, it is damage. (etcd goes on without what follows.)
+    like a torn write. Repairing either would drop synced records. If flipping one bit of the length
+    yields a valid record, the log is corrupt. (etcd continues without the later records.)
     """
     start = offset + FRAME_ALIGN
     if not any(image[start : start + FRAME_ALIGN]):

@@ -93,7 +93,7 @@ def replay(
 ) -> Replay:
     """Read and check `segments`. Raises WalTorn, WalCorrupt, SnapshotNotFound.
 
-    `forgive_torn`: ignore a torn last write; only for callers that will not append.
+    With `forgive_torn`, a torn last write is ignored. Use it only if you will not append.
     """
     reader = _Reader(start)
     crc, end = 0, 0
@@ -142,7 +142,7 @@ class _Reader:
                 if entry.index <= self.start.index:
                     break
             states = [offset for offset in segment.notes if segment.kind(offset) == records.STATE]
-            passed = set(states[:-1])  # only the last one counts
+            passed = set(states[:-1])  # only the last hard state matters
             for offset in sorted((*entries, *segment.notes)):
                 if offset in entries:
                     self._entry(path, offset, entries[offset])

@@ -5,14 +5,14 @@
     write = wal.save(hard_state, entries, must_sync)  what to write where; the caller does it
     if wal.cut_due: cut = wal.begin_cut(); cut.run(); wal.finish_cut(cut)
 
-`Wal` decides and keeps count; it writes nothing itself once it is open, so that a batch is written
-and synced by the transport's log thread while the loop gathers the next.
+Once open, `Wal` only prepares writes and tracks offsets, so that a batch is written and synced by
+the transport's log thread while the loop gathers the next.
 
-A full disk. A segment is reserved when it is made, so within it a write cannot run out of space
-(except where the file system cannot reserve). `create` raises OSError; `Cut.run` returns it and
-leaves everything as it was: the old segment is still good, may grow beyond its size, and the cut
-can be tried again. A `Write` that failed for want of space is cut off by its writer and is repeated
-with the same bytes, or the member stops; nothing else may be written in its place.
+A segment's space is reserved when it is created, so writes within it cannot run out of space,
+unless the file system does not support reservation. On a full disk `create` raises OSError.
+`Cut.run` returns the error and changes nothing: the old segment stays valid and may grow beyond its
+size, and the cut can be retried. A `Write` that ran out of space is truncated by its writer and
+must be repeated with the same bytes, or the member stops; nothing else may be written in its place.
 
 A failed sync is final, whatever the error says: the kernel may have dropped the pages, and a second
 sync succeeds without them. The member calls `drop_unsynced` and stops.
@@ -38,7 +38,7 @@ from corum.wal.replay import Replay, SegmentName, replay, segment_path, segments
 from corum.wal.snapshot_files import sync_directory
 
 SEGMENT_BYTES: Final = 64_000_000
-"""Size at which the next segment begins, and which a new one reserves (as etcd)."""
+"""The size that is reserved for a segment, and at which the next one begins (as in etcd)."""
 
 _NO_STATE: Final = HardState()
 
@@ -218,7 +218,7 @@ class Wal:
     def drop_unsynced(self, offset: int) -> None:
         """After a failed sync: truncate the segment at `offset`, the end of the synced data.
 
-        Otherwise the next start would read the rest from the page cache, take it for durable, and
+        Otherwise the next start would read the rest from the page cache, treat it as durable, and
         lose it in a power failure. Raises OSError.
         """
         os.ftruncate(self._held[-1][1], offset)
@@ -298,8 +298,9 @@ class Wal:
         """Zero one slice of disk space (about 1 ms), in a worker. Returns False when done for now.
 
         Zeros are kept a few MiB ahead of the log, so ask `housekeeping_due` again after each write.
-        Safe beside everything else, but from one thread at a time. Raises OSError (no space: the
-        log can go on without; an I/O error: the next sync of the log will meet it too).
+        It may run concurrently with other methods, but in only one thread at a time. Raises
+        OSError. If space ran out, the log still works without zeroing; an I/O error will also fail
+        the log's next sync.
         """
         return self._ahead.run()
 
@@ -352,8 +353,8 @@ class Cut:
             self._sync(lambda: system.sync(self._old_fd))
             self.ended_old = True
             os.rename(building, self.segment.path)
-            # The new segment's name may be on the disk despite the error, and it ends the old
-            # segment. Nothing may be written to the old one any more.
+            # The new segment's name may have reached the disk despite the error. That would end the
+            # old segment, so nothing more may be written to it.
             self._sync(lambda: sync_directory(building.parent))
         except OSError as error:
             os.close(fd)
@@ -391,7 +392,7 @@ def _begin_segment(path: Path, header: bytes, segment_bytes: int) -> int:
 
 
 def write_all(fd: int, data: bytes) -> None:
-    """Write all of `data` at the descriptor's offset. Raises OSError, with a part written."""
+    """Write all of `data` at the descriptor's offset. On OSError, part of it may be written."""
     left = memoryview(data)
     while left:
         left = left[os.write(fd, left) :]

@@ -111,7 +111,7 @@ class SnapshotFiles:
     def newest(self, known: Sequence[WalSnapshot], *, rename: bool = True) -> Snapshot | None:
         """Load the newest intact snapshot among `known` (see `valid_snapshots`), if any.
 
-        Broken files are passed over, and renamed to `<name>.broken` unless `rename` is False.
+        Broken files are skipped, and renamed to `<name>.broken` unless `rename` is False.
         """
         wanted = {(snapshot.term, snapshot.index) for snapshot in known}
         for path, term, index in self._names():

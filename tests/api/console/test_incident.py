@@ -91,7 +91,9 @@ def page(chromium: Browser, cluster: Production) -> Iterator[Page]:
 
 
 @pytest.mark.parametrize("login", LOGINS)
-def test_the_commands_name_the_client_and_its_prefix(cluster: Production, login: Login) -> None:
+def test_top_usage_and_doctor_identify_the_runaway_client_and_prefix(
+    cluster: Production, login: Login
+) -> None:
     def output(*words: str) -> str:
         done = cluster.run("corum", *words, via=[cluster.follower()], login=login)
         assert not done.stderr
@@ -116,7 +118,7 @@ def test_other_users_see_only_their_own_keys(cluster: Production) -> None:
     assert "History was not measured" in cluster.run("corum", "usage", "/app/", user="app").stdout
 
 
-def test_the_console_names_the_client(page: Page, cluster: Production) -> None:
+def test_the_console_shows_the_busiest_client(page: Page, cluster: Production) -> None:
     run_away(cluster)
     page.click("Clients")
     page.sees(f"{RUNAWAY} (127.0.0.1)")
@@ -125,7 +127,7 @@ def test_the_console_names_the_client(page: Page, cluster: Production) -> None:
     assert page.tab.locator("#page img").count() == 0
 
 
-def test_the_treemap_leads_to_the_keys(page: Page) -> None:
+def test_clicking_the_treemap_opens_the_keys(page: Page) -> None:
     page.click("Usage")
     largest = page.tab.locator(".tile").first
     assert largest.inner_text().startswith(PREFIX)
@@ -144,7 +146,9 @@ def test_recovered_space_is_shown_as_free(page: Page, cluster: Production) -> No
     until(lambda: re.search(r", [1-4]?\d % full", page.tab.locator(".space").inner_text()))
 
 
-def test_without_a_quorum_top_works_and_a_reload_explains(page: Page, cluster: Production) -> None:
+def test_without_a_quorum_top_works_and_the_console_explains_the_failed_login(
+    page: Page, cluster: Production
+) -> None:
     survivor = next(m for m in cluster.members.values() if m.client_url in page.tab.url)
     for member in cluster.members.values():
         if member is not survivor:

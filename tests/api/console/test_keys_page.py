@@ -53,7 +53,7 @@ def shows(page: Page, *keys: str) -> None:
     )
 
 
-def test_unsaved_edits_are_left_only_after_a_question(page: Page, client: corum.Client) -> None:
+def test_leaving_unsaved_edits_needs_confirmation(page: Page, client: corum.Client) -> None:
     """Links, the back button and Cancel ask first; keeping the edit keeps its address, too."""
     client.put("draft", "before")
     page.go("#/keys?key=draft")
@@ -144,7 +144,7 @@ def test_long_keys_are_shortened(page: Page, client: corum.Client) -> None:
     assert page.run("document.documentElement.scrollWidth <= innerWidth")
 
 
-def test_any_two_versions_are_compared_and_one_restored(page: Page, client: corum.Client) -> None:
+def test_two_versions_can_be_compared_and_one_restored(page: Page, client: corum.Client) -> None:
     """The history has values, newest first; a restored one becomes the newest."""
     client.delete("past")
     for value in ("size: 1\nname: a", "size: 2\nname: a", "size: 3\nname: a"):
@@ -185,7 +185,7 @@ def test_json_and_yaml_are_coloured_and_checked(page: Page, client: corum.Client
     page.wait("document.querySelector('pre.value .number')?.textContent === '1'")
 
 
-def test_a_new_key_takes_a_time_to_live(page: Page, client: corum.Client, is_phone: bool) -> None:
+def test_a_new_key_can_have_a_ttl(page: Page, client: corum.Client, is_phone: bool) -> None:
     """It gets a lease of its own."""
     key = f"short-lived-{is_phone}"
     page.go("#/keys?make=1")
@@ -197,7 +197,7 @@ def test_a_new_key_takes_a_time_to_live(page: Page, client: corum.Client, is_pho
     assert client.get(key).lease in client.leases()
 
 
-def test_the_quota_is_on_the_overview(page: Page) -> None:
+def test_the_overview_shows_the_quota(page: Page) -> None:
     """With the part that is used, and its trend."""
     page.sees("of 2.00 GiB, under 1 % full")
     page.sees("Measuring growth")

@@ -10,7 +10,7 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 PROBLEM = "1 of 3 members is reachable, so the cluster has no quorum."
 
 
-def test_without_a_quorum_the_console_says_so(blank: Page) -> None:
+def test_the_console_reports_a_lost_quorum(blank: Page) -> None:
     """On an open page, and on one that is opened only then; keys stay readable."""
     with corum.LocalCluster(3) as cluster:
         with corum.Client(cluster.endpoints) as client:

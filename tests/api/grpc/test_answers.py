@@ -64,7 +64,7 @@ def auth(port: Port) -> str:
     return node_auth.tokens.assign("nobody", "prefix", 1, lone.now_ns)
 
 
-def test_a_member_that_is_alone_may_have_any_peer_urls(port: Port) -> None:
+def test_a_lone_member_may_have_any_peer_urls(port: Port) -> None:
     """Go etcd stores them, too, even none; an unknown member comes first."""
     me = port.node.members.local
     unknown = rpc.MemberUpdateRequest(ID=5, peerURLs=["nonsense"])

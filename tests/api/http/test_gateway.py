@@ -121,7 +121,7 @@ def test_a_oneof_accepts_at_most_one_member() -> None:
         gateway.decode(txn, b'{"success":[%b]}' % (op % "{}").encode())
 
 
-def test_a_transaction_nested_deeper_than_python_can_read_has_too_many_operations() -> None:
+def test_a_transaction_too_deep_for_python_fails_with_too_many_operations() -> None:
     """The gateway gives the same error as etcd, which can read such a transaction."""
     body = b'{"success":[{"requestTxn":' * 500 + b"{}" + b"}]}" * 500
     with pytest.raises(errors.TOO_MANY_OPS):
@@ -249,7 +249,7 @@ def test_timeout(timeout: str, ns: int) -> None:
 
 
 @pytest.mark.parametrize("timeout", ["abc", "5", "S", "1.5S", "5s"])
-def test_timeouts_that_cannot_be_read(timeout: str) -> None:
+def test_malformed_timeouts_are_refused(timeout: str) -> None:
     """They are refused."""
     with pytest.raises(errors.EtcdError, match=f"invalid grpc-timeout: {timeout}"):
         gateway.timeout_ns({"grpc-timeout": timeout})
@@ -290,7 +290,7 @@ JSON = st.recursive(
 
 @settings(max_examples=40)
 @given(JSON)
-def test_any_json_is_a_request_or_an_invalid_argument(found: object) -> None:
+def test_any_json_decodes_or_fails_with_invalid_argument(found: object) -> None:
     """Any JSON becomes a request that protobuf accepts, or is refused with code 3."""
     body = json.dumps(found).encode()
     code = errors.OK

@@ -79,7 +79,7 @@ def test_only_cross_origin_pages_are_refused(
         assert ask(member.endpoint, verb, path, body, {**headers, **client})[0] == wanted, client
 
 
-def test_the_consoles_of_one_cluster_may_ask_each_other(member: corum.Member) -> None:
+def test_consoles_may_query_other_members_of_their_cluster(member: corum.Member) -> None:
     """A page of another member, by whatever name of this machine it was opened."""
     node = member._runtime.node
     other = json.loads(json.dumps(node.config.client_urls))[0].replace("127.0.0.1", "localhost")

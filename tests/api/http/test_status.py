@@ -83,7 +83,7 @@ def test_unhealthy(facts: status.Facts, errors: dict[bool, str], target: str, re
     assert prober.metrics.server.health_failures.value == 1
 
 
-def test_no_leader_does_not_matter_for_a_local_read() -> None:
+def test_a_local_read_probe_passes_without_a_leader() -> None:
     """serializable=true asks this member only."""
     assert Prober(status.Facts((), False, False)).get("/health?serializable=true").status == 200
 

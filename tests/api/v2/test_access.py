@@ -138,7 +138,7 @@ def asked() -> Iterator[Asked]:
 
 
 @pytest.mark.parametrize("who", ALLOWED)
-def test_a_caller_gets_what_the_table_says(asked: Asked, who: str) -> None:
+def test_v2_access_matches_the_table(asked: Asked, who: str) -> None:
     """401 for everything else, in the words of etcd's v2 API."""
     for group, routes in ROUTES.items():
         for verb, path, body in routes:
@@ -164,7 +164,7 @@ def test_without_authentication_v2_needs_no_login() -> None:
             assert asked.ask(verb, path, body)[0] != 401, (verb, path)
 
 
-def test_guests_may_use_keys_where_a_flag_lets_them() -> None:
+def test_a_flag_lets_guests_use_keys() -> None:
     """`--enable-v2-guests`: programs without a login go on using v2 keys, and nothing else."""
     member = corum.Member(bcrypt_cost=4)
     member._settings.http = Rules(v2_guests=True)

@@ -194,7 +194,7 @@ def refused(server: Server, why: str) -> None:
     until(said, complaint=why)
 
 
-def test_a_proxys_slow_client_fills_no_memory(
+def test_a_slow_client_does_not_fill_the_proxys_memory(
     our_server: Server, our_program: Program, tmp_path: Path
 ) -> None:
     """A big answer waits at the member, not in the proxy, and comes whole in the end."""

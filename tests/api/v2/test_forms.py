@@ -122,7 +122,7 @@ def test_body_parameters_override_the_query() -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])
 @pytest.mark.parametrize("end", ["", "\n", " \r\n", "\n \n"])
-def test_a_form_that_was_saved_as_a_file(encoding: str, end: str) -> None:
+def test_a_form_saved_by_an_editor_is_accepted(encoding: str, end: str) -> None:
     """`curl --data-binary @form.txt`: the mark and the last line end are the editor's."""
     found = wanted(verb="PUT", body=f"value=Café+\n%0A&ttl=5{end}".encode(encoding))
     assert (found.request.val, found.request.expiration_ns) == ("Café \n\n", NOW_NS + 5 * NS_PER_S)
@@ -146,6 +146,6 @@ def test_a_form_in_a_code_page_is_refused() -> None:
         ("/v2/keys/%C3%BC", "/1/ü"),
     ],
 )
-def test_keys_lie_below_the_prefix(path: str, key: str) -> None:
+def test_keys_get_the_internal_prefix(path: str, key: str) -> None:
     """Escapes are undone, the rest is kept."""
     assert wanted(path=path).request.path == key

@@ -84,7 +84,7 @@ def test_queues_are_in_order(v2: Http) -> None:
     assert [node["value"] for node in event["node"]["nodes"]] == ["a", "b", "c"]
 
 
-def test_a_wait_for_the_past_is_answered_at_once(v2: Http) -> None:
+def test_a_wait_for_a_past_index_is_answered_at_once(v2: Http) -> None:
     """waitIndex names the first event that counts."""
     _, event = v2.ask("PUT", "/k", value="1")
     index = event["node"]["modifiedIndex"]
@@ -105,7 +105,7 @@ def test_a_wait_ends_with_the_next_event(v2: Http, member: corum.Member) -> None
     waiting.connection.close()
 
 
-def test_a_quorum_read_leaves_the_log_alone(v2: Http) -> None:
+def test_a_quorum_read_does_not_grow_the_log(v2: Http) -> None:
     """Same answer, from what was confirmed to be the newest; the log does not grow of it."""
     before = v2.send("PUT", "/k", value="1")
     before.read()
@@ -236,7 +236,7 @@ def test_status_and_redirect_of_each_path_match_etcd(
     assert (answer.status, answer.headers["Location"]) == (status, where)
 
 
-def test_values_are_larger_than_those_of_v3(v2: Http) -> None:
+def test_v2_values_may_exceed_the_v3_request_limit(v2: Http) -> None:
     """As in etcd, --max-request-bytes does not apply to v2. Its forms may have up to 10 MiB."""
     status, event = v2.ask("PUT", "/k", value="v" * 2_000_000)
     assert (status, len(event["node"]["value"])) == (201, 2_000_000)
@@ -244,14 +244,14 @@ def test_values_are_larger_than_those_of_v3(v2: Http) -> None:
     assert (status, refused["cause"]) == (400, "http: POST too large")
 
 
-def test_a_quorum_read_does_not_wait(v2: Http) -> None:
+def test_a_quorum_read_ignores_the_wait_parameter(v2: Http) -> None:
     """A request with both `wait` and `quorum` is answered as a read at once (measured on etcd
     3.5.1)."""
     v2.ask("PUT", "/k", value="1")
     assert v2.ask("GET", "/k?wait=true&quorum=true")[1]["action"] == "get"
 
 
-def test_a_member_survives_an_address_that_nobody_can_dial() -> None:
+def test_a_member_survives_an_undialable_peer_url() -> None:
     """Such a member may be added; the others must not die of it."""
     with corum.Member() as lone:
         lone_http = Http(lone.endpoint)
@@ -267,7 +267,7 @@ def test_a_member_survives_an_address_that_nobody_can_dial() -> None:
         again.connection.close()
 
 
-def test_pages_of_named_origins_may_read() -> None:
+def test_allowed_origins_get_cors_headers() -> None:
     """--cors: who is on the list is named back, others get no such header."""
     member = corum.Member()
     member._settings.http = Rules(cors=("http://a.com:80",))

@@ -59,7 +59,9 @@ def test_every_revision_is_restored_exactly(server: Server, client: Client, log:
         assert restore(log, revision=revision)[0] == cluster_keys(client, revision)
 
 
-def test_a_time_excludes_later_writes(server: Server, client: Client, log: Log) -> None:
+def test_a_restore_to_a_time_excludes_later_writes(
+    server: Server, client: Client, log: Log
+) -> None:
     moments = {}
     with agent_thread(log, server.endpoint):
         for number in range(3):
@@ -70,7 +72,7 @@ def test_a_time_excludes_later_writes(server: Server, client: Client, log: Log) 
         assert restore(log, time_ns=time_ns)[0] == cluster_keys(client, revision)
 
 
-def test_leases_come_and_go_with_their_ttl(server: Server, client: Client, log: Log) -> None:
+def test_leases_are_restored_with_their_ttl(server: Server, client: Client, log: Log) -> None:
     old = client.lease(700).lease_id
     catch_up(log, client)
     client.revoke(old)
@@ -140,7 +142,7 @@ def test_a_compaction_at_the_saved_revision_is_no_gap(client: Client, log: Log) 
 
 
 @pytest.mark.parametrize("sign", ["raft index", "last change"])
-def test_a_restored_cluster_that_has_passed_the_saved_revision_gets_a_new_timeline(
+def test_a_restored_cluster_gets_a_new_timeline_even_past_the_saved_revision(
     sign: str, our_server: Server, store: Path, log: Log, tmp_path: Path
 ) -> None:
     with Client(our_server.endpoint, timeout_s=WAIT_S) as client:
@@ -195,7 +197,9 @@ def test_a_bumped_revision_is_neither_a_gap_nor_a_key(
     assert "2 keys" in command("backup", "restore", store, "-o", tmp_path / "again").output
 
 
-def test_another_cluster_needs_consent(client: Client, our_server: Server, log: Log) -> None:
+def test_backing_up_another_cluster_needs_explicit_permission(
+    client: Client, our_server: Server, log: Log
+) -> None:
     catch_up(log, client)
     revision = log.head().revision
     with Client(our_server.endpoint, timeout_s=WAIT_S) as other:
@@ -337,7 +341,7 @@ def test_retention_keeps_needed_and_foreign_files(
     command("backup", "verify", store)
 
 
-def test_v2_keys_come_back(server: Server, client: Client, store: Path, log: Log) -> None:
+def test_v2_keys_are_restored(server: Server, client: Client, store: Path, log: Log) -> None:
     server.http("PUT", "/v2/keys/folder/a%20b?value=%C3%A4&ttl=900")
     catch_up(log, client)
     server.http("DELETE", "/v2/keys/folder?recursive=true")

@@ -43,7 +43,7 @@ def original(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize("how", ["deleted", "emptied", "cut"])
-def test_the_loss_of_any_file_is_named_with_a_point_that_restores(
+def test_a_missing_file_is_reported_with_a_restorable_point(
     how: str, original: Path, store: Path, tmp_path: Path
 ) -> None:
     intact = Log(Directory(original))
@@ -122,7 +122,7 @@ def test_the_listed_times_can_be_restored(original: Path, tmp_path: Path) -> Non
         (["--time", "1s ago", "--revision", 2], 2, "either"),
     ],
 )
-def test_bad_points_are_explained(
+def test_invalid_restore_points_are_explained(
     words: list[object], status: int, text: str, original: Path, tmp_path: Path
 ) -> None:
     result = command("backup", "restore", original, "-o", tmp_path / "db", *words, status=status)
@@ -130,7 +130,7 @@ def test_bad_points_are_explained(
     assert not list(tmp_path.iterdir())
 
 
-def test_bad_places_are_explained(original: Path, tmp_path: Path) -> None:
+def test_invalid_store_locations_are_explained(original: Path, tmp_path: Path) -> None:
     assert "holds no backup" in command("backup", "list", tmp_path, status=1).output
     assert "not a directory" in command("backup", "list", tmp_path / "typo", status=1).output
     (output := tmp_path / "db").touch()

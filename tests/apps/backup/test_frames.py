@@ -18,7 +18,7 @@ def decoded(data: bytes, key: bytes | None, name: str = "file") -> list[bytes]:
 
 
 @pytest.mark.parametrize("key", [None, KEY])
-def test_every_change_of_a_file_is_noticed(key: bytes | None) -> None:
+def test_any_modification_of_a_file_is_detected(key: bytes | None) -> None:
     preamble, first, second, end = frames.encode("file", key, BLOCKS)
     data = preamble + first + second + end
     assert decoded(data, key) == BLOCKS
@@ -34,7 +34,7 @@ def test_every_change_of_a_file_is_noticed(key: bytes | None) -> None:
 
 
 @pytest.mark.parametrize(("written", "given"), [(KEY, None), (None, KEY), (KEY, b"x" * 32)])
-def test_a_wrong_key_is_not_taken_for_damage(written: bytes | None, given: bytes | None) -> None:
+def test_a_wrong_key_is_not_reported_as_damage(written: bytes | None, given: bytes | None) -> None:
     with pytest.raises(BackupError, match="--key-file"):
         decoded(b"".join(frames.encode("file", written, BLOCKS)), given)
 
@@ -45,7 +45,7 @@ def test_a_later_format_is_refused() -> None:
         decoded(preamble + zlib.crc32(preamble).to_bytes(4), None)
 
 
-def test_a_key_file_may_have_any_line_end_but_must_be_long(tmp_path: Path) -> None:
+def test_a_key_file_needs_a_minimum_length_and_may_have_any_line_ending(tmp_path: Path) -> None:
     (path := tmp_path / "key").write_bytes(KEY + b"\r\n")
     assert frames.read_key(path) == KEY
     path.write_bytes(b"password")

@@ -108,7 +108,7 @@ def test_a_change_renders_only_the_files_that_read_the_key(
     assert files.history("b") == ["- -", "- c"]
 
 
-def test_no_file_shows_half_a_transaction(
+def test_no_file_shows_a_partial_transaction(
     files: Files, endpoint: str, client: corum.Client
 ) -> None:
     """Keys of two ranges change together, often; the last state always arrives."""

@@ -160,7 +160,7 @@ def test_bad_input_exits_with_an_error_message(etc: Etc, words: tuple[str, ...],
     assert said in found.output
 
 
-def test_one_bad_resource_leaves_the_others(etc: Etc) -> None:
+def test_one_bad_resource_does_not_affect_the_others(etc: Etc) -> None:
     """They are rendered; the status is 1 all the same."""
     (etc.folder / "conf.d" / "bad.toml").write_text("[template]\n")
     found = etc.run("-onetime")
@@ -203,7 +203,7 @@ def test_members_are_found_by_srv_records(monkeypatch: pytest.MonkeyPatch) -> No
 @pytest.mark.process
 @pytest.mark.compat
 @pytest.mark.slow
-def test_without_a_v2_api_its_backend_reads_v3_keys(
+def test_the_v2_backend_falls_back_to_v3_without_a_v2_api(
     etc: Etc, go_program: servers.Program, tmp_path: Path
 ) -> None:
     """`backend = "etcd"` reads v3 keys then, as the documentation of confd's newer versions

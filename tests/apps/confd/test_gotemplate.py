@@ -144,7 +144,7 @@ def test_the_deepest_allowed_nesting_renders() -> None:
     assert Template("t", text, {}).render("a" * 28) == ""
 
 
-def test_bytes_that_are_no_utf8_pass_unchanged() -> None:
+def test_non_utf8_bytes_pass_unchanged() -> None:
     """Values of keys may be anything; Go's strings are bytes."""
     value = b"\xff\xc3\xa9".decode("utf-8", "surrogateescape")
     assert Template("t", "{{.}}{{len .}}{{slice . 1}}", {}).render(value) == f"{value}3é"

@@ -142,7 +142,7 @@ def test_resources_with_one_reload_command_reload_once(place: Place) -> None:
     assert place.reloads.read_text() == "name = x\nname = x\n"
 
 
-def test_a_command_that_hangs_is_ended(place: Place, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_hanging_command_is_killed(place: Place, caplog: pytest.LogCaptureFixture) -> None:
     """With all that it started, after the resource's own time."""
     options = {"check_cmd": "echo begun; sleep 1000", "check_cmd_timeout": "100ms"}
     assert place.keep({"/a/name": "x"}, **options) is None
@@ -182,7 +182,7 @@ def test_sync_only_and_keep_stage_file_flags(tmp_path: Path) -> None:
     assert place.reloaded() == 0
 
 
-def test_a_target_that_is_a_mount_is_written_in_place(
+def test_a_mounted_target_is_written_in_place(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Containers mount single files, and these cannot be replaced."""
@@ -220,7 +220,7 @@ def test_a_mount_in_a_directory_that_is_read_only(
     assert (place.dest.read_text(), place.files()) == ("name = x\n", ["app.conf"])
 
 
-def test_one_template_makes_a_file_for_each_name(place: Place) -> None:
+def test_one_template_renders_a_file_per_name(place: Place) -> None:
     """And takes those away whose names have gone; one reload for all."""
     place.write("a.tmpl", '{{.}} is {{getv (printf "/a/sites/%s/host" .)}}\n')
     dest = str(place.dest.parent / "{{.}}.conf")
@@ -294,7 +294,9 @@ def test_jinja_templates_have_the_same_functions(
     assert "a.conf.j2:1: division by zero" in caplog.text
 
 
-def test_errors_say_where_and_what_to_do(place: Place, caplog: pytest.LogCaptureFixture) -> None:
+def test_errors_give_the_location_and_a_remedy(
+    place: Place, caplog: pytest.LogCaptureFixture
+) -> None:
     """A key that the resource does not ask for, a template that is not there, a directory."""
     place.write("a.tmpl", 'one\n  {{getv "/b"}}')
     assert place.keep({}) is None

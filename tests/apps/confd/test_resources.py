@@ -61,7 +61,7 @@ def test_omitted_fields_default_to_none() -> None:
         (LEAST + 'output_format = "ini"', "one of json, yaml, yml, toml, xml"),
     ],
 )
-def test_mistakes_are_named(text: str, why: str) -> None:
+def test_invalid_resources_are_reported(text: str, why: str) -> None:
     """With the file's name, and what to write instead."""
     with pytest.raises(ResourceError, match=rf"a\.toml: .*{why}"):
         parse_resource("a.toml", text)
@@ -83,13 +83,13 @@ WHOLE = LEAST + 'uid = 5\nprune = false\nmode = "0640"\n# für alle\n'
     ],
     ids=["mark", "utf-16", "code page in a comment", "Mac", "no-break space", "quotes", "fence"],
 )
-def test_a_resource_means_the_same_however_it_was_saved(saved: bytes) -> None:
+def test_a_resource_is_parsed_in_any_encoding_and_line_ending(saved: bytes) -> None:
     found, unknown = parse_resource("a.toml", saved)
     assert unknown == []
     assert (found.src, found.keys, found.uid, found.mode) == ("a.tmpl", ("/a",), 5, 0o640)
 
 
-def test_blanks_within_quotes_stay() -> None:
+def test_whitespace_inside_quotes_is_preserved() -> None:
     text = LEAST + 'reload_cmd = "echo \u00a0 # x"  # "\u00a0\n'
     assert parse_resource("a.toml", text)[0].reload_cmd == "echo \u00a0 # x"
 

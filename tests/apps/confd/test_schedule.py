@@ -64,7 +64,7 @@ def test_resources_with_one_reload_command_are_due_together() -> None:
     assert schedule.next_ns() is None, "it was rendered with that change"
 
 
-def test_a_change_that_was_rendered_already_asks_for_nothing() -> None:
+def test_an_already_rendered_change_schedules_no_render() -> None:
     """It came while the range was read, whose revision is newer."""
     schedule = started()
     schedule.changed(["/a/x", "/b"], 5, LATER)

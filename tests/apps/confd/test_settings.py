@@ -17,7 +17,7 @@ def test_numbers_and_booleans_may_be_quoted(tmp_path: Path, encoding: str) -> No
     assert (found.nodes, found.interval, found.watch) == (["10.0.0.1:2379"], 60, True)
 
 
-def test_mistakes_name_the_file_and_the_line(tmp_path: Path) -> None:
+def test_errors_name_the_file_and_the_line(tmp_path: Path) -> None:
     file = tmp_path / "confd.toml"
     file.write_text("watch = true\nprefix = “/a”\n", "utf-8")
     with pytest.raises(SettingsError, match=r"confd\.toml: line 2, column 10: .* QUOTATION MARK"):

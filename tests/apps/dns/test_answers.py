@@ -77,7 +77,7 @@ def test_alias_loops_terminate() -> None:
     assert ask(record_set_of(circle), "n0.skydns.local", "A").answer == ()
 
 
-def test_aliases_that_fan_out_are_given_up_in_time() -> None:
+def test_branching_aliases_are_cut_off_in_time() -> None:
     """Twenty names, each an alias of the next twenty times: 20 to the tenth ways."""
     web = {
         f"i{i}.n{n}.skydns.local": {"host": f"n{n + 1}.skydns.local"}
@@ -103,7 +103,7 @@ def test_external_names_are_resolved_once_and_reused() -> None:
     assert not then.wanted
 
 
-def test_an_alias_that_nobody_can_follow_is_a_failure() -> None:
+def test_an_unresolvable_alias_fails_the_query() -> None:
     """The alias alone would say that there is no address. With one more service it is enough."""
     gone = {Question(dns.name.from_text("gone.example"), A): None}
     record_set = record_set_of({"a.web.skydns.local": {"host": "gone.example"}})
@@ -177,7 +177,7 @@ def test_srv_scales_weights_and_generates_names_for_addresses() -> None:
     ]
 
 
-def test_target_strip_takes_labels_off_the_name_that_is_made() -> None:
+def test_target_strip_removes_labels_from_the_generated_name() -> None:
     record_set = record_set_of(
         {
             "x1.bar.skydns.local": {"host": "10.0.0.1", "port": 80, "targetstrip": 1},
@@ -222,7 +222,7 @@ def test_reverse_zones_have_pointers() -> None:
     ]
 
 
-def test_the_zone_itself_has_the_addresses_of_its_apex() -> None:
+def test_the_zone_name_resolves_to_its_apex_addresses() -> None:
     services = {"web.skydns.local": {"host": "10.0.0.1"}}
     assert len(ask(record_set_of(services), "skydns.local", "A").answer) == 1
     services["x.apex.dns.skydns.local"] = {"host": "10.0.0.9"}
@@ -252,7 +252,7 @@ FIELDS = ("host", "port", "priority", "weight", "text", "mail", "ttl", "targetst
     st.lists(st.dictionaries(st.sampled_from(FIELDS), JSON), max_size=4),
     st.sampled_from(["10.0.0.1", "web.skydns.local", ""]),
 )
-def test_no_value_breaks_an_answer(told: list[dict[str, Any]], host: str) -> None:
+def test_no_stored_value_crashes_a_lookup(told: list[dict[str, Any]], host: str) -> None:
     """Any stored value is either refused when it is read, or can be sent in an answer."""
     record_set = RecordSet(ROOT)
     services = [{"host": host, **fields} for fields in told]

@@ -155,7 +155,7 @@ def test_queries_are_answered_during_an_etcd_outage(monkeypatch: pytest.MonkeyPa
                 until(lambda: not served.health()["etcd_silent_s"])
 
 
-def test_until_etcd_has_been_read_questions_fail() -> None:
+def test_queries_fail_until_the_records_are_loaded() -> None:
     """So that clients ask another server; the metrics tell it, too."""
     url = f"http://{HOST}:{free_port()}"
     with listening(url, "skydns.local") as served:

@@ -37,7 +37,7 @@ def test_an_invalid_service_is_refused_with_a_reason(told: bytes, why: str) -> N
         read_service("/skydns/local/x", told, 0, ROOT)
 
 
-def test_a_key_that_is_no_name_is_refused() -> None:
+def test_a_key_that_is_not_a_dns_name_is_refused() -> None:
     with pytest.raises(BadService, match="the key is no name"):
         read_service(f"/skydns/local/{'x' * 64}", b"{}", 0, ROOT)
 
@@ -76,7 +76,7 @@ def test_where_services_are_written() -> None:
         assert key_for(name, host, port, ROOT) == key
 
 
-def test_the_ttl_is_the_shorter_one_within_bounds() -> None:
+def test_the_shorter_ttl_applies_within_bounds() -> None:
     record_set = RecordSet(ROOT)
     record_set.apply(
         [

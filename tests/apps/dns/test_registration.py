@@ -13,7 +13,7 @@ from support.servers import free_port
 KEY = "/skydns/local/skydns/web"
 
 
-def test_a_key_is_held_through_deletions_outages_and_lost_data(
+def test_a_registration_survives_deletions_outages_and_data_loss(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(holding, "CALL_S", 0.5)

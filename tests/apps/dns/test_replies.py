@@ -138,7 +138,7 @@ def test_corrupted_queries_cause_no_crash(replies: Replies) -> None:
         assert answer is None or answer == b"" or answer[:2] == data[:2]
 
 
-def test_only_an_answer_to_the_question_counts() -> None:
+def test_upstream_replies_to_other_questions_are_ignored() -> None:
     asked = query("Web.example")
     answer = dns.message.make_response(dns.message.from_wire(asked)).to_wire()
     assert is_answer_to(answer, asked)

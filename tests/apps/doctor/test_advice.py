@@ -148,7 +148,9 @@ def test_typed_options_are_repeated_except_the_password(three: Production) -> No
 
 
 @pytest.mark.parametrize("login", LOGINS)
-def test_history_that_fills_the_quota_is_saved_and_erased(three: Production, login: Login) -> None:
+def test_history_that_fills_the_quota_is_backed_up_and_compacted(
+    three: Production, login: Login
+) -> None:
     with three.client() as root, pytest.raises(ClientError, match="space exceeded"):
         fill_quota(root)
     shell = operator(three, login=login)
@@ -190,7 +192,7 @@ def test_a_lost_quorum_returns_with_its_members(three: Production, login: Login)
 
 
 @pytest.mark.long
-def test_a_survivor_carries_on_when_the_others_are_lost(three: Production) -> None:
+def test_a_survivor_is_recovered_when_the_others_are_lost(three: Production) -> None:
     survivor, *others = three.members.values()
     with three.client(survivor) as root:
         root.put("newest", "")
@@ -208,7 +210,7 @@ def test_a_survivor_carries_on_when_the_others_are_lost(three: Production) -> No
 
 
 @pytest.mark.long
-def test_a_split_brain_is_saved_and_ended(three: Production) -> None:
+def test_a_split_brain_is_backed_up_and_resolved(three: Production) -> None:
     stray = three.follower()
     stray.kill()
     shutil.rmtree(stray.data_dir)
@@ -288,7 +290,7 @@ def delayed_syncs(member: Server, delay_ms: int) -> Iterator[None]:
 
 
 @pytest.mark.long
-def test_a_hanging_and_a_slow_disk_are_named(three: Production) -> None:
+def test_hanging_and_slow_disks_are_reported(three: Production) -> None:
     sick, shell = three.follower(), operator(three, three.leader())
     subject = f"disk: {sick.name} syncs of the log in {sick.data_dir}/member/wal"
     with delayed_syncs(sick, 200_000):
@@ -304,7 +306,7 @@ def test_a_hanging_and_a_slow_disk_are_named(three: Production) -> None:
 
 
 @pytest.mark.long
-def test_a_member_that_is_cut_off_and_behind_returns(tmp_path: Path) -> None:
+def test_a_partitioned_lagging_member_recovers(tmp_path: Path) -> None:
     with corum.LocalCluster(5) as five:
         alone, other = five.followers()[:2]
         endpoint = five.members[other].endpoint
@@ -340,7 +342,7 @@ def test_a_long_history_is_compacted_and_its_space_returned(tmp_path: Path) -> N
 
 
 @pytest.mark.long
-def test_findings_about_settings_end_with_a_restart(three: Production) -> None:
+def test_a_restart_resolves_findings_about_settings(three: Production) -> None:
     member = three.follower()
     shell = operator(three, member)
     restart(member, "--proxy-write-timeout=1")

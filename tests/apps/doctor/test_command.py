@@ -76,7 +76,7 @@ def test_a_full_database_is_found(
     assert found["quota"]["severity"] == "critical"
 
 
-def test_metrics_are_read_where_members_show_them(
+def test_metrics_are_read_from_the_members_metrics_urls(
     our_program: servers.Program, tmp_path: Path
 ) -> None:
     port = servers.free_port()

@@ -65,7 +65,7 @@ def test_a_lost_quorum_is_critical_and_comes_first() -> None:
     assert "2 of 3 voting members answer" in next(f.fact for f in found if f.topic == "quorum")
 
 
-def test_a_cluster_that_may_lose_no_more_members_is_told_to_repair() -> None:
+def test_a_cluster_without_spare_voters_gets_a_repair_warning() -> None:
     found = only(answer(1), answer(2))
     assert (found.severity, found.topic) == ("warning", "quorum")
     assert "corum member replace" in found.next_steps[0]
@@ -99,7 +99,7 @@ def test_a_cluster_that_may_lose_no_more_members_is_told_to_repair() -> None:
          "note", "flags", "no effect: --proxy-write-timeout"),
     ],
 )  # fmt: skip
-def test_each_trouble_is_found(odd: Answer, severity: str, topic: str, fact: str) -> None:
+def test_each_problem_is_detected(odd: Answer, severity: str, topic: str, fact: str) -> None:
     found = findings(answer(1), answer(2), odd)[0]
     assert (found.severity, found.topic) == (severity, topic)
     assert fact in found.fact
@@ -118,12 +118,12 @@ def test_a_member_that_never_started_is_named_by_its_peer_url() -> None:
     assert "http://m171:2380" in only(answer(1), answer(2), answer(3), members=members).fact
 
 
-def test_slow_syncs_that_are_rare_are_no_finding() -> None:
+def test_rare_slow_syncs_are_not_reported() -> None:
     metrics = histogram("etcd_disk_wal_fsync_duration_seconds", fast=9_990, slow=10)
     assert findings(answer(1, metrics), answer(2), answer(3)) == []
 
 
-def test_quantiles_are_those_of_prometheus() -> None:
+def test_quantiles_match_prometheus() -> None:
     samples = Samples(histogram("t", fast=50, slow=50) + "# a comment\nbroken{ 1\nodd x\n")
     assert samples.quantile("t", 0.25) == pytest.approx(0.004)
     assert samples.quantile("t", 0.75) == pytest.approx(0.192)
@@ -136,7 +136,7 @@ def test_a_new_cluster_is_advised_only_without_a_majority_and_on_the_newest_surv
     assert "go on with m2" in str(only(*survivors, members=tuple(map(member, range(1, 6)))))
 
 
-def test_members_that_only_this_client_cannot_reach_do_not_cost_the_quorum() -> None:
+def test_members_unreachable_only_from_this_client_still_count_for_the_quorum() -> None:
     assert "The cluster has a quorum" in only(answer(1)).meaning
 
 
@@ -148,14 +148,14 @@ def test_clusters_with_the_same_id_are_told_apart() -> None:
     assert findings(answer(1), answer(1), answer(2), answer(3, leader=2)) == []
 
 
-def test_the_steps_for_a_full_database_do_not_end_the_alarm_corrupt() -> None:
+def test_the_advice_for_a_full_database_does_not_clear_the_corrupt_alarm() -> None:
     alarms = ("memberID:3 alarm:NOSPACE ", "memberID:3 alarm:CORRUPT ")
     found = findings(*(answer(number, errors=alarms, size=GIB) for number in (1, 2, 3)))
     commands = [step for one in found for step in one.next_steps if not step.startswith("#")]
     assert not any("disarm" in command for command in commands)
 
 
-def test_a_wrong_password_and_one_isolated_member_are_no_lost_quorum() -> None:
+def test_a_wrong_password_and_an_isolated_member_are_not_reported_as_lost_quorum() -> None:
     page = Page(Samples("etcd_server_has_leader 1\n"))
     refused = [Answer(f"m{n}:2379", None, (), page, "wrong", is_refused=True) for n in (1, 2)]
     assert {one.topic for one in findings(*refused, answer(3, leader=0))} == {"login"}

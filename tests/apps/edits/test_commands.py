@@ -44,7 +44,7 @@ def values(client: Client) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("source", ["cluster", "store"])
-def test_undo_spares_newer_changes_and_ended_leases(
+def test_undo_skips_newer_changes_and_expired_leases(
     source: str, client: Client, endpoint: str, tmp_path: Path
 ) -> None:
     with agent_thread(log := Log(Directory(tmp_path)), endpoint):
@@ -132,7 +132,7 @@ def test_rollback_changes_only_the_prefix(
     assert values(client) == {"p/a": "old", "p/b": "old", "q": "new"}
 
 
-def test_history_looks_back_to_the_compaction(client: Client) -> None:
+def test_history_reaches_back_to_the_last_compaction(client: Client) -> None:
     client.put("h/compacted", "")
     first = client.put("h/a", "\x1b[2J").header.revision
     client.compact(first, physical=True)

@@ -12,7 +12,7 @@ TEXT = '{"key": "/ä", "value": "1"}\n{"key": "/b", "value": ""}\n'
 
 
 @given(ANY_BYTES.filter(bool), ANY_BYTES, st.integers(-(2**63), 2**63 - 1))
-def test_any_key_survives_as_one_printable_line(key: bytes, value: bytes, lease: int) -> None:
+def test_any_key_round_trips_as_one_printable_line(key: bytes, value: bytes, lease: int) -> None:
     pair = KeyValue(key, value, 0, 0, 0, lease)
     assert format_line(pair).isprintable()
     assert parse(format_line(pair).encode()) == [pair]
@@ -29,7 +29,7 @@ def test_any_key_survives_as_one_printable_line(key: bytes, value: bytes, lease:
         b'{"header":{},"kvs":[{"key":"L8Ok","version":1,"value":"MQ=="},{"key":"L2I="}],"count":2}',
     ],
 )
-def test_files_are_read_as_editors_and_etcdctl_write_them(data: bytes) -> None:
+def test_files_written_by_editors_and_etcdctl_are_read(data: bytes) -> None:
     assert [(pair.key.decode(), pair.value) for pair in parse(data)] == [("/ä", b"1"), ("/b", b"")]
 
 

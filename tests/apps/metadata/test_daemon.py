@@ -230,7 +230,7 @@ def test_reads_work_during_an_etcd_outage(monkeypatch: pytest.MonkeyPatch) -> No
         ({}, 200),
     ],
 )
-def test_no_web_page_changes_the_metadata(
+def test_web_pages_cannot_change_the_metadata(
     served: Served, headers: dict[str, str], status: int
 ) -> None:
     """The service holds a login to etcd, and a browser asks whatever any page tells it to."""

@@ -71,7 +71,7 @@ def test_json_becomes_keys(told: Any, keys: dict[str, str]) -> None:
     assert keys_of(told) == keys
 
 
-def test_what_is_too_deep_is_refused() -> None:
+def test_excessive_nesting_is_refused() -> None:
     """Rather than written and never shown."""
     deep = "[" * (DEPTH_MAX + 2) + "]" * (DEPTH_MAX + 2)
     with pytest.raises(BadRequest, match="levels"):
@@ -123,7 +123,7 @@ def test_the_accept_header_selects_the_format(accept: str, best: str) -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_json_that_was_saved_as_a_file(encoding: str) -> None:
+def test_json_saved_by_an_editor_is_accepted(encoding: str) -> None:
     assert read_json('{"a": "ü"}'.encode(encoding)) == {"a": "ü"}
     with pytest.raises(BadRequest, match="the byte 0xfc is not UTF-8"):
         read_json('{"a": "ü"}'.encode("cp1252"))

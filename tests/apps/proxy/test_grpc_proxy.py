@@ -87,7 +87,7 @@ def test_a_watch_of_compacted_history_ends(client: Client) -> None:
         assert (ended.canceled, ended.compact_revision) == (True, last)
 
 
-def test_a_client_that_does_not_read_costs_little_and_misses_nothing(
+def test_a_client_that_does_not_read_uses_bounded_memory_and_misses_nothing(
     proxy: Proxy, client: Client
 ) -> None:
     """Far more than is held for a client goes past it; then it reads all of it."""
@@ -111,7 +111,7 @@ def test_a_client_that_does_not_read_costs_little_and_misses_nothing(
     assert after - before < 50 << 20
 
 
-def test_serializable_ranges_come_from_the_proxy(
+def test_serializable_ranges_are_served_from_the_cache(
     etcd: Server, proxy: Proxy, client: Client
 ) -> None:
     """Until somebody writes through it, even behind its back."""
@@ -126,7 +126,7 @@ def test_serializable_ranges_come_from_the_proxy(
     assert client.call("KV/Range", request).kvs[0].value == b"3"
 
 
-def test_clients_notice_nothing_when_the_member_restarts(
+def test_a_member_restart_is_invisible_to_clients(
     go_program: Program, our_program: Program, tmp_path: Path
 ) -> None:
     """Watches go on where they were, renewals and reads wait; a write's fate may be unknown."""

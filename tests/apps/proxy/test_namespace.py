@@ -21,7 +21,9 @@ ours = Namespace(b"ns/")
         (b"\0", b"\0", (b"ns/\0", b"ns0")),
     ],
 )
-def test_ranges_stay_inside(key: bytes, end: bytes, sent: tuple[bytes, bytes]) -> None:
+def test_ranges_stay_inside_the_namespace(
+    key: bytes, end: bytes, sent: tuple[bytes, bytes]
+) -> None:
     request = rpc.RangeRequest(key=key, range_end=end).SerializeToString()
     found = rpc.RangeRequest.FromString(ours.requests[KV + "Range"](request))
     assert (found.key, found.range_end) == sent
@@ -51,7 +53,7 @@ def test_every_key_of_a_transaction_is_prefixed() -> None:
     assert nested.request_txn.failure[0].request_range.key == b"ns/r"
 
 
-def test_answers_lose_the_prefix() -> None:
+def test_the_prefix_is_stripped_from_answers() -> None:
     pair = kv.KeyValue(key=b"ns/k", value=b"v")
     inner = rpc.TxnResponse(
         responses=[rpc.ResponseOp(response_range=rpc.RangeResponse(kvs=[pair]))]

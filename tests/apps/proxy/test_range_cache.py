@@ -84,7 +84,7 @@ def test_the_least_recently_used_entry_is_evicted(
     assert (cache.get(ask(b"0", b"")), cache.get(ask(b"1", b""))) == (b"x", None)
 
 
-def test_large_answers_are_bounded_together(
+def test_the_total_size_of_cached_answers_is_bounded(
     cache: RangeCache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(range_cache, "BYTES_MAX", 800)

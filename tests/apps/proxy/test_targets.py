@@ -29,7 +29,7 @@ def test_an_unweighted_target_gets_little_traffic_among_weighted_ones() -> None:
     assert 10 < found["b"] < 100
 
 
-def test_worse_priorities_wait_until_the_best_are_gone() -> None:
+def test_lower_priority_members_are_used_only_when_the_best_are_down() -> None:
     best, worse = Target("a", 1, priority=1), Target("b", 1, priority=2)
     assert chosen(worse, best, times=10) == {"a": 10}
     best.is_active = False

@@ -111,7 +111,7 @@ def test_a_slow_reader_blocks_the_writer(world: World) -> None:
     assert sent > PIECE_BYTES
 
 
-def test_a_dead_member_is_left_out_until_it_is_back() -> None:
+def test_a_dead_member_is_skipped_until_it_recovers() -> None:
     world = World(retry_ns=SECOND // 20)
     dead, living = world.member(is_up=False), world.member()
     with world.running() as port:
@@ -128,7 +128,7 @@ def test_a_dead_member_is_left_out_until_it_is_back() -> None:
             living.accept()[0].close()
 
 
-def test_without_members_clients_are_sent_away(world: World) -> None:
+def test_clients_are_disconnected_when_no_member_is_reachable(world: World) -> None:
     world.member(is_up=False)
     with world.running() as port, dial(port) as client:
         assert client.recv(1) == b""

@@ -113,7 +113,7 @@ def world() -> World:
     return world
 
 
-def test_watchers_of_one_range_cost_etcd_one_watch(world: World) -> None:
+def test_watchers_of_one_range_share_one_upstream_watch(world: World) -> None:
     for call in (10, 11, 12):
         world.create(call, b"a", b"b")
         world.create(call, b"a", b"b")
@@ -122,7 +122,7 @@ def test_watchers_of_one_range_cost_etcd_one_watch(world: World) -> None:
     assert all(world.events(call, n) == [(2, b"a")] for call in (10, 11, 12) for n in (0, 1))
 
 
-def test_equal_answers_are_one_object(world: World) -> None:
+def test_equal_responses_share_one_object(world: World) -> None:
     """The transport then copies it once."""
     for call in (10, 11, 12):
         world.create(call, b"a")
@@ -177,7 +177,7 @@ def test_long_history_is_split_between_revisions(
     assert sum(map(len, responses)) == len(set().union(*responses)) == 6
 
 
-def test_a_slow_client_holds_nothing_and_misses_nothing(world: World) -> None:
+def test_a_slow_client_is_not_buffered_and_misses_nothing(world: World) -> None:
     world.create(10, b"a")
     world.create(11, b"a")
     world.sharing.blocked(11)

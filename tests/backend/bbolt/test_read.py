@@ -95,7 +95,7 @@ def patched(content: bytes, at: int, new: bytes) -> bytes:
     return content[:at] + new + content[at + len(new) :]
 
 
-def test_one_damaged_meta_page_is_survived(tmp_path: Path) -> None:
+def test_one_damaged_meta_page_is_tolerated(tmp_path: Path) -> None:
     """A torn commit leaves the other meta page, an older state of the same file."""
     content = golden("go-3.5.1-deep.db")
     for number in (0, 1):

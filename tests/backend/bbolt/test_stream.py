@@ -75,7 +75,7 @@ def test_a_marked_file_is_still_a_valid_database(tmp_path: Path) -> None:
     assert found == buckets()
 
 
-def test_other_files_have_no_mark() -> None:
+def test_other_files_have_no_marker() -> None:
     """Without it, with a damaged one, and with one that claims more than page 0 holds."""
     head = bytearray(image(buckets())[:HEAD_BYTES])
     assert spans_of(bytes(head)) is not None
@@ -119,7 +119,7 @@ def test_pages_in_the_wrong_place_are_refused() -> None:
             pass
 
 
-def test_all_bucket_names_fit_into_the_mark() -> None:
+def test_the_marker_holds_all_bucket_names() -> None:
     """The buckets that a member sends fit into the mark."""
     data = image({name.encode(): Rows() for name in schema.ETCD_BUCKETS})
     spans = spans_of(data[:HEAD_BYTES])

@@ -19,7 +19,7 @@ def request(data: bytes, *, from_file: bool = False) -> rpc.TxnRequest:
 
 
 @pytest.mark.parametrize("length", range(len(WHOLE.encode())))
-def test_a_transaction_that_was_cut_off_is_refused(length: int) -> None:
+def test_a_truncated_transaction_is_refused(length: int) -> None:
     """Wherever it was: half a value and half of the requests are worse than none."""
     with pytest.raises(ExitError, match=r"nothing was sent|invalid|malformed") as refused:
         request(WHOLE.encode()[:length])
@@ -34,7 +34,7 @@ def test_a_file_may_lack_the_last_empty_line() -> None:
         request(WHOLE.encode()[:-3], from_file=True)
 
 
-def test_failure_requests_that_can_never_be_used_may_be_missing() -> None:
+def test_unreachable_failure_requests_may_be_omitted() -> None:
     assert request(b"\nput a 1\n\n") == request(b"\nput a 1\n\n\n")
 
 
@@ -49,7 +49,7 @@ def test_failure_requests_that_can_never_be_used_may_be_missing() -> None:
     ],
     ids=["byte-order mark", "utf-16", "Windows", "Mac", "blanks"],
 )
-def test_a_transaction_means_the_same_however_it_was_saved(saved: bytes) -> None:
+def test_a_transaction_is_parsed_in_any_encoding_and_line_ending(saved: bytes) -> None:
     found = request(saved)
     assert found == request(WHOLE.encode())
     assert found.success[1].request_put.value == "Café".encode()
@@ -67,7 +67,7 @@ def feed(monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_password_file_is_read_as_it_was_saved(
+def test_a_password_file_is_decoded_in_its_saved_encoding(
     monkeypatch: pytest.MonkeyPatch, encoding: str
 ) -> None:
     """If the byte-order mark became part of the password, the users could not log in."""

@@ -124,7 +124,7 @@ def test_watch_prints_past_and_present(start: Callable[..., Running], client: Cl
     assert watch.end(signal.SIGTERM) == -signal.SIGTERM
 
 
-def test_a_watch_that_is_canceled_says_so_in_json(
+def test_a_canceled_watch_is_reported_in_json(
     start: Callable[..., Running], client: Client
 ) -> None:
     """The JSON output contains the oldest revision that is left."""
@@ -289,7 +289,7 @@ def test_make_mirror(
         until(lambda: copied() == wanted, complaint=lambda: f"{copied()}")
 
 
-def test_snapshot_is_private_and_whole(
+def test_a_snapshot_file_is_private_and_complete(
     server: servers.Server, tmp_path: Path, go_tools: Path, client: Client
 ) -> None:
     """Mode 0600, no .part left, and Go's etcdutl accepts it."""

@@ -165,7 +165,7 @@ def database(server: Server) -> Path:
     return data.backend if data.backend.exists() else data.bbolt
 
 
-def test_gos_backup_is_taken_over(
+def test_a_backup_made_by_go_etcdutl_can_be_used(
     run: Run, go_program: servers.Program, our_program: servers.Program, go_tools: Path,
     tmp_path: Path,
 ) -> None:  # fmt: skip
@@ -313,7 +313,9 @@ def test_maintenance_commands_accept_lmdb_and_bbolt_files(
     assert run("hashkv", DataDir(tmp_path / "new").backend).out == hashed.out
 
 
-def test_status_of_a_file_is_that_of_a_saved_snapshot(run: Run, our_server: Server) -> None:
+def test_a_database_file_and_its_saved_snapshot_have_the_same_status(
+    run: Run, our_server: Server
+) -> None:
     """Hash, revision and keys of the file in use equal those of the snapshot that it sends."""
     fill(our_server)
     ctl = Path(our_server.program.argv[0]).with_name("etcdctl")

@@ -190,7 +190,7 @@ def test_the_restored_store_equals_the_snapshot(run, deep: Path, tmp_path: Path)
     backend.close()
 
 
-def test_restored_log_begins_the_new_cluster(run, deep: Path, tmp_path: Path) -> None:
+def test_the_restored_log_bootstraps_the_new_cluster(run, deep: Path, tmp_path: Path) -> None:
     """One conf change per member at term 1, ids as Go computes them, then the `.snap`."""
     cluster = "a=http://127.0.0.1:1,default=http://localhost:2380,a=http://127.0.0.1:2"
     run("snapshot", "restore", deep, "--data-dir", tmp_path / "n", "--initial-cluster", cluster)
@@ -243,7 +243,9 @@ def test_restore_leaves_private_files_and_no_temporary_ones(
         assert stat.S_IMODE(path.parent.stat().st_mode) == 0o700
 
 
-def test_bumped_revision_marks_all_before_as_compacted(run, deep: Path, tmp_path: Path) -> None:
+def test_a_bumped_revision_marks_all_earlier_ones_as_compacted(
+    run, deep: Path, tmp_path: Path
+) -> None:
     """Clients of the lost cluster never see a revision twice with different content."""
     words = ["snapshot", "restore", deep, "--data-dir", tmp_path / "n"]
     assert run(*words, "--bump-revision", 1000, "--mark-compacted").code == 0

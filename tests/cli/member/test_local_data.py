@@ -63,7 +63,7 @@ CASES: dict[str, tuple[Callable[[DataDir], object], str]] = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_the_state_is_recognized(data: DataDir, case: str) -> None:
+def test_data_is_classified_by_its_state(data: DataDir, case: str) -> None:
     change, state = CASES[case]
     change(data)
     assert examine(data).state == state

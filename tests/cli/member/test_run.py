@@ -71,7 +71,7 @@ def test_each_member_is_wiped_in_turn_under_load_and_returns(three: Production) 
     assert not any("another cluster" in member.log() for member in three.members.values())
 
 
-def test_good_data_keeps_its_identity_and_the_process_becomes_etcd(three: Production) -> None:
+def test_a_member_with_good_data_keeps_its_id_and_execs_etcd(three: Production) -> None:
     before, member = member_ids(three), three.members["m2"]
     assert member.stop() == 143
     wait_until_voting(member.spawn())
@@ -142,7 +142,7 @@ def test_a_member_whose_log_lost_entries_does_not_vote_when_the_quorum_is_gone(
 
 
 @pytest.mark.long
-def test_damaged_files_are_kept_and_a_kill_at_each_step_does_no_harm(three: Production) -> None:
+def test_damaged_files_are_kept_and_any_step_survives_a_kill(three: Production) -> None:
     member = three.follower()
     old_id = member_ids(three)[member.name]
     member.kill()
@@ -199,7 +199,7 @@ def test_a_founder_that_was_removed_before_its_start_joins_again(three: Producti
 
 
 @pytest.mark.long
-def test_a_member_whose_flags_name_only_itself_hears_the_survivors(three: Production) -> None:
+def test_survivors_are_detected_even_if_the_flags_name_only_this_member(three: Production) -> None:
     member = three.follower()
     wipe(member)
     flags = member.flags
@@ -211,7 +211,9 @@ def test_a_member_whose_flags_name_only_itself_hears_the_survivors(three: Produc
 
 
 @pytest.mark.long
-def test_a_new_member_joins_and_moves_only_when_its_process_is_gone(three: Production) -> None:
+def test_a_new_member_joins_and_changes_address_only_after_its_old_process_exits(
+    three: Production,
+) -> None:
     with outsider(three, "m4", "m4") as first, outsider(three, "moved", "m4") as moved:
         root_login = first.environment
         first.environment = three.environment(user="app")
@@ -232,7 +234,7 @@ def test_a_new_member_joins_and_moves_only_when_its_process_is_gone(three: Produ
 
 
 @pytest.mark.long
-def test_a_founder_that_is_killed_during_the_bootstrap_joins_late(tmp_path: Path) -> None:
+def test_a_member_killed_during_the_bootstrap_joins_later(tmp_path: Path) -> None:
     cluster = Production(tmp_path)
     first, second = (cluster.add(MEMBER_RUN, name) for name in ("m1", "m2"))
     try:
@@ -250,7 +252,7 @@ def test_a_founder_that_is_killed_during_the_bootstrap_joins_late(tmp_path: Path
 
 @pytest.mark.long
 @pytest.mark.compat
-def test_a_member_with_a_config_file_returns_to_go_members(tmp_path: Path, newest: Program) -> None:
+def test_a_member_with_a_config_file_rejoins_go_members(tmp_path: Path, newest: Program) -> None:
     with running(tmp_path, programs=[newest] * 3) as cluster, checked_load(cluster):
         member = cluster.follower()
         wipe(member)

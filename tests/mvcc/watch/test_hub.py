@@ -124,7 +124,7 @@ def test_a_compacted_watcher_keeps_its_id_until_it_is_canceled(
     assert [answer.watch_id for answer in answers(hub.progress(1))] == [-1]
 
 
-def test_no_progress_before_the_revision_that_a_watcher_starts_at(
+def test_no_progress_is_sent_before_a_watchers_start_revision(
     hub: WatchHub, store: FakeStore
 ) -> None:
     """A client that resumed from a progress revision before its start would hear too much."""
@@ -259,7 +259,7 @@ def test_one_event_larger_than_the_limit_is_sent_whole(store: FakeStore) -> None
     assert (answer.fragment, len(answer.events)) == (False, 1)
 
 
-def test_blocked_stream_costs_no_bytes_and_catches_up(hub: WatchHub, store: FakeStore) -> None:
+def test_a_blocked_stream_buffers_nothing_and_catches_up(hub: WatchHub, store: FakeStore) -> None:
     """While blocked nothing is handed out; afterwards everything that was missed."""
     hub.create(1, b"a")
     hub.blocked(1)
@@ -274,7 +274,7 @@ def test_blocked_stream_costs_no_bytes_and_catches_up(hub: WatchHub, store: Fake
     assert hub.slow_count == 0
 
 
-def test_equal_answers_are_the_same_object(hub: WatchHub, store: FakeStore) -> None:
+def test_equal_responses_share_one_object(hub: WatchHub, store: FakeStore) -> None:
     """Watchers with the same id on many streams share the response, so the transport can too."""
     for stream in range(2, 10):
         hub.open(stream, 0, MINUTE)
@@ -284,7 +284,7 @@ def test_equal_answers_are_the_same_object(hub: WatchHub, store: FakeStore) -> N
     assert len({id(data) for _, data in output}) == 1
 
 
-def test_a_notify_hands_out_a_bounded_number_of_bytes(store: FakeStore) -> None:
+def test_a_notification_sends_a_bounded_number_of_bytes(store: FakeStore) -> None:
     """Further events wait for the next slices, which are limited, too. In the end every watcher has
     all events."""
     hub = WatchHub(store, header, thresholds=Thresholds(notify_bytes=10_000, slice_bytes=3_000))
@@ -320,7 +320,7 @@ def test_long_batches_are_cut_between_revisions(store: FakeStore) -> None:
     ]
 
 
-def test_garbage_of_canceled_watchers_is_swept(hub: WatchHub) -> None:
+def test_canceled_watchers_are_cleaned_up(hub: WatchHub) -> None:
     """Creating and canceling for ever does not grow anything."""
     for _ in range(2_000):
         (created,) = answers(hub.create(1, b"a", start_revision=1_000_000))
@@ -351,7 +351,9 @@ def test_a_future_watcher_keeps_the_hub_from_idling(hub: WatchHub, store: FakeSt
     assert not hub.idle
 
 
-def test_recreation_in_one_transaction_is_a_creation(hub: WatchHub, store: FakeStore) -> None:
+def test_delete_and_put_in_one_transaction_count_as_a_creation(
+    hub: WatchHub, store: FakeStore
+) -> None:
     """Deleted and put again in one revision: the deletion has a previous value, the put none."""
     put(hub, store, b"a", b"1")
     hub.create(1, b"a", prev_kv=True)

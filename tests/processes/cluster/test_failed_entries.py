@@ -11,7 +11,7 @@ pytestmark = pytest.mark.process
 START_S = 60
 
 
-def test_what_another_member_has_applied_is_not_skipped(
+def test_an_entry_applied_by_another_member_is_not_skipped(
     cluster: Cluster, our_program: Program
 ) -> None:
     """A member that alone cannot apply an entry has to be replaced."""

@@ -146,7 +146,7 @@ def test_a_leader_that_receives_nothing_steps_down(stage: Stage) -> None:
     stage.check()
 
 
-def test_no_majority_no_service(stage: Stage) -> None:
+def test_a_cluster_without_a_majority_does_not_serve(stage: Stage) -> None:
     """Everybody alone: nobody leads, nobody acknowledges; healed, all is as before."""
     cluster = stage.cluster
     with stage.writers() as writers:

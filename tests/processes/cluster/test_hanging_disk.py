@@ -15,7 +15,7 @@ from support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 
-def test_a_leader_whose_disk_hangs_names_it_and_hands_over_to_go_etcd(
+def test_a_leader_reports_its_hanging_disk_and_hands_over_to_go_etcd(
     tmp_path: Path, our_program: Program, newest: Program
 ) -> None:
     need("strace")

@@ -65,7 +65,7 @@ class Streams:
         self.channel.close()
 
 
-def test_clients_that_demand_a_leader_are_told_that_there_is_none(
+def test_calls_that_require_a_leader_fail_without_one(
     cluster: Cluster, our_program: Program
 ) -> None:
     """Their streams (watches, renewals, observers) end three election timeouts after the leader

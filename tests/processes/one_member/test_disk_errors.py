@@ -210,7 +210,7 @@ def recover(writes: Writes, client: Client) -> None:
 @pytest.mark.parametrize(
     ("group", "case", "error"), cases("A write", "A new log segment", "A snapshot of the log")
 )
-def test_a_running_member_loses_nothing_when_a_call_fails(
+def test_a_failed_system_call_loses_no_data(
     server: servers.Server, tmp_path: Path, group: str, case: Case, error: str
 ) -> None:
     """It goes on, or it ends and says why."""
@@ -247,7 +247,7 @@ def test_a_running_member_loses_nothing_when_a_call_fails(
 
 
 @pytest.mark.parametrize(("group", "case", "error"), cases("The first start", "A later start"))
-def test_a_start_that_fails_says_why_and_changes_nothing(
+def test_a_failed_start_reports_why_and_changes_nothing(
     server: servers.Server, tmp_path: Path, group: str, case: Case, error: str
 ) -> None:
     """The last line names the file and what to do; then the member starts."""
@@ -270,7 +270,7 @@ def test_a_start_that_fails_says_why_and_changes_nothing(
     writes.check()
 
 
-def test_a_write_that_ends_halfway_is_repeated_whole_when_there_is_disk_space(
+def test_a_partial_write_is_repeated_in_full_once_space_is_free(
     our_program: servers.Program, tmp_path: Path
 ) -> None:
     """Without a restart. No file may grow beyond a size that lies within an entry."""

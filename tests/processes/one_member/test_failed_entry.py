@@ -34,7 +34,7 @@ def last_line(server: servers.Server) -> dict[str, str]:
     return [line for line in lines if line["msg"] == "failed to apply an entry"][-1]
 
 
-def test_the_log_names_the_flag_that_brings_the_member_back(tmp_path: Path) -> None:
+def test_the_log_names_the_flag_that_skips_the_failing_entry(tmp_path: Path) -> None:
     broken = servers.Program("with a bug", (sys.executable, "-c", WITH_A_BUG))
     server = servers.Server(broken, tmp_path / "server")
     try:

@@ -296,7 +296,7 @@ def test_the_v2_proxy_notifies_systemd(server: servers.Server, tmp_path: Path) -
         assert b"READY=1" in listener.recv(4096)
 
 
-def test_process_1_obeys_sigterm_while_it_waits_for_other_members(server: servers.Server) -> None:
+def test_pid_1_obeys_sigterm_while_waiting_for_other_members(server: servers.Server) -> None:
     server.wrapper = [str(need("unshare")), "-rpf", "--kill-child"]
     if subprocess.run([*server.wrapper, "true"], check=False).returncode:
         pytest.skip("no pid namespace for this user")

@@ -168,7 +168,7 @@ def test_apply_checks_no_more_permissions_than_etcd(
     users.authorizer.check_committed(operation, users.entry(field, request_, None))
 
 
-def test_revoking_needs_write_on_every_key(users: Users) -> None:
+def test_revoking_a_lease_needs_write_permission_on_every_key(users: Users) -> None:
     """At admission and at apply; the member's own expiries are signed by root and pass."""
     users.authorizer.lease(meta("u"), MINE)
     revoke = rpc.LeaseRevokeRequest(ID=YOURS)
@@ -205,7 +205,7 @@ def test_an_expiry_is_not_stopped_by_changed_permissions(users: Users) -> None:
     )
 
 
-def test_seeing_leases_needs_read_on_their_keys(users: Users) -> None:
+def test_listing_leases_needs_read_permission_on_their_keys(users: Users) -> None:
     """Reading one lease needs the permission for its keys, and listing all leases that for all
     their keys. Root may do both, a caller without a token neither."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
@@ -237,7 +237,7 @@ def test_managing_users_and_roles_needs_an_admin(
     users.authorizer.check_committed(operation, users.entry(field, request_, "root"))
 
 
-def test_everybody_may_look_at_themselves(users: Users) -> None:
+def test_users_may_read_their_own_user_and_roles(users: Users) -> None:
     """One's own user, and a role one has."""
     user = users.entry("auth_user_get", rpc.AuthUserGetRequest(name="u"), "u")
     role = users.entry("auth_role_get", rpc.AuthRoleGetRequest(role="u"), "u")

@@ -31,7 +31,7 @@ class Checks:
         return self.jobs.run()
 
 
-def test_wrong_passwords_and_unknown_users_always_cost_a_check() -> None:
+def test_wrong_passwords_and_unknown_users_are_never_cached() -> None:
     checks, unknown = Checks(), CheckPasswords("pw", (decoy(HASH),))
     order = (CORRECT, WRONG, WRONG, CORRECT, unknown, unknown)
     assert [checks.cost(check) for check in order] == [1, 1, 1, 0, 1, 1]
@@ -73,7 +73,7 @@ def test_digests_depend_on_the_key_and_on_field_boundaries() -> None:
     assert one.digest("u", CORRECT) != one.digest("up", CheckPasswords("w", (HASH,)))
 
 
-def test_a_v2_client_that_repeats_a_wrong_password_pays_but_is_not_delayed() -> None:
+def test_a_repeated_wrong_v2_password_is_checked_but_not_delayed() -> None:
     checks = Checks()
     for _ in range(10):
         checks.logins.check(LoginAttempt("u"), WRONG, checks.results.append, per_request=True)

@@ -93,7 +93,7 @@ def certified(name: str | None) -> Any:
     return SimpleNamespace(common_name=name)
 
 
-def test_a_token_by_either_header() -> None:
+def test_a_token_is_accepted_in_either_header() -> None:
     """gRPC sends `token`, the gateway `authorization`; the first of them counts."""
     member = Member()
     token = member.token()
@@ -140,7 +140,7 @@ def test_disabling_authentication_allows_all_calls_and_drops_tokens() -> None:
         member.who(token)
 
 
-def test_a_jwt_carries_the_revision_it_was_made_at() -> None:
+def test_a_jwt_carries_the_auth_revision_of_its_issue() -> None:
     """So that changed rights make its user come again; it ends by the wall clock."""
     member = Member(tokens=lambda: JwtTokens("HS256", b"", SECRET, 300))
     token = member.token()

@@ -286,7 +286,7 @@ def test_a_password_check_is_cached_until_the_hash_changes(tmp_path: Path) -> No
 
 
 @pytest.mark.process
-def test_a_handler_that_fails_costs_its_request_only() -> None:
+def test_a_failing_handler_affects_only_its_own_request() -> None:
     """Any exception of an HTTP handler is logged and answered with 500, and the member
     continues."""
     said: list[Any] = []

@@ -39,7 +39,7 @@ def talk(member: corum.Member) -> Iterator[Talk]:
         yield talk
 
 
-def test_a_user_gets_what_the_role_gives(talk: Talk) -> None:
+def test_a_user_has_the_permissions_of_its_role(talk: Talk) -> None:
     """Reads and writes inside the range pass, outside they are denied, without token refused."""
     _, token = talk.with_users()
     assert talk.call("KV/Put", token, key=b"a", value=b"1").header.revision == 2
@@ -67,7 +67,7 @@ def test_wrong_passwords_and_unknown_users(talk: Talk) -> None:
     assert talk.call("Auth/Authenticate", name="bare", password="") == Refused("UNKNOWN", text)
 
 
-def test_a_new_password_ends_old_tokens(talk: Talk) -> None:
+def test_a_new_password_invalidates_old_tokens(talk: Talk) -> None:
     """And opens the door again."""
     root, token = talk.with_users()
     assert talk.call("Auth/UserChangePassword", token, name="u", password="x") == DENIED
@@ -197,7 +197,7 @@ def test_the_gateway_takes_the_token_as_header(member: corum.Member, talk: Talk)
     assert put()[1]["message"] == "etcdserver: user name is empty"
 
 
-def test_switching_off_lets_everybody_in_again(talk: Talk) -> None:
+def test_disabling_authentication_allows_all_callers(talk: Talk) -> None:
     """At once, with all that users and roles are kept for the next time."""
     root, token = talk.with_users()
     assert talk.call("Auth/AuthDisable", token) == DENIED

@@ -27,7 +27,7 @@ from corum.telemetry.prometheus import Registry, exponential, go_float
         (float("inf"), "+Inf"),
     ],
 )
-def test_numbers_look_as_go_prints_them(number: float, text: str) -> None:
+def test_numbers_are_formatted_as_in_go(number: float, text: str) -> None:
     """Label values `le` must equal Go's, or series of mixed clusters do not add up."""
     assert go_float(number) == text
 

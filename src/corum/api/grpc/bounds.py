@@ -40,7 +40,7 @@ def depth_of(message: bytes, ops_max: int) -> int:
 
 
 class _Count:
-    """Walks over the fields of a transaction without decoding them."""
+    """Scans the fields of a transaction without decoding them."""
 
     def __init__(self, message: bytes, ops_max: int) -> None:
         self._message = message

@@ -1,7 +1,7 @@
 """Takes each gRPC call through admission to its handler, and ends the call if either fails.
 
 Handlers raise EtcdError to end a call. Any other exception is a bug, answered as Internal, so that
-one request cannot stop a member. Bound: `BACKLOG_BYTES_MAX`.
+one request cannot stop a member. Postponed streams buffer at most `BACKLOG_BYTES_MAX` bytes.
 """
 
 from __future__ import annotations
@@ -72,7 +72,8 @@ class Calls:
         self._handlers: list[OnMessage] = [handlers[path] for path in self.index]
 
     def dispatch(self, events: list[TransportEvent], others: Mapping[int, Handler]) -> None:
-        """Take unary calls, and give every other event to the handler of its kind, in order."""
+        """Dispatch events in order: unary calls directly, and others to the handler for their
+        kind."""
         unary_kind, started, versions = _transport.UNARY, self.grpc.started, self.versions
         handled = self.grpc.handled
         method: int
@@ -108,7 +109,10 @@ class Calls:
             self._fail(method, call, error)
 
     def _version_of(self, named: str) -> str | None:
-        """Return the label for a new version. Clients may invent any number of them."""
+        """Return the metric label for a new client version.
+
+        Labels are limited, since clients choose them.
+        """
         if len(self.versions) > VERSIONS_MAX or not VERSION.fullmatch(named):
             return None
         self.versions[named] = 0

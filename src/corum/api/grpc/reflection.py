@@ -1,7 +1,7 @@
 """gRPC server reflection (v1 and v1alpha), which describes the services and messages. Pure.
 
-etcd itself does not offer it; generic tools (grpcurl, grpcui, Postman) work through it. The
-messages of both versions are the same bytes. Source: grpc/grpc reflection.proto.
+etcd itself does not offer it; generic tools (grpcurl, grpcui, Postman) work through it. Both
+versions have the same wire format. Source: grpc/grpc reflection.proto.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def _refuse(response: reflection.ServerReflectionResponse, text: str) -> None:
 
 def _with_dependencies(file: str) -> list[str]:
     found = [file]
-    for name in found:  # grows while it is read: breadth first
+    for name in found:  # a breadth-first search: `found` grows during the loop
         found += [other for other in dependencies(file_protos()[name]) if other not in found]
     return found
 

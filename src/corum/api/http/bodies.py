@@ -1,7 +1,7 @@
 """Checks the size and complexity of the gateway's JSON before it is parsed. Pure.
 
-Bounds: a body may be `JSON_SHARE` times as long as the message that it becomes, and hold
-`ITEMS_MAX` values, or `TXN_ITEMS` for each operation that a transaction may have.
+A body may be `JSON_SHARE` times as long as the message that it becomes, and hold `ITEMS_MAX`
+values, or `TXN_ITEMS` for each operation that a transaction may have.
 """
 
 from __future__ import annotations

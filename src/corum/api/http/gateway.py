@@ -1,8 +1,8 @@
 """Maps the JSON gateway's paths to RPCs, and converts between JSON and protobuf. Pure.
 
 `find` a method, `decode` the body into the request's bytes, call the RPC as a gRPC client would,
-and `encode` its answer; streams are lines of `{"result":...}`. Shapes follow `--emulate-version`:
-error bodies, statuses and refusals of etcd up to 3.5 differ from those since 3.6.
+and `encode` its answer; streams are lines of `{"result":...}`. Error bodies and statuses follow
+`--emulate-version`, because they changed in etcd 3.6.
 """
 
 from __future__ import annotations

@@ -135,7 +135,7 @@ class Gateway:
             if method.kind == "bidi":
                 messages, broken = gateway.decode_stream(method, body)
                 if broken is not None and self._emulated.old_gateway and not messages:
-                    # a later broken message only ends the input
+                    # an invalid message after the first only ends the input
                     raise errors.EtcdError(errors.UNKNOWN, broken.text)
                 self._ask_stream(converter, meta, messages)
                 return
@@ -192,7 +192,7 @@ class Gateway:
             self._http.answer(call.call, gateway.failure(code, text, self._emulated))
             return
         line = gateway.encode_failure(code, text, self._emulated) if code else b""
-        if not call.started:  # nothing was sent: the status tells how it ended
+        if not call.started:  # nothing was sent yet, so the HTTP status can report the result
             self._http.answer(call.call, gateway.end_of_stream(code, line, self._emulated))
             return
         if code:

@@ -323,7 +323,7 @@ def _type_name(kind: int) -> str:
 
 
 def _is_repeated(field: Any) -> bool:
-    # `label` is on its way out of protobuf, `is_repeated` came with 6.31.
+    # protobuf 6.31 added `is_repeated` and deprecated `label`.
     repeated = getattr(field, "is_repeated", None)
     return field.label == field.LABEL_REPEATED if repeated is None else bool(repeated)
 

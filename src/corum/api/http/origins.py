@@ -89,7 +89,8 @@ class OriginPolicy:
         """Whether a websocket's origin is a TLS proxy in front of this member.
 
         A proxy may replace `Host`, and Chromium omits `Sec-Fetch-Site` from websocket handshakes.
-        The page's earlier requests have that header, and a page can add none to a handshake.
+        The page's earlier requests did have that header, and a page cannot add headers to a
+        handshake.
         """
         forwarded = headers.get("x-forwarded-host", "").partition(",")[0].strip()
         return origin in self._proxies or browsers.is_among(origin, [f"https://{forwarded}"])

@@ -303,7 +303,7 @@ class HttpRouter:
         self._out.pages.append((call, status, lines, body))
 
     def cors(self, call: int) -> list[tuple[str, str]]:
-        """Return the headers that let the page which sent this request read its answer."""
+        """Return the CORS headers for this request's origin."""
         if not self._named_origins:
             return self._cors
         return canonical(cors_headers(self._rules.cors, self._origins.pop(call, None)))

@@ -84,7 +84,8 @@ def unescaped(path: str) -> str:
 def cors_headers(allowed: Sequence[str], origin: str | None) -> Headers:
     """Return the headers that let a browser on `origin` read the answer; none if it may not.
 
-    `allowed`: --cors; "*" or nothing allows all. An OPTIONS request gets them with 200 and no body.
+    `allowed` is the value of --cors; "*" or an empty list allows all origins. An OPTIONS request
+    gets these headers with status 200 and no body.
     """
     if not allowed or "*" in allowed:
         origin = "*"
@@ -100,7 +101,8 @@ def cors_headers(allowed: Sequence[str], origin: str | None) -> Headers:
 def host_refusal(whitelist: Sequence[str], host_header: str) -> Answer | None:
     """Return a 421 response if the host is not in --host-whitelist, else None.
 
-    It stops DNS rebinding: a page whose name was pointed at this machine keeps its own Host.
+    This stops DNS rebinding: a page whose name now resolves to this machine still sends its own
+    Host header.
     """
     if not whitelist or "*" in whitelist:
         return None

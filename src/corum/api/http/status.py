@@ -104,7 +104,7 @@ class _Checks:
         self.results: list[tuple[str, str | None]] = []
 
     def start(self) -> None:
-        """Answer at once for an unknown check, else run them."""
+        """Run the checks, or answer at once if the requested check is unknown."""
         if self.only and self.only not in _CHECKS[self.kind]:
             self.done(not_found())
         else:

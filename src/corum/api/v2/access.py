@@ -48,7 +48,8 @@ class Privilege(Enum):
     USERS = auto()
     """Viewing and changing v2 users requires the v2 or v3 root role."""
     MEMBERS = auto()
-    """Change members: requires the v3 root role if v3 authentication is on, else v2 root."""
+    """Changing members requires the v3 root role if v3 authentication is on, otherwise the v2 root
+    role."""
 
 
 Known: TypeAlias = Callable[[Caller], None]
@@ -58,7 +59,7 @@ class Access:
     """Identifies v2 callers and checks them against this member's copy of the permissions."""
 
     def __init__(self, services: Services, http: Answers, *, guests: bool = False) -> None:
-        """`guests`: requests without a login may use keys while v3 authentication is on."""
+        """With `guests`, anonymous requests may access keys while v3 authentication is on."""
         self._admission = services.admission
         self._auth = services.auth
         self._v2 = services.v2

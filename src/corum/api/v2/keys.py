@@ -211,8 +211,11 @@ class Keys:
                 self._drain(call, waiter)
 
     def _drain(self, call: int, waiter: Waiter) -> None:
-        """Send a waiter's events. If too many are unread, its answer ends, so that the client knows
-        of the gap (etcd buffers 100)."""
+        """Send a waiter's events.
+
+        If too many are unread, the response ends, so that the client notices the gap (etcd buffers
+        100).
+        """
         caller, path, recursive = self._readers[call]
         if not self._access.may_still_read(caller, path, recursive):
             self.closed(call)

@@ -255,8 +255,10 @@ class Permissions:
         return sorted([*self.roles, ROOT])
 
     def may(self, user: Document | None, key: str, *, write: bool, recursive: bool) -> bool:
-        """Whether any role of the user permits it. Anonymous callers have the guest's role, which
-        ignores recursion."""
+        """Whether one of the user's roles permits access to the key.
+
+        Anonymous callers have the guest role, whose check ignores recursion.
+        """
         if user is None:
             guest = self.roles.get(GUEST)
             return guest is not None and allows(guest, key, write=write, recursive=False)

@@ -1,7 +1,7 @@
 """`/v2/auth`: the users and roles of the v2 API (v2-store §10).
 
-They are nodes below `/2` of the v2 store, changed through the log, read from this member's state
-behind a ReadIndex round.
+They are stored below `/2` in the v2 store. Changes go through the log, and reads are served locally
+after a ReadIndex round.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`corum backup run`: keeps a recorder running, whatever fails.
+"""`corum backup run`: keeps a recorder running, through any failure.
 
 The store holds all state. After any failure the agent reads the end of the log again and connects
 to the next member, exactly as after a crash.

@@ -1,4 +1,4 @@
-"""Errors of backup and restore. Their texts are for the operator."""
+"""Errors of backup and restore, with messages meant for the operator."""
 
 
 class BackupError(Exception):
@@ -22,7 +22,7 @@ class Superseded(BackupError):
 
 
 class MemberFailed(BackupError):
-    """The member did not deliver what was asked; another attempt may succeed."""
+    """The member failed to answer a request; another attempt may succeed."""
 
 
 class HistoryBroken(BackupError):

@@ -1,7 +1,8 @@
 """The log of a store: numbered files that are written once and describe the whole backup.
 
-A file is created only if its number is free, so of two agents only one can continue the log. Each
-header names the snapshot that a restore starts from, so there is no catalog to keep in step.
+A file is created only if its number is free, so two agents can never both continue the log. Each
+header names the snapshot that a restore starts from, so there is no separate catalog to keep
+consistent.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class Snapshot:
     """A full copy of the database."""
 
     name: str
-    v2_name: str  # empty without v2 keys
+    v2_name: str  # empty if there are no v2 keys
     revision: int
     time_ns: int
     size_bytes: int
@@ -65,8 +66,8 @@ class Header:
     snapshot: Snapshot
     revision: int
     time_ns: int
-    changes_bytes: int  # since the snapshot
-    fingerprint: str  # of the revision's last change; empty if unknown
+    changes_bytes: int  # size of the changes since the snapshot
+    fingerprint: str  # identifies the revision's last change; empty if unknown
     term: int
     index_lead: int  # see `member.Position`
 
@@ -127,7 +128,8 @@ class Log:
         self.write(HEAD, [encoded])
 
     def check_exclusive_creation(self, header: Header) -> None:
-        """Refuse a server that would let two agents overwrite each other's files."""
+        """Check that the server supports exclusive creation, so that agents cannot overwrite each
+        other."""
         for _ in range(2):
             if not self.store.create(HEAD, frames.encode(HEAD, self._key, [header.encode()])):
                 return

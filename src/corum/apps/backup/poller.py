@@ -30,7 +30,8 @@ class Poller:
         self.stopped = Event()
         self._member = member
         self._interval_s = interval_s
-        self._used: deque[int] = deque(maxlen=QUEUE_MAX)  # the next listing finds dropped ids
+        # The next listing finds any ids dropped from here.
+        self._used: deque[int] = deque(maxlen=QUEUE_MAX)
         self._ttls_s: dict[int, int] = {}  # 0: listed, but not looked up yet
         self._listed: list[int] = []  # listed leases whose TTL is still unknown
         self._list_at_s = 0.0
@@ -62,7 +63,8 @@ class Poller:
         for lease in alive:
             self._ttls_s.setdefault(lease, 0)
         self._listed = [lease for lease in alive - used if not self._ttls_s[lease]]
-        self._used.extend(sorted(used & alive, key=self._ttls_s.__getitem__))  # unknown ones first
+        # Look up unknown leases first.
+        self._used.extend(sorted(used & alive, key=self._ttls_s.__getitem__))
         pause_s = max(self._interval_s, len(alive) / _LISTED_LEASES_PER_S)
         self._list_at_s = time.monotonic() + pause_s
 

@@ -155,7 +155,7 @@ class Recorder:
         return self._member.is_compacted(revision - 1) and not self._member.is_compacted(revision)
 
     def _may_lack(self, revision: int) -> bool:
-        """Whether the watch may have left out deletions of this revision or a later one."""
+        """Whether the watch may have omitted deletions at or after this revision."""
         return self._position.drops_deletions and self._member.is_compacted(revision - 1)
 
     def _check_deletions(self) -> None:
@@ -220,6 +220,6 @@ class Recorder:
             raise WatchStalled(f"no change after revision {self._revision} arrives")
 
     def _now_ns(self) -> int:
-        """Return the current time, but never less than before, even if the clock steps back."""
+        """Return the current time. The result never decreases, even if the clock steps back."""
         self._time_ns = max(self._time_ns, time.time_ns())
         return self._time_ns

@@ -113,7 +113,7 @@ class State:
                 elif name == schema.LEASE:
                     for _, row in rows:
                         self.table.grant(*decode_lease(row)[:2])
-                elif name != schema.ALARM:  # alarms are about the old members
+                elif name != schema.ALARM:  # alarms refer to the old members
                     small.update(rows)
                 if page % _RELEASE_PAGES == 0:
                     database.release_memory()
@@ -210,7 +210,7 @@ class State:
             self.table.grant(lease, UNKNOWN_TTL_S)
         last = min(point.span.last.sequence, point.sequence + _LOOK_AHEAD_FILES) if unknown else 0
         guessed = len(unknown)
-        with suppress(Damaged):  # later files are not part of the point
+        with suppress(Damaged):  # damage in later files does not affect this restore
             for _, blocks in self._log.files(point.span.last.timeline, point.sequence, last):
                 for kind, key, value in records.decode(blocks):
                     if kind in (LEASE, LEASE_ENDED) and number(key) in unknown:

@@ -1,4 +1,4 @@
-"""Deletes the files that no point within the retention time needs."""
+"""Deletes the files that are not needed to restore any point within the retention period."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _NUMBER: Final = re.compile(r"\d{12}")  # in the name of a log file or a snapsho
 
 
 def oldest_needed(log: Log, newest: Header, cutoff_ns: int) -> Snapshot | None:
-    """Return the snapshot that a restore to `cutoff_ns` starts from, if older files can go.
+    """Return the snapshot that a restore to `cutoff_ns` starts from, if older files can be deleted.
 
     Raises Damaged if that snapshot cannot be read: then the older ones are still needed.
     """

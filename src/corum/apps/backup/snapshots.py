@@ -1,7 +1,7 @@
 """Copies a member's database into the store.
 
-The copy passes through a temporary file: only the complete database tells its revision, and a slow
-store must not make the member hold its read transaction open.
+The copy passes through a temporary file: the revision can be read only from the complete database,
+and a slow store must not make the member hold its read transaction open.
 """
 
 from __future__ import annotations
@@ -81,7 +81,8 @@ def _newest(database: Database) -> tuple[int, str]:
     last = keys.last()
     marks = [meta.get(schema.SCHEDULED_COMPACT), meta.get(schema.FINISHED_COMPACT)]
     compacted = max([1, *(main_of(mark) for mark in marks if mark)])
-    if last and last[1] and main_of(last[0]) >= compacted:  # Go's --bump-revision: an empty row
+    # Skip the empty row of Go's --bump-revision.
+    if last and last[1] and main_of(last[0]) >= compacted:
         return main_of(last[0]), fingerprint(*last)
     return compacted, ""
 
@@ -91,7 +92,8 @@ def _save_v2_keys(log: Log, member: Member, name: str) -> str:
         try:
             if not V2Keys(member.options).download(file):
                 return ""
-        except (OSError, HTTPException) as error:  # v2 has its own users; v3 must be saved anyway
+        # V2 has its own users and may refuse; v3 must still be saved.
+        except (OSError, HTTPException) as error:
             logs.get().warn("cannot read the v2 keys; this snapshot has none", error=str(error))
             return ""
         log.write(name, _blocks(file))

@@ -1,4 +1,4 @@
-"""The place where backup files are kept: the interface, and a directory that implements it."""
+"""The interface to a backup's storage, and its implementation on a directory."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _PART_AGE_MAX_S: Final = 600
 
 
 class Store(Protocol):
-    """Named files that appear whole or not at all. Every method may raise StoreUnavailable."""
+    """Stores named files atomically. Every method may raise StoreUnavailable."""
 
     def open(self, name: str) -> AbstractContextManager[IO[bytes]]:
         """Open a file for reading. Raises Damaged if it is missing."""

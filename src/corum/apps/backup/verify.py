@@ -41,7 +41,10 @@ def missing_files(log: Log, spans: list[Span]) -> Iterator[Damaged]:
 
 
 def verify(log: Log, spans: list[Span], progress: Progress = no_progress) -> Iterator[Damaged]:
-    """Read every file, replay every change, and yield what is wrong, possibly more than once."""
+    """Read every file, replay every change, and yield the errors.
+
+    An error may appear more than once.
+    """
     yield from missing_files(log, spans)
     for error in chain(_unreadable(log, spans, progress), _unrestorable(log, spans, progress)):
         if not retention.has_expired(log, error.name):

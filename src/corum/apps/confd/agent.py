@@ -31,7 +31,7 @@ class Agent:
         self._reconciler = reconciler
         self._inbox: SimpleQueue[tuple[int, Change] | Ending] = SimpleQueue()
         self._rng = Random()
-        self._watching: int | None = None  # the number of the present watch
+        self._watching: int | None = None  # the sequence number of the current watch
         self._watches = 0
         self._unwatched: set[str] = set()
         self._breaks = 0

@@ -35,7 +35,8 @@ def reload_text(command: str, src: Path, dest: Path) -> str:
 def run(command: str, timeout_ns: int) -> None:
     """Run a command. Raises CommandError unless it exits with 0 in time.
 
-    Its output goes into a file: a daemon that it starts may go on holding a pipe for ever.
+    The output goes to a file, because a daemon started by the command could keep a pipe open
+    forever.
     """
     with tempfile.TemporaryFile() as output:
         process = subprocess.Popen(

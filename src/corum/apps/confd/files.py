@@ -31,7 +31,7 @@ class FileError(Exception):
 
 
 class Attributes(NamedTuple):
-    """Permissions and owner that a file is to have."""
+    """The wanted mode and owner of a file."""
 
     mode: int
     uid: int
@@ -125,7 +125,7 @@ def _apply(handle: int, dest: Path, wanted: Attributes) -> None:
     found = os.fstat(handle)
     if (found.st_uid, found.st_gid) != (wanted.uid, wanted.gid):
         _give(handle, dest, wanted)
-    os.fchmod(handle, wanted.mode)  # after chown, which takes set-uid bits away
+    os.fchmod(handle, wanted.mode)  # after chown, which clears the set-uid bits
 
 
 def _give(handle: int, dest: Path, wanted: Attributes) -> None:

@@ -15,7 +15,7 @@ from corum.apps.confd.gotemplate.values import Slice, Strings, Struct, Value
 
 
 class Service(Struct):
-    """An SRV record, as `lookupSRV` gives it."""
+    """An SRV record, as returned by `lookupSRV`."""
 
     go_type = "*net.SRV"
     FIELDS = ("Target", "Port", "Priority", "Weight")

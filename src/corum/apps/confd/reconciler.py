@@ -47,7 +47,7 @@ class Reconciler:
     ) -> dict[str, bool | None]:
         """Update the files. Returns for each resource whether any changed, or None on failure.
 
-        All files are in their places before the first reload, and each command runs once.
+        All files are installed before the first reload, and each command runs once.
         """
         resources = list(resources)
         results = {resource.name: self._keep(resource, snapshot) for resource in resources}

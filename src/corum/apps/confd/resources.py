@@ -122,7 +122,7 @@ def parse_resource(name: str, text: str | bytes, prefix: str = "") -> tuple[Reso
 
     Raises ResourceError.
 
-    `prefix`, if any, takes the place of the resource's own.
+    A non-empty `prefix` overrides the resource's own.
     """
     try:
         document = parse_toml(text) if isinstance(text, str) else read_toml(text)

@@ -32,7 +32,8 @@ def retry_ns(failures: int, rng: Random) -> int:
 
 
 def shared_reload(resource: Resource) -> str:
-    """Return the reload command if resources can share it, or "" if it names a file."""
+    """Return the reload command if resources can share it, or "" if it refers to a specific
+    file."""
     return "" if "{{" in resource.reload_cmd else resource.reload_cmd
 
 

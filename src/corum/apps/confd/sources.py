@@ -35,7 +35,7 @@ RANGES_MAX: Final = 100
 WAIT_S: Final = 60.0
 """Timeout of one long poll of the v2 API."""
 ANY_REVISION: Final = 1 << 62
-"""The revision of a change that is newer than every snapshot."""
+"""A revision that is newer than every snapshot, for changes whose revision is unknown."""
 _NO_API: Final = "HTTP 404"
 
 
@@ -166,7 +166,10 @@ class V2Source:
         return True
 
     def read(self, roots: Sequence[str]) -> Snapshot:
-        """Read each root separately and keep the oldest index, so later changes arrive again."""
+        """Read each root separately.
+
+        The oldest index is kept, so the watch repeats any later changes.
+        """
         values: dict[str, str] = {}
         indexes: list[int] = []
         for root in roots:

@@ -224,7 +224,7 @@ class _Lookup:
         self, name: dns.name.Name, ttl_s: int, target: Question, chain: tuple[Question, ...]
     ) -> list[Record]:
         if target.name.is_subdomain(name) or target in chain or len(chain) > CHAIN_MAX:
-            return []  # a loop; a name includes its subdomains' services
+            return []  # a loop, which can occur because a name includes its subdomains' services
         self._aliases_left -= 1
         if self._aliases_left < 0:
             return []

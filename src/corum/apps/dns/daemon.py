@@ -86,7 +86,6 @@ class DnsDaemon:
             _log.info("ready", services=len(self._record_set))
 
     def close(self) -> None:
-        """Stop listening."""
         self._server.close()
         if self._http is not None:
             self._http.close()

@@ -82,7 +82,7 @@ class Holder:
                 return
             except PermissionDenied:  # write-only user: rely on the lease alone
                 return
-            except NotFound:  # etcd has lost the lease, with its data
+            except NotFound:  # etcd has lost its data, including the lease
                 lease.release()
         self._lease = None
         lease = self._client.lease(self._ttl_s, timeout_s=CALL_S)

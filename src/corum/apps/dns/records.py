@@ -30,7 +30,7 @@ LEASE_TTL_MIN_S: Final = 30
 LEASE_TTL_MAX_S: Final = 86_400
 """Defaults for values that leave fields out, and the bounds of a lease's TTL, as in CoreDNS."""
 SORT_AT_ONCE: Final = 100
-"""With at least this many new keys, a full sort is cheaper than inserting each."""
+"""From this many new keys on, sorting the whole list is cheaper than inserting each key."""
 
 
 class BadService(ValueError):

@@ -57,7 +57,8 @@ class DnsServer:
         self._datagrams.append(link)
         link.setblocking(False)
         link.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BYTES)
-        if family == socket.AF_INET6:  # as asyncio does for TCP: 0.0.0.0 has a socket of its own
+        # IPv6 only, as asyncio does for TCP: 0.0.0.0 gets its own socket.
+        if family == socket.AF_INET6:
             link.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         try:
             link.bind((host, port))

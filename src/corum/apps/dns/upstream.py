@@ -1,4 +1,4 @@
-"""Asks other name servers for names outside our zones."""
+"""Queries other name servers for names outside the served zones."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from corum.apps.dns.answers import Question, Record
 
 TIMEOUT_S: Final = 2.0
-"""Timeout of one server; then the next is asked."""
+"""How long to wait for one server before asking the next."""
 RETRY_RCODES: Final = (SERVFAIL, NOTIMP, REFUSED)
 """Response codes after which the next server is tried."""
 Address = tuple[str, int]

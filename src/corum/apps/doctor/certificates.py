@@ -1,4 +1,4 @@
-"""Finds the expiry dates of the members' certificates, this client's, and their CAs'."""
+"""Finds the expiry dates of the certificates of members, this client and their CAs."""
 
 from __future__ import annotations
 
@@ -29,7 +29,8 @@ Use = Literal["client port", "peer port", "client", "authority"]
 class Expiry:
     use: Use
     owner: str
-    """The member's name for a port, the file for the client, the subject for an authority."""
+    """A member's name for a port's certificate, the file for the client's, or the subject for a
+    CA's."""
     days: float
     """Negative if the certificate has expired."""
 
@@ -72,7 +73,7 @@ def expiries(
 ) -> list[Expiry]:
     """Return the expiry of a chain's first certificate and of each authority that it depends on.
 
-    Other authorities in a bundle do not count: an old one stays there during a rotation.
+    Other CAs in a bundle are ignored, because an old one stays there during a rotation.
     """
     if not chain:
         return []

@@ -77,7 +77,7 @@ class Cluster:
     answers: tuple[Answer, ...]
     expiries: tuple[Expiry, ...] = ()
     live: live_data.LiveData | None = None
-    """Measured only if space is short, like `largest_prefix`."""
+    """Like `largest_prefix`, this is measured only if space is short."""
     largest_prefix: str = ""
 
     @property
@@ -116,7 +116,8 @@ def look(
 ) -> Cluster:
     """Ask the endpoints in `arguments` (of `corum.Client`), then all other members.
 
-    `metrics_port`: where members show their metrics by plain HTTP, if not at their client URLs.
+    `metrics_port` is the plain HTTP port of the members' metrics, if the client URLs do not serve
+    them.
     """
     given = split(arguments["endpoints"])
     if not given:

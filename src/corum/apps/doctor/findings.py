@@ -21,7 +21,7 @@ class Finding:
     fact: str
     meaning: str
     next_steps: tuple[str, ...]
-    """Lines for a shell: commands, and comments for work on the members' machines."""
+    """Shell lines: commands to run, and comments that describe steps on the members' machines."""
 
 
 @value
@@ -29,7 +29,7 @@ class Shell:
     """The shell in which doctor runs."""
 
     options: Mapping[str, str]
-    """Connection options that were typed as flags, so that further commands need them, too."""
+    """The connection options that were given as flags. Suggested commands must repeat them."""
     variables: Collection[str]
     """Names of its environment variables. etcdctl refuses a flag whose variable is set."""
 

@@ -36,7 +36,7 @@ class LiveData:
 
 
 def recent_revision(current: int, compacted: int) -> int:
-    """Return a revision to compact at that leaves watchers the newest tenth of the history."""
+    """Return a compaction revision that keeps the newest tenth of the history for watchers."""
     return current - min((current - max(compacted, 0)) // 10, KEPT_REVISIONS_MAX)
 
 

@@ -18,7 +18,8 @@ COMMIT_S: Final = 0.025
 ROUND_TRIP_S: Final = 0.050
 """Half a heartbeat interval with the default settings."""
 OBSERVATIONS_MIN: Final = 100
-"""Samples needed for a 99th percentile. A tenth suffices if the median is ten times too slow."""
+"""The number of samples needed for a 99th percentile. A tenth of that is enough if the median is
+ten times over the limit."""
 LEADER_CHANGES_MIN: Final = 4
 LEADER_CHANGES_PER_HOUR: Final = 1
 CERTIFICATE_WARNING_DAYS: Final = 30
@@ -33,7 +34,7 @@ DISKS: Final = (
 )
 ROUND_TRIP: Final = "etcd_network_peer_round_trip_time_seconds"
 CORUM_ONLY: Final = "corum_logins_failed_total"
-"""A metric that only members of corum have."""
+"""A metric that only corum members have."""
 RENEWALS: Final = {
     "client port": "# Overwrite the files of its --cert-file and --key-file. It needs no restart.",
     "peer port": "# Overwrite its --peer-cert-file and --peer-key-file. It needs no restart.",
@@ -132,7 +133,7 @@ def leader_changes(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def descriptors(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Report members that soon cannot take new connections."""
+    """Report members that are close to their file descriptor limit."""
     for _, name, metrics in _measured(cluster):
         used, limit = metrics.total("process_open_fds"), metrics.total("process_max_fds")
         if limit and used > DESCRIPTORS_USED * limit:
@@ -161,7 +162,7 @@ def clocks(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
 
 
 def idle_flags(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
-    """Report flags that members of corum accept and ignore."""
+    """Report flags that corum members accept but ignore."""
     for answer, name, metrics in _measured(cluster):
         if CORUM_ONLY not in metrics:
             continue

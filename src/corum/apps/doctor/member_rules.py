@@ -76,7 +76,7 @@ def lost_quorum(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
     if cluster.serving or not survivors:
         return
     if any(a.is_refused and a.metrics.total("etcd_server_has_leader") for a in cluster.answers):
-        return  # the members that have refused this user have a quorum
+        return  # a member that refused this user must have a quorum
     count = sum(not status.is_learner for _, status in survivors)
     voters = [member for member in cluster.members if not member.is_learner]
     newest = max(survivors, key=lambda pair: (pair[1].raft_index, not pair[1].is_learner))[0]

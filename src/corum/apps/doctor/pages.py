@@ -26,9 +26,9 @@ class Page:
 
     metrics: Samples | None = None
     arguments: tuple[str, ...] = ()
-    """The member's command line; empty when it does not show it."""
+    """The member's command line, or empty if the member does not expose it."""
     clock_ahead_s: float | None = None
-    """How far its clock is ahead of this machine's, within a second."""
+    """How far the member's clock is ahead of this machine's, accurate to a second."""
     has_no_leader: bool = False
 
     @property
@@ -84,7 +84,7 @@ def _connect(host: str, port: int, scheme: str, tls: Tls | None) -> HTTPConnecti
 
 
 def _get(connection: HTTPConnection, path: str, status: int = 200) -> tuple[str, str]:
-    """Return the body of a page, or "" if it has another status, and the server's date."""
+    """Return a page's body and the server's date. The body is "" if the status is not `status`."""
     connection.request("GET", path)
     answer = connection.getresponse()
     body = answer.read(PAGE_BYTES_MAX).decode("utf-8", "replace")

@@ -124,10 +124,10 @@ class ClusterHistory:
     def _responses(self, create: rpc.WatchCreateRequest) -> Iterator[rpc.WatchResponse]:
         """Yield responses with events, and ask for a progress notice whenever there are none.
 
-        The pause before asking matters: old releases of etcd answer before a watch has caught up.
+        It pauses before asking, because old etcd releases answer before a watch has caught up.
         """
         progress = rpc.WatchRequest(progress_request=rpc.WatchProgressRequest())
-        self._read_at(0)  # renews an expired token, which a stream does not
+        self._read_at(0)  # a read renews an expired token; a stream does not
         stream, quiet_rounds = self._client.session.stream(methods.WATCH), 0
         try:
             stream.send(rpc.WatchRequest(create_request=create).SerializeToString())

@@ -152,7 +152,7 @@ def parse_v2(data: bytes) -> list[JsonObject]:
     if not trees or not all("node" in tree for tree in trees):
         raise ValueError("expected the .v2.json file of `corum backup restore`")
     nodes = _objects([tree["node"] for tree in trees])
-    for node in nodes:  # grows, so that the tree is read breadth first
+    for node in nodes:  # a breadth-first search: `nodes` grows during the loop
         nodes.extend(_objects(node.get("nodes", [])))
         _string("value", node.get("value", ""))
         key = _string("key", node.setdefault("key", "/"))

@@ -76,7 +76,6 @@ class MetadataDaemon:
                 tasks.create_task(follower.run())
 
     def close(self) -> None:
-        """Stop listening."""
         self._http.close()
 
     @property

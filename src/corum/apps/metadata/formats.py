@@ -22,7 +22,8 @@ OFFERS: Final = {
     "text/yaml": YAML,
     "text/x-yaml": YAML,
 }
-"""Content types that clients may name in Accept. The first one is for clients that accept any."""
+"""Content types that clients may name in Accept. The first is the default for clients that accept
+any type."""
 READS: Final = ("GET", "HEAD")
 SUFFIXES: Final = {".txt": TEXT, ".json": JSON, ".yaml": YAML, ".yml": YAML}
 

@@ -51,7 +51,7 @@ class Writer:
         path = "/".join([self._state.roots[what], *parts])
         if path:
             await self._write(what, [delete(path), delete(f"{path}/", prefix=True)])
-        else:  # all keys but Metad's own
+        else:  # delete all keys except Metad's internal ones
             await self._write(what, [delete("/", OWN), delete(f"{OWN[:-1]}0", "0")])
 
     async def put_rules(self, rules: Mapping[str, Sequence[PathRule]]) -> None:

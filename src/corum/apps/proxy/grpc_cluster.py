@@ -67,7 +67,7 @@ class ProxyRegistry:
         ]
         return rpc.MemberListResponse(members=members).SerializeToString()
 
-    # ---- our entry
+    # ---- this proxy's registration
 
     @property
     def due_ns(self) -> int | None:
@@ -97,7 +97,7 @@ class ProxyRegistry:
             text = "registered session with lease"
             self._parts.logger("info", text, addr=self._address, lease_ttl=self._ttl_s)
 
-    # ---- calls of our own
+    # ---- the proxy's own calls
 
     def _own(self, path: str, request: Any, ended: Any) -> None:
         message = request.SerializeToString()

@@ -21,7 +21,7 @@ from corum.values import NS_PER_S
 SERIALIZABLE: Final = b"\x38\x01"
 """The encoded `serializable` field. Only a hint, since a key may contain the same bytes."""
 PLAIN: Final = ("/etcdserverpb.KV/Compact",)
-"""Calls that concern no key."""
+"""Calls that involve no key."""
 GIVE_UP_NS: Final = 30 * NS_PER_S
 """Timeout of writes without a deadline whose keys another proxy owns."""
 STALE_ROUNDS: Final = 5
@@ -107,7 +107,8 @@ class KeyValues:
         """Cache and deliver a response. With `ordered`, a stale one is retried instead."""
         parts = self.parts
         if revision < min(passing.newest, self.newest):
-            if passing.is_linearizable():  # only a restore from a backup explains that
+            # Only a restore from a backup makes a linearizable read go back.
+            if passing.is_linearizable():
                 self.cache, self.newest = RangeCache(), revision
                 self.cache.wrote(revision)
             elif self._ordered:
@@ -121,7 +122,7 @@ class KeyValues:
         parts.answer(passing.call, passing.method, answer)
 
     def _notices_all(self) -> bool:
-        """Whether all calls that were in flight at the cache's first use have ended."""
+        """Whether all calls that were in flight when the cache was first used have ended."""
         if self._unnoticed:
             is_over = self.parts.upstream.is_over
             self._unnoticed = [ask for ask in self._unnoticed if not is_over(ask)]
@@ -233,7 +234,7 @@ class _ForwardedCall:
                     errors.PERMISSION_DENIED,
                 ):
                     self._is_plain = True
-                    self.send()  # a plain range is repeatable and needs no permission to write
+                    self.send()  # a plain range is safe to retry and needs no write permission
                     return
             else:
                 found = leasing.answered(plan, answer, revision, self._try_again)
@@ -247,7 +248,7 @@ class _ForwardedCall:
             self._kv.answered(self, revision, answer)
 
     def is_linearizable(self) -> bool:
-        """Whether the answer must reflect all writes that ended before the call began."""
+        """Whether the read must reflect all writes that finished before it began."""
         path = METHODS[self.method][0]
         if path == f"{_KV}Range":
             return not rpc.RangeRequest.FromString(self.message).serializable

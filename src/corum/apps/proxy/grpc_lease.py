@@ -21,19 +21,19 @@ WAITING_MAX: Final = 100_000
 """Maximum unanswered renewals on one upstream stream."""
 REOPEN_NS: Final = 100 * NS_PER_MS
 GIVE_UP_NS: Final = 5 * NS_PER_S
-"""After this long without an answer from any member, clients are sent elsewhere."""
+"""If no member answers for this long, the clients' streams are ended so that they try elsewhere."""
 _BROKEN: Final = ("error reading from server", "transport is closing", "the connection is draining")
 
 
 StreamKey = tuple[str | None, bool]
-"""The caller's token, and whether it demands a leader."""
+"""The caller's token, and whether it requires a leader."""
 
 
 class Renewals:
     """Manages the clients' LeaseKeepAlive streams."""
 
     def __init__(self, parts: Parts, method: int) -> None:
-        """`method`: LeaseKeepAlive's index, for the metrics."""
+        """`method` is the LeaseKeepAlive method's index, for the metrics."""
         self._parts = parts
         self._method = method
         self._keys: dict[int, StreamKey] = {}  # each client's upstream stream

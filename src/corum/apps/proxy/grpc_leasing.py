@@ -72,7 +72,7 @@ class LeasingKV:
             self._own(TXN, order)
 
     def _own(self, path: str, message: bytes) -> None:
-        """Repeat one of the proxy's own calls until a member answers: others depend on it."""
+        """Retry an internal call until a member answers, because other proxies depend on it."""
 
         def ended(code: int, text: str, answer: bytes) -> None:
             if code in (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED):

@@ -1,4 +1,4 @@
-"""HTTP pages of the gRPC proxy: metrics and health, the cluster's and its own.
+"""Serves the gRPC proxy's HTTP endpoints: metrics and health, of the cluster and of the proxy.
 
 | path | answer |
 |---|---|
@@ -39,7 +39,7 @@ class Pages:
     """Serves the proxy's HTTP endpoints, querying members where needed."""
 
     def __init__(self, parts: Parts, itself: _transport.Channel | None, *, profile: bool) -> None:
-        """`itself`: a channel to the proxy's own advertised address."""
+        """`itself` is a channel to the proxy's own advertised address."""
         self._parts = parts
         self._itself = itself
         self._profile = profile

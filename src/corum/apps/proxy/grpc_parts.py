@@ -67,7 +67,7 @@ class Parts:
         self.streams: dict[int, Stream] = {}
         """Upstream streams, by call id."""
         self.clients: dict[int, UnaryCall] = {}
-        """Unary calls under way, by the client's call."""
+        """Unary calls in flight, by the client's call id."""
         self.open: dict[int, int] = {}
         """The method of each open bidirectional client stream, by call id."""
         self._metadata: dict[Meta, Metadata] = {}

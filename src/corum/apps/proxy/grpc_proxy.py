@@ -4,7 +4,7 @@
                                 │                        │
                                 └── everything else ─────┴─▶ Upstream ─▶ members
 
-One thread, one loop. A message that needs no change passes as the bytes it came as.
+Everything runs in one event loop. Messages that need no change are forwarded without decoding.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class ServerStream:
             self._parts.transport.hold(self.call, True)
 
     def resume(self) -> None:
-        """Resume, since the client has read its queue."""
+        """Resume the upstream stream, because the client has caught up."""
         self._is_held = False
         self._parts.transport.hold(self.call, False)
 
@@ -152,7 +152,7 @@ class GrpcProxy:
             return self._pass_auth
         return self._pass
 
-    # ---- unary calls, and streams of servers
+    # ---- unary and server-streaming calls
 
     def _pass(self, call: int, method: int, message: bytes, meta: Meta) -> None:
         self._parts.forward(call, method, message, meta, None)
@@ -294,7 +294,8 @@ class GrpcProxy:
         ask = self._parts.clients.pop(call, None)
         relayed = self._server_streams.pop(call, None)
         if ask is not None:
-            if ask.ended is None:  # otherwise it must finish, so that the cache sees a write
+            # A call with a callback must finish, so that the cache sees its write.
+            if ask.ended is None:
                 self._parts.upstream.give_up(ask)
         elif relayed is not None:
             self._parts.streams.pop(relayed.call, None)

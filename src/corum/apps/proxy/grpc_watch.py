@@ -2,9 +2,9 @@
 
     clients' streams ─▶ Sharing ─▶ broadcasts ─▶ feeds ─▶ etcd's Watch
 
-A *feed* is a Watch call to a member that carries broadcasts. There is one for each token in whose
-name broadcasts were asked for, and for clients that demand a leader. When its member goes away it
-is opened anew at another one, and its broadcasts go on where they were: clients notice nothing.
+A *feed* is a Watch call to a member that carries broadcasts. Each client token has its own feed,
+and so do clients that require a leader. If its member fails, the feed is reopened at another one
+and its broadcasts resume, without the clients noticing.
 """
 
 from __future__ import annotations
@@ -33,14 +33,17 @@ FeedKey = tuple[str | None, bool]
 
 
 class Feed:
-    """One Watch call to a member. `asked`: broadcasts whose creation it has not confirmed yet."""
+    """One Watch call to a member.
+
+    `asked` holds the broadcasts that the member has yet to confirm.
+    """
 
     __slots__ = ("_watches", "asked", "broadcasts", "call", "index", "key", "progress")
 
     def __init__(self, watches: Watches, key: FeedKey) -> None:
         self._watches = watches
         self.key = key
-        self.call = 0  # 0: to be opened
+        self.call = 0  # 0 while the feed is not open
         self.index = 0
         self.broadcasts: dict[int, Broadcast] = {}
         self.asked: deque[Broadcast] = deque()
@@ -77,7 +80,7 @@ class Watches:
     """Manages clients' Watch calls and the upstream feeds."""
 
     def __init__(self, parts: Parts, method: int) -> None:
-        """`method`: Watch's index, for the metrics."""
+        """`method` is the Watch method's index, for the metrics."""
         self._parts = parts
         self._method = method
         self._sharing = Sharing()
@@ -188,7 +191,8 @@ class Watches:
             message = response.SerializeToString()
         if response.canceled:
             feed.broadcasts.pop(broadcast.id, None)
-            if response.compact_revision:  # or it stays and blocks the feed's progress reports
+            # Cancel it, or it would block the feed's progress reports.
+            if response.compact_revision:
                 self._cancel(feed, broadcast)
             if response.created and may_need_token(response.cancel_reason):
                 self._disconnect(broadcast, errors.UNAVAILABLE, response.cancel_reason)
@@ -201,7 +205,7 @@ class Watches:
         self._sharing.received(broadcast, response, message)
 
     def _disconnect(self, broadcast: Broadcast, code: int, text: str, _: bytes = b"") -> None:
-        """After an error, make the clients of a broadcast reconnect: only they can log in again."""
+        """Disconnect a broadcast's clients after an error, because only they can log in again."""
         if code:
             for watcher in broadcast.watchers:
                 self._end(watcher.stream.call, errors.UNAVAILABLE, text)
@@ -260,7 +264,7 @@ class Watches:
             for broadcast in feed.broadcasts.values():
                 self._ask(feed, broadcast)
 
-    # ---- inside
+    # ---- internals
 
     def _feed_of(self, broadcast: Broadcast) -> Feed:
         key = (broadcast.spec.token, broadcast.spec.needs_leader)

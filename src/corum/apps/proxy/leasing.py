@@ -1,13 +1,13 @@
 """`--experimental-leasing-prefix`: serves reads of owned keys from the proxy's memory. Pure.
 
-A proxy may keep a key's value while it owns the entry `<prefix><key>` in etcd, under the lease of
+A proxy may cache a key's value while it owns the entry `<prefix><key>` in etcd, under the lease of
 its session. It writes in a transaction that fails if another proxy owns one of the keys. In that
 case it marks the entry REVOKE, the owner drops the value and deletes the entry, and the write is
 repeated. The entries are compatible with Go's `clientv3/leasing`. Writes that do not go through
 such a proxy are not noticed.
 
     read:   owned and known ─▶ answered here;  owned ─▶ Range;  else ─▶ Txn(Range, and own it)
-    write:  Txn(if nobody else owns its keys, then the write, else who does)
+    write:  Txn(if no other proxy owns its keys, write; else return the owners)
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ LATER: Final = 1 << 63
 """Placeholder for a future revision that is not known yet."""
 ANSWERS_MAX: Final = 8  # cached responses per key: full, keys only, count only, ...
 ANSWER_BYTES_MAX: Final = 128 << 10
-AFTER_REVOKE_NS: Final = 2 * NS_PER_S  # as in etcd: the other proxy may write again
+AFTER_REVOKE_NS: Final = 2 * NS_PER_S  # as in etcd, leaves the other proxy time to write again
 AFTER_FAILURE_NS: Final = 10 * NS_PER_S
 """A write with an unknown outcome may still be applied this much later."""
 REVOKE: Final = b"REVOKE"

@@ -19,7 +19,7 @@ BYTES_MAX: Final = 256 << 20
 SHARE_MAX: Final = 8
 """A single response may take at most 1/SHARE_MAX of the cache."""
 CONFIRMED_NS: Final = NS_PER_S
-"""How long a member's answer counts as proof that the caller may read it."""
+"""For how long a member's answer proves that the caller has read permission."""
 
 
 @value
@@ -136,7 +136,7 @@ class RangeCache:
         for question in list(self._answers):
             self._forget(question)
 
-    # ---- inside
+    # ---- internals
 
     def _of_group(self, group: Group) -> set[Question]:
         return self._ranges[group]

@@ -3,8 +3,8 @@
 Only reachable members with the best (lowest) priority are used, in proportion to their weights.
 Unweighted members are used round robin, and share 1% of the connections if others have weights.
 
-Go's gateway intends the same, but never picks the last of several weighted members, and includes
-members of worse priority in the round robin.
+Go's gateway aims for the same behaviour, but never picks the last of several weighted members, and
+includes members of worse priority in the round robin.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from random import Random
 from typing import Final
 
 SMALL_CHANCE: Final = 100
-"""One connection in this many goes to members without weight while others have one."""
+"""If some members have a weight, one connection in this many goes to those without one."""
 
 
 class Target:

@@ -48,7 +48,7 @@ def look_up(host: str, port: int) -> Addresses:
 
 
 class End:
-    """One socket of a connection; `other` is the one that its bytes go to."""
+    """One socket of a connection. Its input is forwarded to `other`."""
 
     __slots__ = ("_backlog", "_gateway", "_interest", "_is_finished", "_sock", "other")
 
@@ -211,7 +211,7 @@ class TcpGateway:
         self._asked_ns: dict[Target, int] = {}
         self._names = ThreadPoolExecutor(1, "corum-names")
         self._dials: dict[Dial, None] = {}  # the oldest first
-        self._is_full = False  # no descriptors left: nobody is accepted until the next tick
+        self._is_full = False  # out of descriptors: accepting is paused until the next tick
         self._wakeup_reader, self._wakeup_writer = socket.socketpair()
         self._is_stopped = False
         self.ends: set[End] = set()
@@ -298,7 +298,8 @@ class TcpGateway:
                 client, _ = self._listener.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
-            except OSError as error:  # no descriptors left: others wait in the system's backlog
+            # Out of descriptors: further connections wait in the system's backlog.
+            except OSError as error:
                 self._logger("warn", "failed to accept connections", error=str(error))
                 self.watch(self._listener, READ, 0, self._accept)
                 self._is_full = True

@@ -98,7 +98,7 @@ class Upstream:
         self._channels = channels
         self.endpoints = tuple(endpoints)
         self._balancer = Balancer(len(endpoints))
-        self._failing: set[int] = set()  # members that have not served since they failed
+        self._failing: set[int] = set()  # members that have not answered since their last failure
         self._turn = 0
         gathered, self._gathered = self._gathered, []
         for ask in gathered:
@@ -112,7 +112,7 @@ class Upstream:
         """Return the channel to the next member in turn."""
         return self.channel(self._pick()[0])
 
-    # ---- whose turn it is
+    # ---- choosing a member
 
     def _pick(self) -> tuple[int, int]:
         """Return the next member's index and its remaining backoff."""

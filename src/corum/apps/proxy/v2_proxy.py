@@ -1,8 +1,8 @@
 """`--proxy on|readonly`: forwards v2 requests to a cluster without joining it.
 
-Endpoints are the members' client URLs, asked of their peer URLs every `--proxy-refresh-interval`
-and kept in `<data-dir>/proxy/cluster`, so that a restart finds a cluster that has moved since. An
-endpoint that failed is left alone for `--proxy-failure-wait`.
+The endpoints are the members' client URLs. They are fetched from the peer URLs every
+`--proxy-refresh-interval` and saved in `<data-dir>/proxy/cluster`, so that a restart finds a
+cluster that has moved since. An endpoint that failed is avoided for `--proxy-failure-wait`.
 """
 
 from __future__ import annotations

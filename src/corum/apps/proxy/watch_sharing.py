@@ -10,12 +10,12 @@ caught up is merged into the main broadcast.
                                                             ▼                    │
                                                           parked ──(unblocked)───┘
 
-A watcher knows the next revision it needs. One that is ahead of its broadcast gets events from
-there on only; the broadcast's other watchers get etcd's bytes as they came, but for the watcher's
-id. Nothing is queued for a slow client: its watchers leave their broadcasts and begin again where
-they were.
+A watcher knows the next revision it needs. One that is ahead of its broadcast skips the earlier
+events. The other watchers get etcd's bytes unchanged, except for the watch id. Nothing is queued
+for a slow client: its watchers leave their broadcasts and later resume where they stopped.
 
-Effects gather in `responses`, `wanted` and `unwanted`; the shell takes them after each batch.
+Effects accumulate in `responses`, `wanted` and `unwanted`; `grpc_watch` takes them after each
+batch.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class Spec:
 
 
 class Broadcast:
-    """One watch at etcd. `next`: the revision that it delivers next."""
+    """One upstream watch. `next` is the next revision that it delivers."""
 
     __slots__ = ("ahead", "id", "level", "next", "spec", "target")
 
@@ -66,7 +66,8 @@ class Broadcast:
         self.spec = spec
         self.next = start
         self.target = (
-            target  # etcd's revision when the broadcast began: beyond it, it is up to date
+            # Etcd's revision when the broadcast began; once past it, the broadcast is up to date.
+            target
         )
         self.level: dict[Watcher, None] = {}  # watchers that need every event
         self.ahead: dict[Watcher, None] = {}  # watchers that start at a later revision
@@ -148,8 +149,8 @@ class Sharing:
         self.watchers_total = 0  # watchers attached to a broadcast
         self.events_shared = 0
         self._groups: dict[Spec, Group] = {}
-        self.revision = 0  # newest one seen in any answer
-        self._head = b"\x0a\x00"  # the header that came with it; Go's client needs one
+        self.revision = 0  # the newest revision seen in any response
+        self._head = b"\x0a\x00"  # that response's header, because Go's client needs one
         self._numbers = 0
         self._blocked = 0
 
@@ -240,7 +241,7 @@ class Sharing:
                 self.responses.append((stream.call, head + watcher.field + body))
             stream.watchers.clear()
 
-    # ---- requests, when it is their turn
+    # ---- processing queued requests
 
     def _take_turns(self, stream: Stream) -> None:
         queue = stream.queue

@@ -76,7 +76,7 @@ def _log_in(arguments: dict[str, Any]) -> dict[str, Any]:
 
 
 class _Connection(HTTPConnection):
-    """Reaches every kind of client URL: TCP or Unix socket, with or without TLS."""
+    """An HTTP connection to any kind of client URL: TCP or Unix socket, with or without TLS."""
 
     def __init__(self, endpoint: str, tls: Tls | None, timeout_s: float) -> None:
         self._url = url = parse(target(endpoint, tls=tls is not None))

@@ -40,7 +40,8 @@ class Traffic:
     def read(self) -> JsonObject:
         """Return all members' rows. Raises ReportError if no member reports."""
         with ThreadPoolExecutor() as pool:
-            # The given endpoints may work where advertised URLs do not, as through a tunnel.
+            # The given endpoints may work where the advertised URLs do not, for example through a
+            # tunnel.
             answers = dict(zip(self._given, pool.map(self._fetch, self._given), strict=True))
             known = _by_member(answers)
             urls = [m.clientURLs[0] for id_, m in self._advertised.items() if id_ not in known]

@@ -1,7 +1,8 @@
 """`etcdctl check perf` and `check datascale`: load tests that report PASS or FAIL.
 
-perf offers writes at a fixed rate for a minute and rates throughput, slowest request and spread.
-datascale writes a number of keys and tells by how much the server's memory has grown.
+perf offers writes at a fixed rate for a minute and judges the throughput, the slowest request and
+the spread of latencies. datascale writes a number of keys and reports how much the server's memory
+has grown.
 """
 
 from __future__ import annotations
@@ -91,7 +92,7 @@ class Writers:
     def run(self, allowed: Callable[[float], int], end_s: float, total: int) -> float:
         """Write for `end_s` seconds or `total` puts, and return the elapsed seconds.
 
-        allowed: gives the number of puts that may have begun after a time in seconds.
+        `allowed(seconds)` returns how many puts may have started by then.
         """
         begin = monotonic()
         asyncio.run(self._run(allowed, begin, end_s, total))

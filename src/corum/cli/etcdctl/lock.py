@@ -195,7 +195,7 @@ def elect(invocation: Invocation) -> int:
 
 
 def _observe(context: Context, prefix: bytes) -> None:
-    """Print the present leader and every later one, and each of its proposals."""
+    """Print the current leader and every later one, with each value that they proclaim."""
     request = rpc.RangeRequest(
         key=prefix,
         range_end=prefix_end(prefix),

@@ -68,7 +68,7 @@ def _destination(context: Context, endpoint: str) -> Session:
 
 
 class Mirror:
-    """Copies keys to the destination. `count` is the number of operations done there."""
+    """Copies keys to the destination. `count` is the number of operations applied to it."""
 
     def __init__(self, context: Context, destination: Session) -> None:
         values = context.values

@@ -233,7 +233,7 @@ def _line_thread(
         if error.text:
             _complain(f"Error: {error.text}")
         sys.stdout.flush()
-        os._exit(error.code)  # the input still blocks the main thread
+        os._exit(error.code)  # exit directly, because the main thread is blocked reading input
 
 
 # Output --------------------------------------------------------------------------------------

@@ -98,7 +98,8 @@ def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float)
         target.create()
         if target.wal.exists():
             target.wal.rmdir()  # `Wal.create` creates it atomically
-        log = read_log(source)  # first: the backend must not be older than the snapshot
+        # Read the log first, so that the backend is not older than the snapshot.
+        log = read_log(source)
         if source.backend.exists() or not source.bbolt.exists():
             index = _copy_lmdb(source, target, who, with_v3=with_v3)
         else:

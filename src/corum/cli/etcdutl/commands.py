@@ -1,4 +1,4 @@
-"""The table of etcdutl's commands and flags. Texts as etcd 3.7 has them."""
+"""The table of etcdutl's commands and flags, with the help texts of etcd 3.7."""
 
 from __future__ import annotations
 

@@ -2,8 +2,8 @@
 
 The copy is the same member, with the same ids, vote and membership. Keys go into a bbolt file, and
 v2 keys and members into a snapshot at the backend's index. Only later entries stay in the log,
-unchanged, because the member may have acknowledged them to its leader. This spares Go etcd from
-replaying entries that only corum or etcd up to 3.5 understands.
+unchanged, because the member may have acknowledged them to its leader. So Go etcd need not replay
+entries that only corum or etcd up to 3.5 understands.
 """
 
 from __future__ import annotations
@@ -141,8 +141,8 @@ class V2Replay:
             self._put(_VERSION, request.cluster_version_set.ver)
 
     def agree(self, rows: Rows) -> None:
-        """Correct the member list from the backend: the log may be missing or hold refused changes.
-        Values that are already set are not written again."""
+        """Correct the member list from the backend: the log may be incomplete or hold refused
+        changes. Values that are already set are not written again."""
         members = [Member.from_json(row) for row in rows.get(schema.MEMBERS, {}).values()]
         wanted = dict(_raft_attributes(member) for member in members)
         wanted |= dict(_attributes(m.id, m.name, m.client_urls) for m in members if m.started)

@@ -136,7 +136,7 @@ def plan(current: Version, target: Version) -> Iterator[Version]:
         )
     while current != target:
         step = (current[0], current[1] + (1 if current < target else -1))
-        beyond = max(current, step)  # the version whose changes are made or taken back
+        beyond = max(current, step)  # the version whose schema changes are applied or undone
         if not OLDEST < beyond <= NEWEST:
             raise Refused(
                 f'cannot create migration plan: version "{_full(beyond)}" is not supported'

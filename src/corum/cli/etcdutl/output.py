@@ -20,7 +20,7 @@ FORMATS: Final = ("simple", "json", "fields", "table")
 
 @value
 class Shown:
-    """One thing to print: its name in each format, and its value."""
+    """One output value, with its name in each format."""
 
     heading: str  # column heading in the table format
     field: str

@@ -77,7 +77,8 @@ class Restore:
         )
         log.info("restoring snapshot")
         self._check_snapshot()
-        self._check_places(data)  # again: a member may have started during the long check
+        # Check again: a member may have started during the slow verification.
+        self._check_places(data)
         is_new = not data.path.exists()
         try:
             self._write(data, first)

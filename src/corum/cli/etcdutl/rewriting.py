@@ -1,6 +1,6 @@
 """Edits a few rows in a stopped member's backend, either bbolt or LMDB.
 
-bbolt is written as a whole and put in place of the old file; LMDB is changed in one transaction.
+A bbolt file is rewritten and replaces the old one; LMDB is changed in one transaction.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Lets a member announce on its peer URLs, with its peer TLS, that it has no data.
 
-A silent member may be a survivor that is down, so silence never proves that a cluster is new.
+A member that does not answer may be down and still have data, so only this announcement proves that
+a cluster is new.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ class Replacement:
         new = view.at(urls)
         named = [m for m in view.members if old in (m.name, f"{m.member_id:x}")]
         old_ids = {member.member_id for member in named if member != new}
-        # The record outlives the replacement, and a later member may have the old name.
+        # The record is kept after the replacement, and a later member may reuse the old name.
         is_resumed = (recorded_id in old_ids and new is not None) if old_ids else recorded_id != 0
         self._old_id = recorded_id if is_resumed else self._identify(named, new, name)
         listed = view.by_id(self._old_id)

@@ -1,11 +1,13 @@
 """`corum member run`: gives a data directory an identity in the cluster, then becomes `etcd`.
 
-Every path ends with creating the log, which is atomic, so etcd always starts as after a restart.
-Until then each attempt begins from what the disk and the cluster show, so a kill does no harm.
+Every path ends by creating the log atomically, so etcd always starts as if restarted. Until then
+each attempt works only from the state of the disk and the cluster, so the command can be killed
+safely.
 
 A bootstrap has two phases. A member agrees when all others say that they have no data, and records
-that in a file. It starts when all others have agreed, or one of them runs. The file proves to a
-late member that it has never voted; without it, it could not tell itself from a wiped member.
+that in a file. It starts when all others have agreed, or one of them runs. For a member that starts
+late, the file proves that it has never voted. Without the file it would look like a member that
+lost its data.
 """
 
 from __future__ import annotations
@@ -114,7 +116,8 @@ class Start:
         if _is_void(answers, found.cluster_id, found.member_id):
             reason = "the log holds no data, and the cluster does not expect this member"
             found = local_data.Examined("damaged", reason)
-        # With a shortened log, this member could elect another that lacks acknowledged writes.
+        # With a truncated log, this member could vote for a candidate that lacks acknowledged
+        # writes.
         votes_alone = found.is_alone or is_forced
         if found.state == "good" or (found.state == "doubtful" and votes_alone):
             _log.info("starting with the existing data", member_id=f"{found.member_id:x}")
@@ -320,7 +323,8 @@ def _is_void(answers: Answers, cluster: int, member: int) -> bool:
 
 
 def _own_tls(port: tls.PortTls | None) -> Tls | None:
-    """Return the member's own certificates as a client's, for starts without TLS options."""
+    """Return the member's certificates as client TLS settings, for use if no TLS options are
+    given."""
     return port and Tls(
         ca_file=port.ca_file or None,
         cert_file=port.client_cert_file,

@@ -1,7 +1,7 @@
 """The client: keys, transactions, watches, leases, members, maintenance, authentication.
 
-Every method may raise the exceptions of `corum.client.errors` and takes `timeout_s`, seconds for
-the whole call with its retries (default: the client's own; None: for ever).
+Every method may raise the exceptions of `corum.client.errors` and takes `timeout_s`, the time limit
+for the whole call including retries. It defaults to the client's timeout; None means no limit.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
         TxnResult,
     )
 
-SCAN_KEYS = 1_000  # in one page
+SCAN_KEYS = 1_000  # keys per page
 KEEPALIVE_S = 10.0  # a dead connection is detected within this plus six seconds
 
 
@@ -355,7 +355,7 @@ class AsyncClient:
     async def move_leader(self, member_id: int, *, timeout_s: float | None = DEFAULT) -> None:
         """Make another member the leader.
 
-        Only the leader accepts this request, so it is looked for among the endpoints.
+        Only the leader accepts this request, so the client looks for it among the endpoints.
         """
         request = rpc.MoveLeaderRequest(targetID=member_id)
         try:

@@ -91,7 +91,7 @@ class AsyncLease:
         return response.TTL
 
     async def revoke(self, *, timeout_s: float | None = DEFAULT) -> None:
-        """End the lease and delete its keys. It is no error if the lease is gone already.
+        """End the lease and delete its keys. It is not an error if the lease is already gone.
 
         Does nothing in a forked child; `client.revoke(lease.lease_id)` works there, too.
         """
@@ -153,7 +153,7 @@ class LeaseRenewer:
         if background is not None:
             await background.aclose()
 
-    # The stream's side -----------------------------------------------------------------------
+    # Called by the stream --------------------------------------------------------------------
 
     def received(self, stream: Stream, message: bytes) -> None:
         self._mailbox.put((stream, message))
@@ -161,7 +161,7 @@ class LeaseRenewer:
     def ended(self, stream: Stream, error: RpcError | None) -> None:
         self._mailbox.put((stream, error or RpcError(14, "the stream was closed")))
 
-    # The background --------------------------------------------------------------------------
+    # Background renewal ----------------------------------------------------------------------
 
     async def _run(self, session: Session) -> None:
         while True:

@@ -366,7 +366,7 @@ class Stream:
         self._transport.cancel(self._call)
         self.ended(RpcError(1, "canceled"))
 
-    # The network's side ----------------------------------------------------------------------
+    # Called by the network -------------------------------------------------------------------
 
     def received(self, message: bytes) -> int:
         """Queue a message and return the number of unread bytes."""

@@ -1,7 +1,7 @@
 """Sends calls to a cluster, with failover, safe retries and authentication.
 
-A session knows methods and messages but not what they mean; the client and the commands are built
-on it. Decisions are made by the pure modules `balancer` and `retry`; this one waits and sends.
+A session does not interpret the messages; the client and the commands are built on it. The pure
+modules `balancer` and `retry` make the decisions, and this module does the I/O.
 """
 
 from __future__ import annotations
@@ -244,7 +244,7 @@ class Session:
         return True
 
     def learn(self, endpoints: Iterable[str]) -> None:
-        """Use these endpoints besides those that the session was given.
+        """Use these endpoints in addition to the configured ones.
 
         Endpoints that were learnt earlier and are not among them are dropped.
         """
@@ -367,7 +367,7 @@ class Session:
         return None
 
     def why(self) -> str:
-        """Return the reason why streams are not answered."""
+        """Return the reason why streams are failing."""
         return str(self.trouble) or f"{', '.join(self.endpoints)}: {NO_ANSWER}"
 
     def works(self, index: int) -> None:
@@ -376,11 +376,11 @@ class Session:
         self.trouble.clear()
         self.was_reached = True
 
-    # Inside ----------------------------------------------------------------------------------
+    # Internals -------------------------------------------------------------------------------
 
     def _decide(self, error: RpcError, *, repeatable: bool, renewable: bool) -> int:
         if error.text == retry.LEARNER and (self.reaches_voters or len(self.endpoints) > 1):
-            return retry.ELSEWHERE  # a learner refuses a call before it does anything
+            return retry.ELSEWHERE  # a learner refuses a call before executing any of it
         return retry.decide(
             error.code,
             error.text,

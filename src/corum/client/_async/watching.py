@@ -60,7 +60,8 @@ class Watching:
         self._logins = 0
         self._token: str | None = None
         self._was_interrupted = False
-        self._unverified: int | None = None  # revision of the member that has created the watch
+        # The revision of the member that created the watch, until it is verified.
+        self._unverified: int | None = None
         self._failure: ClientError | None = None
         self._first: Response | None = None
         self._begin()
@@ -133,7 +134,7 @@ class Watching:
         """Request a progress notification, which arrives as a response without events."""
         self._watches.request_progress()
 
-    # The stream's side -----------------------------------------------------------------------
+    # Called by the stream --------------------------------------------------------------------
 
     def arrived(self, head: rpc.WatchResponse, events: Sequence[RawEvent], size_bytes: int) -> bool:
         """Buffer a response. Returns False and drops it if the watch is closed or full."""
@@ -147,7 +148,7 @@ class Watching:
         """Note that the watch has left the stream; permanently if `failure` is set."""
         self._mailbox.put(failure)
 
-    # Inside ----------------------------------------------------------------------------------
+    # Internals -------------------------------------------------------------------------------
 
     async def _step(self, end_ns: int) -> Response | None:
         """Process the next item in the mailbox. Returns a response if there is one."""

@@ -92,7 +92,7 @@ class Lease:
         return response.TTL
 
     def revoke(self, *, timeout_s: float | None = DEFAULT) -> None:
-        """End the lease and delete its keys. It is no error if the lease is gone already.
+        """End the lease and delete its keys. It is not an error if the lease is already gone.
 
         Does nothing in a forked child; `client.revoke(lease.lease_id)` works there, too.
         """
@@ -154,7 +154,7 @@ class LeaseRenewer:
         if background is not None:
             background.close()
 
-    # The stream's side -----------------------------------------------------------------------
+    # Called by the stream --------------------------------------------------------------------
 
     def received(self, stream: Stream, message: bytes) -> None:
         self._mailbox.put((stream, message))
@@ -162,7 +162,7 @@ class LeaseRenewer:
     def ended(self, stream: Stream, error: RpcError | None) -> None:
         self._mailbox.put((stream, error or RpcError(14, "the stream was closed")))
 
-    # The background --------------------------------------------------------------------------
+    # Background renewal ----------------------------------------------------------------------
 
     def _run(self, session: Session) -> None:
         while True:

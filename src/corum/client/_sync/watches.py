@@ -80,7 +80,7 @@ class Watches:
     def abandon(self, watching: Watching) -> None:
         """Like `leave`, but without the guard, which a finalizer must not take.
 
-        The watch is removed here when the server confirms.
+        The watch is removed once the server confirms the cancellation.
         """
         stream = self._stream
         number = self._numbers.get(watching)
@@ -112,7 +112,7 @@ class Watches:
         for watching in everybody:
             watching.parted(None)
 
-    # The stream's side -----------------------------------------------------------------------
+    # Called by the stream --------------------------------------------------------------------
 
     def received(self, stream: Stream, message: bytes) -> None:
         try:
@@ -135,7 +135,7 @@ class Watches:
                 watching = self._members[response.watch_id]
                 if response.canceled:
                     del self._members[response.watch_id], self._numbers[watching]
-                    if response.compact_revision:  # uncancelled, it would block progress reports
+                    if response.compact_revision:  # cancel it, or it would block progress reports
                         self._cancel(stream, watching, response.watch_id)
                     watching.arrived(response, events, size)
                 elif not watching.arrived(response, events, size):

@@ -133,8 +133,7 @@ class Connections:
     ) -> Answer:
         """Send one request. Raises FAILURES, among them NeverSent and TimeoutError.
 
-        An idle connection that the member has closed meanwhile is replaced, where the call can be
-        repeated without harm (GET).
+        If the member has closed an idle connection, a GET is retried on a new one.
         """
         parts = urlsplit(url)
         if parts.scheme not in ("http", "https"):

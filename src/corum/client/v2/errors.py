@@ -89,7 +89,7 @@ class EtcdClusterIdChanged(EtcdException):
 
 
 class EtcdLockExpired(EtcdException):
-    """The lock ran out before it was renewed."""
+    """The lock expired before it was renewed."""
 
 
 _BY_CODE: Final[dict[int, type[EtcdException]]] = {

@@ -1,4 +1,4 @@
-"""The result of a v2 call: a node of the tree and the change of it. Pure."""
+"""The result of a v2 call: a node of the tree, and the action on it."""
 
 from __future__ import annotations
 

@@ -24,11 +24,10 @@ if TYPE_CHECKING:
 
 
 class AsyncBarrier:
-    """A gate: while it is held, callers of `wait` are blocked.
+    """A barrier that blocks callers of `wait` while it is held.
 
-    Guarantees: `wait` returns at the first moment at or after its call when the gate is open. The
-    gate does not open when its holder dies; use a lock for that. The key is `name` itself, as with
-    Go's recipes.Barrier.
+    Guarantees: `wait` returns as soon as the barrier is open. The barrier does not open when its
+    holder dies; use a lock for that. The key is `name` itself, as with Go's recipes.Barrier.
     """
 
     def __init__(self, client: AsyncClient, name: Bytes) -> None:
@@ -123,7 +122,7 @@ class AsyncDoubleBarrier:
             if lowest.key == self._key == highest.key:
                 await client.txn([], [delete(self._ready), delete(self._key)])
                 break
-            if lowest.key == self._key:  # the first to come is the last to go
+            if lowest.key == self._key:  # the first participant to arrive leaves last
                 await self._wait(highest.key, highest.mod_revision, deadline, puts=False)
             else:
                 await client.delete(self._key)

@@ -35,9 +35,9 @@ _callers: WeakValueDictionary[tuple[int, bytes], _Callers] = WeakValueDictionary
 class AsyncCounter:
     """A whole number, stored as decimal text in one key; a missing key counts as 0.
 
-    Guarantees: no addition is lost and none takes place twice; `add` returns the new value, so the
+    Guarantees: no addition is lost and none is applied twice; `add` returns the new value, so the
     results of `add(1)` are unique, increasing and usable as ids. When the answer to an `add` is
-    lost (Unavailable, DeadlineExceeded) it may or may not have taken place, and is not repeated.
+    lost (Unavailable, DeadlineExceeded) it may or may not have been applied, and is not repeated.
     Callers that share a client take turns, so each `add` costs one log entry. Different clients
     back off after a conflict.
     """
@@ -58,7 +58,7 @@ class AsyncCounter:
         earlier = callers.outage
         async with callers.lock:
             if (outage := callers.outage) is not None and outage is not earlier:
-                # Otherwise the n-th caller of an outage would wait for n timeouts.
+                # Share the error, or the n-th caller in an outage would wait for n timeouts.
                 raise type(outage)(outage.text, outage.code, detail=outage.detail)
             try:
                 self._guess = callers.last_seen = await self._add(amount, *callers.last_seen)
@@ -82,7 +82,7 @@ class AsyncCounter:
             took_s = monotonic() - began_s
             found = done.results[0]
             assert isinstance(found, RangeResult), "a range answers a range"
-            if backoff_s:  # the first conflict only shows that the guess was old
+            if backoff_s:  # the first conflict only means that the cached value was stale
                 await sleep(_rng.uniform(0, backoff_s))
                 found = await self.client.range(self._key)
             backoff_s = min(4 * max(backoff_s, took_s), BACKOFF_MAX_S)

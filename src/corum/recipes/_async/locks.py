@@ -6,8 +6,8 @@ loses the lock after its session's TTL. An `acquire` that fails, times out or is
 key behind.
 
 No such lock can guarantee that a holder notices in time that its session has ended. It may be
-stopped (garbage collection, a suspended machine) between looking at `held` and acting, while the
-next one already holds. Therefore:
+paused (garbage collection, a suspended machine) between checking `held` and acting, while the next
+holder already has the lock. Therefore:
 
 - changes in etcd itself go into a transaction with `condition()`: it fails when the lock is lost;
 - changes elsewhere carry the fencing token that `acquire` gives: it grows with every holder,
@@ -140,8 +140,8 @@ class AsyncLock:
     def _default_token(self) -> int:
         """Return the token to use when the caller passes none.
 
-        The holder of a lost lock must never be handed its successor's hold. So while a lost hold
-        is not released, callers get their own hold, or else the lost one.
+        A caller that lost the lock must never get its successor's token. So until the lost hold is
+        released, each caller gets the token of its own hold, or else the lost one.
         """
         tokens = [token for token, place in self._places.items() if place.is_lost]
         if tokens:

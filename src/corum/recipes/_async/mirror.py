@@ -214,7 +214,7 @@ class AsyncMirror:
         """Raise OutOfRange unless the cluster's history contains the state of this copy.
 
         A restored cluster may have reached our revision again through other writes. Comparing the
-        number of keys and the newest ones notices that without transferring the range.
+        key count and the newest keys detects that without transferring the range.
         """
         kvs = self._ranges.kvs
         newest = max((kv.mod_revision for kv in kvs.values()), default=0)

@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 class AsyncPresence:
     """One key under a session's lease. Use it as a context manager, or `announce` and `withdraw`.
 
-    Guarantees: when the session ends the key goes, unless another process has taken it over. The
-    later of two announcements wins, so a restarted process need not wait until its predecessor has
-    expired; and the predecessor's `withdraw` does not touch it.
+    Guarantees: the key is deleted when the session ends, unless another process has taken it over.
+    The later of two announcements wins, so a restarted process need not wait until its predecessor
+    has expired; and the predecessor's `withdraw` does not touch it.
     """
 
     def __init__(self, session: AsyncSession, key: Bytes, content: Bytes = b"") -> None:
@@ -36,7 +36,7 @@ class AsyncPresence:
         await self.withdraw()
 
     async def announce(self, content: Bytes | None = None) -> None:
-        """Make the key, or change its content. Raises SessionExpired."""
+        """Create or update the key. Raises SessionExpired."""
         if content is not None:
             self._content = to_bytes(content)
         self.session.check()

@@ -191,7 +191,7 @@ async def wait_size(
         while not fits(size):
             events = await wait_change(client, prefix, revision, deadline, prefix=True)
             if not events:
-                break  # compacted: count anew
+                break  # the revision was compacted: count again
             for event in events:
                 created = not event.deleted and event.kv.version == 1
                 size += created - event.deleted

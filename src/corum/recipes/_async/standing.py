@@ -159,7 +159,8 @@ def registered(
 def campaigning(
     client: AsyncClient, name: Bytes, value: Bytes = b"", *, ttl_s: int = TTL_S
 ) -> AsyncStanding[AsyncElection]:
-    """Stand for the leadership of `name`, again after every lost session; see `AsyncStanding`."""
+    """Campaign for the leadership of `name`, again after every lost session; see
+    `AsyncStanding`."""
 
     async def take(session: AsyncSession) -> AsyncElection:
         election = AsyncElection(session, name)

@@ -100,7 +100,7 @@ class AsyncWaitQueue:
     async def _put(self, key: bytes, content: bytes) -> tuple[Place, bool]:
         """Create the key. Returns its place, and whether it is admitted already.
 
-        Repeating it is safe: the second time the key is there, with its first revision.
+        It is safe to retry: a repeat finds the key with its original revision.
         """
         client, lease = self._session.client, self._session.lease_id
         look = get(self._ahead, prefix=True, count_only=True)

@@ -45,7 +45,7 @@ class Monitor:
 
     Guarantees: a member that is away for longer than its TTL (plus the time of an election in the
     cluster) is reported as "left", a new one as "joined". Does not guarantee that a member reported
-    as "left" is dead: it may be cut off and still at work. Fence it off before giving its work to
+    as "left" is dead: it may be cut off and still running. Fence it off before giving its work to
     others (see `locks`).
     """
 

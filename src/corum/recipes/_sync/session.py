@@ -38,12 +38,12 @@ SWEEP_WAIT_S = 0.5
 class Session:
     """A lease and the keys attached to it. Use it as a context manager, or `open` and `close` it.
 
-    Guarantees: as long as `lost` is false the lease was alive when it was last renewed, and it is
-    alive for what is left of its TTL by this machine's clock (it counts from when the renewal was
-    *sent*, so it errs on the safe side). When it ends, all its keys go in one change.
-    Does not guarantee that this process notices before others do: it may be paused by its machine
-    right after looking at `lost`. An action that must not happen twice therefore has to be guarded
-    where it happens, by the condition or the fencing token that the recipes give.
+    Guarantees: as long as `lost` is false the lease was alive when it was last renewed, and it
+    stays alive for the rest of its TTL by this machine's clock (it counts from when the renewal was
+    *sent*, so it errs on the safe side). When it ends, all its keys are deleted atomically. Does
+    not guarantee that this process notices before others do: it may be paused by its machine right
+    after checking `lost`. An action that must not happen twice therefore has to be guarded where it
+    happens, by the condition or the fencing token that the recipes give.
 
     A lost session stays `lost` until it is opened again, so that no holder misses the loss. Locks
     that are acquired meanwhile use a replacement lease, which ends when this session is closed.
@@ -127,7 +127,7 @@ class Session:
                 self._end.wait(seen, timeout_s)
 
     def close(self) -> None:
-        """Revoke the lease: all keys of the session vanish now. Idempotent."""
+        """Revoke the lease, which deletes all keys of the session at once. Idempotent."""
         if self._lease is not None and not self.is_left:
             self._closed = True
             self._end_lease(self._lease)
@@ -151,7 +151,8 @@ class Session:
     def _grant(self, previous: Lease | None) -> None:
         lease = self.client.lease(self._ttl_s)
         with self._guard:
-            if self._lease is previous:  # else another caller was faster, and this lease expires
+            # Otherwise another caller was faster, and this lease is left to expire.
+            if self._lease is previous:
                 self._lease, self._ended, self._closed = lease, False, False
                 lease.keep_alive(partial(self._end_lease, lease))
 

@@ -160,7 +160,8 @@ def registered(
 def campaigning(
     client: Client, name: Bytes, value: Bytes = b"", *, ttl_s: int = TTL_S
 ) -> Standing[Election]:
-    """Stand for the leadership of `name`, again after every lost session; see `Standing`."""
+    """Campaign for the leadership of `name`, again after every lost session; see
+    `Standing`."""
 
     def take(session: Session) -> Election:
         election = Election(session, name)

@@ -35,7 +35,7 @@ def atomically(
     violates `isolation`; otherwise `work` runs again. Nothing blocks: one of several conflicting
     transactions always succeeds. An exception in `work` ends it without writing anything. Does not
     guarantee fairness; and when the answer to the commit is lost (Unavailable, DeadlineExceeded) it
-    is not known whether it took place, so it is not repeated.
+    is not known whether it was applied, so it is not repeated.
 
     `work` gets an `Transaction`, may run any number of times and should have no other side
     effects. The keys in `prefetch` are read in advance, in one call. After `timeout_s` seconds,

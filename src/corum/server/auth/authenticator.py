@@ -151,10 +151,8 @@ class Auth:
         self.logins = Logins(state, jobs, logger, cache)
         self._readers = readers
         self._rejected: dict[str, None] = {}
-        """Tokens already checked with a read index.
-
-        If one is still ahead of this member, it is invalid.
-        """
+        """Tokens that were already checked with a read index. Such a token is invalid if its index
+        is still ahead of this member."""
         self._index = 0
         self.early: list[tuple[int, int, Again]] = []
         """Calls that wait for their token's entry, as (log index, deadline, retry callback)."""
@@ -301,7 +299,7 @@ class Auth:
     def authenticate(self, call: int, request: Any, address: str) -> None:
         """Check the password, then propose an entry that assigns the token on every member.
 
-        If the permissions change meanwhile, the password is checked anew.
+        If the permissions change meanwhile, the password is checked again.
         """
         job = self.store.password_check(request.name, request.password)
 
@@ -329,7 +327,7 @@ class Auth:
         )
 
     def _guarded(self, call: int, do: Callable[[], None]) -> None:
-        """Run code outside of a handler. If it fails, the call ends with its error."""
+        """Run code outside a handler, and fail the call with any error that it raises."""
         try:
             if self._state.stopping:
                 raise errors.STOPPED()
@@ -337,7 +335,7 @@ class Auth:
         except errors.EtcdError as error:
             self._out.refuse(call, error)
 
-    # ---- applied
+    # ---- apply
 
     def refusal(self, entry: Entry, operation: int, request: object) -> errors.EtcdError | None:
         """Return the error of a committed request that lacks permission, or None."""
@@ -388,7 +386,8 @@ class Auth:
                 request.name, request.simple_token, self._index, self._state.now_ns
             )
             if self._has_newer_go_member():
-                token = f"{request.simple_token}.{self._index - 1}"  # the form newer Go accepts
+                # The form that newer Go members accept.
+                token = f"{request.simple_token}.{self._index - 1}"
         return bytes_field(2, token.encode())
 
 

@@ -41,7 +41,7 @@ LINES_NS: Final = 10 * NS_PER_S
 FINGERPRINT_BYTES: Final = 2
 """The stored digest length.
 
-It is enough to detect a repeated wrong password, but not to recover it.
+It is long enough to detect a repeated wrong password, but too short to recover the password.
 """
 NAME_CHARACTERS: Final = 100
 """User names are truncated to this length in the log."""
@@ -51,7 +51,7 @@ Done: TypeAlias = Callable[[Any], None]
 
 @value
 class LoginAttempt:
-    """A client that logs in: the name that it gives, and its IP address."""
+    """A login attempt: the user name and the client's IP address."""
 
     user: str = ""
     address: str = ""
@@ -98,8 +98,8 @@ class Logins:
     ) -> None:
         """Call `done(matching hashes)`, at once if they are cached. Raises TOO_MANY_REQUESTS.
 
-        `per_request`: the client sends its password with every request. Repeating a wrong one
-        costs a full check, but is no new guess and is not delayed.
+        `per_request` means that the client sends its password with every request. A repeated wrong
+        password is then checked again, but is not counted as a new guess or delayed.
         """
         # The limits come first. Otherwise a client over its limit could test guesses against the
         # cache without paying for bcrypt.
@@ -146,7 +146,8 @@ class Logins:
         while self._queue and self._running < WORKERS:
             job = heappop(self._queue)[-1]
             if matching := self._cache.get(job.digest, self._clock.now_ns):
-                self._answer(job.who, job.done, matching)  # an equal check ended meanwhile
+                # An identical check has finished in the meantime.
+                self._answer(job.who, job.done, matching)
             else:
                 self._running += 1
                 self._jobs.start_login(job.run, self._ended(job))

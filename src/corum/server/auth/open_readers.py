@@ -1,4 +1,4 @@
-"""Ends watches and election observers whose user may no longer read their keys.
+"""Ends watches and election observers when their user loses read permission.
 
 The check runs when the change of permissions is applied, so no later value reaches the reader, even
 on a member that applies both in one batch or gets them with a snapshot.
@@ -33,7 +33,8 @@ class OpenReaders:
         self._hub = hub
         self._out = out
         self.watch_users: dict[int, str] = {}
-        """Streams that began while authentication was off have no user."""
+        """The user of each watch stream. Streams opened while authentication was off have no
+        entry."""
         self.observers: dict[int, Observer] = {}
 
     def check(self) -> None:

@@ -1,2 +1,2 @@
-"""Everything that concerns several members: the member list, the cluster's version, handover of
-leadership (also away from a bad disk), queries to the leader, and installing its snapshot."""
+"""Cluster management: the member list, the cluster version, leadership transfer (also when a disk
+is bad), queries to the leader, and installing snapshots."""

@@ -55,7 +55,7 @@ class ClusterInfo:
     def apply_v2(self, path: str, text: str, *, repeats: bool) -> None:
         """Apply the v2 form in which etcd up to 3.5 sends these requests (peer-wire §6).
 
-        `repeats`: the entry is being replayed and is already in the backend.
+        `repeats` means that the entry is being replayed and is already in the backend.
         """
         if path == VERSION_PATH:
             if not repeats and WHOLE_VERSION.fullmatch(text):

@@ -99,7 +99,7 @@ class Versions:
         state, members = self._state, self._members
         if now_ns < self._next_ns or not state.leader or state.stopping:
             return False
-        # this member is not in the member list yet; without this check the loop would never rest
+        # not in the member list yet; without this check the loop would spin
         if members.me is None:
             return False
         if not state.published:

@@ -9,7 +9,8 @@ from corum.values import NS_PER_MS, NS_PER_S
 
 FACTOR: Final = 2
 MARGIN_NS: Final = 10 * NS_PER_MS
-"""The leader loses a sample if its sync takes `FACTOR` times the followers' time, plus this."""
+"""A sample counts as lost if the leader's sync takes `FACTOR` times the followers' time plus this
+margin."""
 WINDOW_NS: Final = 2 * NS_PER_S
 WINDOW_SAMPLES: Final = 8
 """A window ends once it has lasted `WINDOW_NS` and has this many samples."""
@@ -25,7 +26,8 @@ class CommitRace:
         """The entry being timed; 0: none."""
         self._proposed_ns = 0
         self._followers_ns = -1
-        """The time the followers took to commit the entry without the leader, or -1 if not yet."""
+        """How long the followers took to commit the entry without the leader; -1 until they
+        have."""
         self._window_ns = 0
         self._samples = 0
         self._losses = 0
@@ -33,7 +35,8 @@ class CommitRace:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the leader lost three of four samples in this term's last window."""
+        """Whether the leader lost at least three quarters of the samples in this term's last
+        window."""
         return self._lost_term == self._raft.term
 
     def proposed(self, now_ns: int) -> None:

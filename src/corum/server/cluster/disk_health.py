@@ -1,8 +1,8 @@
 """Reports stalled disk writes, and moves leadership away from a stalled or slow disk.
 
 Heartbeats do not wait for the disk, so followers cannot notice that the leader's disk hangs. The
-leader judges itself, from Raft's acknowledgements alone, which works with Go etcd followers too.
-It hands over only to a member that does better, so leadership stays put when all disks are slow.
+leader detects this itself, using only Raft's acknowledgements, so it also works with Go etcd
+followers. It hands over only to a faster member, so leadership stays put when all disks are slow.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from corum.telemetry.metrics import Disk
 from corum.values import NS_PER_S
 
 RECENT_WRITES: Final = 8
-"""A write hangs only if it takes twice as long as the slowest of this many recent writes."""
+"""A write counts as hanging only if it takes twice as long as the slowest of this many recent
+writes."""
 TOLERANCE_MAX: Final = 15
 """Slow recent writes can raise the threshold for a hanging write by at most this factor."""
 PROMPT_TIMEOUTS: Final = 2
@@ -29,7 +30,7 @@ VOTERS_MIN: Final = 3
 """With fewer voters a handover does not help, because every commit needs this member's disk."""
 SLOW_PAUSE_NS: Final = 30 * NS_PER_S
 SLOW_PAUSE_MAX_NS: Final = 3_600 * NS_PER_S
-"""The pause between two handovers for slowness doubles up to this."""
+"""The maximum pause between two handovers for a slow disk. The pause doubles each time."""
 
 
 class Writer(Protocol):
@@ -107,7 +108,7 @@ class DiskHealth:
         self._tried: set[int] = set()
         """Successors chosen during the current stall."""
         self._blocked_ticks = 0
-        """The number of ticks that entries synced by this leader have waited for a quorum."""
+        """For how many ticks this leader's synced entries have been waiting for a quorum."""
         self._committed = 0
         self._next_ns = 0
         self._next_slow_ns = 0

@@ -14,9 +14,8 @@ from corum.values import NS_PER_S
 
 TOO_LONG: Final = "etcdserver: request timed out, leader transfer took too long"
 UNHEARD_NS: Final = 60 * NS_PER_S
-"""A removed leader stays this long, so that the others learn of its removal. If only two members
-were left, the other one needs its vote until then. The limit keeps it from waiting for a member
-that never answers."""
+"""The longest time that a removed leader waits for the others to learn of its removal. In a cluster
+of two, the other member needs its vote until then. The limit covers a member that never answers."""
 
 Done = Callable[[BaseException | None], None]
 
@@ -94,8 +93,8 @@ class Handover:
             done(None if target == leader else errors.EtcdError(errors.UNKNOWN, TOO_LONG))
 
     def successor(self, among: Container[int] | None = None) -> int:
-        """Return the reachable voter with the longest log, then the oldest connection; 0 if there
-        is none."""
+        """Return the reachable voter with the longest log, or 0. The oldest connection breaks a
+        tie."""
         if not self._state.is_leader:
             return 0
         raft, peers = self._raft.raft, self._network.peers
@@ -110,4 +109,4 @@ class Handover:
 
 
 def _nobody_waits(error: BaseException | None) -> None:
-    """Ignore the result: after a failed handover the member goes on as before."""
+    """Ignore the result. After a failed handover the member continues as before."""

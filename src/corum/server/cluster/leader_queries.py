@@ -122,7 +122,7 @@ class LeaderQueries:
 
     def _answered(self, question: Question, term: int, status: int, body: bytes) -> None:
         if self._sent.get(question) != term:
-            return  # it was sent again since
+            return  # the query has been resent in the meantime
         del self._sent[question]
         if status and question.answered(status, body):
             self._count -= 1
@@ -177,7 +177,7 @@ class LeaderQueries:
     ) -> None:
         """Ask the leader to promote a learner. Only the leader knows the learner's progress.
 
-        `token`: the client's, which the leader checks.
+        The leader checks the client's `token`.
         """
 
         def answered(status: int, body: bytes) -> bool:

@@ -27,7 +27,7 @@ class FollowsLeader(Protocol):
 
 
 class Leadership:
-    """Keeps `NodeState` up to date, and tells the parts that depend on it."""
+    """Keeps `NodeState` up to date, and notifies the dependent parts."""
 
     def __init__(
         self,

@@ -99,7 +99,7 @@ class LinkStatistics:
 
 @value
 class SnapshotTimes:
-    """Durations of receiving a snapshot: in total, until it was saved, and of the sync alone."""
+    """How long a received snapshot took: in total, to save, and to sync."""
 
     total_ns: int
     saved_ns: int
@@ -128,7 +128,7 @@ class PeerDurations:
 
 
 class Peering(Protocol):
-    """The parts that talk to other members (`corum.peer`)."""
+    """The node's interface to `corum.peer`, which communicates with other members."""
 
     appends_sent: Appends
     appends_received: Appends

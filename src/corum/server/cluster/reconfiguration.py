@@ -33,7 +33,7 @@ from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
 HEALTHY_NS: Final = 5 * NS_PER_S
-"""A member counts as connected when it has been so for this long (etcd: `HealthInterval`)."""
+"""A member counts as healthy after being connected for this long (etcd: `HealthInterval`)."""
 
 
 class Reconfiguration:
@@ -57,7 +57,7 @@ class Reconfiguration:
         *,
         strict: bool,
     ) -> None:
-        """`strict`: refuse changes that could cost the quorum (--strict-reconfig-check)."""
+        """With `strict`, refuse changes that could cost the quorum (--strict-reconfig-check)."""
         self._state = state
         self._raft = raft
         self._members = members
@@ -246,7 +246,10 @@ class Reconfiguration:
             self._on_removed()
 
     def _mirror(self, change: raftpb.ConfChange) -> None:
-        """Copy the change to the v2 store. Unlike the backend, it also needs replayed changes."""
+        """Copy the change to the v2 store.
+
+        Unlike the backend, the v2 store also needs replayed changes.
+        """
         mirror = self._v2_members
         if change.type == raftpb.ConfChangeRemoveNode:
             mirror.member_removed(change.node_id)

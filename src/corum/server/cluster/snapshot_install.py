@@ -96,7 +96,7 @@ class Installation:
         self.snapshots.save_and_record(snapshot)
 
     def install(self, snapshot: Snapshot) -> None:
-        """Replace all state by this snapshot. The snapshot is on the disk already."""
+        """Replace all state with this snapshot, which is already on disk."""
         self.replace_backend(snapshot)
         self._installing = self.commits.paused = False
         self.contents.replaced()

@@ -1,8 +1,8 @@
 """Weighted fair queueing of reads, with a memory budget for their answers.
 
 The next read is the one that would finish first if all waiting clients were served at the same
-rate. So a cheap read overtakes expensive ones, and every read's turn comes. The same rule orders
-the reads of one client, which may be a proxy for many.
+rate. So a cheap read overtakes expensive ones, and no read starves. The same rule orders the reads
+of one client, which may be a proxy for many.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Ticket:
 
 
 class _Account:
-    """A client that has tickets."""
+    """The queue state of a client with waiting or running reads."""
 
     def __init__(self) -> None:
         self.waiting: list[Ticket] = []  # sorted by `due`
@@ -62,21 +62,22 @@ class _Account:
 
 
 class FairQueue:
-    """A ticket goes through `add`, `take`, `hold` and `remove`. It may skip any but `remove`."""
+    """Orders reads. A ticket passes `add`, `take`, `hold` and `remove`; only `remove` is
+    required."""
 
     def __init__(self, budget_bytes: int, client_waiting_max: int) -> None:
         self._budget_bytes = budget_bytes
         self._share_bytes = budget_bytes // 3
         self._client_waiting_max = client_waiting_max
         self._accounts: dict[object, _Account] = {}
-        self._order: list[_Account] = []  # those with waiting tickets, sorted by `due`
-        self._clock = 0.0  # bytes that each waiting client has been entitled to
-        self._charged_bytes = 0  # `held_bytes`, but at most one share for each client
+        self._order: list[_Account] = []  # accounts with waiting tickets, sorted by `due`
+        self._clock = 0.0  # virtual time, in bytes served per waiting client
+        self._charged_bytes = 0  # `held_bytes`, counting at most one share per client
         self.held_bytes = 0
         self.waiting = 0
         self.refused_total = 0
         self.lacks_memory = False
-        """The last `peek` passed over a read because the budget is used up."""
+        """Whether the last `peek` skipped a read because the memory budget was used up."""
 
     def is_open(self, client: object) -> bool:
         """Whether a read of this client may skip the queue."""
@@ -128,7 +129,7 @@ class FairQueue:
     def hold(self, ticket: Ticket, size_bytes: int, *, is_running: bool = False) -> None:
         """Charge the ticket's answer to the memory budget.
 
-        While `is_running`, the client's other reads wait.
+        If `is_running` is true, the client's other reads must wait.
         """
         self.remove(ticket)
         account = self._account(ticket.client)
@@ -138,7 +139,7 @@ class FairQueue:
         self._charge(account, size_bytes)
 
     def remove(self, ticket: Ticket) -> None:
-        """Free the ticket's place or memory, if it has any."""
+        """Remove the ticket from the queue, and release any memory that it holds."""
         if ticket.queue is not self:
             return
         account = self._accounts[ticket.client]

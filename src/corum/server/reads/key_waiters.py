@@ -67,7 +67,6 @@ class Listeners:
         return waiter
 
     def drop(self, waiter: KeyWaiter) -> None:
-        """Remove a listener."""
         waiters = self._keys if waiter.whole else self._folders
         found = waiters[waiter.key]
         found.remove(waiter)
@@ -84,7 +83,7 @@ class Listeners:
                     waiter.on_change(change)
 
     def restored(self, reads: ReadView) -> None:
-        """Report the changes that came with a snapshot, which are in no batch."""
+        """Report the changes made by an installed snapshot, which no batch contains."""
         for waiter in [
             waiter
             for waiters in (*self._keys.values(), *self._folders.values())

@@ -27,7 +27,7 @@ TURN_S: Final = 0.02
 
 
 class Cancelled(Exception):
-    """Ends a job whose call has ended."""
+    """Aborts a job whose call has ended."""
 
 
 def big_body(job: RangeJob, header: bytes, reading: Lock, ticket: Ticket) -> list[bytes]:
@@ -55,7 +55,8 @@ def big_txn_body(view: View, reads: ReadView, header: bytes, ticket: Ticket) -> 
         body = [revision_only(one.revision)]
         for at in range(0, len(one.kvs), SLICE_KEYS):
             kvs = one.kvs[at : at + SLICE_KEYS]
-            one.kvs[at : at + SLICE_KEYS] = [b""] * len(kvs)  # freeing all at once takes long
+            # Freeing them all at once would block the loop.
+            one.kvs[at : at + SLICE_KEYS] = [b""] * len(kvs)
             body += [kv_fields(piece) for piece in in_pieces(kvs)]
         body.append(range_tail(one))
         size = sum(map(len, body))
@@ -67,7 +68,8 @@ def big_txn_body(view: View, reads: ReadView, header: bytes, ticket: Ticket) -> 
 def _read(job: RangeJob, reading: Lock, ticket: Ticket) -> Iterator[list[bytes]]:
     """Yield the job's pieces. Workers take turns, but wait at most `TURN_S` for a slow one.
 
-    LMDB releases the GIL for each row, so two readers spend a third of their time passing it on.
+    LMDB releases the GIL for each row, so two concurrent readers spend a third of their time
+    switching threads.
     """
     pieces = job.stream()
     while True:

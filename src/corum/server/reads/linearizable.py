@@ -1,9 +1,8 @@
-"""Linearizable reads: one ReadIndex round for all that arrived in a batch (diss. §6.4).
+"""Serves linearizable reads, with one ReadIndex round per batch (diss. §6.4).
 
-A read that must not be stale waits until this member has applied everything that was committed
-when the read arrived. Serializable reads never come here.
-Bounds: `WAITING_MAX` reads; each fails after the request timeout, and the round is asked again
-every 500 ms (as etcd).
+A read waits until this member has applied everything that was committed when the read arrived.
+Serializable reads never come here. At most `WAITING_MAX` reads wait, each for up to the request
+timeout. As in etcd, an unanswered round is repeated every 500 ms.
 """
 
 from __future__ import annotations
@@ -21,8 +20,8 @@ WAITING_MAX: Final = 200_000
 RETRY_NS: Final = 500 * NS_PER_MS
 
 Read: TypeAlias = tuple[Callable[..., None], Any, Any, Any]
-"""(serve, call, request, meta): `serve(call, request, meta)` runs when the read may be answered,
-if the caller has the permission; `serve` raises nothing."""
+"""(serve, call, request, meta). `serve(call, request, meta)` runs once the read is confirmed and
+authorized. It must not raise."""
 
 
 class Reads:

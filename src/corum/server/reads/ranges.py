@@ -4,8 +4,8 @@
     medium   up to `Thresholds.inline_keys_max`: on the loop, for `SLICE_NS` at a time
     large    by a worker, on a view
 
-A read's class is found by trying it with a budget. Medium and large reads each have a `FairQueue`.
-A read that has waited sees the store and the permissions of the moment at which it starts.
+A read is classified by trying it with a budget. Medium and large reads each have a `FairQueue`. A
+queued read sees the store and the permissions as they are when it starts to run.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ SLICE_NS: Final = 5 * NS_PER_MS
 JOBS_MAX: Final = 2
 """Limit on concurrent large reads. More would wait in the workers' queue, which is not fair."""
 UNJOINED_BYTES_MIN: Final = 2_048
-"""From this average size on, a range's KeyValues are not joined into one buffer."""
+"""A range's KeyValues are not joined into one buffer if their average size is at least this."""
 STREAM_BATCH_BYTES: Final = 32 * MIB
 """A range stream is passed on in batches: the transport ends a call with 512 MiB queued."""
 
@@ -248,7 +248,8 @@ class Ranges:
         """Start the waiting reads whose turn has come. Call it once in each turn."""
         self._spent_ns, self.wants_turn = 0, False
         if self.medium.waiting and self.medium.peek() is not None:
-            # LMDB releases the GIL for each row, and a busy worker would be slow to return it.
+            # LMDB releases the GIL for each row, and a busy worker would then keep it from the
+            # loop.
             pauses_workers = self._reading.acquire(timeout=SLICE_NS / NS_PER_S)
             self._serve_slice(self.medium)
             if pauses_workers:

@@ -1,4 +1,4 @@
-"""The Cluster service (rpc §7): membership changes go through the log, the list is in memory."""
+"""The Cluster service (rpc §7). Changes go through the log, and the list is read from memory."""
 
 from __future__ import annotations
 

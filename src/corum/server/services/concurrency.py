@@ -1,4 +1,4 @@
-"""The Lock and Election services (rpc §10): etcd's client recipes, done by the member.
+"""The Lock and Election services (rpc §10): etcd's client recipes, run on the server.
 
 A waiter owns a key `<name>/<lease id in hex>`. The owner of the oldest key holds the lock, or
 leads.
@@ -103,7 +103,7 @@ class LockService(_Recipes):
         return context.headers.at(revision) + bytes_field(2, key)
 
     def unlock(self, call: Rpc) -> None:
-        """Delete the key that `Lock` answered with."""
+        """Delete the key that `Lock` returned."""
         self._start(call, self._unlock)
 
     def _unlock(self, call: MultiStepCall, request: Any) -> Recipe:

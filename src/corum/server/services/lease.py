@@ -88,7 +88,6 @@ class LeaseService:
         return False
 
     def closed(self, call: int) -> None:
-        """Forget a closed stream."""
         self._renewing.pop(call, None)
         self._ended.discard(call)
 

@@ -28,7 +28,7 @@ _STATES: Final = {
 
 @value
 class Facts:
-    """Facts that a member knows without asking others."""
+    """A member's status, as far as it is known locally."""
 
     alarms: tuple[str, ...]  # "NOSPACE", "CORRUPT"
     has_leader: bool

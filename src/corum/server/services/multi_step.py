@@ -65,7 +65,7 @@ class StepContext:
 
 
 class MultiStepCall:
-    """One call of several steps; see the module's docstring."""
+    """A call that runs a recipe step by step."""
 
     def __init__(
         self, context: StepContext, call: int, meta: Meta, *, streams: bool = False

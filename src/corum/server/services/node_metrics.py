@@ -1,6 +1,6 @@
-"""Metrics of a node, whose values are read only when `/metrics` is requested.
+"""Copies a node's counters into its metrics when `/metrics` is requested.
 
-Histograms are the exception: they are fed where the time is measured, a batch at a time.
+Histograms are the exception: they are updated where the time is measured, once per batch.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ def refresh(
 ) -> None:
     """Copy the node's counters into the metrics, just before they are shown.
 
-    `moved`: the transport's statistics.
+    `moved` holds the transport's statistics.
     """
     server = metrics.server
     _server(server, node)

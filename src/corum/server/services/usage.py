@@ -18,7 +18,7 @@ from corum.values import JsonObject
 WAITING_MAX: Final = 8
 
 Done: TypeAlias = Callable[[object], None]
-"""Gets the report or an exception."""
+"""Receives the report or an exception."""
 
 
 class UsageService:
@@ -43,7 +43,7 @@ class UsageService:
             self._start()
 
     def progress(self) -> JsonObject:
-        """Estimate how far the running query is. It reads the store twice."""
+        """Estimate the progress of the running query, which reads the store twice."""
         return {"done_bytes": self._read_bytes, "total_bytes": 2 * self._backend.size_in_use}
 
     def _start(self) -> None:

@@ -26,7 +26,8 @@ from corum.telemetry.logger import Logger
 from corum.values import JsonObject
 
 LARGE_BYTES: Final = 128 * 1024
-"""Messages of this size are always counted: a sample would miss them or exaggerate them."""
+"""Messages of at least this size are always counted, since sampling would miss or overweight
+them."""
 EXPENSIVE_BYTES: Final = 1024 * 1024
 SAMPLES_PER_WEIGHT: Final = 32
 SAMPLING_PERIOD_NS: Final = 1_000_000_000
@@ -114,7 +115,8 @@ class Meter:
         self._hub = hub
         self._clock = clock
         self._slow_ns = slow_ns
-        # Separate limits, so that the requests which an expensive one delays cannot hide it.
+        # Each log has its own rate limit, so that slow requests cannot hide the expensive one that
+        # delays them.
         self._slow_log = RequestLog(logger, "slow")
         self._expensive_log = RequestLog(logger, "expensive")
         self._now_ns = clock.clock_ns()

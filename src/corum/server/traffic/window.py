@@ -33,7 +33,7 @@ class Table:
 
     As it fills up, new sources get shorter prefixes, and finally share one row.
 
-    A busy source is almost certainly among the first of its slot, so it keeps its own row.
+    A busy source almost certainly appears early in a time slot, so it keeps its own row.
     """
 
     def __init__(self) -> None:

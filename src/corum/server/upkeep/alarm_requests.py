@@ -10,10 +10,8 @@ from corum.server.writes.proposals import Answer, Proposals
 
 
 class AlarmRequests:
-    """Proposes to raise and to end alarms."""
-
     def __init__(self, alarms: Alarms, proposals: Proposals, local: int) -> None:
-        """`local`: this member's id."""
+        """`local` is this member's id."""
         self._alarms = alarms
         self._proposals = proposals
         self._local = local
@@ -47,6 +45,5 @@ class AlarmRequests:
         self._end_proposed = False
 
     def raise_alarm(self, alarm: int, member: int, answer: Answer | None = None) -> None:
-        """Activate an alarm of a member."""
         request = rpc.AlarmRequest(action=rpc.AlarmRequest.ACTIVATE, memberID=member, alarm=alarm)
         self._proposals.add_own(op.ALARM, request.SerializeToString(), request, answer)

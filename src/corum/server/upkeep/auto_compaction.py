@@ -20,7 +20,7 @@ SAMPLES_MAX: Final = 10_000
 
 
 class Periodic:
-    """Keep the history of `retention_ns`."""
+    """Keeps the history of the last `retention_ns` nanoseconds."""
 
     def __init__(self, retention_ns: int) -> None:
         self._retention_ns = retention_ns

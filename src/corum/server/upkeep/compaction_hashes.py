@@ -38,7 +38,7 @@ class CompactionHashes:
         try:
             job = self._store.hash_compaction(revision)
         except errors.EtcdError:
-            return  # the compaction is refused too, or the backend has no free view
+            return  # the compaction will fail too, or the backend has no free view
         self._waiting[revision] = []
         self._queued.append((revision, job))
         if len(self._queued) > KEPT_MAX:  # the oldest hash would not be kept anyway

@@ -22,8 +22,8 @@ from corum.values import NS_PER_MS, NS_PER_S
 
 
 class Compactions:
-    """Deletes superseded revisions a slice at a time, as long as commits keep up; see
-    `mvcc/compaction`."""
+    """Deletes superseded revisions in slices while backend commits keep up (see
+    `mvcc/compaction`)."""
 
     def __init__(
         self,
@@ -107,8 +107,8 @@ class Compactions:
     def _waits_for_watchers(self, now_ns: int) -> bool:
         """Whether the first slice is delayed for watchers that a large write has left behind.
 
-        etcd queues their events in memory; here they read them from the store. Compactions that
-        replace an unfinished one share its delay, so that rows are deleted in the end.
+        etcd queues their events in memory; here they read them from the store. A compaction that
+        replaces an unfinished one does not restart the delay, so the rows are eventually deleted.
         """
         store = self._store
         if store.retained == store.compacted:

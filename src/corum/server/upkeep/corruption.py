@@ -73,8 +73,8 @@ def suspects(
 ) -> list[tuple[int, Line]]:
     """Return the members that are inconsistent with the leader, each with a log line.
 
-    `before` and `after`: the leader's own hash before and after it asked the others for theirs as
-    of `before.hash_revision`.
+    `before` and `after` are the leader's own hashes, taken before and after it asked the others for
+    their hashes at `before.hash_revision`.
     """
     found: list[tuple[int, Line]] = []
     same_place = (before.hash_revision, before.compact_revision) == (
@@ -154,7 +154,7 @@ def minority(
 
 
 class _Clock:
-    """When a check is due next."""
+    """Tracks when a check is next due."""
 
     __slots__ = ("check", "due_ns", "period_ns")
 
@@ -196,7 +196,7 @@ class Corruption:
         )
         self._clocks = [one for one in clocks if one.period_ns]
         self._settled = 0
-        """Compactions up to here need not be compared any more."""
+        """Compactions up to this revision have been checked."""
 
     # ---- scheduling
 
@@ -240,7 +240,7 @@ class Corruption:
         found = suspects(self._members.local, before, after, answered)
         for _, line in found:
             self._tell(line)
-        if found:  # one alarm at a time, as in etcd: the first is reason enough to stop writing
+        if found:  # one alarm at a time, as in etcd; the first already stops all writes
             self._raise(found[0][0])
         self._end("finished peer corruption check", **{"number-of-peers-checked": len(answered)})
 

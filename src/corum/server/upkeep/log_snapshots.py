@@ -25,12 +25,10 @@ RETRY_NS: Final = NS_PER_S
 
 
 BYTES_PER_ENTRY: Final = 500
-"""Large snapshots are saved less often: each must follow one log entry per this many of its bytes.
-
-They can be large because they contain the whole v2 tree (decisions/0008).
-"""
+"""A snapshot needs at least one new log entry per this many bytes of its size, so large ones are
+saved less often. They can be large because they contain the whole v2 tree (decisions/0008)."""
 FREE_BYTES: Final = 1 << 20
-"""The first bytes of a snapshot do not count for `BYTES_PER_ENTRY`, because every snapshot contains
+"""This many bytes of a snapshot are exempt from `BYTES_PER_ENTRY`, because every snapshot contains
 the v2 event history."""
 
 
@@ -52,7 +50,7 @@ class Snapshotting:
         network: Network,
         local: int,
     ) -> None:
-        """`local`: this member's id."""
+        """`local` is this member's id."""
         self._config = config
         self._state = state
         self._storage = storage

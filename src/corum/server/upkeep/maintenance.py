@@ -163,7 +163,7 @@ class Downloads:
         clock_ns: Callable[[], int],
         durations: Histogram,
     ) -> None:
-        """`version`: the storage version reported to clients, or ""."""
+        """`version` is the storage version reported to clients, or an empty string."""
         self._backend = backend
         self._version = version
         self._out = out

@@ -15,7 +15,7 @@ from corum.values import NS_PER_MS, NS_PER_S
 JUMP_NS: Final = NS_PER_S
 """Smallest change between two ticks that counts as a jump. NTP slewing stays below it."""
 LEADERLESS_ELECTIONS: Final = 3
-"""Election timeouts without a leader after which streams that require one end."""
+"""Streams that require a leader end after this many election timeouts without one."""
 
 
 class Slowness:

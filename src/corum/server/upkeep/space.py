@@ -1,4 +1,4 @@
-"""The quota, and the alarms that the cluster raises when a store is full (rpc §4, §8).
+"""Enforces the quota, and tracks the cluster's alarms (rpc §4, §8).
 
 The quota is checked twice, as in etcd. Before proposing, a member refuses a write that does not fit
 and raises the alarm. A write that exceeds the quota only when it is applied still takes effect on
@@ -23,7 +23,7 @@ from corum.values import GIB
 
 QUOTA_DEFAULT: Final = 2 * GIB
 PUT_COST: Final = 256
-"""Bytes that the quota counts for a put beside its key and value (etcd's estimate)."""
+"""The overhead that the quota counts for a put, on top of key and value (etcd's estimate)."""
 GRANT_COST: Final = 64
 NEARLY_FULL_PERCENT: Final = 80
 NOSPACE: Final = 1
@@ -134,8 +134,11 @@ class Space:
         *,
         reuses_pages: bool = False,
     ) -> None:
-        """`quota_bytes`: 0 is the default of 2 GiB, negative is no limit. `reuses_pages`: free
-        pages of the file count as free space, because new data fills them first."""
+        """A `quota_bytes` of 0 means the default of 2 GiB, and a negative one means no limit.
+
+        With `reuses_pages`, free pages of the file count as free space, because new data fills them
+        first.
+        """
         self._backend = backend
         self.quota_bytes = QUOTA_DEFAULT if quota_bytes == 0 else max(quota_bytes, 0)
         self._raise_alarm = raise_alarm

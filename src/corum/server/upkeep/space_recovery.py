@@ -1,7 +1,7 @@
 """Warns as the database nears its quota, and clears NOSPACE once there is space again.
 
 Every member raises and ends its own NOSPACE alarm, each time by a proposal in the log. So all
-members agree at which entry writes are refused and admitted, whatever their databases measure.
+members stop and resume writes at the same entry, whatever the size of their own database.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ WARNINGS: Final = (90, 80)
 MARGIN: Final = 5
 """Usage must fall this many percentage points below a threshold to rearm its warning."""
 RECOVERED: Final = 90
-"""Per cent of the quota below which the alarm ends."""
+"""The alarm is cleared below this percentage of the quota."""
 PAUSE_NS: Final = 3 * NS_PER_S
 """Space must stay free this long before the alarm is cleared.
 
@@ -64,7 +64,7 @@ class SpaceRecovery:
         self._next_ns = 0
 
     def tick(self, now_ns: int) -> None:
-        """Expire stalled views, warn, and end the alarm, where that is due."""
+        """Expire stalled views, log quota warnings, and clear the alarm if space has recovered."""
         space, backend = self._space, self._backend
         quota = space.quota_bytes
         backend.expire_views(now_ns, is_nearly_full=space.is_nearly_full)

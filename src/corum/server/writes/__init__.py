@@ -1,2 +1,2 @@
-"""Writes: `proposals` wait for the log, `apply` turns committed entries into state, and
-`backend_commits` puts the state on disk."""
+"""The write path: `proposals` queues requests for the log, `apply` applies committed entries, and
+`backend_commits` saves the resulting state."""

@@ -45,7 +45,7 @@ from corum.telemetry.prometheus import Histogram
 from corum.values import NS_PER_MS, LeaseId
 
 MANY_MESSAGES: Final = 200
-"""Notifications with fewer messages are not followed by a pause."""
+"""A notification pass that sends at least this many messages is followed by a pause."""
 READER_NS: Final = 10_000
 """Time that a watching client needs for one message (measured with Go's client on a busy
 machine)."""
@@ -205,7 +205,10 @@ class Applier:
                 self.lessor.detach(key)
 
     def begin_batch(self) -> None:
-        """Prepare for a batch of entries. Listeners may be added during it, but watchers not."""
+        """Prepare for a batch of entries.
+
+        Listeners may be added during it, but watchers may not.
+        """
         self._watched = self.listeners.waiting or not self.watch.idle
 
     def listen(

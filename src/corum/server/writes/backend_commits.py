@@ -48,7 +48,7 @@ class Commits:
         """True while the file is being rewritten (defragment)."""
         self._waiting: list[Callable[[], None]] = []
         self._stuck: Batch | None = None
-        """A batch that did not fit on the disk. It is written again every second."""
+        """A batch that did not fit on the disk. It is retried every second."""
         self._stuck_waiting: list[Callable[[], None]] = []
 
     @property

@@ -50,8 +50,8 @@ class CommittedEntries:
         """
         entries = self.skipped.emptied(entries)
         operations = self.operations
-        # A member that catches up applies old entries faster than it compacts them. Its alarm
-        # would stop the writes of a cluster that has enough space.
+        # A member that is catching up applies old entries faster than it compacts them. It must not
+        # raise an alarm, which would stop writes in a cluster that has enough space.
         is_near_quota = self.space.free_bytes() < self.proposals.request_bytes_max + PUT_COST
         if is_near_quota and self.state.published:
             operations = self.space.guarded(operations)

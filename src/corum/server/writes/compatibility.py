@@ -1,13 +1,13 @@
 """Keeps entries out of the log that some member would crash on, or apply differently.
 
-Each member announces its *entry level* in its peer headers. A member of corum that announces none
-has level 0. Level 1 applies these entries as Go etcd does, and level 0 may not:
+Each member announces its *entry level* in its peer headers. A corum member that announces none has
+level 0. Level 1 applies these entries as Go etcd does, and level 0 may not:
 
 - a transaction that is nested too deeply for protobuf's decoder;
 - a new user or role with a name of more than `LEVEL_0_NAME_BYTES_MAX`;
 - a password hash that is not plain base64, and an alarm request with an unknown action.
 
-A change that makes apply give another result for some entry needs a new level.
+Any change to the result of applying an entry needs a new level.
 """
 
 from __future__ import annotations
@@ -44,13 +44,13 @@ class Compatibility:
         self._levels: dict[int, int] = {}
 
     def member_runs(self, member: int, headers: Mapping[str, str]) -> None:
-        """Record a member's level from its headers, whose names are in lower case."""
+        """Record a member's level from its peer headers. The header names must be in lower case."""
         announced = headers.get(LEVEL_HEADER[0].lower(), "")
         level = int(announced[:9]) if announced.isdecimal() else 0
         self._levels[member] = level if "x-corum-version" in headers else LEVEL
 
     def check(self, operation: int, message: bytes, request: Any) -> None:
-        """Raise an EtcdError unless every member applies this request alike."""
+        """Raise an EtcdError unless every member would apply this request in the same way."""
         if _new_name_bytes(operation, request) > NAME_BYTES_MAX:
             raise errors.INVALID_AUTH_MGMT()
         for member in self._members.by_id:
@@ -74,7 +74,7 @@ def adds_long_name(operation: int, request: Any) -> bool:
 
 
 def is_refused_by_proposer(operation: int, request: Any, data: bytes) -> bool:
-    """Whether a member of level 0 proposed a long name, which it refuses only when applying it.
+    """Whether a level 0 member proposed this long name. Such a member refuses it at apply time.
 
     Every member must then refuse it, also when it replays the log after an upgrade. Level 0 writes
     the header last, whereas Go etcd and level 1 write it first in these entries.

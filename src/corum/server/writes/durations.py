@@ -1,4 +1,4 @@
-"""How many entries were applied and how long they took, for the metrics."""
+"""Counts and times applied entries, for the metrics."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 OLD_ID: Final = 1
-"""The id field of a request without a header; it is no operation."""
+"""The id field of a request without a header. It is not an operation."""
 V2_REQUEST: Final = 2
 RANGE: Final = 3
 PUT: Final = 4

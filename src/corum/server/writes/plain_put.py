@@ -1,4 +1,4 @@
-"""Decodes the most common log entry, a plain put, by hand. Pure.
+"""A hand-written decoder for the most common log entry, a plain put.
 
 Followers decode every entry. This takes 40 % of the time of protobuf's decoder, and lets them use
 the same fast apply path as the leader.
@@ -50,6 +50,6 @@ def plain_put(data: bytes) -> tuple[int, tuple[bytes, bytes]] | None:
         return None
     try:
         request_id: int = _header(data[end + 3 :]).ID
-    except DecodeError:  # decoding the whole request reports it
+    except DecodeError:  # the full decoder will report the error
         return None
     return (request_id, (data[at + 2 : middle], data[value:end])) if request_id else None

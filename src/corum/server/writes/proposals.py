@@ -4,8 +4,8 @@ A request becomes an entry by splicing: the client's own bytes are wrapped as on
 `InternalRaftRequest`, followed by the header with the request id (peer-wire §6). The decoded
 request travels beside its entry (`Entry.request`), so the proposer does not decode it again.
 
-Bounds: `APPLY_GAP_MAX` committed entries that are not applied, `PENDING_MAX` proposals waiting, and
-`FORWARDED_BYTES_MAX` of other members.
+Proposals are refused beyond `APPLY_GAP_MAX` committed but unapplied entries, `PENDING_MAX` waiting
+proposals, or `FORWARDED_BYTES_MAX` of proposals forwarded by other members.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ FORWARDED_BYTES_MAX: Final = 64 * MIB
 """Limit on the size of forwarded proposals that wait for the next batch."""
 
 ENTRY_OVERHEAD: Final = 16
-"""Bytes that the header of a proposal adds at most."""
+"""The maximum size of a proposal's header, in bytes."""
 
 Answer: TypeAlias = Callable[[Any, Any], None]
 """`answer(call, result)` receives the response bytes or an EtcdError."""

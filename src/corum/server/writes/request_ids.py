@@ -13,14 +13,15 @@ from corum.pb.varints import varint
 _LOW_BITS: Final = 7
 _LOW_MASK: Final = (1 << _LOW_BITS) - 1
 _LOW: Final = [bytes((n | 0x80,)) for n in range(1 << _LOW_BITS)]
-"""The first byte of an id's varint, with the continuation bit; the others change rarely."""
+"""The possible first bytes of an id's varint, with the continuation bit. The other bytes rarely
+change."""
 
 ID_AT: Final = 3
 """Offset of the id field in the encoded header."""
 
 
 class RequestIds:
-    """`next()` gives an id and the bytes of `InternalRaftRequest.header` that carry it."""
+    """Generates request ids, each with its encoded `InternalRaftRequest.header`."""
 
     def __init__(self, member: int, now_ms: int) -> None:
         self._next = ((member & 0xFFFF) << 48) | ((now_ms & 0xFFFFFFFFFF) << 8)

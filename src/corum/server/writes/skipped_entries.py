@@ -63,7 +63,7 @@ class SkippedEntries:
     """Replaces the entries that an operator chose to skip with empty ones."""
 
     def __init__(self, backend: Backend, wanted: Sequence[str], consistent_index: int) -> None:
-        """`wanted`: names given by the flag. Raises AlreadyApplied."""
+        """`wanted` holds the entry names from the flag. Raises AlreadyApplied."""
         self._backend = backend
         known = self.recorded
         for name in wanted:

@@ -19,7 +19,7 @@ from corum.sim.workloads.sessions import Client, Operation, Steps
 from corum.values import NS_PER_MS
 
 CALM_NS: Final = 500 * NS_PER_MS
-"""The time after an acknowledgement by which all members have applied the change."""
+"""All members are assumed to have applied a change this long after its acknowledgement."""
 DENIED: Final = errors.AUTH_PERMISSION_DENIED.text
 
 

@@ -1,7 +1,7 @@
 """Checks that writes resume within three election timeouts while a majority is healthy.
 
 docs/simulator.md defines a healthy majority and the allowance for split votes. The check reads the
-state of the simulated faults, and learns of progress only as a client.
+state of the simulated faults, but observes progress only through client requests.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from corum.values import NS_PER_MS
 
 PROMISED_TIMEOUTS: Final = 3
 SPLIT_VOTE_TIMEOUTS: Final = 2
-"""Added for each split vote: the longest that a candidate waits before it campaigns again."""
+"""The allowance for each split vote: the longest that a candidate waits before campaigning
+again."""
 LOOK_NS: Final = 100 * NS_PER_MS
 PROBE_AFTER_NS: Final = 500 * NS_PER_MS
 PROBE: Final = rpc.DeleteRangeRequest(key=b"probe")
@@ -39,7 +40,8 @@ class Availability:
         """The time of the last acknowledged probe, or of the last change in health or links."""
 
     def start(self) -> None:
-        if self._cluster.pre_vote:  # without it, a member that hears nobody deposes every leader
+        # Without pre-vote, a member that receives no messages deposes every leader.
+        if self._cluster.pre_vote:
             self._look()
 
     def stop(self) -> None:

@@ -1,8 +1,8 @@
 """A second, simple implementation of etcd's key space, to check the store against.
 
-History is a list of revisions, each a list of events; a state is read from it at any revision. A
-request is carried out on the state before it, which gives the response it must have and the events
-it must cause. Independent of `corum.mvcc`: only the messages are shared.
+History is a list of revisions, each a list of events; a state is read from it at any revision.
+Running a request on the preceding state gives its expected response and events. Independent of
+`corum.mvcc`: only the messages are shared.
 """
 
 from __future__ import annotations
@@ -43,7 +43,6 @@ class History:
 
     @property
     def revision(self) -> int:
-        """The newest revision."""
         return len(self.revisions) - 1
 
     def add(self, events: Sequence[Event]) -> None:

@@ -1,8 +1,8 @@
 """Checks the v2 API against the clients' requests and responses.
 
-Each answer names the store's index at which it was given, and `V2Record` has compared the changes
-at each index on all members. So each answer must match the model at its index, each change must
-come from one request or from a TTL that was over, and indexes must agree with real time.
+Each response carries the store's index, and `V2Record` has compared the changes at each index on
+all members. So each answer must match the model at its index, each change must come from one
+request or from an expired TTL, and indexes must agree with real time.
 """
 
 from __future__ import annotations

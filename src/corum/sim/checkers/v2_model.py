@@ -1,8 +1,9 @@
 """Records the changes of all members' v2 stores by index, and derives their state.
 
 `V2Record` receives every change from every member and compares them: the same index must be the
-same change everywhere, after a restart from a `.snap` too. `V2Tree` is the key space that follows
-from these changes, written anew from etcd's documentation of its v2 API.
+same change everywhere, after a restart from a `.snap` too. `V2Tree` is the key space that results
+from these changes. It is an independent implementation, based on etcd's documentation of the v2
+API.
 """
 
 from __future__ import annotations
@@ -71,7 +72,8 @@ class V2Record:
         self._latest_unix_ns = latest_unix_ns
         self.changes: dict[int, Change] = {}
         self.seen: dict[int, tuple[int, int]] = {}
-        """By index: the ticket and the latest wall time of any machine when it was first seen."""
+        """For each index, the ticket and the latest wall time of any machine when it was first
+        seen."""
         self._known: dict[int, tuple[object, int]] = {}
         """By member: its store, and the last index that was checked."""
 

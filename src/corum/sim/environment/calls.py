@@ -1,7 +1,7 @@
 """The network between clients and one member: ordered within a call, but not across calls.
 
-Takes the place of the transport: answers arrive late, slow readers fill a bounded queue, and when
-the member dies a part of what it had sent still arrives, then the connection breaks.
+It replaces the transport. Answers are delayed, and slow readers fill a bounded queue. When the
+member crashes, some of the data that it sent still arrives before the connection breaks.
 """
 
 from __future__ import annotations

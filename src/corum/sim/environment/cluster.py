@@ -145,14 +145,12 @@ class Cluster:
         return max(found, key=lambda each: each.node.state.term) if found else None
 
     def by_id(self, member: int) -> Machine | None:
-        """Return the machine of a member."""
         for each in self.machines:
             if each.incarnation and each.node.members.local == member:
                 return each
         return None
 
     def by_name(self, name: str) -> Machine:
-        """Return the machine with this name."""
         return next(each for each in self.machines if each.name == name)
 
     def latest_unix_ns(self) -> int:

@@ -1,7 +1,7 @@
 """A simulated member's backend, and the databases that it receives with a leader's snapshots.
 
-`Databases` adds the points at which the machine may die. The files are values in memory
-(`MemoryFiles`) or real ones (`lmdb_databases`).
+`Databases` adds the crash points. The files are values in memory (`MemoryFiles`) or real ones
+(`lmdb_databases`).
 """
 
 from __future__ import annotations
@@ -156,6 +156,5 @@ class _File(bytearray):
     """An in-memory file that is open for writing."""
 
     def write(self, *pieces: bytes) -> None:
-        """Append the data."""
         for data in pieces:
             self += data

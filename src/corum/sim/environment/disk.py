@@ -111,7 +111,6 @@ class Disk:
         """Whether writes to the current segment fail too, as if it were not preallocated."""
 
     def fill(self, *, log: bool) -> None:
-        """Fill the disk."""
         self.is_full, self.log_is_full = True, log
         self.backend.error = BackendFull(NO_SPACE)
 

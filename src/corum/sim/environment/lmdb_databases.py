@@ -1,7 +1,8 @@
 """A simulated member's backend in real LMDB files, with the daemon's code for received databases.
 
 The files are in a temporary directory. Each commit and each rename is one step of the simulation,
-so a crash comes before or after it. No measured time reaches the member.
+so a crash comes before or after it. The member never sees real durations, so runs stay
+deterministic.
 """
 
 from __future__ import annotations

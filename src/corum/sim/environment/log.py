@@ -1,6 +1,6 @@
 """Runs the real `Wal` and `LogFiles` on simulated files, including framing and CRC checks.
 
-Only what would touch a file is replaced: opening, cutting a segment, writing and syncing.
+Only file operations are replaced: opening, cutting a segment, writing and syncing.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Machine(Protocol):
 
     log_hangs_until_ns: int
     backend_hangs_until_ns: int
-    """Writes that start before these times do not end until then."""
+    """A write that starts before one of these times hangs until then."""
 
     def sync_duration_ns(self) -> int:
         """Draw the duration of one sync."""
@@ -229,7 +229,7 @@ class SimWriter:
         machine.effect("log: synced by the short path")
         took_ns = machine.sync_duration_ns()
         if not sync:
-            return 0  # the page cache has it
+            return 0  # the data is in the page cache
         machine.stall(took_ns)
         return took_ns
 

@@ -110,7 +110,7 @@ class SimMember(LifeCycle[Network]):
         """The entry applied at each index, over all restarts: it must never change."""
         self.consistent_index = 0
         self.failing_syncs = 0
-        """The number of coming syncs that fail; for directed scenarios."""
+        """The number of upcoming syncs that fail, for scripted scenarios."""
         self._stall_ns = 0
 
     # ---- life
@@ -127,7 +127,7 @@ class SimMember(LifeCycle[Network]):
         except Crash:
             self._die()
             return
-        except BackendFull as error:  # the process ends, and is started again until there is space
+        except BackendFull as error:  # the process exits, and is restarted until there is space
             self.world.trace(f"cannot start: {error}")
             self.crash(power=False)
             return
@@ -269,7 +269,7 @@ class SimMember(LifeCycle[Network]):
         if node.state.applied_index == self._checked_index:
             return
         if node.raft_storage.last_index() < node.state.applied_index:
-            return  # a leader's snapshot is installed; its record is on its way to the log
+            return  # a leader's snapshot is installed, but its log record is not written yet
         first = max(self._checked_index + 1, node.raft_storage.first_index())
         for entry in node.raft_storage.entries(first, node.state.applied_index + 1):
             _compare(self.applied, entry)

@@ -1,7 +1,7 @@
 """Virtual time, the only random source, and the event queue.
 
-Same seed, same run: nothing here or above may look at a real clock, at `hash()`, or at the order
-of a set. The trace of a run is hashed, so that two runs can be compared.
+A seed must always give the same run, so no simulator code may depend on a real clock, on `hash()`,
+or on the order of a set. The trace of a run is hashed, so that two runs can be compared.
 """
 
 from __future__ import annotations
@@ -93,7 +93,6 @@ class World:
 
     @property
     def unix_ns(self) -> int:
-        """Wall time."""
         return UNIX_NS + self.now_ns
 
     # ---- randomness

@@ -1,4 +1,4 @@
-"""The clients of a cluster: the usual ones, spread over the members, and its administrators."""
+"""A cluster's clients: the single-member workload spread over all members, plus administrators."""
 
 from __future__ import annotations
 

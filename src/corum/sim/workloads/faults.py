@@ -71,7 +71,6 @@ class Chaos:
         self._kinds = [(kind, rng.choice((0, 0, 1, 3))) for kind in kinds]
 
     def begin(self) -> None:
-        """Start injecting faults."""
         for machine in self.cluster.machines:
             self.meets(machine)
         if any(weight for _, weight in self._kinds):

@@ -1,7 +1,7 @@
 """Optional features of a run beside keys, leases, watches and faults.
 
-A random source of their own draws them, so that a run without features does not depend on how many
-features exist.
+They are drawn from a separate random source, so that a run without features does not depend on how
+many features exist.
 """
 
 from __future__ import annotations

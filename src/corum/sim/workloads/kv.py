@@ -53,7 +53,6 @@ class Workload:
         return self.world.delay(5 * NS_PER_MS) if self.world.chance(0.05) else 0
 
     def client(self, name: str) -> Client:
-        """Create a client of the member."""
         return Client(self.world, self.network(), name, self.operations)
 
     def processes(self) -> list[Process]:

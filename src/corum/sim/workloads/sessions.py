@@ -53,8 +53,8 @@ class Operation:
     code: int = 0
     text: str = ""
     revision: int = 0
-    """Revision in the header; for a write found in the history by its content, the revision that it
-    made."""
+    """The revision in the response header. For a write that was identified in the history by its
+    content, the revision that it created."""
 
     is_doubtful: bool = False
     """Whether the request may have been applied despite its error."""
@@ -66,7 +66,7 @@ class Operation:
 
     @property
     def is_unknown(self) -> bool:
-        """Whether it is unknown if the request was applied."""
+        """Whether the request's outcome is unknown."""
         unheard = not self.returned or self.text in UNKNOWN or self.is_doubtful
         return unheard and not self.succeeded
 

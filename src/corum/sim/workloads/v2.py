@@ -46,7 +46,6 @@ class V2Workload:
         self._kinds = [(kind, world.between(1, 10)) for kind in (*plain, *rest)]
 
     def client(self, name: str) -> V2Client:
-        """Create a client."""
         return V2Client(self.world, self._network(), name, self.operations)
 
     def processes(self, is_over: Callable[[], bool]) -> list[Process]:

@@ -45,7 +45,7 @@ class V2Operation:
 
     @property
     def is_unknown(self) -> bool:
-        """Whether it is unknown if the request was applied."""
+        """Whether the request's outcome is unknown."""
         return not self.returned or self.text in UNKNOWN
 
     def __str__(self) -> str:

@@ -144,7 +144,7 @@ class WatchStream:
             self._leave()
 
     def _leave(self) -> None:
-        """Cancel the call, if there is one; the process goes on."""
+        """Cancel the current call, if any. The process keeps running."""
         call, self._call = self._call, None
         if call is not None:
             call.cancel()

@@ -1,8 +1,8 @@
 """Go's `text/template` in Python: `Template(name, text, functions).render(data)`.
 
-Pure: a template and data in, text out. Output and errors match Go's, which `tests/apps/confd`
-checks. Read `values`, `lexer`, `nodes`, `parser`, `evaluate`; `printing` is `fmt`, `functions`
-checks arguments, `builtins` come with every template.
+It does no I/O. Output and errors match Go's, which `tests/apps/confd` checks. Read `values`,
+`lexer`, `nodes`, `parser`, `evaluate`; `printing` is `fmt`, `functions` checks arguments,
+`builtins` come with every template.
 """
 
 from corum.apps.confd.gotemplate.evaluate import Template

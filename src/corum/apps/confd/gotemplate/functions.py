@@ -54,7 +54,7 @@ class Function:
 
 
 def accepts(kind: str, value: Value) -> bool:
-    """Whether a value may be given where `kind` is wanted."""
+    """Whether a value is accepted for a parameter of type `kind`."""
     if value is None:
         return kind == ANY or kind.startswith(("[]", "map["))
     return kind in (ANY, type_name(value)) or (kind == "int" and isinstance(value, JsonInt))

@@ -1,6 +1,6 @@
 """Splits a template into tokens: plain text, and the words between `{{` and `}}`.
 
-Trim markers and comments are dealt with here; the parser never sees them.
+Trim markers and comments are handled here; the parser never sees them.
 """
 
 from __future__ import annotations

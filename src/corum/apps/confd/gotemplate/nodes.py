@@ -9,7 +9,8 @@ from typing import TypeAlias
 
 @dataclass(slots=True)
 class Literal:
-    """A string, number or boolean as written; `value` is used where no type is demanded."""
+    """A string, number or boolean as written; `value` is used where no particular type is
+    required."""
 
     pos: int
     text: str

@@ -134,7 +134,7 @@ class _Parser:
         if token.kind == "text":
             body.append(Text(token.pos, token.text))
             return ""
-        if token.kind != "left":  # `else if` where there is no `if`
+        if token.kind != "left":  # an `else if` outside an `if`
             raise self._unexpected(token, "input")
         word = self._peek()
         match word.kind:

@@ -1,6 +1,6 @@
 """Formats values like Go's `fmt`, for `{{.}}`, `print`, `println` and `printf`.
 
-A verb that does not fit its value is no error: the text then says `%!d(string=hi)`, as in Go.
+As in Go, a verb that does not match its value is not an error, but prints `%!d(string=hi)`.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ def sprintf(layout: str, *values: Value) -> str:
 
 
 class _Printf:
-    """One call of `printf`: which operand is next, and whether they were taken out of order."""
+    """The state of one `printf` call: the next operand, and whether operands were reordered."""
 
     def __init__(self, layout: str, values: tuple[Value, ...]) -> None:
         self._layout = layout

@@ -98,7 +98,7 @@ Value: TypeAlias = "bool | int | float | str | Slice | Map | Struct | Callable[.
 
 
 class CallError(Exception):
-    """An error of a template's function. The template adds the position."""
+    """An error raised by a template function. The template adds the position."""
 
 
 def type_name(value: Value) -> str:
