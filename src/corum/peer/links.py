@@ -229,6 +229,8 @@ class Peer:
         """Handle a failure to open an incoming stream."""
         self.failed(self._stream_channels.pop(stream.kind, None))
         lost = not any(one.attached for one in self.incoming)
+        if why:
+            self._deactivate_without_streams(why)
         if lost and NOBODY_LISTENS in why and len(self.peer_urls) == 1:
             self._hub.gone(self.id)
 
@@ -238,6 +240,13 @@ class Peer:
             self._hub.we_were_removed()
         elif status != 404:
             self._hub.refused_by(self.id, text)
+            self._deactivate_without_streams(text)
+
+    def _deactivate_without_streams(self, why: str) -> None:
+        """Handle a failed dial. A member that only took POSTs has no stream whose end shows."""
+        is_read = self.app.attached or self.message.attached
+        if not is_read and not any(one.attached for one in self.incoming):
+            self.deactivate(why)
 
     def _activate(self) -> None:
         if not self.active_since_ns:

@@ -267,3 +267,19 @@ def test_a_member_with_a_config_file_rejoins_go_members(tmp_path: Path, newest: 
         (tmp_path / "etcd.yaml").write_text("\n".join(lines))
         member.argv = lambda: [*MEMBER_RUN.argv, f"--config-file={tmp_path}/etcd.yaml"]
         wait_until_voting(member.spawn())
+
+
+@pytest.mark.long
+def test_a_wiped_member_returns_after_a_refused_start_of_plain_etcd(tmp_path: Path) -> None:
+    with running(tmp_path) as cluster:
+        member, *others = cluster.members.values()
+        for one in cluster.members.values():
+            one.kill()
+        wipe(member)
+        member.spawn()
+        until((member.data_dir / "member/wal").exists)
+        for other in others:
+            other.spawn()
+        assert member.wait(WAIT_S) == 1
+        use_member_run(cluster, member)
+        wait_until_voting(member.spawn())
