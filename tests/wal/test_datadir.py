@@ -25,6 +25,20 @@ def test_layout_matches_etcd(data: DataDir) -> None:
         assert stat.S_IMODE(directory.stat().st_mode) == 0o700
 
 
+def test_a_directory_of_another_user_keeps_its_mode(
+    data: DataDir, patch_io: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object) -> None:
+        raise PermissionError
+
+    data.path.mkdir()
+    data.path.chmod(0o770)
+    patch_io.setattr("os.chmod", refuse)
+    data.create()
+    assert stat.S_IMODE(data.path.stat().st_mode) == 0o770
+    assert stat.S_IMODE(data.member.stat().st_mode) == 0o700
+
+
 def test_wal_elsewhere(tmp_path: Path) -> None:
     """`--wal-dir`: its parents are made, itself is left to the log."""
     data = DataDir(tmp_path / "d", tmp_path / "fast" / "disk" / "wal")

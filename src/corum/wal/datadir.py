@@ -10,6 +10,7 @@ from __future__ import annotations
 import fcntl
 import os
 import re
+from contextlib import suppress
 from enum import Enum
 from pathlib import Path
 from typing import Final
@@ -69,11 +70,13 @@ class DataDir:
     def create(self) -> None:
         """Create the folders down to `member/snap` with mode 0700; `Wal.create` makes `wal`.
 
-        Directories that exist get the mode too. Raises OSError.
+        Existing directories get the mode too, unless they belong to another user, as the root of
+        a Kubernetes volume does. Raises OSError.
         """
         for directory in (self.path, self.member, self.snap):
             directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
-            os.chmod(directory, DIRECTORY_MODE)
+            with suppress(PermissionError):
+                os.chmod(directory, DIRECTORY_MODE)
         self.wal.parent.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
 
     def lock(self) -> None:
