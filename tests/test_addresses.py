@@ -1,4 +1,4 @@
-"""Addresses as people type them: understood if unambiguous, else told what they lack."""
+"""Addresses as people type them: parsed if unambiguous, and otherwise refused with a hint."""
 
 import pytest
 

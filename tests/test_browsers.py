@@ -1,4 +1,4 @@
-"""Which requests come from browsers, and which of those for pages of others."""
+"""Detection of browser requests and of cross-origin requests."""
 
 from __future__ import annotations
 
@@ -57,5 +57,5 @@ def test_cross_origin_pages_need_an_allowed_origin(
     ],
 )
 def test_names_open_to_dns_rebinding_are_recognized(host: str, public: bool) -> None:
-    """Addresses cannot be pointed anywhere; private names are not theirs."""
+    """IP addresses cannot be rebound, and outsiders do not control private names."""
     assert browsers.is_public(host) == public

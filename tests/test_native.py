@@ -1,4 +1,4 @@
-"""The compiled form is used only while it is current, and the source stays fit for it."""
+"""Compiled modules are used only while they are current, and the source stays compilable."""
 
 import importlib
 import os
@@ -97,7 +97,7 @@ def test_a_call_that_mypyc_would_repeat_is_found():
 
 
 @pytest.mark.parametrize("switch", ["", "0", "false", "No", "1", "yes"])
-def test_only_a_true_switch_selects_the_interpreted_form(switch: str) -> None:
+def test_only_a_truthy_variable_selects_the_interpreted_form(switch: str) -> None:
     program = "from corum import native as n; n.is_current = bool; print(n.is_used())"
     environment = os.environ | {"CORUM_INTERPRETED": switch}
     printed = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True)

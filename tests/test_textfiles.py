@@ -11,7 +11,7 @@ TEXT = 'name: "Müller €"\r\nport: 80\n'
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
 def test_every_unicode_encoding_decodes_to_the_same_text(encoding: str) -> None:
-    """Notepad, PowerShell and Excel mark what they write; line ends stay."""
+    """Notepad, PowerShell and Excel write byte-order marks. Line endings are preserved."""
     data = TEXT.encode(encoding)
     if encoding == "utf-16-be":
         assert decode(b"\xfe\xff" + data) == TEXT
@@ -35,7 +35,7 @@ def test_a_code_page_is_tolerated_in_comments() -> None:
         read_settings(lines, str.splitlines)
 
 
-def test_an_encoding_error_names_the_settings_line_not_a_comments():
+def test_an_encoding_error_names_the_line_of_a_setting_and_skips_comments():
     lines = "# für\r\nport=80\r\nname=Müller\r\n".encode("cp1252")
     with pytest.raises(TextError, match="line 3: the byte 0xfc"):
         read_settings(lines, str.splitlines)

@@ -21,7 +21,7 @@ def tidy() -> ModuleType:
 
 @pytest.mark.slow
 def test_the_repository_is_tidy(tidy: ModuleType) -> None:
-    """No long functions, impure cores, homeless TODOs or machine paths."""
+    """It has no long functions, impure cores, TODOs without an issue, or machine paths."""
     if not (ROOT / ".git").exists():
         pytest.skip("not a git checkout")
     assert list(tidy.findings()) == []
@@ -38,7 +38,7 @@ def test_long_functions_are_found(tidy: ModuleType) -> None:
 
 @pytest.mark.parametrize("line", ["import time", "from os import path", "import socket as s"])
 def test_impure_imports_are_found_in_cores_only(tidy: ModuleType, line: str) -> None:
-    """The same line is fine in the shell."""
+    """The same import is allowed in modules that do I/O."""
     assert list(tidy.impure_imports("src/corum/raft/log.py", line))
     assert list(tidy.impure_imports("src/corum/lease.py", line))
     assert not list(tidy.impure_imports("src/corum/daemon/process.py", line))

@@ -8,8 +8,8 @@ from corum.versions import EMULATED, numbers_of, version_text
 
 
 @pytest.mark.parametrize("minor", sorted(EMULATED))
-def test_version_text(minor: str) -> None:
-    """Four lines of one word each after the label, as scripts cut them."""
+def test_the_version_text_has_four_lines(minor: str) -> None:
+    """Each line has one word after its label, because scripts parse them."""
     text = version_text(EMULATED[minor])
     words = r"etcd Version: (\d+\.\d+)\.\d+\nGit SHA: \S+\nGo Version: \S+\nGo OS/Arch: \w+/\w+\n"
     match = re.fullmatch(words, text)

@@ -1,4 +1,4 @@
-"""The audit log: who changed or was refused what; no values, no passwords."""
+"""The audit log records changes and refusals with their user, but no values or passwords."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_the_listed_reads_are_existing_methods() -> None:
 
 @pytest.mark.process
 def test_changes_and_refusals_are_audited(our_program: servers.Program, tmp_path: Path) -> None:
-    """Through every door; reads that are allowed are not."""
+    """This holds for every protocol. Permitted reads are not audited."""
     path = tmp_path / "audit.log"
     flags = (f"--audit-log={path}", "--bcrypt-cost=4")
     with servers.running(our_program, tmp_path / "ours", *flags) as server:
@@ -148,7 +148,7 @@ def test_a_slow_disk_drops_lines_instead_of_blocking(
     assert kept + file.lost == 100
 
 
-def test_a_full_disk_is_counted() -> None:
+def test_lines_lost_to_a_full_disk_are_counted() -> None:
     file = AuditFile("/dev/full")
     file.write({"n": 1})
     file.close()
@@ -159,7 +159,7 @@ def test_a_full_disk_is_counted() -> None:
 def test_metrics_can_be_restricted_to_their_own_listener(
     our_program: servers.Program, tmp_path: Path
 ) -> None:
-    """Health checks stay; the client port knows nothing of the rest, however it is written."""
+    """The client port keeps its health checks, but serves no metrics under any form of the path."""
     port = servers.free_port()
     flags = (f"--listen-metrics-urls=http://127.0.0.1:{port}", "--enable-client-metrics=false")
     with servers.running(our_program, tmp_path / "ours", *flags) as server:
@@ -183,7 +183,6 @@ def status(port: int, path: str) -> int:
 def test_a_long_unauthenticated_request_is_refused_and_audited_without_decoding(
     our_program: servers.Program, tmp_path: Path
 ) -> None:
-    """Long requests of strangers are refused before they are decoded."""
     path = tmp_path / "audit.log"
     flags = (f"--audit-log={path}", "--bcrypt-cost=4")
     with (

@@ -1,4 +1,4 @@
-"""Long requests are refused before they are taken apart: what follows may be no message at all."""
+"""Oversized requests are refused before decoding, so their tail need not be a valid message."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def nested(message: bytes) -> bytes:
     ],
 )
 def test_operations_are_counted_before_they_are_decoded(message: bytes) -> None:
-    """Lists as long as etcd allows, and a bound for all that is nested."""
+    """Each list has etcd's limit, and nested operations have a total limit."""
     with pytest.raises(errors.TOO_MANY_OPS):
         check_operations(message, OPS_MAX)
 
@@ -58,12 +58,12 @@ def test_operations_are_counted_before_they_are_decoded(message: bytes) -> None:
     ],
 )
 def test_other_messages_are_left_to_the_decoder(message: bytes) -> None:
-    """It says what is wrong with them, if anything is."""
+    """The decoder reports their errors."""
     check_operations(message, OPS_MAX)
 
 
 def test_json_size_is_checked_before_parsing() -> None:
-    """By its length, and by the signs between values."""
+    """Both the length and the number of separators are limited."""
     check_json(b'{"value":"' + b"A" * (3 * MIB) + b'"}', MIB, OPS_MAX)
     check_json(b"[" * LIGHT_BYTES, MIB, OPS_MAX)
     with pytest.raises(errors.EtcdError, match="received message larger than max"):
@@ -90,7 +90,7 @@ def post(member: corum.Member, path: str, body: bytes, **headers: str) -> tuple[
 
 @pytest.mark.slow
 def test_a_member_refuses_oversized_requests(member: corum.Member) -> None:
-    """By gRPC, the gateway and the v2 API; with authentication on a stranger is refused first."""
+    """This holds for gRPC, the gateway and v2. Unauthenticated clients are refused before that."""
     too_many = "etcdserver: too many operations in txn request"
     many = b'{"compare":[' + b"{}," * MIB  # and no end
     members = json.dumps({"peerURLs": ["x" * MIB]}).encode()
@@ -114,7 +114,7 @@ def test_a_member_refuses_oversized_requests(member: corum.Member) -> None:
 
 @pytest.mark.slow
 def test_excess_client_versions_share_one_counter() -> None:
-    """Each would be a line of /metrics for ever."""
+    """Otherwise each version would add a permanent line to /metrics."""
     with corum.Member() as member, grpc.insecure_channel(member.endpoint) as channel:
         check = channel.unary_unary("/grpc.health.v1.Health/Check")
         for number in range(2 * VERSIONS_MAX):

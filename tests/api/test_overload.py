@@ -14,7 +14,7 @@ pytestmark = pytest.mark.process
 LIST = rpc.RangeRequest(key=b"/app/", range_end=b"/app0").SerializeToString()
 
 
-def test_unread_lists_at_a_follower(production: Production) -> None:
+def test_unread_lists_at_a_follower_do_not_starve_another_client(production: Production) -> None:
     member, (cert, key) = production.follower(), production.certificate("app")
     tls = _transport.ClientTls(ca_file=production.clients_ca.file, cert_file=cert, key_file=key)
     with production.client(member, user="app") as quiet, _transport.Transport() as greedy:

@@ -1,4 +1,4 @@
-"""Granted ranges, taken together, cover exactly what brute force says."""
+"""The union of granted ranges agrees with a brute-force model."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_range_coverage_matches_go_etcd(key: bytes, end: bytes, covered: bool) -
         ("b\0", "cb ca db da gc ga gd"),
     ],
 )
-def test_reversed_ranges_as_measured_on_go_etcd(granted: str, allowed: str) -> None:
+def test_reversed_ranges_behave_as_in_go_etcd(granted: str, allowed: str) -> None:
     """A grant between end and key can hide the one that holds the key (etcd 3.7.3)."""
     ranges = KeyRanges([(grant[:1].encode(), grant[1:].encode()) for grant in granted.split(" ")])
     asked = ("cb", "ca", "db", "da", "gc", "ga", "gd")
@@ -89,7 +89,6 @@ def test_reversed_ranges_as_measured_on_go_etcd(granted: str, allowed: str) -> N
 
 
 def test_readwrite_grants_both_read_and_write() -> None:
-    """READWRITE is both."""
     access = Access([Permission(READ, b"r"), Permission(WRITE, b"w"), Permission(READWRITE, b"x")])
     assert [access.read.covers(key) for key in (b"r", b"w", b"x")] == [True, False, True]
     assert [access.write.covers(key) for key in (b"r", b"w", b"x")] == [False, True, True]

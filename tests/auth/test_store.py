@@ -1,4 +1,4 @@
-"""Users, roles, the revision, and who may do what: the rules of rpc.md §9."""
+"""Users, roles, the auth revision and permissions, as specified in rpc.md §9."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_the_revision_starts_at_1_and_increases_with_every_change(store: AuthSto
 
 
 def test_enabling_needs_root(store: AuthStore) -> None:
-    """The user first, then its role."""
+    """The user root must exist, and must have the role root."""
     with pytest.raises(errors.ROOT_USER_NOT_EXIST):
         store.enable()
     store.user_add("root", b"h")
@@ -120,7 +120,7 @@ def test_enabling_needs_root(store: AuthStore) -> None:
 def test_refused_changes_change_nothing(
     enabled: AuthStore, backend: MemoryBackend, action: Callable, error: type
 ) -> None:
-    """The right error, the same revision, the same buckets."""
+    """The error is as expected, and the revision and the buckets are unchanged."""
     buckets = (schema.AUTH, schema.AUTH_USERS, schema.AUTH_ROLES)
     before = [backend.range(name) for name in buckets]
     with pytest.raises(error):
@@ -185,7 +185,7 @@ def test_regranting_a_second_range_at_a_key_adds_a_duplicate(enabled: AuthStore)
 
 
 def test_anonymous_stale_and_unknown_callers_are_refused(enabled: AuthStore) -> None:
-    """Nobody, an old token, an unknown user; and nothing is checked while it is off."""
+    """Nothing is checked while authentication is off."""
     with pytest.raises(errors.USER_EMPTY):
         enabled.check_read(NOBODY, b"a")
     with pytest.raises(errors.AUTH_OLD_REVISION):
@@ -215,8 +215,7 @@ def test_non_admins_see_only_themselves_and_their_roles(enabled: AuthStore) -> N
 
 
 def test_auth_changes_invalidate_tokens(backend: MemoryBackend) -> None:
-    """A deleted user, a changed password, authentication turned off, a snapshot that may hold any
-    of these."""
+    """Triggers are a deleted user, a new password, disabling authentication, and any snapshot."""
     tokens = Tokens()
     store = AuthStore(backend, tokens)
     tokens.forgotten.clear()
@@ -243,7 +242,7 @@ def test_state_is_restored_from_the_buckets(enabled: AuthStore, backend: MemoryB
     assert allowed(lambda: again.check_read(who(again, "u"), b"b"))
 
 
-def test_records_are_authpb() -> None:
+def test_records_are_encoded_as_authpb_messages() -> None:
     """Byte for byte what protobuf writes, options always present in a user."""
     user = User("ü", b"$2a$", ("a", "root"), no_password=True)
     theirs = authpb.User(
@@ -268,8 +267,8 @@ def test_records_are_authpb() -> None:
     assert decode_role(role.encode()) == role
 
 
-def test_password_checks(enabled: AuthStore) -> None:
-    """The job says yes to the one password; who has none is told so."""
+def test_only_the_correct_password_is_accepted(enabled: AuthStore) -> None:
+    """A user without a password gets a specific error."""
     from corum.auth.passwords import HashPassword
 
     hashed = HashPassword("secret", cost=4).run()
@@ -299,8 +298,8 @@ def test_hashes_are_encoded_as_base64() -> None:
         unpack_hash("$")
 
 
-def test_long_passwords(enabled: AuthStore) -> None:
-    """bcrypt reads 72 bytes: new passwords may not be longer, existing ones go on working."""
+def test_only_new_passwords_are_limited_to_72_bytes(enabled: AuthStore) -> None:
+    """bcrypt reads 72 bytes. Existing longer passwords keep working."""
     from corum.auth.passwords import HashPassword, check_length
 
     check_length("ü" * 36)

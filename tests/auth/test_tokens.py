@@ -1,4 +1,4 @@
-"""Simple tokens live while they are used; JWTs while they are young and well signed."""
+"""Simple tokens expire when unused. JWTs need a valid signature and expire after their TTL."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_tokens_can_be_revoked_for_one_user_or_all() -> None:
 
 
 def test_used_tokens_do_not_grow_the_queue() -> None:
-    """Assigning and forgetting for ever stays small."""
+    """Memory stays bounded however many tokens are issued and revoked."""
     tokens = SimpleTokens()
     for number in range(1_000):
         tokens.assign("u", "x", number, number)
@@ -57,8 +57,8 @@ def test_used_tokens_do_not_grow_the_queue() -> None:
     ("token", "index"),
     [("abc.12", 12), ("abc", None), ("abc.", None), (".1", None), ("a.b", None), ("a.1.2", None)],
 )
-def test_the_index_in_a_simple_token(token: str, index: int | None) -> None:
-    """Everything else is no simple token."""
+def test_the_index_is_parsed_from_a_simple_token(token: str, index: int | None) -> None:
+    """Other strings are not simple tokens."""
     assert index_of(token) == index
 
 
@@ -83,7 +83,7 @@ def test_prefixes_are_letters() -> None:
         ("jwt,priv-key=a,sign-method=HS256,ttl=1h30m", TokenOptions("jwt", "HS256", "", "a", 5400)),
     ],
 )
-def test_options(text: str, options: TokenOptions) -> None:
+def test_token_options_are_parsed(text: str, options: TokenOptions) -> None:
     """The texts are values of the flag `--auth-token`."""
     assert parse_options(text) == options
 
@@ -101,8 +101,7 @@ def test_options(text: str, options: TokenOptions) -> None:
         ("jwt,sign-method=RS256", "auth: missing key data"),
     ],
 )
-def test_bad_options(text: str, message: str) -> None:
-    """etcd's texts."""
+def test_invalid_token_options_get_etcds_errors(text: str, message: str) -> None:
     with pytest.raises(TokenOptionsError, match=message):
         parse_options(text)
 
@@ -122,7 +121,7 @@ def keys() -> tuple[bytes, bytes]:
     )
 
 
-def test_signed_tokens() -> None:
+def test_a_jwt_is_valid_only_with_its_key_and_within_its_ttl() -> None:
     """A token contains the user and the revision. It is refused after its TTL, with another key,
     and unsigned."""
     public, private = keys()
@@ -169,7 +168,7 @@ def test_the_public_key_is_derived_from_a_private_key_or_certificate() -> None:
 
 
 def test_invalid_keys_are_refused() -> None:
-    """A member does not begin with keys that it could not use later."""
+    """The member refuses to start, instead of failing at the first login."""
     public, private = keys()
     for method, one, other in (
         ("ES256", b"nonsense", None),
@@ -184,7 +183,6 @@ def test_invalid_keys_are_refused() -> None:
             JwtTokens(method, one, other, 300)
 
 
-def test_shared_secrets() -> None:
-    """HMAC needs one secret, the private key."""
+def test_hmac_uses_the_private_key_as_a_shared_secret() -> None:
     tokens = JwtTokens("HS256", b"", b"s" * 32, 300)
     assert tokens.identify(tokens.assign("u", 3, 0), 0) == Identity("u", 3)

@@ -96,7 +96,7 @@ def test_every_batch_carries_index_and_term(backend: Backend) -> None:
     assert meta == {b"consistent_index": schema.u64(77), b"term": schema.u64(1)}
 
 
-def test_one_batch_at_a_time(backend: Backend) -> None:
+def test_only_one_batch_is_in_flight(backend: Backend) -> None:
     """A second batch waits for the first; nothing new means no batch."""
     backend.put(schema.AUTH, b"k", b"1")
     batch = backend.seal(1, 1)
@@ -279,7 +279,7 @@ def test_a_full_disk_loses_nothing(tmp_path: Path, error: lmdb.Error) -> None:
 def test_a_short_write_counts_as_disk_full_only_if_the_file_cannot_grow(
     tmp_path: Path, full: bool
 ) -> None:
-    """LMDB says "Input/output error" to both."""
+    """LMDB reports "Input/output error" for a full disk and for other short writes."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
     backend.put(schema.AUTH, b"a", bytes(3 << 20))
     batch = backend.seal(1, 1)
@@ -329,8 +329,8 @@ def test_an_exhausted_map_is_reported(tmp_path: Path) -> None:
     again.close()
 
 
-def test_a_foreign_file_is_refused(tmp_path: Path) -> None:
-    """Not ours: an error that names the file, and the file is left alone."""
+def test_a_file_of_another_format_is_refused(tmp_path: Path) -> None:
+    """The error names the file, and the file is unchanged."""
     path = tmp_path / "db.lmdb"
     path.write_bytes(b"not a database" * 1_000)
     with pytest.raises(BackendError, match=r"db\.lmdb"):
@@ -348,7 +348,7 @@ def test_the_files_are_private(tmp_path: Path) -> None:
 
 
 def test_views_and_commits_leave_no_readers_behind(tmp_path: Path) -> None:
-    """Not even until the next collection: the table of readers is small, and full it ends us."""
+    """Readers must not wait for garbage collection: a full reader table stops the member."""
     backend = LmdbBackend(tmp_path / "db.lmdb", durable=False)
     gc.disable()
     try:
@@ -402,7 +402,7 @@ def test_a_full_memory_disk_behaves_like_a_real_one() -> None:
 
 
 def test_a_worker_frees_the_old_file_after_a_defragmentation(tmp_path: Path) -> None:
-    """Its blocks stay until then, however many; the new file may be read by those who read it."""
+    """Its blocks stay allocated until then. The new file keeps the old one's read permissions."""
     path = tmp_path / "db.lmdb"
     backend = LmdbBackend(path)
     assert S_IMODE(path.stat().st_mode) == 0o600

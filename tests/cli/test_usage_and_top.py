@@ -68,7 +68,7 @@ def test_keys_cannot_control_the_terminal(endpoint: str, command: str) -> None:
     assert ODD_TEXT in run(command, "--endpoints", endpoint)
 
 
-def test_another_separator(endpoint: str) -> None:
+def test_usage_accepts_another_separator(endpoint: str) -> None:
     assert "  user:\n" in run("usage", "--separator=:", "--endpoints", endpoint)
 
 
@@ -94,7 +94,7 @@ def test_bad_input_is_explained(endpoint: str) -> None:
 @pytest.mark.process
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["usage", "top"])
-def test_a_password_needs_a_quorum(our_server: servers.Server, command: str) -> None:
+def test_a_login_without_a_quorum_is_explained(our_server: servers.Server, command: str) -> None:
     with corum.Client(our_server.endpoint) as client:
         client.add_member([f"http://127.0.0.1:{servers.free_port()}"])
     said = run(command, "--endpoints", our_server.endpoint, "--user=root:secret", status=1)

@@ -11,8 +11,8 @@ from corum.client.requests import get, put, version
 pytestmark = [pytest.mark.compat, pytest.mark.process]
 
 
-def test_keys_and_transactions(endpoint: str) -> None:
-    """The same calls, awaited; many at once on one connection."""
+def test_async_keys_and_transactions_work(endpoint: str) -> None:
+    """Many calls run concurrently on one connection."""
 
     async def work() -> None:
         async with AsyncClient(endpoint) as client:
@@ -27,7 +27,7 @@ def test_keys_and_transactions(endpoint: str) -> None:
     asyncio.run(work())
 
 
-def test_watch_and_lease(endpoint: str) -> None:
+def test_an_async_watch_sees_a_leased_key_come_and_go(endpoint: str) -> None:
     """A lease ends with its block; the watch sees the key come and go."""
 
     async def work() -> None:
@@ -58,8 +58,8 @@ def test_cancelled_call_leaves_the_client_usable(endpoint: str) -> None:
     asyncio.run(work())
 
 
-def test_timeout_without_server() -> None:
-    """Nobody there: DeadlineExceeded after the time given."""
+def test_a_call_without_a_server_times_out() -> None:
+    """It raises DeadlineExceeded after the timeout."""
 
     async def work() -> None:
         async with AsyncClient("127.0.0.1:1", timeout_s=0.3) as client:

@@ -1,4 +1,4 @@
-"""Why a cluster cannot be reached is in the message; what no waiting mends is told at once."""
+"""Connection errors name their cause, and permanent ones are raised at once."""
 
 import time
 from pathlib import Path
@@ -44,7 +44,7 @@ NOBODY = "127.0.0.1:1"
     ],
 )
 def test_transport_errors_are_explained(text: str, cause: str, lasts: bool) -> None:
-    """In plain words, with whether it can pass by itself."""
+    """The explanation also says whether the error is transient."""
     told, is_lasting = explained(text)
     assert cause in told
     assert "desc" not in told
@@ -52,7 +52,7 @@ def test_transport_errors_are_explained(text: str, cause: str, lasts: bool) -> N
 
 
 def test_the_client_waits_while_any_endpoint_may_recover() -> None:
-    """All must be hopeless before anybody gives up."""
+    """The client gives up early only if all endpoints have permanent errors."""
     causes = Causes()
     causes.add("a:1", 'connection error: desc = "invalid peer certificate: UnknownIssuer"')
     assert causes.are_lasting(["a:1"])
@@ -63,7 +63,7 @@ def test_the_client_waits_while_any_endpoint_may_recover() -> None:
 
 
 def test_each_endpoint_is_named_with_its_cause() -> None:
-    """Also after the whole timeout, which a member that is starting is given."""
+    """This also holds after the full timeout, which the client allows for a starting member."""
     with Client([NOBODY, "127.0.0.1:2"], timeout_s=0.5) as client:
         with pytest.raises(DeadlineExceeded, match=r"1: connection refused; 127\.0\.0\.1:2: conn"):
             client.put("k", "v")
@@ -72,7 +72,7 @@ def test_each_endpoint_is_named_with_its_cause() -> None:
 
 
 def test_a_watch_on_an_unreachable_cluster_reports_the_cause() -> None:
-    """However it is begun."""
+    """This holds for every way of starting a watch."""
     with Client(NOBODY, timeout_s=0.2) as client:
         with pytest.raises(DeadlineExceeded, match="connection refused"):
             next(client.watch("k"))
@@ -83,7 +83,10 @@ def test_a_watch_on_an_unreachable_cluster_reports_the_cause() -> None:
 
 
 def test_a_missing_file_is_reported_at_once(tmp_path: Path) -> None:
-    """The time for the call is not waited out; both classes that it may be caught by fit."""
+    """The client does not wait for the timeout.
+
+    The error is an instance of both exception classes.
+    """
     tls = Tls(ca_file=str(tmp_path / "none.pem"))
     with Client(f"https://{NOBODY}", tls=tls, timeout_s=None) as client:
         with pytest.raises(Unreachable, match=r"none\.pem") as told:
@@ -95,7 +98,7 @@ def test_a_missing_file_is_reported_at_once(tmp_path: Path) -> None:
 
 
 def test_a_certificate_that_is_not_trusted_is_reported_at_once(tmp_path: Path) -> None:
-    """By the client of a server, and by the server of a client."""
+    """This holds whether the client rejects the server or the server rejects the client."""
     authority, other = Authority(tmp_path, "ca"), Authority(tmp_path, "other")
     cert, key = authority.issue("server", "server")
     rules = ServerTls(cert_file=cert, key_file=key, ca_file=authority.file, client_auth="required")

@@ -22,8 +22,8 @@ from corum.client.requests import create_revision, delete, get, mod_revision, pu
 pytestmark = [pytest.mark.compat, pytest.mark.process]
 
 
-def test_put_get_delete(client: Client) -> None:
-    """A key lives from put to delete; text and bytes are equally good."""
+def test_keys_can_be_put_read_and_deleted(client: Client) -> None:
+    """Both str and bytes are accepted."""
     first = client.put("k", "v1")
     second = client.put(b"k", b"v2", prev_kv=True)
     assert second.header.revision == first.header.revision + 1
@@ -40,8 +40,7 @@ def test_put_get_delete(client: Client) -> None:
     assert client.get("k") is None
 
 
-def test_ranges(client: Client) -> None:
-    """Prefixes, ends, limits, orders, counts."""
+def test_ranges_support_prefixes_limits_orders_and_counts(client: Client) -> None:
     for n in range(5):
         client.put(f"r/{n}", str(9 - n))
     client.put("s", "x")
@@ -70,8 +69,8 @@ def test_scan_reads_pages_of_one_revision(client: Client) -> None:
     assert seen == [b"p%d" % n for n in range(10)]
 
 
-def test_transactions_with_operators(client: Client) -> None:
-    """The branch that the conditions choose, and the results of its operations."""
+def test_a_transaction_runs_the_branch_that_its_conditions_select(client: Client) -> None:
+    """The result includes those of its operations."""
     won = client.txn([version("lock") == 0], [put("lock", "me"), get("lock")], [get("lock")])
     assert won
     assert won.results[1].kvs[0].text == "me"  # type: ignore[union-attr]
@@ -96,8 +95,7 @@ def test_refusals_are_exceptions(client: Client) -> None:
         client.put("k", "v", lease=12345)
 
 
-def test_compaction(client: Client) -> None:
-    """Compacted revisions cannot be read or watched."""
+def test_compacted_revisions_cannot_be_read_or_watched(client: Client) -> None:
     revisions = [client.put("c", str(n)).header.revision for n in range(3)]
     client.compact(revisions[2], physical=True)
     with pytest.raises(Compacted):
@@ -107,7 +105,7 @@ def test_compaction(client: Client) -> None:
     assert told.value.revision == revisions[2]
 
 
-def test_watch_past_and_present(client: Client) -> None:
+def test_a_watch_delivers_past_and_new_events(client: Client) -> None:
     """Events from a revision on, in order, and then as they happen."""
     start = client.put("w/a", "1").header.revision
     client.put("w/b", "2")
@@ -141,8 +139,7 @@ def test_receive_returns_whole_revisions_or_times_out(client: Client) -> None:
         assert watch.receive() == ()
 
 
-def test_watch_filters(client: Client) -> None:
-    """Only deletions, when asked for."""
+def test_a_watch_can_filter_out_puts(client: Client) -> None:
     start = client.put("f", "1").header.revision
     client.delete("f")
     with client.watch("f", revision=start, puts=False) as watch:
@@ -156,7 +153,7 @@ def test_closing_a_watch_ends_its_iteration(client: Client) -> None:
     assert list(watch) == []
 
 
-def test_watch_that_the_server_refuses(client: Client) -> None:
+def test_a_refused_watch_raises_the_reason(client: Client) -> None:
     """An empty range ends the watch with its reason."""
     with client.watch("b", "a") as watch, pytest.raises(WatchCanceled):
         next(watch)
@@ -190,8 +187,7 @@ def test_lost_lease_is_reported(client: Client) -> None:
     lease.revoke()
 
 
-def test_members_status_hash_alarms(client: Client, endpoint: str) -> None:
-    """A client can read the members, their status and hashes, and the alarms."""
+def test_members_status_hashes_and_alarms_are_readable(client: Client, endpoint: str) -> None:
     (member,) = client.members()
     status = client.status()
     assert status.leader == member.member_id == status.header.member_id
@@ -213,8 +209,8 @@ def test_snapshot_is_whole(client: Client) -> None:
     assert hashlib.sha256(data[:-32]).digest() == data[-32:]
 
 
-def test_timeout_without_server() -> None:
-    """Nobody there: DeadlineExceeded after the time given, with the reason as detail."""
+def test_a_call_without_a_server_times_out() -> None:
+    """It raises DeadlineExceeded after the timeout, with the cause as detail."""
     with Client("127.0.0.1:1", timeout_s=0.3) as client:
         begin = time.monotonic()
         with pytest.raises(DeadlineExceeded) as told:
@@ -224,7 +220,7 @@ def test_timeout_without_server() -> None:
 
 
 def test_failover_to_the_endpoint_that_works(endpoint: str) -> None:
-    """A dead endpoint in front costs a moment, not the call; writes too, as they never left."""
+    """A dead first endpoint only delays the call. Writes fail over too, as they were never sent."""
     with Client(["127.0.0.1:1", endpoint]) as client:
         client.put("fo", "x")
         assert client.get("fo") is not None
@@ -252,7 +248,7 @@ def test_learnt_endpoints_are_forgotten(endpoint: str) -> None:
         client.put("k", "4", timeout_s=20)
 
 
-def test_one_client_for_many_threads(client: Client) -> None:
+def test_threads_can_share_a_client(client: Client) -> None:
     """Calls of eight threads at once on one client."""
 
     def work(number: int) -> None:
@@ -268,7 +264,7 @@ def test_one_client_for_many_threads(client: Client) -> None:
 
 
 def test_a_stale_token_is_renewed_automatically(client: Client, endpoint: str) -> None:
-    """A user reads what his role permits; a token that went stale is renewed unseen."""
+    """The user can read what the role permits."""
     auth = client.auth
     for role, user in (("root", "root"), ("reader", "joe")):
         auth.add_role(role)
@@ -298,8 +294,8 @@ def test_a_stale_token_is_renewed_automatically(client: Client, endpoint: str) -
                 root.auth.delete_role(name)
 
 
-def test_watch_without_server() -> None:
-    """A block that needs a watch is not entered without one; the client's timeout holds for it."""
+def test_a_watch_without_a_server_times_out() -> None:
+    """The `with` block is not entered, and the client's timeout applies."""
     with (
         Client("127.0.0.1:1", timeout_s=0.3) as client,
         pytest.raises(DeadlineExceeded),
@@ -309,7 +305,7 @@ def test_watch_without_server() -> None:
 
 
 def test_closing_the_client_ends_its_watches_and_renewals(endpoint: str) -> None:
-    """Readers in other threads come back, with the word that it was closed."""
+    """Readers in other threads wake up and learn that the client was closed."""
     client = Client(endpoint)
     client.lease(30).keep_alive()
     ended: list[str] = []

@@ -1,4 +1,4 @@
-"""Several endpoints: failover without loss, and the way to the leader; members of Go and ours."""
+"""A client with several endpoints, Go's and corum's: failover and finding the leader."""
 
 import threading
 import time
@@ -24,7 +24,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
 
 
 def test_the_leader_is_found(cluster: LocalCluster) -> None:
-    """Preferred when asked for; moved through whichever endpoint comes first."""
+    """The client prefers the leader on request, and can move leadership through any endpoint."""
     with Client(cluster.endpoints, prefer_leader=True, timeout_s=30) as client:
         status = client.status()
         assert status.leader == status.header.member_id
@@ -41,7 +41,7 @@ def test_the_leader_is_found(cluster: LocalCluster) -> None:
 def test_a_leader_that_moved_is_found(
     cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without a failure to tell of it: the client asks from time to time."""
+    """The client checks periodically, so no failure is needed."""
     monkeypatch.setattr(session, "LOOK_AGAIN_NS", 100_000_000)
     with Client(cluster.endpoints, prefer_leader=True, timeout_s=30) as client:
         old = client.status().leader

@@ -30,7 +30,7 @@ def test_stays_with_the_first_endpoint_while_it_answers() -> None:
 
 
 def test_a_failed_endpoint_is_retried_after_a_backoff() -> None:
-    """The next endpoint serves; when that fails too, the first is back after its rest."""
+    """The next endpoint is used. If it fails too, the first is tried again after its backoff."""
     endpoints = Balancer(2)
     endpoints.failed(0, 0)
     assert endpoints.pick(1) == (1, 0)
@@ -41,7 +41,7 @@ def test_a_failed_endpoint_is_retried_after_a_backoff() -> None:
 
 
 def test_backoff_is_capped_and_reset_by_success() -> None:
-    """A member that is down for long is asked once a second; when it works, at once."""
+    """A member that stays down is tried once a second, and without delay after a success."""
     endpoints = Balancer(1)
     for _ in range(20):
         endpoints.failed(0, 0)
@@ -102,7 +102,9 @@ def test_only_safe_requests_are_retried(
         ("[::1]:2379", False, "http://[::1]:2379"),
     ],
 )
-def test_an_endpoints_own_scheme_decides(endpoint: str, tls: bool, address: str) -> None:
+def test_an_endpoints_scheme_overrides_the_tls_settings(
+    endpoint: str, tls: bool, address: str
+) -> None:
     """TLS settings apply where the endpoint does not say."""
     assert target(endpoint, tls=tls) == address
 
@@ -131,7 +133,7 @@ def _tell(state: WatchState, response: rpc.WatchResponse) -> Response | None:
 
 
 def test_a_watch_resumes_after_the_last_delivered_event() -> None:
-    """From the creation's revision, then from the last event's, never from before."""
+    """It resumes from the revision of its creation or of its last event, never earlier."""
     state = WatchState(rpc.WatchCreateRequest(key=b"k", prev_kv=True))
     assert state.request().start_revision == 0
     assert _tell(state, _created(7)) is None
@@ -181,7 +183,7 @@ def test_an_ended_watch_reports_the_reason() -> None:
 
 
 def test_a_response_is_reassembled_exactly() -> None:
-    """Kinds, keys and what was before, of pieces as of one; nothing is made up or left out."""
+    """Event types, keys and previous values are the same with and without fragments."""
     sent = [
         kv.Event(kv=kv.KeyValue(key=b"a", value=b"1", mod_revision=4, version=2, lease=-7)),
         kv.Event(type=kv.Event.DELETE, kv=kv.KeyValue(key=b"b" * 200, mod_revision=4)),
@@ -206,7 +208,6 @@ def test_a_response_is_reassembled_exactly() -> None:
 
 
 def test_a_malformed_event_is_an_error() -> None:
-    """Nonsense in a watch's answer is told as such, not handed out."""
     state = WatchState(rpc.WatchCreateRequest(key=b"k"))
     with pytest.raises(ValueError, match="protobuf"):
         state.received(rpc.WatchResponse(), [(0, b"\x0a\xff", b"")])
@@ -235,10 +236,10 @@ def test_a_lease_is_renewed_after_a_third_of_its_ttl_and_lost_after_all_of_it() 
         (11, "etcdserver: mvcc: required revision has been compacted", Compacted, Exception),
     ],
 )
-def test_exceptions_by_code(
+def test_each_grpc_code_has_an_exception_class(
     code: int, text: str, kind: type[Exception], builtin: type[Exception]
 ) -> None:
-    """One class per gRPC code; timeouts and connections are also what Python calls them."""
+    """Timeouts and connection errors are also instances of Python's built-in exceptions."""
     error = from_status(code, text)
     assert isinstance(error, kind)
     assert isinstance(error, builtin)
@@ -278,7 +279,9 @@ def test_a_lease_has_at_most_one_pending_renewal() -> None:
 
 
 def test_overdue_answers_break_the_stream_and_lost_leases_are_reported() -> None:
-    """An answer that takes too long is told; on a new stream it is asked for again, until lost."""
+    """A late response is reported, and the renewal is repeated on a new stream until the lease is
+    lost.
+    """
     plan = RenewalPlan()
     plan.add(1, LeaseClock(9, now_ns=0))
     plan.due(0)

@@ -26,7 +26,7 @@ def client(member: corum.Member) -> Iterator[corum.Client]:
 
 
 def test_a_client_works_in_a_child(client: corum.Client) -> None:
-    """Used before the fork or not; the parent's goes on."""
+    """It works whether or not it was used before the fork, and the parent's client continues."""
     client.put("a", "parent")
 
     def work() -> str:
@@ -60,7 +60,7 @@ def test_an_asynchronous_client_works_in_a_child(member: corum.Member) -> None:
 
 
 def test_a_watch_continues_in_a_child(client: corum.Client) -> None:
-    """From the revision that the parent's had come to."""
+    """It resumes from the revision that the parent's watch had reached."""
     with client.watch("w/", prefix=True) as watch:
         client.put("w/1", "1")
         assert next(watch).value == b"1"
@@ -70,7 +70,7 @@ def test_a_watch_continues_in_a_child(client: corum.Client) -> None:
 
 
 def test_a_child_does_not_release_the_parents_leases(client: corum.Client) -> None:
-    """A child that leaves the blocks gives nothing back, and knows that it holds nothing."""
+    """Leaving the `with` blocks in a child releases nothing. The child knows it holds nothing."""
     with Session(client, ttl_s=60) as session, Mutex(session, "job") as _, client.lease(60) as own:
         election = Election(session, "leader")
         election.campaign("me")
@@ -109,7 +109,7 @@ def test_a_child_exits_without_hanging(client: corum.Client) -> None:
 
 
 def test_configuration_must_be_reopened_in_a_child(client: corum.Client) -> None:
-    """Nobody follows it in a child; opened there it is current."""
+    """The child has no watcher thread until it reopens the configuration."""
     publish(client, "cfg/", {"currency": "EUR"})
     with Config(client, "cfg/") as config:
 
@@ -125,7 +125,7 @@ def test_configuration_must_be_reopened_in_a_child(client: corum.Client) -> None
 
 
 def test_a_v2_client_works_in_a_child(member: corum.Member) -> None:
-    """On a connection of its own: answers of two processes on one would be mixed up."""
+    """The child opens its own connection, because a shared one would mix up the responses."""
     host, _, port = member.endpoint.partition(":")
     with v2.Client(host, int(port)) as client:
         client.write("/a", "1")
@@ -134,6 +134,6 @@ def test_a_v2_client_works_in_a_child(member: corum.Member) -> None:
 
 
 def test_a_child_cannot_stop_the_parents_member(client: corum.Client, member: corum.Member) -> None:
-    """It runs in its parent only."""
+    """The member runs only in the parent."""
     in_child(member.stop)
     client.put("a", "b")

@@ -8,7 +8,6 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 
 
 def test_generated_sync_code_is_up_to_date() -> None:
-    """Nobody has changed one half alone."""
     tool = REPOSITORY / "tools" / "unasync.py"
     ran = subprocess.run(
         [sys.executable, str(tool), "--check"], capture_output=True, text=True, check=False

@@ -1,4 +1,4 @@
-"""The client where gevent has made greenlets of threads."""
+"""The client under gevent, which replaces threads with greenlets."""
 
 import subprocess
 import sys
@@ -32,7 +32,7 @@ except RuntimeError as error:
 
 
 def test_greenlets_share_a_client() -> None:
-    """One that waits holds up no other, whenever threads were replaced."""
+    """A waiting greenlet blocks no other, whether gevent patched early or late."""
     with corum.Member() as member:
         for when in ("first", "later"):
             words = [sys.executable, "-c", SCRIPT, member.endpoint, when]

@@ -37,7 +37,7 @@ def endpoints(
             member.kill()
 
 
-def test_a_client_of_only_a_learner_gets_its_refusal(endpoints: list[str]) -> None:
+def test_a_client_whose_only_endpoint_is_a_learner_gets_its_refusal(endpoints: list[str]) -> None:
     client = corum.Client(endpoints[1], timeout_s=WAIT_S)
     with client, pytest.raises(errors.NOT_SUPPORTED_FOR_LEARNER):
         client.put("alone", "")

@@ -45,7 +45,7 @@ def test_a_write_that_the_proxy_may_have_forwarded_is_not_repeated(endpoint: str
 
 
 @pytest.mark.parametrize("failure", [BROKEN])
-def test_the_asyncio_client_does_not_repeat_it_either(endpoint: str) -> None:
+def test_the_asyncio_client_does_not_repeat_a_forwarded_write(endpoint: str) -> None:
     async def main() -> None:
         async with corum.AsyncClient(endpoint, timeout_s=WAIT_S) as client:
             with pytest.raises(Unavailable):
@@ -56,7 +56,7 @@ def test_the_asyncio_client_does_not_repeat_it_either(endpoint: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.parametrize("failure", [BROKEN])
-def test_our_proxy_behind_that_proxy_does_not_repeat_it_either(
+def test_a_chained_corum_proxy_does_not_repeat_a_forwarded_write(
     endpoint: str, our_program: Program, tmp_path: Path
 ) -> None:
     proxy = Proxy(our_program, tmp_path, upstream=endpoint).spawn()

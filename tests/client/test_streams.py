@@ -86,7 +86,7 @@ def test_a_refused_watch_does_not_affect_the_others(client: Client) -> None:
 
 
 def test_a_compacted_watch_does_not_hold_back_the_progress_of_others(client: Client) -> None:
-    """The server keeps silent until the client has canceled it, which nobody has to ask for."""
+    """The server sends no progress until the watch is cancelled, so the client cancels it."""
     revisions = [client.put("c", str(n)).header.revision for n in range(3)]
     client.compact(revisions[2])
     with client.watch("c") as good, client.watch("c", revision=revisions[0]) as old:
@@ -103,7 +103,7 @@ def test_a_compacted_watch_does_not_hold_back_the_progress_of_others(client: Cli
         until(progress)
 
 
-def test_watch_survives_the_server(own_server: servers.Server) -> None:
+def test_a_watch_survives_server_restarts(own_server: servers.Server) -> None:
     """Killed and started three times under load: every event once, in order."""
     with Client(own_server.endpoint, timeout_s=30) as client:
         acknowledged: list[int] = []
@@ -170,7 +170,7 @@ def test_unread_watch_is_bounded_and_complete(
         assert seen == list(range(200))
 
 
-def test_leases_share_one_stream_and_survive(own_server: servers.Server) -> None:
+def test_leases_share_one_stream_and_survive_an_outage(own_server: servers.Server) -> None:
     """Thirty leases are renewed over one stream, also after the server was away."""
     with Client(own_server.endpoint, timeout_s=30) as client:
         leases = [client.lease(6) for _ in range(30)]
@@ -237,8 +237,8 @@ def test_cancelled_reading_loses_no_event(endpoint: str) -> None:
     asyncio.run(asyncio.wait_for(work(), 60))
 
 
-def test_watch_with_an_old_token(own_server: servers.Server) -> None:
-    """A new watch on a stream whose token was dropped gets a new token; who may not, is told."""
+def test_a_watch_renews_an_expired_token(own_server: servers.Server) -> None:
+    """A new watch on a stream with an expired token logs in again. A denied watch raises."""
     with Client(own_server.endpoint) as client:
         auth = client.auth
         for role, user in (("root", "root"), ("reader", "joe")):
@@ -262,7 +262,7 @@ def test_watch_with_an_old_token(own_server: servers.Server) -> None:
             next(secret)
 
 
-def test_tls_with_client_certificates(program: servers.Program, tmp_path: Path) -> None:
+def test_tls_works_with_client_certificates(program: servers.Program, tmp_path: Path) -> None:
     """Calls and watches with certificates on both sides; without, no connection."""
     authority = Authority(tmp_path, "ca")
     cert_file, key_file = authority.issue("server", "server", "localhost")

@@ -24,8 +24,8 @@ def client(server: servers.Server) -> Iterator[v2.Client]:
         yield client
 
 
-def test_write_read_delete(client: v2.Client) -> None:
-    """A key lives from write to delete; what was there before is told."""
+def test_keys_can_be_written_read_and_deleted(client: v2.Client) -> None:
+    """Results include the previous value."""
     made = client.write("/a", "1")
     assert (made.action, made.key, made.value, made.newKey) == ("set", "/a", "1", True)
     assert made.prev_node is None
@@ -45,8 +45,8 @@ def test_write_read_delete(client: v2.Client) -> None:
     assert told.value.payload["errorCode"] == 100
 
 
-def test_conditions(client: v2.Client) -> None:
-    """By value, by index, by existence; each refusal has its name."""
+def test_conditional_writes_raise_specific_errors(client: v2.Client) -> None:
+    """The conditions are value, index and existence."""
     client.write("/c", "1", prevExist=False)
     with pytest.raises(v2.EtcdAlreadyExist):
         client.write("/c", "2", prevExist=False)
@@ -65,8 +65,8 @@ def test_conditions(client: v2.Client) -> None:
     assert client.delete("/c", prevValue="4").action == "compareAndDelete"
 
 
-def test_directories(client: v2.Client) -> None:
-    """Trees, keys in order, and what may not be done to a directory."""
+def test_directories_support_trees_and_ordered_keys(client: v2.Client) -> None:
+    """Operations that are invalid on a directory are refused."""
     client.write("/d", None, dir=True)
     client.write("/d/x/y", "1")
     client.write("/d/z", "2")
@@ -88,7 +88,7 @@ def test_directories(client: v2.Client) -> None:
     assert [node.value for node in client.read("/q", sorted=True).leaves] == ["0", "1", "2"]
 
 
-def test_ttl_and_refresh(client: v2.Client) -> None:
+def test_a_key_expires_and_can_be_refreshed(client: v2.Client) -> None:
     """A key expires by itself. Refreshing it does not wake waiting clients."""
     client.write("/t", "1", ttl=1)
     end = time.monotonic() + 20
@@ -106,8 +106,7 @@ def test_ttl_and_refresh(client: v2.Client) -> None:
         client.refresh("/missing", 5)
 
 
-def test_watching(client: v2.Client) -> None:
-    """The next change, a change of the past, and every change from an index on."""
+def test_a_watch_returns_next_past_and_successive_changes(client: v2.Client) -> None:
     first = client.write("/w/1", "a")
     timer = threading.Timer(0.1, client.write, ("/w/2", "b"))
     timer.start()
@@ -135,7 +134,6 @@ def test_watching_a_cleared_index_raises(client: v2.Client) -> None:
 def test_members_leader_and_statistics_are_readable(
     client: v2.Client, server: servers.Server
 ) -> None:
-    """Members, leader, statistics, URLs."""
     assert client.machines == [server.client_url]
     (member,) = client.members.values()
     assert member["name"] == "default" == client.leader["name"]
@@ -145,15 +143,13 @@ def test_members_leader_and_statistics_are_readable(
 
 
 def test_bad_addresses_and_unknown_members_are_refused(client: v2.Client) -> None:
-    """Wrong addresses and unknown members are refused by name."""
     with pytest.raises(v2.EtcdKeyNotFound):
         client.remove_member("abc")
     with pytest.raises(v2.EtcdException, match="URL"):
         client.add_member("nonsense")
 
 
-def test_members_change() -> None:
-    """A member is taken out; another is announced, moved, and taken out again."""
+def test_members_can_be_added_updated_and_removed() -> None:
     flags = ["--enable-v2", "--strict-reconfig-check=false"]
     with corum.LocalCluster(3, flags=flags, relayed=False) as cluster:
         host, port = cluster.endpoints[0].removeprefix("http://").split(":")
@@ -186,7 +182,7 @@ def root(client: v2.Client) -> Iterator[v2.Client]:
         v2.Auth(root).active = False
 
 
-def test_access_control(client: v2.Client, root: v2.Client) -> None:
+def test_roles_decide_what_guests_and_users_may_do(client: v2.Client, root: v2.Client) -> None:
     """A client without a login has the rights of the role guest, and a user those of their
     roles."""
     assert v2.Auth(client).active
@@ -208,7 +204,7 @@ def test_access_control(client: v2.Client, root: v2.Client) -> None:
 
 
 def test_roles_are_created_updated_and_deleted(root: v2.Client) -> None:
-    """Created, changed by their difference, deleted."""
+    """An update sends only the difference."""
     role = v2.EtcdRole(root, "ops")
     assert role.names == ["guest", "root"]
     with pytest.raises(v2.EtcdKeyNotFound):
@@ -268,13 +264,13 @@ def test_users_are_created_updated_and_deleted(root: v2.Client) -> None:
 
 
 def test_values_may_be_bytes(client: v2.Client) -> None:
-    """They are what is stored, not how Python writes them."""
+    """The bytes are stored, not their repr."""
     assert client.write("/b", b"green").value == "green"
     assert client.write("/b", "blue", prevValue=b"green").value == "blue"
 
 
 def test_paths_follow_the_redirect(client: v2.Client) -> None:
-    """A path with a slash too many, or with dots, is that of the key without them."""
+    """A path with an extra slash or with dot segments refers to the cleaned key."""
     assert client.write("/services//web", "1").key == "/services/web"
     assert client.read("/services/./web").value == "1"
     client.allow_redirect = False
@@ -301,8 +297,8 @@ def test_a_lock_ttl_starts_at_acquisition(client: v2.Client) -> None:
     second.release()
 
 
-def test_lock_is_exclusive_and_fair(client: v2.Client) -> None:
-    """Two take turns in the order in which they came; one that does not wait is told no."""
+def test_a_lock_is_exclusive_and_fair(client: v2.Client) -> None:
+    """Two clients acquire it in request order, and a non-blocking attempt fails."""
     order: list[str] = []
     held = v2.Lock(client, "l")
     assert held.acquire(lock_ttl=60)
@@ -338,8 +334,8 @@ def test_an_expired_lock_passes_to_the_next_client(client: v2.Client) -> None:
     assert not short.is_taken
 
 
-def test_reconnecting(server: servers.Server) -> None:
-    """A dead host in front is passed over, for writes too, as nothing was sent to it."""
+def test_a_dead_host_is_skipped(server: servers.Server) -> None:
+    """This includes writes, because nothing was sent to that host."""
     hosts = (("127.0.0.1", servers.free_port()), ("127.0.0.1", server.client_port))
     with v2.Client(hosts, allow_reconnect=True) as client:
         client.write("/r", "1")

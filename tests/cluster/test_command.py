@@ -98,7 +98,10 @@ def test_members_are_stopped_partitioned_and_healed_by_name(tmp_path: Path) -> N
 
 
 def test_options_reach_the_members(tmp_path: Path) -> None:
-    """Ports, flags for all and for one; `quit` ends it, and another start goes on."""
+    """Covers ports and flags for all members or one.
+
+    `quit` stops the cluster, and it can restart.
+    """
     ports = [str(free_port()) for _ in range(2)]
     words = ["-d", str(tmp_path / "c"), "-m", "2", "--logs", "--client-ports", ",".join(ports)]
     words += ["--peer-ports", f"{free_port()},{free_port()}"]

@@ -53,7 +53,7 @@ def test_three_members_make_one_cluster(cluster: corum.LocalCluster) -> None:
 
 
 def test_a_member_that_is_cut_off_is_replaced_as_leader(cluster: corum.LocalCluster) -> None:
-    """The others elect; it reads nothing; healed, it follows and knows what it missed."""
+    """The others elect a leader. The isolated member cannot read, and catches up after healing."""
     old = cluster.leader()
     cluster.partition([old])
     until(lambda: cluster.leader() != old)
@@ -80,8 +80,8 @@ def test_a_one_way_cut_disconnects_a_follower(cluster: corum.LocalCluster) -> No
     until(lambda: cluster.members[deaf].is_healthy())
 
 
-def test_kill_start_pause_resume_restart(cluster: corum.LocalCluster) -> None:
-    """By name, and the state is told."""
+def test_members_can_be_killed_started_paused_and_resumed(cluster: corum.LocalCluster) -> None:
+    """Members are addressed by name and report their state."""
     cluster.kill("m1")
     assert not cluster.members["m1"].is_running
     assert cluster.members["m1"].state == "ended with -9"
@@ -100,7 +100,7 @@ def test_kill_start_pause_resume_restart(cluster: corum.LocalCluster) -> None:
 
 
 def test_prompt_commands_control_the_members(cluster: corum.LocalCluster) -> None:
-    """Words of the prompt: names, groups, and nonsense that is told as such."""
+    """Commands accept names and groups, and invalid input is reported."""
     execute(cluster, ["partition", "m1", "m2,m3"])
     assert cluster.links_cut == {("m1", "m2"), ("m1", "m3"), ("m2", "m1"), ("m3", "m1")}
     assert "m3 -> m1" in execute(cluster, ["status"])
@@ -131,7 +131,7 @@ def test_a_cluster_grows_and_shrinks(cluster: corum.LocalCluster) -> None:
 
 
 def test_a_cluster_restarts_from_its_directory(tmp_path: Path) -> None:
-    """Data and ports are kept; other members than those that are there are refused."""
+    """Data and ports are kept. A different member list is refused."""
     with corum.LocalCluster(["a", "b"], directory=tmp_path, relayed=False) as first:
         put(first, "a", "kept")
         endpoints = first.endpoints
@@ -163,7 +163,7 @@ def test_go_etcd_is_a_member(go_program: Program) -> None:
 
 
 def test_startup_failures_are_reported() -> None:
-    """A program that is not there, one that ends with its last words, a port in use."""
+    """The cases are a missing program, one that exits with an error message, and a port in use."""
     with pytest.raises(ClusterError, match="no-such-etcd"):
         corum.LocalCluster(1, binary="./no-such-etcd").start()
     with pytest.raises(ClusterError, match=r"m1 ended with 2[\s\S]*not-a-flag"):
@@ -188,7 +188,7 @@ signal.pause()
 
 
 def test_members_exit_when_their_parent_is_killed() -> None:
-    """SIGKILL leaves it no time to end them, nor to remove its directory."""
+    """After SIGKILL the parent can neither stop them nor remove its directory."""
     words = [sys.executable, "-c", KILLED]
     with subprocess.Popen(words, stdout=subprocess.PIPE, text=True, process_group=0) as process:
         assert process.stdout is not None

@@ -1,4 +1,4 @@
-"""The relays between members: what is cut hears nothing, and nothing else changes."""
+"""The relays between members: a cut blocks its own link and no other."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def is_quiet(connection: socket.socket) -> bool:
 
 
 def test_data_and_eof_are_relayed_both_ways(wires: Wires) -> None:
-    """A relay is a wire: more than one buffer arrives whole, and hanging up is heard."""
+    """Data larger than one buffer arrives complete."""
     near = wires.dial()
     far = wires.accept()
     sent = os.urandom(100_000)
@@ -105,7 +105,7 @@ def test_one_direction_can_be_cut(wires: Wires) -> None:
 
 @pytest.mark.parametrize("link", [("a", "b"), ("b", "a")])
 def test_a_dial_needs_both_directions(wires: Wires, link: tuple[str, str]) -> None:
-    """It is answered neither when the call nor when the answer is lost; later it is."""
+    """A dial hangs while either direction is cut, and completes after healing."""
     wires.network.cut([link])
     near = wires.dial()
     near.sendall(b"hello")
@@ -118,7 +118,6 @@ def test_a_dial_needs_both_directions(wires: Wires, link: tuple[str, str]) -> No
 
 
 def test_a_close_during_a_cut_arrives_after_healing(wires: Wires) -> None:
-    """Hanging up is a message too."""
     near = wires.dial()
     far = wires.accept()
     wires.network.cut([("a", "b")])
@@ -166,7 +165,7 @@ def test_a_member_that_does_not_listen_hangs_up(wires: Wires) -> None:
 
 
 def test_a_cut_link_buffers_a_bounded_amount(wires: Wires) -> None:
-    """A sender behind a cut is stopped by full buffers, as by a dead wire."""
+    """Full buffers block the sender, as on a real dead link."""
     near = wires.dial()
     wires.accept()
     wires.network.cut([("a", "b")])
@@ -179,7 +178,7 @@ def test_a_cut_link_buffers_a_bounded_amount(wires: Wires) -> None:
 
 
 def test_a_connection_is_traced_to_its_process() -> None:
-    """The process that has the socket is found among others; nobody, when it is not there."""
+    """The result is the process that owns the socket, or none if it is not among the candidates."""
     listener = free_listener()
     listener.listen()
     program = (

@@ -1,6 +1,7 @@
-"""Random requests by gRPC and as JSON: whatever is asked, ours answers as the newest Go etcd does.
+"""corum answers random gRPC and JSON requests as the newest Go etcd does.
+docs/reference/differences.md lists the accepted differences.
 
-What may differ stands in docs/reference/differences.md. A seed gives the same requests again.
+A seed reproduces the requests.
 """
 
 import json
@@ -74,7 +75,7 @@ def asked(pair: Pair, requests: Requests, request: Message) -> tuple[Any, Any]:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_generated_requests_match_go_etcd_across_a_restart(pair: Pair, seed: int) -> None:
-    """With a kill and a start in the middle: what was answered before is answered after."""
+    """Both servers are killed and restarted midway, and must keep their state."""
     requests = Requests(seed)
     asked(pair, requests, rpc.LeaseGrantRequest(ID=7, TTL=600))
     for number in range(REQUESTS):

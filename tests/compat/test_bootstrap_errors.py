@@ -1,6 +1,6 @@
-"""Flags that make no cluster: the last words of both daemons are the same.
+"""Invalid bootstrap flags give the same final error in corum and Go etcd.
 
-(Not where the newest etcd leaves out v2 discovery, which it has no more.)
+The exception is v2 discovery, which the newest etcd has removed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A data directory changes hands: Go's is taken over where it lies, ours is handed back."""
+"""corum takes over Go etcd's data directory in place, and Go etcd takes over corum's."""
 
 from __future__ import annotations
 
@@ -91,12 +91,12 @@ def test_a_directory_of_go_etcd_is_taken_over(
     snapshots: int,
     request: pytest.FixtureRequest,
 ) -> None:
-    """Stopped or killed, with and without snapshots: we start where it lies. Twice, for the second
-    start finds our own backend.
+    """corum starts in place after a stop or a kill, with and without snapshots.
 
-    3.5.1 is never killed here: its database may then lack the last write of those that it counts
-    as applied (etcd's data inconsistency of 3.5.0 to 3.5.2; once in 30 kills under load), for
-    itself as for us.
+    It starts twice, because the second start finds corum's own backend. 3.5.1 is never killed here:
+    its database may then lack the last write that it counts as applied. That is the data
+    inconsistency of etcd 3.5.0 to 3.5.2 (once in 30 kills under load), and it affects Go etcd as
+    much as corum.
     """
     program = go_program if version == "3.5" else request.getfixturevalue("newest")
     start(cluster, program, size, f"--snapshot-count={snapshots}")
@@ -138,8 +138,10 @@ def test_go_etcd_takes_over_a_corum_directory(
     snapshots: int,
     request: pytest.FixtureRequest,
 ) -> None:
-    """Go etcd goes on as the same members; for 3.5 our cluster says that it is one of 3.5. And then
-    we take it over again."""
+    """Go etcd continues with the same members, and then corum takes over again.
+
+    For Go etcd 3.5, the corum cluster reports version 3.5.
+    """
     theirs = go_program if version == "3.5" else request.getfixturevalue("newest")
     emulated = [f"--emulate-version={version}"] if version == "3.5" else []
     start(cluster, our_program, size, f"--snapshot-count={snapshots}", *emulated)
@@ -159,8 +161,9 @@ def test_go_etcd_takes_over_a_corum_directory(
 def test_the_newer_of_two_backends_is_used(
     cluster: Cluster, our_program: Program, newest: Program
 ) -> None:
-    """A Go etcd that was started on our directory after all, and could since the log was whole, has
-    gone on; so do we from where it stopped."""
+    """Go etcd can start on corum's directory if the log is complete. corum then continues from
+    where Go etcd stopped.
+    """
     start(cluster, our_program, 1)
     (member,) = cluster.members.values()
     assert put(member, "key", "ours")

@@ -344,7 +344,7 @@ WATCHES = {
 
 @pytest.mark.timeout(60)
 @pytest.mark.parametrize("name", WATCHES)
-def test_watch(pair: Pair, go_tools: Path, name: str) -> None:
+def test_watch_output_matches_go_etcd(pair: Pair, go_tools: Path, name: str) -> None:
     """A watch over the past prints the same events in the same words."""
     both = typists(pair, go_tools)
     first = pair.same("KV/Put", rpc.PutRequest(key=b"first"))["header"]["revision"] + 1
@@ -369,7 +369,7 @@ def test_watch_runs_a_command(pair: Pair, go_tools: Path) -> None:
 
 
 @pytest.mark.timeout(60)
-def test_snapshot(pair: Pair, go_tools: Path, tmp_path: Path) -> None:
+def test_go_etcd_restores_our_snapshot(pair: Pair, go_tools: Path, tmp_path: Path) -> None:
     """A snapshot of ours is read by Go's etcdutl, and a Go etcd restored from it has our keys."""
     both = typists(pair, go_tools)
     states = []

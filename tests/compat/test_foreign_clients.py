@@ -19,7 +19,6 @@ TIMEOUT_S = 100
 def test_third_party_client_programs_pass(
     library: str, kind: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    """It finds everything as it expects it."""
     python = python_with(library)
     program: servers.Program = request.getfixturevalue(
         "go_program" if kind == "go-3.5.1" else "our_program"

@@ -140,7 +140,7 @@ def plain(body: bytes) -> Any:
 
 
 @pytest.mark.parametrize("name", REQUESTS)
-def test_same_answers(pair: Pair, name: str) -> None:
+def test_http_responses_match_go_etcd(pair: Pair, name: str) -> None:
     """Status and body of each request are equal on both servers."""
     for verb, path, body in REQUESTS[name]:
         go, ours = (server.http(verb, path, body) for server in pair.servers)

@@ -1,4 +1,4 @@
-"""Clusters that change their kind while they are written to: member by member, nothing lost."""
+"""Members are switched between Go etcd and corum one by one, under load and without data loss."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_go_etcd_is_replaced_by_corum(
 def test_corum_is_replaced_by_the_newest_go_etcd(
     cluster: Cluster, our_program: Program, newest: Program
 ) -> None:
-    """And the other way round again: to the newest, back to ours."""
+    """Then the members are replaced by corum again."""
     three(cluster, our_program)
     with Load(cluster) as load:
         settled(cluster, load)
@@ -77,8 +77,11 @@ def test_corum_is_replaced_by_the_newest_go_etcd(
 def test_corum_bridges_an_upgrade_from_etcd_3_5_to_3_7(
     cluster: Cluster, our_program: Program, go_program: Program, newest: Program
 ) -> None:
-    """From 3.5.1, whose log 3.7 cannot read, to 3.7 by way of ours: once a snapshot has taken the
-    place of the old entries, and the cluster is one of 3.7, the newest may join."""
+    """etcd 3.7 cannot read the log of 3.5.1, so the upgrade goes through corum.
+
+    Go etcd 3.7 can join once a snapshot has replaced the old entries and the cluster version is
+    3.7.
+    """
     three(cluster, go_program)
     with Load(cluster) as load:
         flags = ["--snapshot-count=20", "--snapshot-catchup-entries=5"]
@@ -98,8 +101,10 @@ def test_corum_serves_in_every_role_among_go_members(
     kind: str,
     request: pytest.FixtureRequest,
 ) -> None:
-    """A learner, then a follower, then the leader, which loses its leadership by being killed and
-    comes back; and a Go etcd that learns from ours."""
+    """corum is a learner, a follower, and then a leader that is killed and returns.
+
+    Finally a Go member catches up from corum.
+    """
     theirs = go_program if kind == "3.5" else request.getfixturevalue("newest")
     three(cluster, theirs)
     with Load(cluster) as load:

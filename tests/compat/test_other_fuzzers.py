@@ -44,7 +44,6 @@ def folder_of(program: Program) -> Path:
 def test_the_differential_fuzzer_finds_only_known_differences(
     newest: Program, our_program: Program, seed: int, tmp_path: Path
 ) -> None:
-    """No difference but those that are left out."""
     left_out = differences.left_out("differ")
     if seed % 4 == 0:
         left_out += differences.left_out("differ with users")

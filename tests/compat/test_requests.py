@@ -259,7 +259,7 @@ def revision(pair: Pair) -> int:
     return pair.same("KV/Range", get("\0", "\0", count_only=True))["header"]["revision"]
 
 
-def test_history_and_compaction(pair: Pair) -> None:
+def test_history_and_compaction_match_go_etcd(pair: Pair) -> None:
     """Every revision of a history reads the same before and after a compaction."""
     first = revision(pair)
     history = [*ABC, delete("b"), put("b", "back"), txn(success=[put("d", "1"), put("e", "1")])]
@@ -281,7 +281,7 @@ def test_history_and_compaction(pair: Pair) -> None:
     pair.same("Maintenance/HashKV", rpc.HashKVRequest())
 
 
-def test_remaining_time_of_a_lease(pair: Pair) -> None:
+def test_time_to_live_matches_go_etcd(pair: Pair) -> None:
     """TimeToLive tells granted and remaining seconds and the keys in order."""
     pair.same("Lease/LeaseGrant", grant(LEASE, 100))
     for key in ("c", "a", "b"):
@@ -292,7 +292,7 @@ def test_remaining_time_of_a_lease(pair: Pair) -> None:
         assert (answer.grantedTTL, sorted(answer.keys)) == (100, [b"a", b"b", b"c"]), answer
 
 
-def test_short_ttl_is_lengthened_alike(pair: Pair) -> None:
+def test_a_short_ttl_is_raised_as_in_go_etcd(pair: Pair) -> None:
     """A TTL below the minimum (from the election timeout) is raised to the same value."""
     pair.same("Lease/LeaseGrant", grant(LEASE, 1))
 
@@ -304,7 +304,7 @@ def test_a_chosen_lease_id_is_positive(pair: Pair) -> None:
         assert answer.TTL == 50, answer
 
 
-def test_unknown_methods_and_garbage_messages(pair: Pair) -> None:
+def test_unknown_methods_and_malformed_messages_match_go_etcd(pair: Pair) -> None:
     """Unknown methods and malformed messages are refused with Go's code. The decoder's texts may
     differ."""
     paths = ("/etcdserverpb.KV/Nothing", "/none.Service/Put", "/etcdserverpb.KV/")
@@ -315,7 +315,7 @@ def test_unknown_methods_and_garbage_messages(pair: Pair) -> None:
     assert ours.code == go.code, (ours, go)
 
 
-def test_status(pair: Pair) -> None:
+def test_status_matches_go_etcd(pair: Pair) -> None:
     """Status names the same leader role, term and log; sizes are each server's own."""
     for answer in pair.call("Maintenance/Status", rpc.StatusRequest()):
         assert answer.leader == answer.header.member_id, answer
@@ -327,7 +327,7 @@ def test_status(pair: Pair) -> None:
     assert ours.raftTerm == go.raftTerm
 
 
-def test_member_list(pair: Pair) -> None:
+def test_the_member_list_matches_go_etcd(pair: Pair) -> None:
     """One started member with its own URLs."""
     both = pair.call("Cluster/MemberList", rpc.MemberListRequest())
     for server, answer in zip(pair.servers, both, strict=True):
@@ -338,8 +338,8 @@ def test_member_list(pair: Pair) -> None:
         assert list(member.clientURLs) == [server.client_url]
 
 
-def test_compare_of_an_unknown_target(pair: Pair) -> None:
-    """Enum values nobody defined are answered alike."""
+def test_an_unknown_compare_target_matches_go_etcd(pair: Pair) -> None:
+    """Undefined enum values get the same response."""
     pair.same("KV/Put", put("a", "1"))
     for target, result in ((9, 0), (0, 9)):
         odd = rpc.Compare(key=b"a", target=target, result=result)

@@ -1,7 +1,7 @@
-"""Random conversations (Hypothesis): whatever is asked in whatever order, both servers agree.
+"""Both servers agree on random request sequences (Hypothesis).
 
-Keys, values, leases and revisions come from tiny sets, so that requests meet each other's
-traces. A failing conversation is shrunk; the pair begins afresh whenever it fell out of step.
+Keys, values, leases and revisions come from tiny sets, so that requests interact. A failing
+sequence is shrunk, and both servers are reset whenever their states diverge.
 """
 
 from collections.abc import Callable
@@ -175,7 +175,6 @@ def same(pair: Pair, request: Any) -> None:
 def test_generated_request_sequences_match_go_etcd(
     pair: Pair, long: bool, requests: st.SearchStrategy[Resolve]
 ) -> None:
-    """Answers are equal for conversations nobody wrote."""
 
     @settings(
         max_examples=1_500 if long else 80,

@@ -1,7 +1,7 @@
-"""Watch conversations: the same requests on both servers give the same answers per watcher.
+"""Both servers give each watcher the same responses to the same requests.
 
-How many events one answer carries is a server's own affair, so the events of a watcher are
-joined; their order, content and the answers about the watcher itself must be equal.
+Servers may batch events differently, so each watcher's events are concatenated. Their order and
+content, and the watcher's control responses, must be equal.
 """
 
 import queue
@@ -142,7 +142,6 @@ def compared(pair: Pair, case: Case) -> None:
 
 @pytest.mark.parametrize("name", CASES)
 def test_watch_responses_match_go_etcd(pair: Pair, name: str) -> None:
-    """Ours tells each watcher of the conversation what Go etcd tells it."""
     compared(pair, CASES[name])
 
 
@@ -150,7 +149,7 @@ def now(pair: Pair) -> int:
     return pair.same("KV/Range", get("x"))["header"]["revision"]
 
 
-def test_a_watch_from_the_past(pair: Pair) -> None:
+def test_a_watch_can_start_at_any_past_revision(pair: Pair) -> None:
     """Any revision of the history can be the first one; the rest follows in order."""
     first = now(pair)
     for request in [*ABC, txn(success=[put("a", "5"), put("b", "6")])]:
@@ -159,7 +158,7 @@ def test_a_watch_from_the_past(pair: Pair) -> None:
         compared(pair, Case([watch("a", "z", start_revision=start, prev_kv=True)], 1, events))
 
 
-def test_a_watch_from_the_future(pair: Pair) -> None:
+def test_a_watch_can_start_at_a_future_revision(pair: Pair) -> None:
     """A watcher with a start revision ahead sees nothing before it."""
     start = now(pair) + 3
     compared(pair, Case([watch("a", "z", start_revision=start), None, *ABC], 1, 3))
@@ -175,7 +174,7 @@ def test_a_watch_before_the_compaction_is_canceled(pair: Pair) -> None:
     compared(pair, Case([watch("a", "z", start_revision=first + 3)], 1, 3))
 
 
-def test_progress_on_request(pair: Pair) -> None:
+def test_a_progress_request_gets_the_current_revision(pair: Pair) -> None:
     """A progress request is answered for the whole stream (watch id -1) with the revision."""
     pair.same("KV/Put", put("a", "1"))
 
@@ -191,7 +190,7 @@ def test_progress_on_request(pair: Pair) -> None:
     assert ours == go
 
 
-def test_keep_alive(pair: Pair) -> None:
+def test_keep_alive_matches_go_etcd(pair: Pair) -> None:
     """Renewals give the granted TTL; an unknown lease gives TTL 0, and the stream goes on."""
     pair.same("Lease/LeaseGrant", rpc.LeaseGrantRequest(ID=LEASE, TTL=77))
 

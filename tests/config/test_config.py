@@ -1,4 +1,4 @@
-"""Settings: sources, precedence, and etcd's words for what it refuses (asked of Go etcd 3.5.1)."""
+"""Settings: sources, precedence, and error texts (taken from Go etcd 3.5.1)."""
 
 from pathlib import Path
 
@@ -25,7 +25,7 @@ def refused(*argv: str, **environ: str) -> ConfigError:
     return caught.value
 
 
-def test_defaults() -> None:
+def test_defaults_match_the_newest_etcd() -> None:
     """No flags at all: etcd's newest defaults, with the data directory named after the member."""
     found = parse()
     assert (found.name, found.data_dir) == ("default", "default.etcd")
@@ -58,7 +58,7 @@ def test_ineffective_flags_are_reported() -> None:
         ("-name=n",),
     ],
 )
-def test_spellings(argv: tuple[str, ...]) -> None:
+def test_all_flag_spellings_are_accepted(argv: tuple[str, ...]) -> None:
     """One dash or two, with or without "="; the last one counts."""
     assert parse(*argv).name == "n"
 
@@ -118,7 +118,7 @@ def test_boolean_flags_take_no_separate_value() -> None:
     ],
 )
 def test_mistakes_in_flags_end_with_usage_and_code_2(argv: list[str], text: str) -> None:
-    """Go's flag package speaks; the process ends with 2."""
+    """The messages are those of Go's flag package."""
     error = refused(*argv)
     assert (error.text, error.usage, error.exit_code) == (text, True, 2)
 
@@ -219,8 +219,8 @@ def test_inconsistent_settings_exit_with_code_1(argv: list[str], text: str) -> N
     assert (error.text, error.usage, error.exit_code) == (text, False, 1)
 
 
-def test_environment() -> None:
-    """--my-flag is ETCD_MY_FLAG; an empty variable is no variable."""
+def test_environment_variables_set_flags() -> None:
+    """--my-flag is ETCD_MY_FLAG. An empty variable counts as unset."""
     found = parse(ETCD_NAME="env", ETCD_DATA_DIR="", ETCD_ELECTION_TIMEOUT="2000", HOME="/x")
     assert (found.name, found.data_dir, found.election_timeout) == ("env", "env.etcd", 2000)
     assert found.given == {"name", "election-timeout"}
@@ -243,8 +243,8 @@ def test_unknown_variables_are_warned_about() -> None:
     assert texts == ["unrecognized environment variable"] * 2
 
 
-def test_bad_variable() -> None:
-    """The variable is named, the code is 1."""
+def test_an_invalid_variable_is_named_in_the_error() -> None:
+    """The exit code is 1."""
     error = refused(ETCD_ELECTION_TIMEOUT="x")
     assert (error.text, error.exit_code) == (
         'invalid value "x" for ETCD_ELECTION_TIMEOUT: parse error',
@@ -268,7 +268,7 @@ def test_url_lists_are_sorted_and_unique() -> None:
 
 
 def test_old_spellings_still_work() -> None:
-    """Experimental names, etcd 2's and 0.4's flags set what took their place, with a warning."""
+    """Experimental flags and those of etcd 2 and 0.4 set their replacements, with a warning."""
     found = parse(
         "--experimental-compaction-batch-limit=7",
         "--experimental-initial-corrupt-check",
@@ -287,8 +287,8 @@ def test_old_spellings_still_work() -> None:
     assert ignored == [{"flag-name": "force"}, {"flag-name": "snapshot"}]
 
 
-def test_feature_groups() -> None:
-    """AllAlpha turns its stage on; a gate's own word wins."""
+def test_a_feature_gate_overrides_its_group() -> None:
+    """AllAlpha enables all alpha gates that are not set explicitly."""
     found = parse("--feature-gates=AllAlpha=true,PriorityRequest=false").features
     assert found["LeaseCheckpoint"]
     assert not found["PriorityRequest"]
@@ -303,14 +303,16 @@ def test_feature_groups() -> None:
         ("revision", "1000", 1000),
     ],
 )
-def test_compaction_retention(mode: str, text: str, kept: int) -> None:
+def test_the_unit_of_compaction_retention_depends_on_the_mode(
+    mode: str, text: str, kept: int
+) -> None:
     """Bare numbers are hours or revisions, by mode."""
     found = parse(f"--auto-compaction-mode={mode}", f"--auto-compaction-retention={text}")
     assert compaction_retention(found) == kept
 
 
-def test_config_file(tmp_path: Path) -> None:
-    """The file replaces flags and environment; TLS settings stand in maps; unknown keys pass."""
+def test_a_config_file_replaces_flags_and_environment(tmp_path: Path) -> None:
+    """TLS settings are nested maps, and unknown keys are tolerated."""
     file = tmp_path / "etcd.yml"
     file.write_text(
         """
@@ -351,15 +353,15 @@ unknown-key: {a: 1}
     "content",
     ["a: [", "- list", "heartbeat-interval: x", "pre-vote: maybe", "listen-peer-urls: foo"],
 )
-def test_bad_config_file(tmp_path: Path, content: str) -> None:
-    """No YAML, or values of a wrong type: an error, code 1."""
+def test_an_invalid_config_file_exits_with_code_1(tmp_path: Path, content: str) -> None:
+    """The file is not YAML, or has values of the wrong type."""
     file = tmp_path / "etcd.yml"
     file.write_text(content)
     assert refused(f"--config-file={file}").exit_code == 1
 
 
 def test_help_and_version_flags_return_no_config() -> None:
-    """They are no Config; --version knows which version to print."""
+    """--version knows which version to print."""
     for word in ("-h", "--help"):
         with pytest.raises(config.HelpWanted):
             parse(word)
@@ -384,7 +386,7 @@ def test_no_flag_has_two_meanings() -> None:
     assert not (set(FLAGS) | set(ALIASES)) & IGNORED
 
 
-def test_in_process_settings() -> None:
+def test_programs_can_pass_typed_settings() -> None:
     """`config.of` is for programs: values have the fields' types."""
     found = config.of({"name": "m", "listen-peer-urls": ("http://127.0.0.1:0",)})
     assert found.members == {"m": ("http://localhost:2380",)}
@@ -410,7 +412,7 @@ WORDS = st.one_of(
 
 @given(argv=st.lists(WORDS, max_size=4))
 def test_any_command_line_is_read_or_refused(argv: list[str]) -> None:
-    """No words make anything but a Config or an error that is meant."""
+    """Any arguments give a Config or an intended error."""
     if any("config-file" in word for word in argv):
         return  # would read whatever file the rng name
     try:

@@ -134,7 +134,7 @@ def test_empty_values_leave_the_defaults(file: Path) -> None:
 
 
 def test_nested_sections_match_go_etcd(file: Path) -> None:
-    """Common names of clients, which etcd has in files only; the discovery client's own map."""
+    """Covers client common names, which etcd accepts only in files, and the discovery client."""
     found = read(
         file,
         """
@@ -197,7 +197,7 @@ BELOW = "write client-cert-auth below client-transport-security"
 def test_a_security_setting_without_effect_stops_the_start(
     file: Path, text: str, complaint: str
 ) -> None:
-    """Otherwise clients would come in without a certificate, and nobody would know."""
+    """Otherwise clients could connect without a certificate, and the operator would not know."""
     assert refused(file, text) == f"FILE, {complaint}"
 
 

@@ -81,7 +81,6 @@ def test_v2_a_token_needs_a_size(url: str, size: str, text: str) -> None:
 
 
 def test_v2_duplicate_names_are_refused(url: str) -> None:
-    """Ids differ, names must as well."""
     send("PUT", f"{url}/_config/size", "2")
     send("PUT", f"{url}/abc", "a=http://127.0.0.1:3")
     with pytest.raises(BootstrapError, match="found duplicate name"):
@@ -93,13 +92,13 @@ def test_v2_duplicate_names_are_refused(url: str) -> None:
     [(":x", 'parse ":x": missing protocol scheme'), ("foo://x", 'protocol scheme "foo"')],
 )
 def test_v2_an_invalid_url_is_refused(url: str, text: str) -> None:
-    """Nobody is asked."""
+    """No request is sent."""
     with pytest.raises(BootstrapError, match=text):
         discovery.join(url, "a", ME, "", logger)
 
 
 def test_v3_discovery_of_a_single_member(member: corum.Member, service: corum.Client) -> None:
-    """Registering a second time changes nothing; who is late is told."""
+    """A second registration changes nothing, and a surplus member gets an error."""
     service.put(f"/_etcd/registry/{TOKEN}/_config/size", "1")
     mine = f"a={ME[0]},a={ME[1]}"
     assert join_v3(member) == mine
@@ -131,7 +130,7 @@ def test_v3_members_are_chosen_in_registration_order(
 def test_v3_registrations_are_validated(
     member: corum.Member, service: corum.Client, key: str, value: str, text: str
 ) -> None:
-    """Keys that others left are no members."""
+    """Unrelated keys do not count as members."""
     if "_config" not in key:
         service.put(f"/_etcd/registry/{TOKEN}/_config/size", "2")
     service.put(f"/_etcd/registry/{TOKEN}/{key}", value)

@@ -32,8 +32,8 @@ def store(member: corum.Member, key: str, value: str) -> None:
         assert not isinstance(client.call("KV/Put", put(key, value)), Refused)
 
 
-def test_put_and_get_with_a_foreign_client() -> None:
-    """grpcio does not notice where the member lives."""
+def test_a_third_party_client_can_put_and_get() -> None:
+    """grpcio works as with a separate process."""
     with corum.Member() as member:
         store(member, "k", "v")
         assert value_of(member, "k") == [b"v"]
@@ -52,8 +52,8 @@ def test_a_restart_on_disk_keeps_the_data(tmp_path: Path) -> None:
         assert (kv.value, kv.mod_revision, kv.version) == (b"2", 3, 2)
 
 
-def test_the_disk_is_measured(tmp_path: Path) -> None:
-    """`etcd_disk_*` of the log, the backend and its rewriting: what operators watch first."""
+def test_disk_metrics_are_recorded(tmp_path: Path) -> None:
+    """`etcd_disk_*` covers the log, the backend and defragmentation."""
 
     def count_of(metric: str) -> float:
         with urlopen(f"http://{member.endpoint}/metrics", timeout=20) as page:
@@ -146,7 +146,7 @@ def test_options_reach_the_node() -> None:
 
 
 def test_startup_errors_are_raised(tmp_path: Path) -> None:
-    """A directory that somebody else uses; the port is free again afterwards."""
+    """The directory is in use by another member. The port is released after the error."""
     with corum.Member(tmp_path / "data") as owner:
         second = corum.Member(tmp_path / "data")
         with pytest.raises(Exception, match=r"lock|in use|another"):

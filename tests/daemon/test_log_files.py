@@ -1,4 +1,4 @@
-"""The log on real files while a segment is cut: what is written meanwhile keeps its order."""
+"""The log on real files keeps the order of writes during a segment cut."""
 
 import errno
 import os
@@ -55,7 +55,7 @@ def fatal(message: str, error: BaseException) -> None:
 
 @pytest.mark.parametrize("code", [errno.EIO, errno.ENOSPC])
 def test_nothing_is_written_after_a_failed_write(tmp_path: Path, code: int) -> None:
-    """Neither later nor at once: the bytes before it may not be on the disk."""
+    """The preceding bytes may not be on disk, so no write may follow, now or later."""
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
     jobs, told = HandJobs(), list[str]()
     log = LogFiles(wal, Saved(), Writer(), jobs, lambda message, _: told.append(message))
@@ -77,8 +77,10 @@ def test_nothing_is_written_after_a_failed_write(tmp_path: Path, code: int) -> N
 def test_a_failed_sync_stops_the_member_and_keeps_the_synced_data(
     tmp_path: Path, code: int, short: bool
 ) -> None:
-    """Repeating the write would put its records behind themselves; leaving it there would have the
-    next start take it for durable."""
+    """A retry would duplicate the write's records.
+
+    Leaving them in the file would make the next start treat them as durable.
+    """
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
     jobs, writer, told = HandJobs(), Writer(), list[BaseException]()
     log = LogFiles(wal, Saved(), writer, jobs, lambda _, error: told.append(error))
@@ -144,7 +146,10 @@ def no_space(code: int) -> Callable[..., None]:
 
 
 def test_after_a_slow_sync_the_loop_does_not_wait(tmp_path: Path) -> None:
-    """Until the log thread reports a quick one; what is not synced tells nothing of the disk."""
+    """The loop waits again after the log thread reports a fast sync.
+
+    Unsynced writes do not count.
+    """
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=1 << 20)
     jobs = HandJobs()
     disk = Disk(Registry())

@@ -1,4 +1,4 @@
-"""Flags beside a data directory that was left from something else."""
+"""Flags that conflict with a data directory left by another cluster."""
 
 import pytest
 
@@ -41,5 +41,5 @@ def test_a_conflict_between_flags_and_stored_members_is_described(words, told):
     assert set(described(members).split(",")) == {f"a={A}", f"b={B}"}
 
 
-def test_a_single_member_may_be_started_without_its_first_flags():
+def test_a_single_member_may_restart_without_its_bootstrap_flags():
     assert conflict(stored(a=A), flags()) == ""

@@ -1,4 +1,4 @@
-"""Databases of other members become backends of ours, while they arrive or afterwards."""
+"""A database from another member is imported as a backend, during or after its transfer."""
 
 import errno
 import os
@@ -79,7 +79,7 @@ def received(data: DataDir, image: bytes, piece: int) -> dict[str, list[tuple[by
 
 
 def test_streamed_and_buffered_imports_are_equal(tmp_path: Path, image: bytes) -> None:
-    """A file in order, read as it comes, and one that says nothing of its order (a Go etcd's)."""
+    """A file marked as ordered is imported as it arrives; an unmarked one (Go's) afterwards."""
     unmarked = image[:1_024] + bytes(3_072) + image[4_096:]
     ways = [
         received(data_dir(tmp_path / str(n)), one, piece)
@@ -134,7 +134,7 @@ def test_a_copy_includes_uncommitted_layers(tmp_path: Path) -> None:
 def test_no_raw_copy_is_made_without_free_descriptors(
     tmp_path: Path, patch_io: pytest.MonkeyPatch
 ) -> None:
-    """The loop asks for the file: it must hear of it as an answer. A bbolt file is sent then."""
+    """The loop gets a result instead of an exception, and a bbolt file is sent."""
     backend = filled(tmp_path / "source")
     view = backend.view()
     assert isinstance(view, LmdbView)
@@ -150,7 +150,7 @@ def test_no_raw_copy_is_made_without_free_descriptors(
 
 
 def test_a_damaged_copy_is_refused(tmp_path: Path) -> None:
-    """LMDB would believe it. Nothing of it stays."""
+    """LMDB would not detect the damage. No file is left."""
     backend = filled(tmp_path / "source")
     view = backend.view()
     assert isinstance(view, LmdbView)
@@ -182,7 +182,7 @@ def test_a_damaged_copy_is_refused(tmp_path: Path) -> None:
 
 
 def test_an_incomplete_transfer_leaves_no_files(tmp_path: Path, image: bytes) -> None:
-    """Neither when the sender is gone, nor when the bytes make no sense."""
+    """The cases are a disconnected sender and invalid bytes."""
     data = data_dir(tmp_path)
     keeper = Received(data)
     cut = keeper.create()
@@ -204,7 +204,7 @@ def test_an_incomplete_transfer_leaves_no_files(tmp_path: Path, image: bytes) ->
 def test_a_snapshot_whose_record_the_repair_removes_is_not_installed(
     tmp_path: Path, image: bytes
 ) -> None:
-    """Its record stood behind a torn write: the database of it would be ahead of the log."""
+    """The record followed a torn write, so the snapshot's database would be ahead of the log."""
     data = data_dir(tmp_path)
     first = FirstList(ClusterId(7), MemberId(1), ())
     wal = join(data, first).wal
@@ -263,7 +263,7 @@ def test_an_index_of_another_layout_is_rebuilt(tmp_path: Path) -> None:
 
 
 def test_a_swap_interrupted_by_a_crash_is_finished_at_startup(tmp_path: Path, image: bytes) -> None:
-    """The backend that was made waits under its snapshot's index; what no snapshot names goes."""
+    """The new backend is stored under its snapshot's index. Files of no snapshot are deleted."""
     data = data_dir(tmp_path)
     LmdbBackend(data.backend).close()
     keeper = Received(data)

@@ -1,4 +1,4 @@
-"""A member that is told to stop answers what it has taken."""
+"""A member that is shutting down answers the requests that it has accepted."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Writer:
 
 
 def test_requests_refused_during_shutdown_are_not_applied(tmp_path: Path) -> None:
-    """So a client may try again whatever it was refused."""
+    """A client can therefore retry any refused request."""
     member = corum.Member(tmp_path / "m", finish_ms=60_000).start()  # however slow the disk is
     with grpc.insecure_channel(member.endpoint) as channel:
         writers = [Writer(channel, f"w{number}") for number in range(WORKERS)]

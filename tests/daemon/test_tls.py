@@ -102,9 +102,8 @@ def test_unusable_tls_files_fail_at_startup(tmp_path: Path, authority: Authority
         prepare(tmp_path, cert_file=cert, key_file=key, cipher_suites=("TLS_RSA_WITH_RC4_128_SHA",))
 
 
-def test_old_suites_are_left_out(tmp_path: Path, authority: Authority) -> None:
-    """Lists for Go's etcd name suites that only old clients want: they do not keep a member from
-    starting."""
+def test_obsolete_cipher_suites_are_ignored(tmp_path: Path, authority: Authority) -> None:
+    """Lists written for Go etcd may name them, and that must not prevent startup."""
     cert, key = authority.issue("one", "one")
     new = "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305", "TLS_AES_128_GCM_SHA256"
     old = "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA", "TLS_RSA_WITH_AES_256_GCM_SHA384"
@@ -116,7 +115,7 @@ def test_old_suites_are_left_out(tmp_path: Path, authority: Authority) -> None:
 def test_certificates_of_members_found_by_dns_must_name_the_domain(
     tmp_path: Path, authority: Authority
 ) -> None:
-    """Their certificates name it, unless a CA of ours says who belongs to us."""
+    """The check is skipped if a trusted CA is configured."""
     cert, key = authority.issue("one", "one")
     files = {"peer_cert_file": cert, "peer_key_file": key, "discovery_srv": "example.com"}
     _, found = prepare(tmp_path, **files)
@@ -145,7 +144,7 @@ def test_outgoing_calls_may_use_a_separate_certificate(
 
 
 def test_auto_generated_certificates_are_reused(tmp_path: Path) -> None:
-    """Made once, the key for its owner only; the next start finds them."""
+    """They are generated once, and only the owner can read the key."""
     logger = Said()
     folder = tmp_path / "data" / "fixtures" / "peer"
     made = tls.self_signed(folder, ["127.0.0.1", "etcd.local"], 1, logger)

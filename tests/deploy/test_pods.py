@@ -53,7 +53,7 @@ def voters(node: Node) -> dict[str, str]:
     return {row[2]: row[0] for row in rows if row[-1] == "false"}
 
 
-def test_first_start_lost_volume_new_addresses_and_scaling(node: Node) -> None:
+def test_pods_survive_a_lost_volume_new_addresses_and_scaling(node: Node) -> None:
     manifests = render(*SECURE)
     alone = node.start(manifests, MEMBERS, "corum-0")
     node.wait(alone, "startup")

@@ -26,5 +26,5 @@ def script() -> str:
 
 @pytest.mark.long
 def test_the_examples_on_the_page_run(tmp_path: Path) -> None:
-    """Three members, a fourth, one less."""
+    """The examples start three members, add a fourth and remove one."""
     assert printed(script(), tmp_path).count("greeting\nhello\n") == 1

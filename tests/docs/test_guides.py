@@ -44,7 +44,7 @@ def test_every_example_runs(name: str) -> None:
 
 
 def test_every_recipe_is_in_the_guide() -> None:
-    """Each public class that is made by hand is shown; its twin for asyncio has the same name."""
+    """Each public class that users construct is shown. Its asyncio version has the same name."""
     text = (DOCS / "recipes.md").read_text()
     given = {"Change", "Changes", "Instance", "Leaders", "Task", "Transaction"}  # by others
     for name in corum.recipes.__all__:

@@ -26,8 +26,7 @@ def test_the_example_programs_run() -> None:
     assert printed.getvalue().startswith("b'hello'\n127.0.0.1:")
 
 
-def test_commands_and_options() -> None:
-    """The page names every command that the help does, and no option that it does not."""
+def test_the_page_matches_the_commands_and_options_in_the_help() -> None:
     known = {line.split()[0] for line in HELP.splitlines() if not line.startswith(" ")}
     named = {*re.findall(r"^    corum cluster ([a-z]+)", PAGE, re.M)}
     listed = re.search(r"lists them all: (.*)\.", PAGE)

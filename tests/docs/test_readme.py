@@ -29,8 +29,8 @@ def session(text: str) -> list[tuple[str, str]]:
     return found
 
 
-def test_the_first_session() -> None:
-    """etcdctl prints what is printed there; a lease has an id of its own."""
+def test_the_first_session_prints_the_documented_output() -> None:
+    """Only the lease id differs."""
     section = README.split("## A first session")[1].split("Any other etcd client")[0]
     commands = session(section)
     assert len(commands) >= 3

@@ -17,7 +17,9 @@ pytestmark = pytest.mark.slow
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "templating.md").read_text()
 
 
-def test_the_example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_example_gives_the_documented_result(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Its files, commands and result, with /etc in another place."""
     blocks = re.findall(r"```\w*\n(.*?)```", PAGE, re.DOTALL)
     resource, template, result = blocks[:3]
@@ -40,8 +42,7 @@ def test_the_example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert (tmp_path / "shop.conf").read_text() == result
 
 
-def test_functions_and_flags() -> None:
-    """Each function is named, and nothing that does not exist."""
+def test_the_page_lists_exactly_the_existing_functions_and_flags() -> None:
     section = PAGE.split("## Functions")[1].split("These are confd's")[0]
     named = set(re.findall(r"[A-Za-z]\w*", " ".join(re.findall(r"`([^`]*)`", section))))
     known = {

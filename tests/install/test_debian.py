@@ -58,7 +58,9 @@ def serves(root: Path, heard: socket.socket, port: int, words: Sequence[str]) ->
     assert (root / "var/lib/etcd/default/member").exists()
 
 
-def test_the_debian_package(debian: Path, package: Path, service_manager: socket.socket) -> None:
+def test_the_debian_package_installs_a_working_service(
+    debian: Path, package: Path, service_manager: socket.socket
+) -> None:
     """The service follows /etc/default/etcd; its data outlives the package."""
     shutil.copy(package, debian / "corum.deb")
     run_in(debian, "apt-get update; apt-get install --yes /corum.deb")
@@ -77,7 +79,9 @@ def test_the_debian_package(debian: Path, package: Path, service_manager: socket
     assert (debian / "var/lib/etcd/default/member").exists()
 
 
-def test_the_containerfile(debian: Path, package: Path, service_manager: socket.socket) -> None:
+def test_the_containerfile_builds_a_working_daemon(
+    debian: Path, package: Path, service_manager: socket.socket
+) -> None:
     """Its steps, carried out in a clean root, leave a daemon that its entry point starts."""
     architecture = package.stem.rpartition("_")[2]
     variables: list[str] = []

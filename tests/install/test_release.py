@@ -7,7 +7,7 @@ from pathlib import Path
 from support.servers import REPOSITORY
 
 
-def test_without_rust(tmp_path: Path) -> None:
+def test_a_build_without_rust_fails_with_a_hint(tmp_path: Path) -> None:
     """The message names the missing program and where to get it, and nothing is written."""
     out = tmp_path / "dist"
     done = subprocess.run(

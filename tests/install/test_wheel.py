@@ -37,7 +37,7 @@ def cargo() -> None:
 @pytest.mark.timeout(600)  # it compiles where nobody has built the wheel before
 @pytest.mark.usefixtures("cargo")
 def test_the_wheel_contains_all_required_files(tmp_path: Path) -> None:
-    """It has all files that corum needs; the packages that it needs are those of this Python."""
+    """Dependencies come from the Python that runs the test."""
     maturin("build", "--release", f"--out={tmp_path}")
     (wheel,) = tmp_path.glob("*.whl")
     commands = empty_environment(tmp_path / "environment", with_pip=False)
@@ -56,7 +56,7 @@ def test_the_wheel_contains_all_required_files(tmp_path: Path) -> None:
 @pytest.mark.timeout(3_000)
 @pytest.mark.usefixtures("cargo")
 @pytest.mark.parametrize("source", ["wheel", "sdist", "git"])
-def test_installed_by_pip(source: str, tmp_path: Path) -> None:
+def test_pip_installs_a_working_package(source: str, tmp_path: Path) -> None:
     """pip finds all that corum needs; from the sdist and from git it also compiles it."""
     if source == "git":
         wanted = f"git+file://{REPOSITORY}"

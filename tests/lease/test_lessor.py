@@ -34,8 +34,7 @@ def test_a_ttl_above_the_maximum_is_refused() -> None:
     assert LeaseId(2) not in lessor
 
 
-def test_unknown_and_existing_ids() -> None:
-    """A second grant of an id and any use of an unknown one are refused."""
+def test_duplicate_and_unknown_ids_are_refused() -> None:
     lessor = leader()
     lessor.grant(LeaseId(1), 5, 0)
     with pytest.raises(errors.EtcdError) as raised:
@@ -67,7 +66,7 @@ def test_ids_of_either_sign_are_stored(lease: int) -> None:
 
 
 def test_a_grant_without_an_id_is_refused() -> None:
-    """Applied from the log of another member; clients that name no id get one before."""
+    """Only another member's entry can lack an id: client requests get one before the proposal."""
     with pytest.raises(errors.LEASE_NOT_FOUND):
         Lessor(2).grant(LeaseId(0), 5, 0)
 
@@ -102,7 +101,10 @@ def test_leases_expire_in_order_and_in_limited_batches() -> None:
 
 
 def test_a_revocation_is_retried_after_three_seconds() -> None:
-    """The proposal may have been lost; until applied the lease stays, not to be renewed."""
+    """The proposal may have been lost.
+
+    Until it is applied, the lease exists but cannot be renewed.
+    """
     lessor = leader()
     lessor.grant(LeaseId(1), 5, 0)
     assert lessor.expired(5 * S, 10) == [1]
@@ -129,7 +131,7 @@ def test_keepalive_restarts_the_ttl() -> None:
     assert lessor.expired(1_004 * S, 10) == [1]
 
 
-def test_remaining_is_truncated() -> None:
+def test_the_remaining_ttl_is_truncated() -> None:
     """The remaining seconds are truncated towards zero, also for an overdue lease."""
     lessor = leader()
     lessor.grant(LeaseId(1), 5, 0)
@@ -214,7 +216,7 @@ def test_a_renewal_resets_the_checkpoint() -> None:
     assert lessor.remaining(LeaseId(1), 400 * S) == 1_000
 
 
-def test_bucket_entry_bytes() -> None:
+def test_a_bucket_entry_has_etcds_encoding() -> None:
     """Key: id big endian. Value: leasepb.Lease with ID, TTL, RemainingTTL, zeros left out."""
     lessor = Lessor(2)
     lessor.grant(LeaseId(0x1234), 300, 0)
@@ -228,13 +230,12 @@ def test_bucket_entry_bytes() -> None:
 
 @pytest.mark.parametrize("data", [b"\x08", b"\x22\x01a", b"\x08" + b"\xff" * 11])
 def test_a_malformed_bucket_entry_is_refused(data: bytes) -> None:
-    """A bucket entry that is no Lease is not guessed at."""
     with pytest.raises(ValueError, match=r"leasepb|varint"):
         decode_lease(data)
 
 
-def test_lease_bytes_of_extreme_numbers() -> None:
-    """int64 in both directions."""
+def test_extreme_lease_numbers_round_trip() -> None:
+    """Covers both limits of int64."""
     for lease_id in (1, 127, 128, (1 << 63) - 1, -1):
         data = encode_lease(LeaseId(lease_id), 9_000_000_000, 0)
         assert decode_lease(data) == (lease_id, 9_000_000_000, 0)

@@ -1,4 +1,4 @@
-"""A first list of members from flags; texts are those of etcd 3.7.3, taken from its log."""
+"""The initial member list from flags. The error texts come from the log of etcd 3.7.3."""
 
 from __future__ import annotations
 
@@ -43,7 +43,6 @@ def refused(cluster: dict[str, list[str]], advertised: list[str]) -> str:
 def test_invalid_bootstrap_flags_get_etcds_errors(
     cluster: dict[str, list[str]], advertised: list[str], text: str
 ) -> None:
-    """Each with etcd's words."""
     assert refused(cluster, advertised) == text
 
 

@@ -136,7 +136,7 @@ def go(newest: servers.Program, tmp_path_factory: pytest.TempPathFactory) -> Ite
         yield client
 
 
-def test_same_requests_same_answers(go: Client) -> None:
+def test_random_requests_match_go_etcd(go: Client) -> None:
     """3,000 random requests, every answer compared; HashKV too, at present, past and compacted
     revisions, as members of one cluster compare it."""
     ours = Ours()

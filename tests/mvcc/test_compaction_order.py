@@ -28,7 +28,7 @@ def alive(store: Store, keys: list[bytes]) -> list[bytes]:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_no_deleted_key_is_alive_in_a_copy_made_during_a_compaction(seed: int) -> None:
-    """Puts go before the tombstones that ended them, whatever the size of the slices."""
+    """Puts are deleted before their tombstones, for any slice size."""
     rng = Random(seed)
     store, keys = Store(MemoryBackend()), [b"k%d" % n for n in range(4)]
 
@@ -58,8 +58,11 @@ def test_no_deleted_key_is_alive_in_a_copy_made_during_a_compaction(seed: int) -
 
 @pytest.mark.parametrize("steps", range(4))
 def test_a_key_put_again_during_a_compaction_leaves_no_old_put(steps: int) -> None:
-    """The put before a tombstone up to C goes, wherever the compaction is when its key is no longer
-    among the dead; the tombstone at C stays."""
+    """A put before a tombstone up to the compacted revision C is deleted, however far the
+    compaction has got when the key is put again.
+
+    The tombstone at C stays.
+    """
     store = Store(MemoryBackend())
 
     def put() -> None:

@@ -1,4 +1,4 @@
-"""Counts of ranges are those of a sorted list, whatever was cut, joined and lent in between."""
+"""Range counts match a sorted list across segment splits, merges and counting by workers."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ STEPS = st.one_of(
 
 @given(st.lists(STEPS, max_size=30))
 def test_counts_are_exact(steps: list[tuple]) -> None:
-    """Created, deleted, counted here and by a worker: each count is that of the keys there are."""
+    """The loop and a worker both count correctly while keys are created and deleted."""
     keys, counts = Keys(), KeyCounts(LIMITS)
     lent: list[KeyCounts] = []
     for step, *args in steps:
@@ -89,7 +89,7 @@ def test_later_counts_scan_at_most_two_segments() -> None:
 
 
 def test_a_count_over_its_row_budget_fails_cleanly() -> None:
-    """More rows than the budget: OverBudget, and nothing is half cut."""
+    """The count raises OverBudget and leaves no segment half split."""
     keys, counts = Keys(*map(name, range(90))), KeyCounts(LIMITS)
     with pytest.raises(OverBudget):
         keys.count(counts, b"05", b"85", budget=20)
@@ -98,7 +98,7 @@ def test_a_count_over_its_row_budget_fails_cleanly() -> None:
 
 
 def test_a_journal_overflow_discards_a_workers_counts() -> None:
-    """The journal of what changed since is bounded; without it the worker's numbers are void."""
+    """The journal of later changes is bounded, and the worker's counts are useless without it."""
     keys, counts = Keys(*map(name, range(50))), KeyCounts(LIMITS)
     copy = counts.lend()
     assert keys.count(copy, b"01", b"45") == 44

@@ -1,4 +1,4 @@
-"""The short way of a compare-and-put against the long one: the same state, the same answer."""
+"""The fast path for compare-and-put gives the same state and response as the general path."""
 
 from typing import Any
 
@@ -87,7 +87,7 @@ def with_compare(**fields: Any) -> rpc.TxnRequest:
 
 
 def test_other_transactions_take_the_general_path() -> None:
-    """Options, ranges, other operations, several of them, and what is not sound at all."""
+    """The cases are options, ranges, other or several operations, and invalid requests."""
     assert isinstance(guarded_put(with_put()), GuardedPut)
     for fields in (
         *({"key": b""}, {"lease": LEASE}, {"prev_kv": True}),

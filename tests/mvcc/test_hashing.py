@@ -43,8 +43,8 @@ def compacted(store: Store, revision: int) -> HashKv:
     return found
 
 
-def test_hashes_after_a_compaction(store: Store) -> None:
-    """Every revision from the compacted one on, and the newest; before the first nothing."""
+def test_hashes_after_a_compaction_match_go_etcd(store: Store) -> None:
+    """Covers every revision from the compacted one on. Earlier revisions have no hash."""
     compacted(store, 3)
     known = {4: 1107643163, 5: 1468967122, 6: 2450235489, 7: 3696743055, 0: 3696743055}
     for revision, number in known.items():

@@ -1,4 +1,4 @@
-"""Deletions whose rows are computed when they are read, beside ones that are written row by row."""
+"""Large deletions, whose rows are computed on read, compared with row-by-row deletions."""
 
 from __future__ import annotations
 
@@ -148,7 +148,7 @@ def test_an_overlay_yields_the_same_rows_as_a_plain_deletion(
 
 
 def test_a_copy_of_the_backend_holds_a_large_deletion(tmp_path: Path) -> None:
-    """What another member gets while the rows are computed."""
+    """Another member may get this copy while the rows are still computed on read."""
     backend = LmdbBackend(tmp_path / "one")
     store = Store(backend, thresholds=SMALL)
     write = store.begin()

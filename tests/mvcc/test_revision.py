@@ -13,7 +13,7 @@ from corum.pb import kv as kvpb
 INT64 = st.integers(1, (1 << 63) - 1)
 
 
-def test_stored_keys_as_etcd_writes_them() -> None:
+def test_stored_keys_match_etcd() -> None:
     """main, `_`, sub, big endian: 17 bytes (peer-wire facts, backend buckets)."""
     assert revision.stored_key(2, 0).hex() == "0000000000000002" + "5f" + "0000000000000000"
     assert revision.from_stored_key(revision.stored_key(2**40, 7) + b"t") == (2**40, 7)
@@ -21,7 +21,7 @@ def test_stored_keys_as_etcd_writes_them() -> None:
     assert not revision.is_tombstone(revision.stored_key(3, 1))
 
 
-def test_key_value_as_etcd_writes_it() -> None:
+def test_a_stored_key_value_matches_etcd() -> None:
     """put foo bar as the first write of a store, read from Go etcd's database."""
     golden = bytes.fromhex("0a03666f6f100218022001") + b"\x2a\x03bar"
     assert revision.encode_kv(b"foo", 2, 2, 1, b"bar", 0) == golden
@@ -61,8 +61,7 @@ def test_encoding_matches_protobuf(
 
 
 @pytest.mark.parametrize("bits", range(0, 64, 7))
-def test_varint_boundaries(bits: int) -> None:
-    """Where one more byte is needed."""
+def test_varints_are_correct_at_their_length_boundaries(bits: int) -> None:
     for number in ((1 << bits) - 1, 1 << bits, (1 << bits) + 1):
         data = revision.varint(number)
         assert revision.read_varint(data, 0) == (number, len(data))

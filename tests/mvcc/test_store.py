@@ -1,4 +1,4 @@
-"""The store's promises that the model does not reach: jobs, counts, restart, refusals."""
+"""Store behaviour that the model does not cover: jobs, counts, restarts and errors."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ def store() -> Store:
     return Store(MemoryBackend())
 
 
-def test_an_empty_store(store: Store) -> None:
-    """Revision 1, nothing compacted (-1, as etcd reports it)."""
+def test_an_empty_store_is_at_revision_1(store: Store) -> None:
+    """The compacted revision is -1, as in etcd."""
     assert (store.revision, store.compacted, store.keys_total) == (1, -1, 0)
     assert store.range(b"\0", b"\0").kvs == []
 
 
 def test_many_keys_are_deleted_in_one_revision() -> None:
-    """In pieces, as a range or key by key; what is gone already gets no second tombstone."""
+    """The deletion runs in chunks, by range or by key. A deleted key gets no second tombstone."""
     store = Store(MemoryBackend(), thresholds=Thresholds(chunk_keys=3))
     long = b"k7" + bytes(600)
     keys = [b"k%d" % number for number in range(8)] + [long]
@@ -113,7 +113,7 @@ def test_compacted_and_future_revisions_are_refused(store: Store) -> None:
 
 
 def test_big_ranges_become_jobs() -> None:
-    """At the limit the loop answers itself; one key more is a worker's work."""
+    """The loop serves a range up to the limit. One more key moves it to a worker."""
     store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=10))
     put(store, *[b"k%02d" % n for n in range(11)])
     small = plan_range(store, b"k", b"k10")
@@ -352,7 +352,7 @@ def test_hash_excludes_corum_specific_buckets(tmp_path: Path) -> None:
 
 
 def test_large_values_after_small_ones_are_read_in_small_steps() -> None:
-    """A watch that catches up reads by bytes: 1,000 small values say nothing of the next ones."""
+    """A lagging watch limits reads by bytes: 1,000 small values do not predict the next ones."""
     store = Store(backend := MeteredBackend())
     for number in range(990):
         put(store, b"%03d" % number)

@@ -1,4 +1,4 @@
-"""Transactions are refused for these reasons, and then write nothing."""
+"""Reasons for refusing a transaction. A refused transaction writes nothing."""
 
 from __future__ import annotations
 
@@ -83,10 +83,10 @@ def test_a_nested_transaction_goes_through_the_log() -> None:
         ({"max_create_revision": -1}, "revision filters"),
     ],
 )
-def test_streams_are_neither_sorted_nor_filtered(
+def test_range_streams_refuse_sorting_and_filters(
     options: dict[str, int], refusal: str | None
 ) -> None:
-    """Unimplemented, as etcd answers; a target without an order passes."""
+    """The code is Unimplemented, as in etcd. A sort target without an order is accepted."""
     if refusal is None:
         check_stream(get("a", **options))
         return

@@ -1,4 +1,4 @@
-"""Entries that protobuf refuses are read by hand, and mean what protobuf would say they mean."""
+"""The fallback parser reads entries that protobuf refuses, with protobuf's semantics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Varints by table against varints by arithmetic."""
+"""Varints from the lookup table equal computed ones."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -9,7 +9,7 @@ EDGES = [edge + by for bits in range(0, 64, 7) for edge in (1 << bits,) for by i
 
 
 def test_boundary_values_are_encoded_correctly() -> None:
-    """Where a byte more is needed, and the numbers that only just fit."""
+    """Covers the values on both sides of each change in length."""
     for number in (*EDGES, -1, -(1 << 63), (1 << 64) - 1):
         assert varints.varint(number) == wire.varint(number), number
 

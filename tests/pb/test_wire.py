@@ -19,7 +19,7 @@ def test_varints_round_trip(number: int) -> None:
 
 
 @pytest.mark.parametrize("number", [0, 1, 127, 128, 2047, 2048, 16383, 16384, 2**21 - 1, 2**21])
-def test_varints_at_the_edges_of_the_table(number: int) -> None:
+def test_varints_are_correct_at_the_edges_of_the_table(number: int) -> None:
     """Table, shortcut and loop agree where they meet."""
     assert wire.varint(number) == wire._encode(number)
 

@@ -55,7 +55,7 @@ def go_bytes(message: Message) -> bytes:
     return found.SerializeToString()
 
 
-def test_an_answer_as_etcd_3_5_writes_it() -> None:
+def test_a_response_is_encoded_as_in_etcd_3_5() -> None:
     """Every scalar is there, and an empty snapshot: field 9, ten bytes (measured on 3.5)."""
     message = Message(MessageType.APP_RESP, to=1, sender=2, term=3, index=300)
     assert encode(message).hex() == (
@@ -178,7 +178,7 @@ def test_invalid_frames_close_the_connection(data: bytes) -> None:
 
 @pytest.mark.parametrize("kind", ["message", "app", "entries"])
 def test_a_large_frame_in_small_pieces_is_copied_once(kind: str) -> None:
-    """8 MiB in pieces of 1 KiB: copying what waits for each piece would move 32 GiB."""
+    """With 8 MiB in 1 KiB pieces, copying the buffer for each piece would move 32 GiB."""
     data = bytes(8 * MIB)
     first = Message(MessageType.APP, to=1, sender=2, term=3, log_term=3, index=4, commit=4)
     large = Message(

@@ -61,7 +61,7 @@ class Peers:
 
 
 def test_a_healthy_peer_is_probed_without_logging() -> None:
-    """Every 30 s a round trip for the metric, no line."""
+    """The round trip is measured every 30 s for the metric."""
     peers = Peers()
     peers.pass_time(2 * LOG_NS, peers.clock(0))
     assert peers.lines == []
@@ -71,7 +71,7 @@ def test_a_healthy_peer_is_probed_without_logging() -> None:
 
 @pytest.mark.parametrize("off_ns", [3 * NS_PER_S, -3 * NS_PER_S])
 def test_a_clock_that_is_off_is_reported(off_ns: int) -> None:
-    """More than a second, in either direction; half the way is allowed for."""
+    """The limit is one second in either direction, after allowing for half the round trip."""
     peers = Peers()
     peers.pass_time(LOG_AFTER_FAILURE_NS + NS_PER_S, peers.clock(off_ns))
     level, text, fields = peers.lines[0]
@@ -80,7 +80,7 @@ def test_a_clock_that_is_off_is_reported(off_ns: int) -> None:
 
 
 def test_a_member_that_does_not_answer_is_reported_every_5_s() -> None:
-    """With the reason; when it answers again it is silent."""
+    """The warning has the reason, and stops when the member answers again."""
     peers = Peers()
     peers.pass_time(3 * LOG_AFTER_FAILURE_NS + NS_PER_S, lambda: (0, b"connection refused"))
     assert [(line[1], line[2]["error"]) for line in peers.lines] == [
@@ -92,7 +92,7 @@ def test_a_member_that_does_not_answer_is_reported_every_5_s() -> None:
     assert peers.lines == []
 
 
-def test_times_as_go_writes_them() -> None:
+def test_go_timestamps_are_parsed() -> None:
     """Any number of decimals, any zone."""
     assert unix_ns("2023-11-14T22:13:20.123456789Z") == 1_700_000_000_123_456_000
     assert unix_ns("2023-11-14T23:13:20+01:00") == 1_700_000_000 * NS_PER_S

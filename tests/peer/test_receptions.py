@@ -1,4 +1,4 @@
-"""Snapshots on their way in: who may hold a place among them, and for how long."""
+"""Incoming snapshots: which transfers get a slot, and for how long."""
 
 from __future__ import annotations
 
@@ -137,7 +137,7 @@ def test_silent_connections_do_not_block_other_transfers(peers: Peers) -> None:
 
 
 def test_a_slow_local_disk_does_not_time_out_the_sender(peers: Peers) -> None:
-    """Nor is what comes a byte at a time; only silence counts, from where all is written."""
+    """A slow sender does not time out either. Only silence after the last disk write counts."""
     peers.open(7, SENDER)
     peers.head(7, SENDER)
     peers.pass_time(2 * IDLE_NS)
@@ -156,14 +156,14 @@ def test_a_slow_local_disk_does_not_time_out_the_sender(peers: Peers) -> None:
 
 
 def test_a_paused_member_does_not_time_out_its_senders(peers: Peers) -> None:
-    """A turn that took an hour is one turn."""
+    """A turn of the loop counts once, even if it took an hour."""
     peers.open(7, SENDER)
     peers.pass_time(3_600 * NS_PER_S, 3_600 * NS_PER_S)
     assert peers.incoming.is_receiving(SENDER)
 
 
 def test_a_new_transfer_replaces_the_senders_unfinished_one(peers: Peers) -> None:
-    """Not another member's, and not what has come whole and is being made into a backend."""
+    """Other members' transfers stay, and so does a complete one that is being imported."""
     peers.open(7, SENDER)
     peers.head(7, SENDER)
     peers.do_work()
@@ -183,7 +183,7 @@ def test_a_new_transfer_replaces_the_senders_unfinished_one(peers: Peers) -> Non
 
 
 def test_durations_are_recorded(peers: Peers) -> None:
-    """In all, until the database was saved, and to sync it; and how many are on their way."""
+    """Metrics cover the total, save and sync times, and the number of running transfers."""
     recorded: list[tuple[int, SnapshotTimes]] = []
     peers.durations.snapshot_received = lambda *what: recorded.append(what)
     peers.open(7, SENDER)

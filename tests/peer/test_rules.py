@@ -14,7 +14,7 @@ def lowered(identity: Identity) -> dict[str, str]:
     return {name.lower(): text for name, text in identity.headers(["http://a:1"], 7)}
 
 
-def test_headers_of_a_stream() -> None:
+def test_stream_headers_have_etcds_format() -> None:
     """Ids are hexadecimal without leading zeros."""
     assert US.headers(["http://a:1", "http://b:2"], 0x44D446F3684099F) == [
         ("X-Server-From", "1f"),
@@ -38,13 +38,14 @@ def test_headers_of_a_stream() -> None:
         ({"x-etcd-cluster-id": "abd"}, (412, "cluster ID mismatch")),
     ],
 )
-def test_refusals(change: dict[str, str], refusal: tuple[int, str] | None) -> None:
-    """A newer member is welcome, an older cluster or another one is not."""
+def test_an_older_or_different_cluster_is_refused(
+    change: dict[str, str], refusal: tuple[int, str] | None
+) -> None:
+    """A newer member is accepted."""
     assert US.refusal(lowered(US) | change) == refusal
 
 
 def test_a_peer_without_version_headers_counts_as_etcd_2_0() -> None:
-    """Without headers somebody is taken for version 2.0.0."""
     assert US.refusal({"x-etcd-cluster-id": "abc"}) == (412, "incompatible version")
 
 

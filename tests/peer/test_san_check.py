@@ -1,4 +1,4 @@
-"""Connections come from where their certificates say, or are refused."""
+"""A peer's address must match the SANs of its certificate."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def hub() -> Hub:
 
 
 def test_ip_addresses_need_no_dns_lookup() -> None:
-    """A certificate without either is believed, and so is who comes by a unix socket."""
+    """A certificate without addresses or names is accepted, and so is a peer on a Unix socket."""
     assert by_address(HERE, [], []) == ""
     assert by_address("", ["10.0.0.2"], ["a"]) == ""
     assert by_address(HERE, ["10.0.0.2", HERE], ["a"]) == ""
@@ -97,7 +97,7 @@ def test_a_name_matches_by_forward_or_reverse_lookup(
 
 
 def test_waiting_requests_share_one_dns_lookup(hub: Hub) -> None:
-    """One question for all of them, and none again for a while."""
+    """The result is also cached for a while."""
     assert not hub.event(_transport.HTTP_OPEN, 1, "a")
     assert not hub.event(_transport.HTTP, 2, "a")
     assert not hub.event(_transport.HTTP_CHUNK, 1)

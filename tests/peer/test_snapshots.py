@@ -103,7 +103,7 @@ class Peers:
 
 @pytest.mark.parametrize("ticks", [0, 45, 20_000])
 def test_keepalive_bytes_do_not_corrupt_the_transfer(ticks: int) -> None:
-    """One byte every two seconds, as long as there is a message to take them from."""
+    """One byte of the message is sent every two seconds, until the message is used up."""
     peers = Peers()
     whole = peers.transfer(while_it_is_made=ticks)
     snapshot = Snapshot(7, 1, ConfState((ME, MEMBER)), v2store.capture(v2store.Store()).encode())

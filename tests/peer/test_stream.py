@@ -43,8 +43,10 @@ class Other:
 
 
 def test_data_of_an_abandoned_stream_is_discarded() -> None:
-    """A process that stood still gives streams up whose bytes it has not read yet: they must
-    neither end it nor get into the stream that it opens next."""
+    """A paused process abandons streams that still have unread bytes.
+
+    These bytes must neither crash it nor end up in its next stream.
+    """
     other: Any = Other()
     wire: Any = None
     stream = InStream(wire, other, APP, PeerTimeouts(read_ns=1_000))

@@ -87,7 +87,7 @@ def test_no_member_campaigns_against_a_new_leader() -> None:
 def test_only_losing_the_leader_triggers_a_campaign(
     local: int, gone: int, leader: int, stopping: bool
 ) -> None:
-    """Only a voter that follows the lost one does anything."""
+    """Only a voter that follows the lost member reacts."""
     state, raft, succession = made(local)
     state.leader, state.stopping = leader, stopping
     succession.gone(gone, now_ns=0)

@@ -12,7 +12,7 @@ PLUGIN = ("-p", "corum.pytest_plugin", "-p", "no:cacheprovider")
 
 
 @pytest.mark.process
-def test_examples_of_the_manual(pytester: pytest.Pytester) -> None:
+def test_the_examples_of_the_manual_pass(pytester: pytest.Pytester) -> None:
     """Every example of docs/testing.md is a test file that passes, without a warning."""
     examples = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.S)
     assert len(examples) >= 5
@@ -81,7 +81,7 @@ def test_the_next_test_begins_empty_whatever_was_left(pytester: pytest.Pytester)
 
 
 def test_tests_share_a_member_unless_they_request_their_own(pytester: pytest.Pytester) -> None:
-    """One member for all tests; an own one where marked, or for each with the option."""
+    """A marker, or the option for all tests, gives a test its own member."""
     pytester.makepyfile(
         """
         import pytest

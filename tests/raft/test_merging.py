@@ -1,4 +1,4 @@
-"""Messages that are joined on their way out tell a member the same as one by one."""
+"""Merged outgoing messages have the same effect as separate ones."""
 
 import random
 
@@ -38,7 +38,7 @@ def answer(index: int, *, reject: bool = False, term: int = TERM) -> Message:
 
 
 def test_a_commit_update_is_merged_with_an_adjacent_append() -> None:
-    """Be it told before them or after them."""
+    """The commit update may come before or after the append."""
     before = merged([append(5, 0, 5), append(5, 2, 5), append(7, 0, 6)])
     assert [(m.index, len(m.entries), m.commit) for m in before] == [(5, 2, 6)]
 
@@ -49,13 +49,13 @@ def test_appends_with_entries_are_not_merged() -> None:
 
 
 def test_non_consecutive_messages_are_not_merged() -> None:
-    """A probe elsewhere, another term, another member."""
+    """The cases are a probe at another index, another term and another member."""
     for other in (append(4, 0, 5), append(5, 0, 5, term=4), append(5, 0, 5, to=3)):
         assert merged([append(5, 0, 5), other]) == [append(5, 0, 5), other]
 
 
 def test_acknowledgements_merge_into_the_last_one() -> None:
-    """They are cumulative; a rejection is an answer of its own, and ends the row."""
+    """Acknowledgements are cumulative. A rejection is sent separately and ends the run."""
     assert merged([answer(4), answer(6)]) == [answer(6)]
     row = [answer(4), answer(6, reject=True), answer(7), answer(8)]
     assert merged(row) == [row[0], row[1], row[3]]
@@ -70,7 +70,7 @@ def follower() -> RawNode:
 
 
 def test_merging_does_not_change_the_followers_state() -> None:
-    """Its log, what it takes for committed, and what it acknowledges last; 300 random rows."""
+    """Compares the log, commit index and last acknowledgement over 300 random sequences."""
     rng = random.Random(7)
     for _ in range(300):
         index, commit, row = 1, 1, list[Message]()

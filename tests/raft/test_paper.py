@@ -1,6 +1,6 @@
-"""One sentence of the dissertation ("diss.") or the extended paper ("Raft") each.
+"""Each test checks one sentence of the dissertation ("diss.") or the extended paper ("Raft").
 
-Arrange, one step, check. What needs a conversation to be seen is in scripts/ instead.
+A test sets up a state, takes one step and checks it. Longer exchanges are in scripts/.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def test_stale_term_is_rejected() -> None:
     assert network[1].node.status().last_index == 1
 
 
-def test_one_vote_per_term_first_come() -> None:
+def test_a_member_votes_once_per_term_for_the_first_candidate() -> None:
     """Raft §5.2: each server votes for at most one candidate in a term, first come first served."""
     network = Network(**PLAIN)
     network[1].node.step(vote(2, 1, 1, sender=2))
@@ -410,7 +410,7 @@ def test_lone_voter_reads_only_after_its_own_entry() -> None:
     assert read.index > acknowledged
 
 
-def test_leadership_transfer() -> None:
+def test_a_leadership_transfer_elects_the_transferee() -> None:
     """diss. §3.10: the transferee, brought up to date, starts an election without waiting and
     wins it; the old leader has stopped accepting requests."""
     network = Network()
@@ -459,7 +459,7 @@ def test_bootstrap_makes_one_cluster() -> None:
     assert network[2].conf_state.voters == (1, 2, 3)
 
 
-def test_restart_from_storage() -> None:
+def test_a_restart_restores_the_state_from_storage() -> None:
     """Raft §8 (etcd): a member that restarts has its term, vote, commit index and log again, and
     applies again what the application had not remembered."""
     storage = MemoryStorage()

@@ -1,4 +1,4 @@
-"""The parts by themselves: entries by identity, storage, limits, encodings, refusals."""
+"""Unit tests of Raft's parts: entry identity, storage, limits, encodings and invalid input."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def test_a_dropped_proposal_does_not_modify_its_entries() -> None:
 
 
 def test_local_messages_from_the_network_are_refused() -> None:
-    """A peer cannot make us campaign or believe that our disk has answered."""
+    """A peer cannot trigger a campaign or fake a response from local storage."""
     node, _ = leader()
     local = [
         MessageType.HUP,
@@ -219,16 +219,15 @@ def test_fitting_returns_the_longest_prefix_within_the_limit(
         assert size + len(entries[start + len(taken)].data) + ENTRY_OVERHEAD_BYTES > limit
 
 
-def test_fitting_of_a_long_log() -> None:
-    """Also across the chunks in which it measures."""
+def test_fitting_works_across_chunks_of_a_long_log() -> None:
     entries = [Entry(data=b"x" * 76) for _ in range(3000)]
     assert len(fitting(entries, 0, 3000, 100 * 1999)) == 1999
     assert len(fitting(entries, 0, 3000, 100 * 3000)) == 3000
     assert len(fitting(entries, 500, 3000, NO_LIMIT)) == 2500
 
 
-def test_inflights_limits() -> None:
-    """Full at the number of messages, or when their bytes reach the limit; freed by index."""
+def test_inflights_are_limited_by_count_and_bytes() -> None:
+    """Slots are freed by index."""
     inflights = Inflights(3, 100)
     inflights.add(5, 40)
     inflights.add(8, 59)
@@ -272,8 +271,8 @@ def test_storage_append_replaces_the_tail() -> None:
     assert storage.last_index() == 3
 
 
-def test_storage_compact() -> None:
-    """Before the compacted index nothing is known, of itself the term."""
+def test_storage_compaction_keeps_only_the_term_of_its_index() -> None:
+    """Earlier entries are unavailable."""
     storage = stored(1, 1, 2, 3)
     storage.compact(3)
     assert (storage.first_index(), storage.last_index(), storage.term(3)) == (4, 4, 2)
@@ -289,8 +288,8 @@ def test_storage_compact() -> None:
     assert [entry.term for entry in storage.entries(4, 6)] == [4, 4]
 
 
-def test_storage_snapshots() -> None:
-    """A made one leaves the log, a received one replaces it; older ones are refused."""
+def test_only_a_received_snapshot_replaces_the_log() -> None:
+    """A locally created snapshot keeps the log. Older snapshots are refused."""
     storage = stored(1, 1, 2)
     made = storage.create_snapshot(2, ConfState((1,)), b"state")
     assert (made.term, storage.first_index()) == (1, 1)
@@ -357,7 +356,7 @@ def test_arbitrary_bytes_decode_or_raise_conf_change_corrupt(data: bytes, kind: 
 
 
 def test_has_ready_is_true_exactly_when_ready_is_not_empty() -> None:
-    """In both ways of driving, over a whole life: election, proposals, compaction, restart."""
+    """Covers both driving modes through election, proposals, compaction and restart."""
     for pipelined in (False, True):
         network = Network((1,), async_storage_writes=pipelined)
         network.elect(1)
@@ -390,7 +389,7 @@ def test_pipelined_appends_overlap() -> None:
 
 
 def test_pipelined_leader_may_remove_itself() -> None:
-    """The answer of its own disk is no stranger's, although it is no member any more."""
+    """Responses from its own storage are accepted even after it has left the configuration."""
     network = Network((1, 2), async_storage_writes=True)
     network.elect(1)
     one, two = network[1], network[2]
@@ -414,7 +413,7 @@ def test_pipelined_leader_may_remove_itself() -> None:
 
 
 def test_a_refused_change_does_not_use_up_the_proposal_limit() -> None:
-    """It goes into the log without its data, which must not count for ever."""
+    """The entry is appended without its data, whose size must not stay counted."""
     network = Network((1, 2, 3), uncommitted_bytes_max=30)
     node = network.elect(1).node
     for member in (4, 5, 6, 7, 8, 9):  # one at a time: the others become empty entries

@@ -1,4 +1,4 @@
-"""Conversations between members in text; see datadriven.py for the form, rewrite.py to renew."""
+"""Scripted exchanges between members. datadriven.py has the format; rewrite.py re-records them."""
 
 from __future__ import annotations
 

@@ -36,8 +36,8 @@ async def keys(client: AsyncClient, name: str) -> int:
     return (await client.range(name, prefix=True, count_only=True)).count
 
 
-def test_mutex_and_semaphore(endpoint: str, name: str) -> None:
-    """Ten tasks, one (three) at a time, in order."""
+def test_mutex_and_semaphore_admit_tasks_in_order(endpoint: str, name: str) -> None:
+    """Of ten tasks, the mutex admits one at a time and the semaphore three."""
 
     async def work() -> None:
         async with AsyncClient(endpoint) as client, AsyncSession(client) as session:
@@ -108,7 +108,7 @@ def test_cancelled_acquire_leaves_nothing_behind(endpoint: str, name: str) -> No
 
 
 def test_a_waiter_cancelled_as_it_acquires_releases_the_lock(endpoint: str, name: str) -> None:
-    """Cancelled at about the moment when it is its turn: held, or nothing left."""
+    """Either it holds the lock, or it leaves no key."""
 
     async def work() -> None:
         async with AsyncClient(endpoint) as client, AsyncSession(client) as session:
@@ -127,8 +127,7 @@ def test_a_waiter_cancelled_as_it_acquires_releases_the_lock(endpoint: str, name
     run(work())
 
 
-def test_end_of_the_session(endpoint: str, name: str) -> None:
-    """Revoked elsewhere: who waits is told, and the next one holds."""
+def test_a_revoked_session_fails_its_waiter_and_frees_the_lock(endpoint: str, name: str) -> None:
 
     async def work() -> None:
         async with AsyncClient(endpoint) as client, AsyncSession(client) as other:
@@ -150,8 +149,9 @@ def test_end_of_the_session(endpoint: str, name: str) -> None:
     run(work())
 
 
-def test_election(endpoint: str, name: str) -> None:
-    """Campaign, observe, proclaim, resign."""
+def test_an_election_supports_campaign_observe_proclaim_and_resign(
+    endpoint: str, name: str
+) -> None:
 
     async def work() -> None:
         async with AsyncClient(endpoint) as client, AsyncSession(client) as session:
@@ -172,8 +172,7 @@ def test_election(endpoint: str, name: str) -> None:
     run(work())
 
 
-def test_queues_and_cancelled_consumers(endpoint: str, name: str) -> None:
-    """No item is lost, whenever a consumer is cancelled."""
+def test_a_cancelled_consumer_loses_no_item(endpoint: str, name: str) -> None:
 
     async def work() -> None:
         async with AsyncClient(endpoint) as client:
@@ -198,8 +197,8 @@ def test_queues_and_cancelled_consumers(endpoint: str, name: str) -> None:
     run(work())
 
 
-def test_barriers_and_counter(endpoint: str, name: str) -> None:
-    """Nobody goes on alone; a cancelled participant has not entered."""
+def test_async_barriers_and_the_counter_work(endpoint: str, name: str) -> None:
+    """No participant passes alone, and a cancelled one does not count as entered."""
 
     async def work() -> None:
         async with AsyncClient(endpoint) as client, AsyncSession(client) as session:
@@ -222,8 +221,7 @@ def test_barriers_and_counter(endpoint: str, name: str) -> None:
     run(work())
 
 
-def test_mirror_configuration_services_and_liveness(endpoint: str, name: str) -> None:
-    """Mirror, configuration, services and liveness, awaited."""
+def test_async_mirror_configuration_services_and_liveness_work(endpoint: str, name: str) -> None:
 
     async def work() -> None:
         async with AsyncClient(endpoint) as client, AsyncSession(client) as session:
@@ -249,7 +247,7 @@ def test_mirror_configuration_services_and_liveness(endpoint: str, name: str) ->
     run(work())
 
 
-def test_signals_tasks_and_stm(endpoint: str, name: str) -> None:
+def test_async_signals_tasks_and_stm_work(endpoint: str, name: str) -> None:
     """Notify and wait; a cancelled `take` leaves the task to others; transactions."""
 
     async def work() -> None:

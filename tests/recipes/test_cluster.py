@@ -24,10 +24,10 @@ def chain_of(client: corum.Client) -> tuple[dict[bytes, bytes], bytes]:
 
 @pytest.mark.timeout(300)
 @pytest.mark.long
-def test_exclusion_while_leaders_die() -> None:
-    """Guarded notes form one chain, sums are right, a mirror ends up with what there is.
+def test_mutual_exclusion_holds_while_leaders_die() -> None:
+    """Guarded writes form one chain, sums are correct, and a mirror converges.
 
-    Calls may fail, and their fate may be unknown; but no note follows one that another follows.
+    Calls may fail with an unknown outcome, but no two writes have the same predecessor.
     """
     with corum.LocalCluster(3) as cluster, corum.Client(cluster.endpoints) as client:
         end = time.monotonic() + RUN_S

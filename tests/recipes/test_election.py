@@ -1,4 +1,4 @@
-"""Elections with threads: one leads, others wait, all may look."""
+"""Elections with threads: leaders, waiting candidates and observers."""
 
 import threading
 
@@ -10,8 +10,8 @@ from corum.recipes import Election, Leaders, NotHeld, Observer, Session
 from support.waiting import WAIT_S, beside, keys, until
 
 
-def test_one_leads_and_the_next_follows(client: Client, name: str) -> None:
-    """In the order of their candidacy; each sees its own value at the front; tokens grow."""
+def test_candidates_lead_in_campaign_order(client: Client, name: str) -> None:
+    """Each leader sees its own value, and fencing tokens increase."""
     with Session(client) as one, Session(client) as other:
         first, second = Election(one, name), Election(other, name)
         assert first.leader() is None
@@ -34,7 +34,7 @@ def test_one_leads_and_the_next_follows(client: Client, name: str) -> None:
 
 
 def test_only_the_leader_may_proclaim(client: Client, name: str) -> None:
-    """A leader changes its value; who is deposed or never led cannot."""
+    """A deposed leader or a waiting candidate cannot change the value."""
     with Session(client) as session:
         election = Election(session, name)
         with pytest.raises(NotHeld):
@@ -68,7 +68,6 @@ def test_a_dead_leader_is_succeeded_and_fenced(client: Client, name: str) -> Non
 
 
 def test_a_timed_out_campaign_leaves_no_key(client: Client, name: str) -> None:
-    """A candidate that gives up is none any more."""
     with Session(client) as one, Session(client) as other:
         Election(one, name).campaign("a")
         with pytest.raises(TimeoutError):
@@ -77,7 +76,7 @@ def test_a_timed_out_campaign_leaves_no_key(client: Client, name: str) -> None:
 
 
 def test_observer_sees_every_leader_and_value(client: Client, name: str) -> None:
-    """From nobody over two leaders and a proclamation; closing ends the iteration."""
+    """Covers no leader, two leaders and a proclamation. Closing ends the iteration."""
     seen: list[bytes] = []
     with Session(client) as session, Observer(client, name).observe() as leaders:
 
@@ -105,7 +104,6 @@ def test_observer_sees_every_leader_and_value(client: Client, name: str) -> None
 
 
 def test_a_closed_observation_is_empty(client: Client, name: str) -> None:
-    """An observation that was closed has no elements."""
     leaders = Observer(client, name).observe()
     leaders.close()
     assert list(leaders) == []

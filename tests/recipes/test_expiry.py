@@ -103,7 +103,7 @@ def test_mutual_exclusion_while_holders_die(
 def test_permits_of_dead_holders_are_reused(
     stm_client: Client, dying: list[bool], limit: int
 ) -> None:
-    """When some who hold or wait die, all others get their turn, never more than the limit."""
+    """If holders or waiters die, all others still get a permit, within the limit."""
     name = f"fill/{time.monotonic_ns()}"
     made = [Session(stm_client).open() for _ in dying]
     semaphores = [Semaphore(session, name, limit) for session in made]

@@ -36,8 +36,8 @@ def kv(key: bytes, content: bytes, revision: int) -> KeyValue:
     return KeyValue(key, content, revision, revision, 1, 0)
 
 
-def test_unseen_changes_are_at_most_one_per_key() -> None:
-    """Coming and going unseen is nothing; what is left is from first to last."""
+def test_unread_changes_are_merged_per_key() -> None:
+    """A creation and a deletion cancel out. Other changes go from the first to the last state."""
     state, unseen = RangeState(), Unseen()
     unseen.add(state.load([kv(b"a", b"1", 1)], 1))
     unseen.add(state.apply([Event(False, kv(b"b", b"1", 2), None)]))
@@ -57,7 +57,7 @@ def test_unseen_changes_are_at_most_one_per_key() -> None:
 
 
 def test_a_mirror_shows_current_and_complete_transactions(client: Client, name: str) -> None:
-    """Keys of one transaction are seen together; changes are told; a snapshot is one's own."""
+    """Keys of a transaction appear together, changes are reported, and a snapshot is a copy."""
     client.put(f"{name}/a", "0")
     client.put(f"{name}/b", "0")
     with Mirror(client, f"{name}/") as mirror:
@@ -99,7 +99,7 @@ def next_value(kv: KeyValue | None) -> bytes:
 def test_a_non_text_setting_is_skipped(
     client: Client, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """It counts as not there, and is logged once; all others go on."""
+    """It counts as absent and is logged once. The other settings still work."""
     publish(client, f"{name}/", {"currency": "EUR"})
     with Config(client, f"{name}/") as config:
         client.put(f"{name}/logo", b"\xff\xd8")
@@ -114,7 +114,7 @@ def test_a_non_text_setting_is_skipped(
 
 
 def test_mirror_of_many_keys_survives_compaction(client: Client, name: str) -> None:
-    """It is read in pages; what was compacted away is read anew, and differences are told."""
+    """The mirror loads in pages. After a compaction it reloads and reports the differences."""
     for start in range(0, 1_200, 100):
         client.txn([], [put(f"{name}/{n:04}", "x") for n in range(start, start + 100)])
     mirror = Mirror(client, f"{name}/")
@@ -135,7 +135,6 @@ def test_mirror_of_many_keys_survives_compaction(client: Client, name: str) -> N
 
 
 def test_a_failed_mirror_reports_the_cause_to_its_waiters(endpoint: str, name: str) -> None:
-    """When it cannot follow any more, who waits is told."""
     other = Client(endpoint)
     mirror = Mirror(other, name).open()
     other.close()
@@ -145,7 +144,7 @@ def test_a_failed_mirror_reports_the_cause_to_its_waiters(endpoint: str, name: s
 
 
 def test_configuration_is_published_and_followed(client: Client, name: str) -> None:
-    """Settings of one publication come together; deletions too; readers need no cluster."""
+    """One publication's settings and deletions arrive together. Reads need no cluster access."""
     prefix = f"{name}/"
     assert publish(client, prefix, {"colour": "red", "size": "1"}) > 0
     assert publish(client, prefix, {"nothing": None}) == 0
@@ -163,8 +162,8 @@ def test_configuration_is_published_and_followed(client: Client, name: str) -> N
         assert follower.revision == config.revision
 
 
-def test_balancers() -> None:
-    """In turn, also while instances go; least loaded by what is told and what is under way."""
+def test_balancers_pick_round_robin_or_by_load() -> None:
+    """Round robin survives removals. Load is the reported load plus the requests in flight."""
     one, two, three = (Instance(key, key.decode(), None) for key in (b"1", b"2", b"3"))
     turns = RoundRobin()
     assert [turns.pick([one, two, three], {}).key for _ in range(4)] == [b"1", b"2", b"3", b"1"]
@@ -182,7 +181,6 @@ def test_balancers() -> None:
 
 
 def test_foreign_keys_under_a_service_are_ignored(client: Client, name: str) -> None:
-    """Foreign keys below a service are passed over."""
     for content in (b"text", b"[]", b"{}", b"1"):
         assert instance_of(kv(b"k", content, 1)) is None
     client.put(f"{name}/x", "text")
@@ -193,7 +191,7 @@ def test_foreign_keys_under_a_service_are_ignored(client: Client, name: str) -> 
 
 
 def test_services_come_and_go(client: Client, name: str) -> None:
-    """Registered instances are found, dead ones are not; requests spread; the bad are avoided."""
+    """Live instances are found and dead ones are not. Requests are spread and avoid failed ones."""
     one, other = Session(client).open(), Session(client).open()
     with Services(client, name, LeastLoaded()) as services:
         first = Registration(one, name, "10.0.0.1:80", {"load": 0})
@@ -226,7 +224,7 @@ def test_services_come_and_go(client: Client, name: str) -> None:
 
 
 def test_a_later_presence_replaces_the_earlier_one(client: Client, name: str) -> None:
-    """A restarted process has the key; the end of the old one does not take it away."""
+    """A restarted process owns the key, and the old one's exit does not delete it."""
     one, other = Session(client).open(), Session(client).open()
     old, new = Presence(one, name, "old"), Presence(other, name, "new")
     old.announce()
@@ -245,7 +243,7 @@ def test_a_later_presence_replaces_the_earlier_one(client: Client, name: str) ->
 
 
 def test_the_monitor_reports_joins_changes_and_departures(client: Client, name: str) -> None:
-    """Joined, changed, left; who is missing; death is the end of the lease."""
+    """It also lists missing processes. A process counts as dead when its lease ends."""
     one, other = Session(client).open(), Session(client).open()
     seen = []
     with Monitor(client, name) as monitor:
@@ -293,8 +291,7 @@ def test_signals_are_not_missed(client: Client, name: str) -> None:
     assert signal.last() == notice
 
 
-def test_signals_and_compaction(client: Client, name: str) -> None:
-    """A notice that was compacted away is told as such; if none was, nothing is."""
+def test_a_signal_is_reported_as_lost_only_if_it_was_compacted(client: Client, name: str) -> None:
     signal = Signal(client, name)
     client.compact(client.put(name + "-x").header.revision)
     with pytest.raises(TimeoutError):
@@ -313,7 +310,7 @@ def test_signals_and_compaction(client: Client, name: str) -> None:
 
 
 def test_tasks_are_done_once_each(client: Client, name: str) -> None:
-    """Three workers, ten tasks: each has its result; a repeated submission is none."""
+    """Three workers finish ten tasks, each with a result. A repeated submission is ignored."""
     tasks = Tasks(client, name)
     with Session(client) as session:
 
@@ -342,7 +339,7 @@ def test_tasks_are_done_once_each(client: Client, name: str) -> None:
 
 
 def test_task_of_a_dead_worker_is_taken_over(client: Client, name: str) -> None:
-    """It goes to the next worker; what the dead one says afterwards is refused."""
+    """The next worker gets the task, and a late result from the dead one is refused."""
     one, other = Session(client, 2).open(), Session(client).open()
     tasks = Tasks(client, name)
     tasks.submit("work", "a")

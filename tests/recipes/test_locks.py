@@ -1,4 +1,4 @@
-"""Sessions and locks, with threads: who holds, who waits, and who is out."""
+"""Sessions and locks with threads: holders, waiters and expired sessions."""
 
 import _thread
 import signal
@@ -54,7 +54,7 @@ def test_end_of_a_session_is_reported(client: Client) -> None:
 
 
 def test_mutex_excludes_and_serves_in_order(client: Client, name: str) -> None:
-    """Threads of one session and of others hold one after another, as they came; tokens grow."""
+    """Threads of the same or other sessions acquire in request order. Fencing tokens increase."""
     order: list[int] = []
     tokens: list[int] = []
     holders = threading.Semaphore(1)
@@ -83,7 +83,7 @@ def test_mutex_excludes_and_serves_in_order(client: Client, name: str) -> None:
     assert keys(client, name) == []
 
 
-def test_one_mutex_shared_by_threads(client: Client, name: str) -> None:
+def test_threads_can_share_one_mutex(client: Client, name: str) -> None:
     """One object, eight threads, a counter that only a lock keeps right."""
     with Session(client) as session:
         mutex = Mutex(session, name)
@@ -105,7 +105,7 @@ def test_one_mutex_shared_by_threads(client: Client, name: str) -> None:
 
 
 def test_try_acquire_does_not_wait(client: Client, name: str) -> None:
-    """None and no trace while another one holds."""
+    """It returns None and leaves no key while the lock is held."""
     with Session(client) as one, Session(client) as other:
         mine, theirs = Mutex(one, name), Mutex(other, name)
         assert mine.try_acquire() is not None
@@ -194,7 +194,7 @@ def test_an_interrupted_waiter_leaves_the_queue(
             pass
 
 
-def test_waiter_in_the_middle_gives_up(client: Client, name: str) -> None:
+def test_a_waiter_that_gives_up_does_not_unblock_the_next(client: Client, name: str) -> None:
     """If a client in the middle of the queue gives up, the next one still waits for the holder."""
     with Session(client) as session:
         first, third = Mutex(session, name), Mutex(session, name)
@@ -213,7 +213,7 @@ def test_waiter_in_the_middle_gives_up(client: Client, name: str) -> None:
 def test_a_release_during_an_outage_is_retried(
     client: Client, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Released while nobody answers: free as soon as somebody does, and not used till then."""
+    """The lock is freed when the cluster answers again, and is not used until then."""
     with Session(client) as session:
         mutex = Mutex(session, name)
         mutex.acquire()
@@ -247,7 +247,7 @@ def test_releasing_an_unheld_lock_raises(client: Client, name: str) -> None:
 
 
 def test_a_lock_waiter_survives_a_compaction(client: Client, name: str) -> None:
-    """A waiter whose watch would begin in forgotten history looks again."""
+    """If the waiter's start revision is compacted, it rereads the queue."""
     with Session(client) as one, Session(client) as other:
         mine, theirs = Mutex(one, name), Mutex(other, name)
         mine.acquire()
@@ -317,7 +317,6 @@ def test_each_holder_has_its_own_token(client: Client, name: str) -> None:
 
 
 def test_a_dead_holders_permit_is_freed(client: Client, name: str) -> None:
-    """A dead holder's place is free again."""
     one = Session(client, 2).open()
     Semaphore(one, name, 2).acquire()
     with Session(client) as other:

@@ -1,4 +1,4 @@
-"""The public names lead somewhere, in both colours."""
+"""The public names resolve, in both the sync and the async version."""
 
 import inspect
 
@@ -25,7 +25,7 @@ def test_every_recipe_has_a_sync_and_an_async_version() -> None:
 
 
 def test_guarantees_are_stated() -> None:
-    """Everything public has a docstring, and what is built with says what it guarantees."""
+    """Every public name has a docstring, and each recipe class states its guarantees."""
     for name in recipes.__all__:
         made = getattr(recipes, name)
         assert len(made.__doc__ or "") > 20, name

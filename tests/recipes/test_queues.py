@@ -18,7 +18,7 @@ from corum.recipes import (
 from support.waiting import WAIT_S, beside, keys, until
 
 
-def test_first_in_first_out(client: Client, name: str) -> None:
+def test_a_queue_is_first_in_first_out(client: Client, name: str) -> None:
     """Items come as they were put, through any object of the same name."""
     queue = Queue(client, name)
     assert queue.try_get() is None
@@ -35,7 +35,7 @@ def test_first_in_first_out(client: Client, name: str) -> None:
 
 
 def test_order_follows_revisions_and_not_clocks(client: Client, name: str) -> None:
-    """An item under an earlier name is behind those that were there before it."""
+    """An item whose key sorts earlier still comes after older items."""
     queue = Queue(client, name)
     queue.put("first")
     client.put(f"{name}/1", "second")
@@ -69,7 +69,7 @@ def test_a_consumer_survives_a_compaction(client: Client, name: str) -> None:
     assert waiting.result(WAIT_S) == b"late"
 
 
-def test_waiting_for_a_size(client: Client, name: str) -> None:
+def test_a_client_can_wait_for_a_queue_size(client: Client, name: str) -> None:
     """A size is seen when it is reached, from below and from above."""
     queue = Queue(client, name)
     assert queue.wait_size(lambda size: size == 0) == 0
@@ -86,8 +86,8 @@ def test_waiting_for_a_size(client: Client, name: str) -> None:
         queue.wait_size(lambda size: size > 5, 0.02)
 
 
-def test_priorities(client: Client, name: str) -> None:
-    """Smallest number first, of equals the oldest; the range of numbers is checked."""
+def test_a_priority_queue_returns_the_smallest_number_first(client: Client, name: str) -> None:
+    """Equal priorities are returned oldest first. A priority out of range is refused."""
     queue = PriorityQueue(client, name)
     for item, priority in (("c", 5), ("d", 5), ("a", 0), ("e", 65_535), ("b", 4)):
         queue.put(item, priority)
@@ -106,8 +106,8 @@ def test_priorities(client: Client, name: str) -> None:
     assert queue.wait_size(lambda size: size == 0) == 0
 
 
-def test_priorities_from_many_threads(client: Client, name: str) -> None:
-    """Numbers within a priority are given once."""
+def test_concurrent_puts_get_unique_sequence_numbers(client: Client, name: str) -> None:
+    """Sequence numbers are per priority."""
     queue = PriorityQueue(client, name)
 
     def produce(start: int) -> None:
@@ -123,8 +123,7 @@ def test_priorities_from_many_threads(client: Client, name: str) -> None:
         assert mine == sorted(mine)
 
 
-def test_barrier(client: Client, name: str) -> None:
-    """Closed: all wait; open: nobody does."""
+def test_a_barrier_blocks_only_while_it_is_held(client: Client, name: str) -> None:
     barrier = Barrier(client, name)
     barrier.wait(0.5)
     barrier.hold()
@@ -139,8 +138,8 @@ def test_barrier(client: Client, name: str) -> None:
         thread.result(WAIT_S)
 
 
-def test_double_barrier(client: Client, name: str) -> None:
-    """Nobody begins before all are there, nobody ends before all are done; twice over."""
+def test_a_double_barrier_waits_on_entry_and_exit(client: Client, name: str) -> None:
+    """The barrier is used twice."""
     inside: list[int] = []
     outside: list[int] = []
     with Session(client) as session:
@@ -162,8 +161,11 @@ def test_double_barrier(client: Client, name: str) -> None:
     assert keys(client, name) == []
 
 
-def test_double_barrier_waits_and_gives_up(client: Client, name: str) -> None:
-    """Too few: TimeoutError and no trace; too many: TooMany; not entered: NotHeld."""
+def test_a_double_barrier_reports_timeouts_and_misuse(client: Client, name: str) -> None:
+    """Too few participants raise TimeoutError and leave no key.
+
+    Too many raise TooMany, and leaving without entering raises NotHeld.
+    """
     with Session(client) as session:
         one, two = DoubleBarrier(session, name, 2), DoubleBarrier(session, name, 2)
         with pytest.raises(TimeoutError):

@@ -21,7 +21,7 @@ from support.waiting import WAIT_S, until, until_async
 
 
 def test_a_registration_comes_back_after_a_lost_session(client: Client, name: str) -> None:
-    """Under another lease; leaving the block takes it away."""
+    """It has a new lease. Leaving the block removes it."""
     with Services(client, name) as services:
         with registered(client, name, "10.0.0.1:25", {"load": 1}, ttl_s=9) as here:
             lost = here.wait(WAIT_S)._presence.session.lease_id
@@ -75,7 +75,7 @@ def test_lost_sessions_are_recovered_with_asyncio(endpoint: str, name: str) -> N
 
 
 def test_using_an_unopened_recipe_raises(client: Client, name: str) -> None:
-    """Instead of finding nothing, or waiting for ever."""
+    """Otherwise it would find nothing or wait forever."""
     with pytest.raises(RecipeError, match=r"call open\(\)"):
         Services(client, name).pick()
     with pytest.raises(RecipeError, match=r"call open\(\)"):
@@ -87,7 +87,7 @@ def test_using_an_unopened_recipe_raises(client: Client, name: str) -> None:
 
 
 def test_a_timeout_says_what_was_waited_for(client: Client, name: str) -> None:
-    """And for how long."""
+    """The message also has the duration."""
     with pytest.raises(TimeoutError, match=f"waited 0.01 s for an item of the queue {name}"):
         Queue(client, name).get(timeout_s=0.01)
     with Session(client, ttl_s=9) as session, Mutex(session, name):

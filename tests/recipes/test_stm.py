@@ -1,4 +1,4 @@
-"""Transactional memory: what each isolation allows, and that a history has an order."""
+"""Transactional memory: isolation levels and serializability."""
 
 import threading
 
@@ -20,7 +20,7 @@ def kv(key: bytes, revision: int) -> KeyValue:
 
 
 def test_each_isolation_level_guards_the_right_keys() -> None:
-    """Read keys, also those not there; for snapshots what is only written, too."""
+    """Read keys are guarded even if absent. Snapshot isolation also guards written keys."""
     wanted = {
         Isolation.SERIALIZABLE_SNAPSHOT: [(b"r", 0, 5), (b"n", 0, 0), (b"w", 2, 10)],
         Isolation.SERIALIZABLE: [(b"r", 0, 5), (b"n", 0, 0)],
@@ -40,8 +40,9 @@ def test_each_isolation_level_guards_the_right_keys() -> None:
 
 
 @pytest.mark.parametrize("isolation", ALL)
-def test_reads_writes_and_deletes(client: Client, name: str, isolation: Isolation) -> None:
-    """A transaction sees its own writes; all of them happen in one revision."""
+def test_a_transaction_reads_its_own_writes_and_commits_atomically(
+    client: Client, name: str, isolation: Isolation
+) -> None:
     a, b, c = (f"{name}/{letter}" for letter in "abc")
     client.put(a, "1")
     client.put(c, "3")
@@ -111,7 +112,7 @@ def test_read_conflicts_cause_a_retry_except_in_read_committed(
 def test_write_conflicts_cause_a_retry_only_in_serializable_snapshot(
     client: Client, name: str, isolation: Isolation, wanted: int
 ) -> None:
-    """Only SERIALIZABLE_SNAPSHOT minds when what it only writes was changed by another one."""
+    """The conflict is another client's change to a key that the transaction only writes."""
     client.put(name, "old")
     count = 0
 
@@ -150,8 +151,8 @@ def test_serializable_transactions_read_one_revision(
     assert sum(a != b for a, b in seen) == torn
 
 
-def test_repeated_reads(client: Client, name: str) -> None:
-    """REPEATABLE_READ gives the same value twice, READ_COMMITTED the newest."""
+def test_repeatable_read_returns_the_same_value_twice(client: Client, name: str) -> None:
+    """READ_COMMITTED returns the newest value instead."""
     for isolation, wanted in (
         (Isolation.REPEATABLE_READ, b"old"),
         (Isolation.READ_COMMITTED, b"new"),
@@ -188,7 +189,6 @@ def test_a_transaction_retries_if_its_snapshot_is_compacted(client: Client, name
 
 
 def test_endless_conflicts_raise_a_timeout(client: Client, name: str) -> None:
-    """Always overtaken: TimeoutError."""
 
     def work(txn: Transaction) -> None:
         txn.get(name)

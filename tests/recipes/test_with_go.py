@@ -1,6 +1,6 @@
-"""Go's recipes and ours on the same keys: they exclude, wake and understand each other.
+"""Go's recipes and corum's interoperate on the same keys.
 
-The partner is `benchmarks/go/recipes` (made by the Makefile where there is Go), or etcdctl.
+The Go side is etcdctl or `benchmarks/go/recipes`, which the Makefile builds if Go is installed.
 """
 
 import json
@@ -103,7 +103,9 @@ def session(client: Client) -> Iterator[Session]:
         yield session
 
 
-def test_mutex(go: Partner, client: Client, session: Session, name: str) -> None:
+def test_go_and_corum_mutexes_exclude_each_other(
+    go: Partner, client: Client, session: Session, name: str
+) -> None:
     """Each waits for the other; the keys look the same; a failing TryLock agrees."""
     mutex = Mutex(session, name)
     mutex.acquire()
@@ -131,7 +133,9 @@ def test_mutex(go: Partner, client: Client, session: Session, name: str) -> None
     mutex.acquire(WAIT_S)
 
 
-def test_read_write_lock(go: Partner, client: Client, session: Session, name: str) -> None:
+def test_go_and_corum_share_a_read_write_lock(
+    go: Partner, client: Client, session: Session, name: str
+) -> None:
     """Go's readers share with ours, writers wait for readers of either kind."""
     lock = ReadWriteLock(session, name)
     go.ask("rlock", name)
@@ -154,7 +158,9 @@ def test_read_write_lock(go: Partner, client: Client, session: Session, name: st
     reading.result(WAIT_S)
 
 
-def test_election(go: Partner, client: Client, session: Session, name: str) -> None:
+def test_go_and_corum_share_an_election(
+    go: Partner, client: Client, session: Session, name: str
+) -> None:
     """One leader among both; each sees the other's values."""
     election = Election(session, name)
     go.ask("campaign", name, "gopher")
@@ -176,7 +182,9 @@ def test_election(go: Partner, client: Client, session: Session, name: str) -> N
         assert go.ask("leader", name) == "cobra"
 
 
-def test_barriers(go: Partner, client: Client, session: Session, name: str) -> None:
+def test_go_and_corum_share_barriers(
+    go: Partner, client: Client, session: Session, name: str
+) -> None:
     """Held by one, waited for by the other; entered and left together."""
     barrier = Barrier(client, name)
     go.ask("hold", name)
@@ -198,7 +206,7 @@ def test_barriers(go: Partner, client: Client, session: Session, name: str) -> N
     assert keys(client, name) == []
 
 
-def test_queues(go: Partner, client: Client, name: str) -> None:
+def test_go_and_corum_share_queues(go: Partner, client: Client, name: str) -> None:
     """Items of both, in the order in which they came, or of their priorities.
 
     Go's Queue takes everything whose key begins with its name, so names are chosen accordingly.
@@ -228,8 +236,9 @@ def test_queues(go: Partner, client: Client, name: str) -> None:
     "isolation",
     [Isolation.SERIALIZABLE_SNAPSHOT, Isolation.SERIALIZABLE, Isolation.REPEATABLE_READ],
 )
-def test_transactions(go: Partner, client: Client, name: str, isolation: Isolation) -> None:
-    """Additions of both at the same time are all there."""
+def test_concurrent_go_and_corum_transactions_lose_no_update(
+    go: Partner, client: Client, name: str, isolation: Isolation
+) -> None:
 
     def add(txn: Transaction) -> None:
         txn.put(name, str(int(txn.get(name) or 0) + 1))
@@ -243,8 +252,9 @@ def test_transactions(go: Partner, client: Client, name: str, isolation: Isolati
     assert found.value == b"100"
 
 
-def test_services(go: Partner, client: Client, session: Session, name: str) -> None:
-    """Instances registered by one are resolved by the other."""
+def test_go_and_corum_resolve_each_others_services(
+    go: Partner, client: Client, session: Session, name: str
+) -> None:
     with (
         Registration(session, name, "10.0.0.1:80", {"load": 1}),
         Services(client, name) as services,
@@ -271,7 +281,9 @@ def etcdctl(tools: Path, endpoint: str, *words: str) -> "subprocess.Popen[str]":
     )
 
 
-def test_etcdctl_lock(go_tools: Path, endpoint: str, client: Client, name: str) -> None:
+def test_etcdctl_lock_and_our_mutex_exclude_each_other(
+    go_tools: Path, endpoint: str, client: Client, name: str
+) -> None:
     """`etcdctl lock` waits for us, and we for it, until it is interrupted."""
     with Session(client) as session:
         mutex = Mutex(session, name)
@@ -289,7 +301,9 @@ def test_etcdctl_lock(go_tools: Path, endpoint: str, client: Client, name: str) 
         theirs.communicate(timeout=WAIT_S)
 
 
-def test_etcdctl_elect(go_tools: Path, endpoint: str, client: Client, name: str) -> None:
+def test_etcdctl_elect_takes_part_in_our_election(
+    go_tools: Path, endpoint: str, client: Client, name: str
+) -> None:
     """`etcdctl elect` leads and observes among ours."""
     with Session(client) as session, Observer(client, name).observe() as leaders:
         theirs = etcdctl(go_tools, endpoint, "elect", name, "theirs")

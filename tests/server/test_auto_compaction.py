@@ -17,7 +17,7 @@ def compactions(policy: Periodic | ByRevision, minutes: int, start: int = 0) -> 
 
 
 def test_short_retention_compacts_once_per_retention() -> None:
-    """10 minutes: what was current ten minutes ago, every ten minutes."""
+    """With 10 minutes, it compacts every ten minutes to the revision of ten minutes ago."""
     assert compactions(Periodic(10 * MINUTE_NS), 35) == {10: 1, 20: 11, 30: 21}
 
 
@@ -28,7 +28,6 @@ def test_long_retention_compacts_hourly() -> None:
 
 
 def test_an_idle_store_is_not_compacted_twice() -> None:
-    """The same revision again is no work."""
     policy = Periodic(10 * MINUTE_NS)
     due = [policy.due(minute * MINUTE_NS, 7) for minute in range(61)]
     assert [revision for revision in due if revision] == [7]
@@ -42,14 +41,13 @@ def test_a_deposed_leader_resets_its_retention_window() -> None:
     assert compactions(policy, 29, start=9) == {19: 10, 29: 20}
 
 
-def test_by_revision_keeps_the_newest() -> None:
+def test_revision_mode_keeps_the_newest_revisions() -> None:
     """Every five minutes all but the newest 3 revisions; nothing while there are no more."""
     assert compactions(ByRevision(3), 15) == {5: 3, 10: 8, 15: 13}
     assert compactions(ByRevision(100), 15) == {}
 
 
 def test_revision_mode_does_not_repeat_a_compaction() -> None:
-    """The same target again is no work."""
     policy = ByRevision(3)
     due = [policy.due(turn * REVISION_INTERVAL_NS, 10) for turn in range(5)]
     assert due == [0, 7, 0, 0, 0]

@@ -19,7 +19,7 @@ def queue(member: Lone, number: int) -> None:
 
 
 def test_proposals_wait_for_a_backend_that_does_not_keep_up() -> None:
-    """Beyond four batches behind the one being written; with the disk they go on."""
+    """They wait when four batches are queued behind the current one, until the disk catches up."""
     member = Lone(batch_operations_max=LIMIT)
     node = member.node
     for number in range(40):  # turns in which no worker works

@@ -63,7 +63,7 @@ def test_reaching_the_batch_limit_triggers_a_commit(bench: Bench) -> None:
     assert bench.commits.due(0)
 
 
-def test_one_batch_in_flight(bench: Bench) -> None:
+def test_only_one_batch_is_in_flight(bench: Bench) -> None:
     """Puts during a commit belong to the next batch, and in the end both batches are on disk."""
     bench.put(b"a")
     bench.commits.run(5, 1, INTERVAL_NS)
@@ -79,7 +79,7 @@ def test_one_batch_in_flight(bench: Bench) -> None:
 
 
 def test_index_rows_are_committed_when_idle(bench: Bench) -> None:
-    """They may wait for company, but not for ever: reads would look through them."""
+    """They may be deferred for batching, but not forever, because reads have to scan them."""
     bench.backend.defer_own = True
     bench.backend.put(schema.CURRENT, b"k", b"record")
     assert not bench.commits.due(INTERVAL_NS + IDLE_NS - 1)
@@ -101,7 +101,7 @@ def test_a_commit_records_its_log_index(bench: Bench) -> None:
 
 
 def test_waiters_are_called_once_the_commit_is_durable(bench: Bench) -> None:
-    """Not before, once, and without anything pending as well."""
+    """Each is called exactly once, even if nothing was pending."""
     called: list[list[bytes]] = []
     then: Callable[[], None] = lambda: called.append(bench.durable())  # noqa: E731
     bench.put(b"a")
@@ -118,7 +118,7 @@ def test_waiters_are_called_once_the_commit_is_durable(bench: Bench) -> None:
 
 
 def test_a_waiter_added_during_a_commit_waits_for_the_next(bench: Bench) -> None:
-    """The write under way may not hold what it asks about."""
+    """The running commit may not contain the waiter's write."""
     called: list[list[bytes]] = []
     bench.put(b"a")
     bench.commits.run(5, 1, 0)
@@ -160,7 +160,7 @@ def test_a_commit_is_retried_on_a_full_disk(bench: Bench) -> None:
 
 
 def test_other_commit_failures_stop_the_member(bench: Bench) -> None:
-    """The member stops; nobody is told that his write is durable."""
+    """No client is told that its write is durable."""
     called: list[None] = []
     bench.put(b"a")
     bench.commits.when_durable(lambda: called.append(None))
@@ -172,7 +172,7 @@ def test_other_commit_failures_stop_the_member(bench: Bench) -> None:
 
 
 def test_a_pause_holds_commits_back(bench: Bench) -> None:
-    """While the file is being rewritten."""
+    """Commits are paused during defragmentation."""
     bench.put(b"a")
     bench.commits.paused = True
     assert not bench.commits.due(10 * INTERVAL_NS)

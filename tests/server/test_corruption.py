@@ -55,19 +55,19 @@ def test_equal_hashes_flag_no_member() -> None:
     ],
 )
 def test_a_follower_with_a_wrong_hash_or_revision_is_flagged(peer: PeerHash, text: str) -> None:
-    """Another hash at the same place, or a future that the leader does not know."""
+    """It has another hash at the same revision, or a revision ahead of the leader's."""
     found = suspects(ME, MINE, HashKv(99, 5, 12), {OTHER: peer, THIRD: theirs()})
     assert [member for member, _ in found] == [OTHER]
     assert text in found[0][1][1]
 
 
 def test_a_leader_with_two_different_hashes_flags_itself() -> None:
-    """Two hashes of the same place differ: its own disk is wrong."""
+    """Two different hashes of one revision mean that its own disk is corrupt."""
     assert [one for one, _ in suspects(ME, MINE, HashKv(78, 5, 10), {})] == [ME]
 
 
 def test_the_member_in_the_minority_is_flagged() -> None:
-    """Three members, one differs, be it the leader."""
+    """This holds even if that member is the leader."""
     settled, wrong, lines = minority(ME, MINE, {OTHER: theirs(88), THIRD: theirs()})
     assert (settled, wrong) == (True, [OTHER])
     assert lines[0][1] == "Detected compaction hash mismatch"
@@ -109,7 +109,6 @@ def test_later_writes_do_not_change_a_compaction_hash() -> None:
 
 
 def test_a_hash_request_waits_for_a_running_compaction() -> None:
-    """Not for one of the store as it is left."""
     member = Lone()
     member.propose(op.PUT, put(b"a"))
     member.propose(op.PUT, put(b"a"))
@@ -134,7 +133,7 @@ def test_a_hash_request_waits_for_a_running_compaction() -> None:
     ],
 )
 def test_a_corrupt_cluster_applies_no_write(operation: int, request_of: Any) -> None:
-    """Wherever it was proposed, and before NOSPACE is looked at; cleared, writes go on."""
+    """This holds for any proposer and takes precedence over NOSPACE. Clearing the alarm ends it."""
     member = Lone()
     member.node.alarm_requests.raise_alarm(NOSPACE, member.node.members.local)
     member.node.alarm_requests.raise_alarm(CORRUPT, 42)

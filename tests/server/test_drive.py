@@ -155,7 +155,7 @@ def kinds(messages: list[Message]) -> set[MessageType]:
 
 
 def test_a_leader_keeps_sending_heartbeats_during_a_segment_cut() -> None:
-    """Only the log waits: followers must not think that their leader died of a full segment."""
+    """Only the log waits. Followers must not mistake a segment cut for a dead leader."""
     bench = Bench()
     bench.lead()
     bench.log.ready = False
@@ -237,8 +237,10 @@ def test_entries_that_arrive_during_a_write_are_batched() -> None:
 
 
 def test_a_new_commit_index_does_not_wait_for_a_sync() -> None:
-    """It goes to the page cache while the log is idle, else with the next write. The leader hears
-    nothing of it: it knows what is here."""
+    """It goes to the page cache if the log is idle, and otherwise with the next write.
+
+    No response is sent, because the leader already knows this member's log.
+    """
     bench = Bench()
     bench.turn(bench.append(1, 2))
     bench.synced()
@@ -258,8 +260,9 @@ def test_a_new_commit_index_does_not_wait_for_a_sync() -> None:
 
 
 def test_a_lost_acknowledgement_is_sent_again() -> None:
-    """The leader asks after each heartbeat while it lacks an answer, in the end with a commit index
-    that is known here."""
+    """The leader resends after each heartbeat until it has a response, eventually with a commit
+    index that the follower already knows.
+    """
     bench = Bench()
     bench.turn(bench.append(1, 2))
     bench.synced()
@@ -301,7 +304,7 @@ def forwarded(*data: bytes) -> Message:
 
 
 def test_forwarded_proposals_join_the_next_batch() -> None:
-    """One append message to each follower, and one write, for ours and for theirs."""
+    """Local and forwarded proposals share one write and one append message per follower."""
     bench = Bench()
     bench.lead()
     for follower in (LEADER, THIRD):  # the first entry of the term is there
@@ -320,7 +323,7 @@ def test_forwarded_proposals_join_the_next_batch() -> None:
 
 
 def test_forwarded_proposals_are_passed_to_the_next_leader() -> None:
-    """A leader that is none any more when its log is free passes them on, as a follower does."""
+    """A leader that is deposed while its log is busy forwards them, as a follower does."""
     bench = Bench()
     bench.lead()
     assert bench.proposals.forward(forwarded(b"a"))
@@ -342,8 +345,10 @@ def test_forwarded_proposals_are_bounded() -> None:
 
 
 def test_forwarded_proposals_wait_for_the_end_of_a_handover() -> None:
-    """A leader that hands over has proposed nothing of them: it does so if it stays, and sends them
-    on, each once, when it knows who leads instead."""
+    """The leader holds them during the transfer.
+
+    It proposes them if it stays leader, and otherwise forwards each once to the new leader.
+    """
     bench = Bench()
     bench.lead()
     for follower in (LEADER, THIRD):
@@ -389,8 +394,11 @@ def test_forwarded_proposals_expire_without_a_leader() -> None:
 
 
 def test_a_snapshots_hard_state_is_written_after_its_record() -> None:
-    """And what waited for the log before it: a commit index beyond the log's end, or a database in
-    place without a record, and the member never starts again (seeds 3/60180 and 3/60053)."""
+    """Earlier queued writes come first too.
+
+    A commit index beyond the log's end, or an installed database without a record, would prevent
+    any restart (seeds 3/60180 and 3/60053).
+    """
     bench = Bench()
     story = bench.machine.story = bench.log.states
     bench.turn(bench.append(1, count=2))

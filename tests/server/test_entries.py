@@ -1,4 +1,4 @@
-"""Entries opened by hand mean what protobuf says they mean."""
+"""The hand-written entry parser agrees with protobuf."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def entry(request_id: int, username: str = "", **request: Any) -> bytes:
 def test_a_plain_put_is_parsed_by_the_fast_path(
     request_id: int, key: bytes, value: bytes, user: bool
 ) -> None:
-    """Its id, and both without a message around them; a user's too."""
+    """It extracts the id, key and value without building a message, also with a user header."""
     data = entry(request_id, "alice" if user else "", put=rpc.PutRequest(key=key, value=value))
     assert plain_put(data) == (request_id, (key, value))
 
@@ -43,7 +43,6 @@ def test_a_plain_put_is_parsed_by_the_fast_path(
 def test_a_put_with_options_is_not_treated_as_plain(
     request_id: int, key: bytes, value: bytes, lease: int, prev: bool, ignore: bool
 ) -> None:
-    """A put with options is never treated as a plain one."""
     request = rpc.PutRequest(key=key, value=value, lease=lease, prev_kv=prev, ignore_lease=ignore)
     found = plain_put(entry(request_id, put=request))
     if found is not None:
@@ -72,7 +71,7 @@ def test_other_forms_are_left_to_protobuf(data: bytes) -> None:
 
 @given(st.binary(max_size=60), st.integers(0, 2**64 - 1))
 def test_arbitrary_bytes_never_raise_or_contradict_protobuf(data: bytes, request_id: int) -> None:
-    """Bytes of any kind raise nothing, and what is taken means what protobuf takes it for."""
+    """If the parser accepts the bytes, its result equals protobuf's."""
     header = entry(request_id)
     for each in (b"\x22" + data, b"\x22" + bytes((len(data),)) + data + header):
         found = plain_put(each)

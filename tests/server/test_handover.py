@@ -27,7 +27,7 @@ def asked(*targets: int) -> tuple[Any, Handover, list[list[BaseException | None]
 
 
 def test_a_transfer_fails_if_another_member_becomes_leader() -> None:
-    """A leader that is to be removed hands over to somebody else meanwhile, perhaps."""
+    """For example, a leader that is being removed may hand over to another member meanwhile."""
     state, handover, told = asked(WANTED, OTHER)
     state.leader = OTHER
     handover.leader_changed()
@@ -36,7 +36,6 @@ def test_a_transfer_fails_if_another_member_becomes_leader() -> None:
 
 
 def test_a_transfer_waits_one_election_timeout_for_a_leader() -> None:
-    """For an election timeout."""
     state, handover, told = asked(WANTED)
     state.leader = 0
     handover.leader_changed()

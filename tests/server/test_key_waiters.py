@@ -1,4 +1,4 @@
-"""Ears: each hears the first change after its revision, of a key or anywhere in a folder."""
+"""A key waiter fires on the first change after its revision, to a key or under a prefix."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def change(revision: int, key: bytes, stored: bytes | None = b"") -> Change:
 
 
 def test_a_key_waiter_fires_once(listeners: Listeners) -> None:
-    """And only that key, and nothing that happened before."""
+    """It ignores other keys and earlier changes."""
     heard: list[Change] = []
     listeners.listen(b"k", 5, heard.append)
     listeners.notify([change(5, b"k"), change(6, b"kk"), change(6, b"k"), change(7, b"k")])
@@ -35,7 +35,6 @@ def test_a_key_waiter_fires_once(listeners: Listeners) -> None:
 def test_a_prefix_waiter_fires_at_any_depth(
     listeners: Listeners, key: bytes, reached: bool
 ) -> None:
-    """By whatever begins with it."""
     heard: list[Change] = []
     listeners.listen(b"a/", 0, heard.append, whole=False)
     listeners.notify([change(1, key)])
@@ -43,7 +42,7 @@ def test_a_prefix_waiter_fires_at_any_depth(
 
 
 def test_a_waiter_added_in_a_callback_misses_nothing(listeners: Listeners) -> None:
-    """From within, for what follows in the same batch."""
+    """It sees the later changes of the same batch."""
     heard: list[int] = []
 
     def again(change: Change) -> None:

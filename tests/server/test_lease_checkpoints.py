@@ -1,4 +1,4 @@
-"""Long leases do not begin anew with every leader: their remaining time goes through the log."""
+"""Lease checkpoints replicate the remaining TTL, so a new leader does not restart it."""
 
 import pytest
 
@@ -24,7 +24,10 @@ def remaining_after_a_change(member: Lone, lease: LeaseId) -> int:
 
 @pytest.mark.parametrize(("on", "least", "most"), [(True, 690, 702), (False, 1_000, 1_002)])
 def test_a_new_leader_uses_the_checkpointed_ttl(on: bool, least: int, most: int) -> None:
-    """With checkpoints what was left after five minutes (and an election), else all of it."""
+    """With checkpoints it uses the TTL left after five minutes, plus an election timeout.
+
+    Without them it uses the full TTL.
+    """
     member = Lone(lease_checkpoints=on)
     lease = LeaseId(7)
     member.propose(op.LEASE_GRANT, rpc.LeaseGrantRequest(ID=lease, TTL=TTL_S))
@@ -49,13 +52,13 @@ def test_a_checkpoint_is_on_the_disk() -> None:
     [["--experimental-enable-lease-checkpoint"], ["--feature-gates=LeaseCheckpoint=true"]],
 )
 def test_flags_enable_lease_checkpoints(flags: list[str]) -> None:
-    """Both names; it is off by itself."""
+    """Both flag names work, and the default is off."""
     assert settings_of(parse(flags, {})).node.lease_checkpoints
     assert not settings_of(parse([], {})).node.lease_checkpoints
 
 
-def test_the_flags_of_corruption_checks() -> None:
-    """Old and new names, and none of them by default."""
+def test_flags_enable_corruption_checks() -> None:
+    """Old and new flag names work, and the default is off."""
     none = settings_of(parse([], {}))
     assert not none.initial_corrupt_check
     assert (none.node.corrupt_check_ns, none.node.compact_hash_check_ns) == (0, 0)

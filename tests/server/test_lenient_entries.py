@@ -1,4 +1,4 @@
-"""Names in the log that are no UTF-8, as Go members let them in."""
+"""Non-UTF-8 names in the log, which Go members accept."""
 
 from typing import Any
 
@@ -18,7 +18,7 @@ def spoilt(name: str, request: Any, username: str = "") -> bytes:
 
 
 def test_user_and_role_names_may_be_any_bytes() -> None:
-    """They are made, used, found again after a restart and told as they are."""
+    """Such names can be created, used and listed unchanged, also after a restart."""
     lone = Lone()
     node = lone.node
     permission = authpb.Permission(

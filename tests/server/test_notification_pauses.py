@@ -1,4 +1,4 @@
-"""When watchers are told: few of them at once, many of them with pauses in which changes gather."""
+"""Few watchers are notified at once. Many watchers are notified in batches, with pauses."""
 
 import pytest
 
@@ -42,7 +42,7 @@ def test_few_watchers_are_notified_without_a_pause() -> None:
 
 
 def test_changes_are_batched_for_many_watchers() -> None:
-    """The first is told at once, those of the pause together at its end, the next at once again."""
+    """The first change is sent at once, those in the pause at its end, and the next at once."""
     lone = watched(MANY_MESSAGES)
     put(lone)
     assert events(lone) == [1] * MANY_MESSAGES

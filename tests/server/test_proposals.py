@@ -54,7 +54,7 @@ def test_ids_do_not_repeat_after_a_restart() -> None:
 
 
 def test_an_id_is_never_zero() -> None:
-    """Nobody is what 0 means."""
+    """The id 0 means that no caller waits."""
     ids = RequestIds(MEMBER, START_MS)
     ids._next = 0xFFFFFFFFFFFFFFFF
     assert ids.next()[0] == 1
@@ -93,8 +93,7 @@ def test_an_entry_is_what_protobuf_writes(field: str) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, 0x7B, 0x7C, 0x7D, 0x7E, 0x80, 0x3FFE, 0x4000, 1 << 20])
-def test_lengths_of_every_width(size: int) -> None:
-    """The length in front of the request takes one to three bytes."""
+def test_lengths_of_one_to_three_bytes_are_encoded(size: int) -> None:
     request = rpc.PutRequest(key=b"k" * size)
     queue = made()
     request_id = queue.add(op.PUT, request.SerializeToString(), request, 5)
@@ -153,7 +152,7 @@ def _fits(size: int, size_max: int) -> bool:
 
 
 def test_a_proposal_over_the_pending_limit_is_refused() -> None:
-    """Nobody waits for what was refused, and nothing of it is proposed."""
+    """The refused request is neither proposed nor kept as pending."""
     queue = made()
     queue.waiting.update(dict.fromkeys(range(PENDING_MAX - 1)))  # type: ignore[arg-type]
     queue.add(op.PUT, b"", None, 5)

@@ -36,7 +36,7 @@ def downgrade(lone: Lone, action: Any, version: str = "") -> Any:
 
 
 def test_a_leader_publishes_itself_and_the_version() -> None:
-    """Name, client URLs and version are in the list and on the disk; it is said once."""
+    """Its name, client URLs and version are in the member list and on disk. It publishes once."""
     lone = Lone(name="one", cluster_version="3.6.0", batch_interval_ns=0)
     me = lone.node.members.me
     assert me is not None
@@ -50,7 +50,7 @@ def test_a_leader_publishes_itself_and_the_version() -> None:
 
 
 def test_a_joining_member_publishes_only_once_it_is_listed() -> None:
-    """It has a leader but no place in the list yet: nothing is due, and the loop may rest."""
+    """Until then no timer is due, so the loop can sleep."""
     lone = Lone()
     versions, members = lone.node.versions, lone.node.members
     lone.node.state.published = False
@@ -62,7 +62,7 @@ def test_a_joining_member_publishes_only_once_it_is_listed() -> None:
 
 
 def test_nothing_is_published_without_a_leader() -> None:
-    """There is nobody to take it; as soon as there is one, it is."""
+    """The member publishes as soon as there is a leader."""
     lone = Lone(elect=False, election_ticks=1_000_000)
     assert lone.published_count == 0
     assert not lone.node.proposals.waiting
@@ -104,7 +104,7 @@ def test_a_downgrade_is_limited_to_one_minor_version(version: str, wanted: Any) 
 
 
 def test_a_downgrade_begins_and_is_cancelled() -> None:
-    """One at a time, through the log; the disk knows."""
+    """Only one runs at a time. It goes through the log and is stored on disk."""
     lone = Lone()
     assert downgrade(lone, CANCEL) == "3.7"
     assert downgrade(lone, ENABLE, "3.6.0") == "3.7"
@@ -147,8 +147,10 @@ def later(lone: Lone) -> None:
 
 
 def test_a_downgrade_lowers_the_version_by_one_and_then_ends() -> None:
-    """The cluster's version and the storage's go first, then the members, one by one; when the last
-    one is down, the job is over (as etcd 3.7.3 does it)."""
+    """The cluster and storage versions drop first, then the members one by one.
+
+    The downgrade ends with the last member, as in etcd 3.7.3.
+    """
     lone = Lone(reports_storage=True)
     with_others(lone, "3.7.3", "3.7.3")
     assert downgrade(lone, ENABLE, "3.6") == "3.7"
@@ -202,7 +204,7 @@ def test_a_lone_member_upgrades_the_stored_version() -> None:
 
 
 def test_replaying_old_entries_does_not_revert_the_version() -> None:
-    """The v2 store replays the whole log; a version of long ago does not come back."""
+    """The v2 store replays the whole log, including old version entries."""
     lone = Lone()
     old = Request("PUT", "/0/version", "3.5.0")
     lone.node.v2.replay(op.V2_REQUEST, old)

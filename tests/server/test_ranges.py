@@ -46,7 +46,7 @@ def test_concurrent_first_pages_share_one_count(lone: Lone) -> None:
 
 
 def test_a_large_read_transaction_runs_on_a_worker(lone: Lone) -> None:
-    """Its answer is the one that the loop would have given, at the moment its turn came."""
+    """The response equals what the loop would have returned when the request was scheduled."""
     request = rpc.TxnRequest()
     compare = request.compare.add(key=b"k", range_end=b"l")
     compare.result, compare.target = rpc.Compare.GREATER, rpc.Compare.CREATE

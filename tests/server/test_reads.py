@@ -38,7 +38,7 @@ def test_all_reads_of_a_turn_share_a_round() -> None:
 
 
 def test_a_read_waits_for_what_was_committed_before_it() -> None:
-    """Confirmed at index 10 is not served at 9; what was confirmed once is served once."""
+    """A read confirmed at index 10 is not served at index 9, and is served only once."""
     reads = gathered(1)
     context = reads.begin_round(0)
     assert context is not None
@@ -98,8 +98,10 @@ def test_a_read_fails_after_the_request_timeout() -> None:
 
 
 def test_pending_reads_are_retried_with_a_new_leader() -> None:
-    """Rounds of the old one are lost; their reads come first in the next round, those that are
-    confirmed already stay so."""
+    """The old leader's rounds are lost, and their reads come first in the next round.
+
+    Confirmed reads stay confirmed.
+    """
     reads = gathered(1)
     confirmed = reads.begin_round(0)
     assert confirmed is not None

@@ -96,7 +96,7 @@ def test_peer_urls_change_and_the_name_stays() -> None:
 
 
 def test_only_a_learner_is_promoted() -> None:
-    """A voter is one already; somebody unknown is nobody."""
+    """Promoting a voter or an unknown member is an error."""
     lone = Lone()
     me = lone.node.members.me
     assert me is not None
@@ -171,7 +171,7 @@ def test_membership_changes_need_connected_members() -> None:
 def test_a_large_cluster_can_add_a_member_while_one_is_down(
     voters: int, down: int, grows: bool
 ) -> None:
-    """If the quorum stands while the newcomer does not (as in etcd 3.7)."""
+    """The quorum must hold even while the new member is down (as in etcd 3.7)."""
     lone = Lone(name="one")
     others = [MemberId(number) for number in range(2, voters + 1)]
     for other in others:
@@ -184,7 +184,7 @@ def test_a_large_cluster_can_add_a_member_while_one_is_down(
 
 
 def test_the_conf_state_is_stored_in_gos_format() -> None:
-    """The backend's row names voters always, the rest when there is some."""
+    """The row always lists the voters, and other fields only if they are not empty."""
     lone = Lone()
     change(lone, LEARN, OTHER.id, OTHER.to_json())
     me = lone.node.members.local
@@ -194,7 +194,7 @@ def test_the_conf_state_is_stored_in_gos_format() -> None:
 
 
 def test_a_leader_keeps_sending_heartbeats_during_a_long_deletion() -> None:
-    """While 10,000 keys go, each thousand in 40 ms, the others hear of it every 100 ms."""
+    """Deleting 10,000 keys takes 40 ms per thousand, and heartbeats go out every 100 ms."""
     lone = Lone()
     assert change(lone, LEARN, OTHER.id, OTHER.to_json()) is None
     store = lone.node.store

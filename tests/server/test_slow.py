@@ -16,7 +16,7 @@ from support.lone_node import CALLER, HandJobs, Lone
 
 
 def test_a_stalled_leader_reports_late_heartbeats() -> None:
-    """Two intervals between two heartbeats are too many; a follower owes none."""
+    """A heartbeat is late after two intervals. Followers send none."""
     member = Lone()
     member.turn(100)
     member.turn(150)

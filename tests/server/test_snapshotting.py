@@ -1,4 +1,4 @@
-"""The log is cut short only behind what is durable elsewhere."""
+"""The log is compacted only up to what is durable elsewhere."""
 
 import json
 from collections.abc import Callable
@@ -65,7 +65,7 @@ def fill(lone: Lone, until: int) -> None:
 
 
 def test_a_large_tree_is_saved_less_often(lone: Lone, keeper: Keeper) -> None:
-    """An entry pays for so many bytes of the last snapshot and no more."""
+    """The number of entries between snapshots grows with the size of the last snapshot."""
     value = "x" * (FREE_BYTES + 10 * COUNT * BYTES_PER_ENTRY)
     v2store.apply(lone.node.v2.store, v2store.Request("PUT", "/1/big", value), 0)
     fill(lone, COUNT + 1)
@@ -104,7 +104,9 @@ def test_large_entries_trigger_an_earlier_snapshot() -> None:
     assert storage.snapshot().index > 150
 
 
-def test_a_snapshot_writes_backend_file_and_log_record_in_order(lone: Lone, keeper: Keeper) -> None:
+def test_a_snapshot_writes_the_backend_then_its_file_then_the_log_record(
+    lone: Lone, keeper: Keeper
+) -> None:
     """A crash between any two of them leaves a log that reaches back far enough."""
     fill(lone, COUNT + 1)
     index = COUNT + 1

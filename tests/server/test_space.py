@@ -39,7 +39,7 @@ def test_an_alarm_lasts_until_it_is_cleared() -> None:
 
 
 def test_an_alarm_of_one_member_applies_to_all() -> None:
-    """Space is short until the last of them has cleared it."""
+    """NOSPACE applies until the last member has cleared its alarm."""
     alarms = Alarms(MemoryBackend(), Lone().logger)
     alarms.activate(1, NOSPACE)
     alarms.activate(2, NOSPACE)
@@ -61,7 +61,7 @@ def test_alarms_are_found_by_member_and_kind() -> None:
 
 
 def test_writes_that_reach_the_quota_are_refused() -> None:
-    """One byte below is fine; who is refused has the alarm raised."""
+    """One byte less is accepted. A refused write raises the alarm."""
     backend = MemoryBackend()
     raised: list[int] = []
     space = Space(backend, backend.size + 100, lambda: raised.append(1))

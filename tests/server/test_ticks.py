@@ -1,4 +1,4 @@
-"""When a member's clock moves."""
+"""When a member's Raft clock ticks."""
 
 from corum.server.ticks import Ticks
 from corum.values import NS_PER_MS

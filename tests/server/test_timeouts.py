@@ -38,7 +38,7 @@ def told(kind: type[errors.EtcdError]) -> tuple[int, str]:
 
 
 def test_timeout_error_without_a_leader() -> None:
-    """It was never proposed; as etcd 3.7.3 says it, which did not come to waiting either."""
+    """The request was never proposed. The error is that of etcd 3.7.3."""
     member = Lone(elect=False)
     call = propose(member)
     member.turn(TIMEOUT_MS + 200)
@@ -48,7 +48,6 @@ def test_timeout_error_without_a_leader() -> None:
 
 
 def test_timeout_error_under_a_stable_leader() -> None:
-    """By a leader that stands since long."""
     silent = Silent()
     silent.member.turn(10_000)
     call = propose(silent.member)
@@ -70,7 +69,7 @@ def test_timeout_error_after_a_leader_change() -> None:
 
 
 def test_timeout_error_after_losing_the_connection_to_the_leader() -> None:
-    """It leads since long, but the way to it broke meanwhile."""
+    """The leader is unchanged, but the connection broke while the request was pending."""
     silent = Silent()
     node = silent.member.node
     node.leadership.changed(SoftState(77, Role.FOLLOWER))

@@ -11,7 +11,7 @@ IDENTITY = b"\x08\x05"
 
 
 def test_non_utf8_keys_and_values_are_preserved() -> None:
-    """Go etcd takes any bytes for keys and values; who cannot read its log dies of it."""
+    """Go etcd accepts any bytes in keys and values, and a member must be able to apply them."""
     request = Request("PUT", "/1/kQx", "aQb", prev_value="Q")
     identity, found = decode(encode(request, IDENTITY).replace(b"Q", b"\xff"))
     assert identity == 5

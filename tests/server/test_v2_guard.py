@@ -1,4 +1,4 @@
-"""No v2 request goes into the log while a member may be an etcd that dies of it."""
+"""No v2 request enters the log while it might crash a member."""
 
 from types import SimpleNamespace
 from typing import Any
@@ -71,7 +71,7 @@ def forget(lone: Lone) -> None:
 def test_a_request_waits_until_a_new_members_version_is_known(
     lone: Lone, version: str, corum: bool
 ) -> None:
-    """It goes on as soon as the member is known to take it."""
+    """It continues as soon as the member is known to support v2."""
     add(lone)
     client = Client(lone)
     lone.turn(HOLD_MS // 2)
@@ -94,7 +94,7 @@ def test_a_request_is_refused_if_it_would_crash_a_member(lone: Lone) -> None:
 
 
 def test_a_request_is_refused_if_the_version_stays_unknown(lone: Lone) -> None:
-    """Nobody waits for ever, and who comes later does not wait at all."""
+    """The wait is limited, and later requests are refused at once."""
     add(lone)
     client = Client(lone)
     lone.turn(HOLD_MS + 1)
@@ -146,7 +146,6 @@ def test_the_log_is_searched_once(lone: Lone) -> None:
 
 
 def test_the_wait_queue_is_bounded(lone: Lone) -> None:
-    """The queue has a bound."""
     add(lone)
     clients = [Client(lone) for _ in range(HELD_MAX)]
     with pytest.raises(errors.EtcdError):
@@ -156,7 +155,7 @@ def test_the_wait_queue_is_bounded(lone: Lone) -> None:
 
 
 def test_an_unstarted_member_delays_requests_only_if_v2_is_unused(lone: Lone) -> None:
-    """The log that it begins with would be its end already."""
+    """If v2 is in use, the existing log would already crash an incompatible member."""
     Client(lone)
     add(lone)
     assert carried_out(Client(lone))

@@ -25,7 +25,7 @@ def op(begin: int, end: int, *, text: str = "") -> Operation:
     return Operation("c", "n", None, begin, 0, end, response=None if text else 1, text=text)
 
 
-def test_a_fact_may_hold_from_the_start_of_its_grant_to_the_end_of_its_revocation() -> None:
+def test_a_permission_may_hold_from_the_start_of_its_grant_to_the_end_of_its_revocation() -> None:
     facts = Facts()
     facts.makes(FACT, op(10, 20))
     facts.ends(FACT, op(30, 40))
@@ -36,7 +36,7 @@ def test_a_fact_may_hold_from_the_start_of_its_grant_to_the_end_of_its_revocatio
     assert facts.may_hold(FACT, 55, 55)
 
 
-def test_an_unanswered_request_may_grant_but_never_surely_revokes() -> None:
+def test_a_permission_may_still_hold_after_an_unanswered_grant_or_revocation() -> None:
     facts = Facts()
     facts.makes(FACT, op(10, 20, text=GAVE_UP))
     facts.ends(FACT, op(30, 40))

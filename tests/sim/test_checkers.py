@@ -1,4 +1,4 @@
-"""The judge of a run's history: who made which revision."""
+"""The history checker attributes each revision to the request that created it."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def auditor(*revisions: Event) -> Any:
 
 
 def test_a_transaction_matched_by_value_is_not_matched_to_a_deletion() -> None:
-    """Another one made that, though the first would have done the same there."""
+    """Another request made the deletion, although the transaction could have made it too."""
     txn = written_or_deleted(1, b"v")
     delete = unknown(3, "KV/DeleteRange", rpc.DeleteRangeRequest(key=b"k"))
     found = Attribution(auditor(Event(b"k", b"v"), Event(b"k", None)), [txn, delete])

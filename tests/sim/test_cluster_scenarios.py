@@ -1,4 +1,4 @@
-"""Directed scenarios of several members: each a story of a few lines with a sentence for a name."""
+"""Short, scripted simulator scenarios with several members."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_a_paused_leader_does_not_renew_a_lease_that_its_successor_revoked() -> 
 
 
 def test_a_lease_is_reported_gone_only_after_its_revocation_is_applied() -> None:
-    """Before that a new leader may find it alive, as seed 1191 told."""
+    """Until then a new leader may still find the lease alive (seed 1191)."""
     scene = ClusterScene()
     scene.grant(7, 2)
     leader = scene.leader
@@ -89,7 +89,7 @@ def test_a_lease_is_reported_gone_only_after_its_revocation_is_applied() -> None
 
 
 def test_a_follower_distinguishes_expired_from_revoked_leases() -> None:
-    """The time left is negative in both cases; seed 1302 told of a lease that came back."""
+    """The remaining TTL is negative in both cases. In seed 1302 such a lease came back."""
     scene = ClusterScene()
     scene.grant(7, 2)
     scene.wait(1)
@@ -280,7 +280,7 @@ def test_large_entries_are_kept_for_a_slow_member_but_not_a_disconnected_one(
 
 
 def test_a_restarted_leader_with_only_a_snapshot_sends_it() -> None:
-    """It can commit nothing before the other one has it, so it must count as applied."""
+    """The leader can commit nothing until the follower has it, so it must count as applied."""
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
     behind, third = scene.followers
     leader = scene.leader
@@ -320,7 +320,7 @@ def test_a_restarted_member_has_applied_all_that_its_backend_holds() -> None:
 def test_a_killed_leader_is_replaced_at_once_and_a_silent_one_after_the_timeout(
     power: bool, soon: bool
 ) -> None:
-    """Only a machine that runs refuses to be dialled (decision 6)."""
+    """Only a running machine refuses connections, which reveals the crash (decision 6)."""
     scene = ClusterScene()
     old, began_ns = scene.leader, scene.world.now_ns
     old.stay_away(20 * NS_PER_S)
@@ -387,8 +387,10 @@ def test_a_slow_disk_delays_writes_but_loses_none(slow: int) -> None:
 
 @pytest.mark.parametrize("jump_s", [-86_400, 86_400])
 def test_wall_clock_jumps_do_not_affect_writes_leases_or_the_leader(jump_s: int) -> None:
-    """Elections, timeouts and leases are on clocks that do not jump; a restart with a clock that
-    went back tells its requests from those of its past."""
+    """Elections, timeouts and leases use monotonic clocks.
+
+    Request ids stay distinct after a restart with an earlier wall clock.
+    """
     scene = ClusterScene()
     leader, term = scene.leader, scene.leader.node.state.term
     scene.grant(7, 60)
@@ -463,7 +465,7 @@ def test_no_write_is_lost_during_a_handover() -> None:
 
 
 def test_no_write_is_sent_to_a_leader_that_cannot_be_reached() -> None:
-    """Between its death and the next election what members are asked waits for the next leader."""
+    """Requests between the leader's crash and the election wait for the next leader."""
     scene = ClusterScene()
     old, followers = scene.leader, scene.followers
     scene.cluster.fabric.delay_ns = NS_PER_MS
@@ -484,7 +486,7 @@ def _knows_a_way(machine: Machine, other: Machine) -> bool:
 
 @pytest.mark.parametrize("asked", [0, 1])
 def test_a_removed_leader_hands_over_before_it_exits(asked: int) -> None:
-    """Whether it is asked itself or another member: nobody waits for an election."""
+    """No election timeout is needed, whichever member receives the request."""
     scene = ClusterScene()
     old, (one, other) = scene.leader, scene.followers
     answers = scene.puts([one, other], every_ms=20, for_ms=600)

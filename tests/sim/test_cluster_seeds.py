@@ -45,7 +45,7 @@ FAILED_ONCE = [
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1001, 1001 + SEEDS))
 def test_random_faults_lose_no_data_and_members_converge(seed: int) -> None:
-    """Links, machines, disks and clocks fail, members come and go; then calm, and the judges."""
+    """Links, machines, disks and clocks fail, and members change. The checks run after recovery."""
     ClusterSimulation(seed, members=1 + seed % 5 if seed % 2 else 3).run()
 
 
@@ -57,8 +57,7 @@ def test_regression_seeds_pass() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_many_seeds(long: bool) -> None:
-    """Among them is everything that may happen."""
+def test_many_seeds_pass_and_cover_every_fault(long: bool) -> None:
     if not long:
         pytest.skip("takes minutes (--long)")
     told = Counter[str]()
@@ -82,7 +81,7 @@ def test_the_same_seed_gives_exactly_the_same_run(lmdb: bool) -> None:
 
 @pytest.mark.slow
 def test_seeds_cover_the_common_faults() -> None:
-    """A few of them have all that half of them have."""
+    """A few seeds together cover every fault that occurs in half of all seeds."""
     told, compared = Counter[str](), 0
     for seed in range(FEW):
         simulation = ClusterSimulation(seed)

@@ -1,5 +1,6 @@
-"""The way back when applying an entry raises: docs/operating/failed-entries.md, on simulated
-members with an injected bug."""
+"""Recovery from an entry whose apply raises (docs/operating/failed-entries.md), on simulated
+members with an injected bug.
+"""
 
 from __future__ import annotations
 
@@ -131,7 +132,6 @@ def test_an_entry_that_another_member_has_applied_is_not_skipped() -> None:
 
 
 def test_a_wrong_checksum_skips_nothing() -> None:
-    """A wrong checksum skips nothing."""
     scene = ClusterScene(members=1)
     machine = scene.leader
     restart(machine, f"{machine.node.state.applied_index + 2}-00000000")

@@ -1,4 +1,4 @@
-"""The judge of single keys: what it must let pass, and what it must not."""
+"""The per-key linearizability checker: histories that it must accept and reject."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_an_empty_deletion_implies_that_the_key_was_absent() -> None:
 
 @pytest.mark.parametrize("seed", range(30))
 def test_sequential_histories_are_always_accepted(seed: int) -> None:
-    """Points in time with calls stretched around them; then one answer from the past is not."""
+    """Each call spans its linearization point. Adding one stale response makes the check fail."""
     rng = Random(seed)
     state: bytes | None = None
     history: list[OnKey] = []

@@ -9,7 +9,7 @@ from corum.sim.playground import SimulatedEtcd
 
 
 def test_an_hour_of_virtual_time_passes_instantly() -> None:
-    """A lease holds until its time is over and takes its keys with it then; who renews keeps it."""
+    """A lease and its keys expire exactly after the TTL, unless it is renewed."""
     etcd = SimulatedEtcd()
     lost, kept = etcd.lease(3600), etcd.lease(3600)
     etcd.put("lost", "v", lease=lost)
@@ -27,7 +27,7 @@ def test_an_hour_of_virtual_time_passes_instantly() -> None:
     assert etcd.now_s > 3700
 
 
-def test_keys_transactions_and_refusals() -> None:
+def test_the_playground_supports_keys_transactions_and_errors() -> None:
     """The calls of the client, with its results and its errors."""
     etcd = SimulatedEtcd(quota_bytes=0)
     first = etcd.put("a/1", "x").header.revision
@@ -47,8 +47,10 @@ def test_keys_transactions_and_refusals() -> None:
 
 
 def test_the_first_election_does_not_wait_for_the_timeout() -> None:
-    """Members that reach each other wait for no leader of whom they would have heard; and one that
-    comes back to a cluster with a leader disturbs nobody."""
+    """New members that reach each other elect at once.
+
+    A member that rejoins a cluster with a leader causes no election.
+    """
     patient = [SimulatedEtcd(seed, members=3).now_s for seed in range(1, 21)]
     hurried = [SimulatedEtcd(seed, members=3, hurries=True) for seed in range(1, 21)]
     assert sum(etcd.now_s for etcd in hurried) < sum(patient) / 2
@@ -104,7 +106,10 @@ def test_an_hour_of_virtual_time_passes_instantly_with_three_members(seed: int) 
 
 
 def test_another_member_leads_when_the_leader_cannot() -> None:
-    """Cut off, dead, standing still: writes go on, nothing is lost, and it comes back."""
+    """The leader is partitioned, killed or paused.
+
+    Writes continue without loss, and it recovers.
+    """
     etcd = SimulatedEtcd(seed=4, members=3)
     changes = etcd.watch("n")
     for number, (harm, repair) in enumerate(

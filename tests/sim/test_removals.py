@@ -1,7 +1,7 @@
-"""Leaders that are removed: the others must hear of it, and need not wait for an election.
+"""A removed leader informs the others, so that they need not wait for an election timeout.
 
-Until one of the others knows that a removal is committed, it counts the removed member's vote: of
-two members, the one that stays cannot go on alone.
+A member counts the removed member's vote until it knows that the removal is committed. In a cluster
+of two, the remaining member could otherwise not continue alone.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def _removed_unheard(scene: ClusterScene) -> Machine:
 
 @pytest.mark.parametrize("members", [2, 3])
 def test_a_removed_leader_stays_until_the_others_know(members: int) -> None:
-    """One of two would wait for its vote for ever."""
+    """In a cluster of two, the other member would wait forever for its vote."""
     scene = ClusterScene(members=members)
     old = _removed_unheard(scene)
     scene.wait(20)
@@ -44,7 +44,7 @@ def test_a_removed_leader_stays_until_the_others_know(members: int) -> None:
 
 
 def test_an_isolated_removed_leader_exits_after_a_timeout() -> None:
-    """After a minute: nothing comes of waiting for ever, and SIGTERM would end it at any time."""
+    """The timeout is one minute. Waiting longer would not help, and SIGTERM can end it anyway."""
     scene = ClusterScene(members=2)
     old = _removed_unheard(scene)
     scene.until(lambda: not old.is_up, "it stays", 90)
@@ -52,7 +52,7 @@ def test_an_isolated_removed_leader_exits_after_a_timeout() -> None:
 
 @pytest.mark.parametrize("power", [False, True])
 def test_a_removed_leader_that_crashes_early_still_helps_elect_a_successor(power: bool) -> None:
-    """When it comes back: its vote is asked for, as they have not heard that it counts no more."""
+    """After its restart the others request its vote, because they do not know of the removal."""
     scene = ClusterScene(members=2)
     old = _removed_unheard(scene)
     old.crash(power=power)
@@ -64,7 +64,7 @@ def test_a_removed_leader_that_crashes_early_still_helps_elect_a_successor(power
 
 @pytest.mark.parametrize("members", [2, 3])
 def test_a_leader_that_was_removed_hands_over(members: int) -> None:
-    """It could not before; still nobody waits for an election timeout."""
+    """It could not hand over before the removal, but no election timeout is needed."""
     scene = ClusterScene(members=members)
     old = scene.leader
     old.node.handover.leave = lambda: None  # type: ignore[method-assign]
@@ -100,7 +100,7 @@ def test_a_new_leader_with_its_own_removal_in_the_log_hands_over() -> None:
 
 
 def test_the_last_member_remembers_the_removal_after_a_crash() -> None:
-    """The commit index that made it the last one is in its log, though nobody else was told."""
+    """Its log has the commit index of the removal, although no other member learned it."""
     scene = ClusterScene(members=2)
     successor, (old,) = scene.leader, scene.followers
     me = old.node.members.local

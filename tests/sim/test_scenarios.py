@@ -1,4 +1,4 @@
-"""Directed scenarios in the simulator: each a story of a few lines with a sentence for a name."""
+"""Short, scripted simulator scenarios."""
 
 from __future__ import annotations
 

@@ -21,13 +21,16 @@ FAILED_ONCE = [int(word) for word in _WORDS if "/" not in word]
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", sorted({*range(1, SEEDS + 1), *FAILED_ONCE}))
 def test_random_faults_preserve_safety_and_liveness(seed: int) -> None:
-    """Random clients, crashes, torn writes, full disks; then calm, and the judges."""
+    """Random clients run with crashes, torn writes and full disks.
+
+    The checks run after recovery.
+    """
     simulate(seed)
 
 
 @pytest.mark.slow
 def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
-    """Neither the order of sets nor addresses of objects get into a run."""
+    """A run depends neither on set order nor on object addresses."""
     here = simulate(3)
     assert simulate(3) == here
     command = [sys.executable, "-m", "corum.sim", "--seed", "3"]

@@ -45,7 +45,7 @@ Start = Callable[..., EchoServer]
 # ---- addresses
 
 
-def test_reuse_port(start_server: Start) -> None:
+def test_reuse_port_lets_processes_share_a_port(start_server: Start) -> None:
     """Processes that set the option can share a port. Others get an error that it is in use."""
     one, two, three = (start_server().transport for _ in range(3))
     address = one.listen("http://127.0.0.1:0", reuse_port=True).address
@@ -57,7 +57,7 @@ def test_reuse_port(start_server: Start) -> None:
 
 
 def test_a_port_bound_without_reuse_port_is_not_shared(start_server: Start) -> None:
-    """It is not shared with those who would."""
+    """This holds even if the second process sets the option."""
     one, two = (start_server().transport for _ in range(2))
     address = one.listen("http://127.0.0.1:0").address
     with pytest.raises(_transport.TransportError) as refused:
@@ -86,7 +86,7 @@ class Caller:
             return False
 
 
-def test_connections_max(start_server: Start) -> None:
+def test_clients_over_the_connection_limit_wait(start_server: Start) -> None:
     """Further clients wait until a connection is closed. Other listeners are not affected."""
     server = start_server(connections_max=2)
     listeners = [server.transport.listen("http://127.0.0.1:0", limited=True) for _ in range(2)]
@@ -137,7 +137,7 @@ server.close()
 """
 
 
-def test_out_of_descriptors() -> None:
+def test_the_server_survives_running_out_of_descriptors() -> None:
     """Without free descriptors, connected clients are served, the thread does not spin, and waiting
     clients are accepted when others disconnect."""
     command = [sys.executable, "-c", OUT_OF_DESCRIPTORS]
@@ -170,7 +170,7 @@ def test_out_of_descriptors() -> None:
 
 
 def test_an_overfull_stream_is_ended(connect: Connect) -> None:
-    """A stream that takes nothing ends when more is sent than may wait; others go on."""
+    """A stream that is not read ends when its buffer exceeds the limit. Other streams continue."""
     server, wire = connect(queued_max_bytes=MIB, high_water_bytes=MIB // 4, low_water_bytes=1)
     wire.send(HEADERS, END_HEADERS, 1, request_block(b"/test.Echo/Chat"))
     (opened,) = server.wait_for(_transport.STREAM_OPEN)
@@ -212,7 +212,7 @@ def test_overfull_stream_is_resource_exhausted(start_server: Start) -> None:
 
 
 def test_an_overfull_http_answer_is_aborted(start_server: Start) -> None:
-    """It breaks off, so that its reader sees that it is not whole."""
+    """The abort lets the client see that the response is incomplete."""
     server = start_server(queued_max_bytes=MIB, high_water_bytes=MIB, low_water_bytes=1)
     server.http = lambda event: server.transport.http_start(event[1], 200, [])
     address = server.transport.listen("http://127.0.0.1:0").address
@@ -230,7 +230,7 @@ def test_an_overfull_http_answer_is_aborted(start_server: Start) -> None:
 
 
 def test_an_overfull_client_call_fails_alone(connect: Connect) -> None:
-    """A client that goes on sending what nobody takes is told, and nobody else is."""
+    """A call that keeps sending to a server that does not read fails. Other calls continue."""
     server, _ = connect()
     mute = socket.create_server(("127.0.0.1", 0))  # takes nothing at all
     settings = _transport.Settings(
@@ -326,7 +326,7 @@ def test_cancelled_answers_are_not_compressed(connect: Connect) -> None:
 
 
 def test_closing_does_not_wait_for_compressing(start_server: Start) -> None:
-    """`close` ends what helpers do."""
+    """`close` stops the helper threads."""
     server = start_server()
     address = server.transport.listen("http://127.0.0.1:0").address
     with grpc.insecure_channel(address) as channel:
@@ -341,7 +341,7 @@ def test_closing_does_not_wait_for_compressing(start_server: Start) -> None:
         assert asked.exception(timeout=20) is not None
 
 
-def test_order_of_a_stream_that_is_compressed(server: EchoServer, address: str) -> None:
+def test_a_compressed_stream_keeps_its_order(server: EchoServer, address: str) -> None:
     """Messages of all sizes arrive in order, whether the loop or a helper thread has compressed
     them."""
     with grpc.insecure_channel(address, [("grpc.max_receive_message_length", -1)]) as channel:

@@ -78,7 +78,7 @@ def events(client: _transport.Transport, count: int) -> list[tuple[Any, ...]]:
     return found
 
 
-def test_unary(client: _transport.Transport, target: str) -> None:
+def test_a_unary_call_returns_the_response(client: _transport.Transport, target: str) -> None:
     """A blocking call returns the server's message, whatever its size."""
     channel = client.connect(target)
     assert channel.state == "idle"
@@ -87,7 +87,7 @@ def test_unary(client: _transport.Transport, target: str) -> None:
     assert channel.state == "ready"
 
 
-def test_unary_from_many_threads(client: _transport.Transport, target: str) -> None:
+def test_threads_can_share_a_channel(client: _transport.Transport, target: str) -> None:
     """Threads share a channel; each gets its own answer."""
     channel = client.connect(target)
     with futures.ThreadPoolExecutor(16) as pool:
@@ -110,7 +110,9 @@ def test_failure_is_an_rpc_error(client: _transport.Transport, target: str) -> N
     assert ("reason", "because") in caught.value.metadata
 
 
-def test_deadline(client: _transport.Transport, target: str, handlers: Handlers) -> None:
+def test_a_call_ends_at_its_deadline(
+    client: _transport.Transport, target: str, handlers: Handlers
+) -> None:
     """A call ends with DEADLINE_EXCEEDED in time, and the server hears of it."""
     with pytest.raises(_transport.RpcError) as caught:
         client.connect(target).unary("/test.Echo/Never", b"", timeout_ms=50)
@@ -118,8 +120,9 @@ def test_deadline(client: _transport.Transport, target: str, handlers: Handlers)
     assert handlers.cancelled.wait(10)
 
 
-def test_cancel(client: _transport.Transport, target: str, handlers: Handlers) -> None:
-    """A cancelled call makes no event, and the server hears of it."""
+def test_a_cancelled_call_is_reported_only_to_the_server(
+    client: _transport.Transport, target: str, handlers: Handlers
+) -> None:
     channel = client.connect(target)
     channel.unary("/test.Echo/Unary", b"")
     call = channel.start_unary("/test.Echo/Never", b"")
@@ -131,8 +134,7 @@ def test_cancel(client: _transport.Transport, target: str, handlers: Handlers) -
     assert other != call
 
 
-def test_start_unary(client: _transport.Transport, target: str) -> None:
-    """An asynchronous call is answered by one event."""
+def test_an_asynchronous_call_produces_one_event(client: _transport.Transport, target: str) -> None:
     channel = client.connect(target)
     call = channel.start_unary("/test.Echo/Unary", b"hello")
     ((kind, answered, message, _),) = events(client, 1)
@@ -142,8 +144,9 @@ def test_start_unary(client: _transport.Transport, target: str) -> None:
     assert (kind, answered, code, text) == (_transport.RESPONSE_END, call, 5, "nothing ü here")
 
 
-def test_a_batch_of_calls(client: _transport.Transport, target: str) -> None:
-    """Each is answered for itself."""
+def test_each_call_of_a_batch_gets_its_own_response(
+    client: _transport.Transport, target: str
+) -> None:
     path = "/test.Echo/Unary"
     batch = [(path, b"%d" % n, [("token", "t")], 0) for n in range(50)]
     channel = client.connect(target)
@@ -153,8 +156,8 @@ def test_a_batch_of_calls(client: _transport.Transport, target: str) -> None:
     assert found[calls[50]][:3] == (_transport.RESPONSE_END, calls[50], 5)
 
 
-def test_streams(client: _transport.Transport, target: str) -> None:
-    """Streams of all kinds: what is sent before the connection is there is not lost."""
+def test_all_stream_types_work(client: _transport.Transport, target: str) -> None:
+    """Messages that are sent before the connection is established are not lost."""
     channel = client.connect(target)
     call = channel.start_stream("/test.Echo/Chat")
     for message in (b"a", b"b" * 200_000):
@@ -172,7 +175,7 @@ def test_streams(client: _transport.Transport, target: str) -> None:
 
 
 def test_a_held_stream_stops_at_its_window(client: _transport.Transport, target: str) -> None:
-    """And goes on when it is let go."""
+    """It continues when it is released."""
     channel = client.connect(target)
     message = Random(1).randbytes(600_000)  # one fits into 1 MiB, two do not, packed or not
     call = channel.start_stream("/test.Echo/Repeat")
@@ -190,14 +193,13 @@ def test_a_held_stream_stops_at_its_window(client: _transport.Transport, target:
     assert events(client, 1)[0][:3] == (_transport.RESPONSE_END, call, 0)
 
 
-def test_gzip_requests(client: _transport.Transport, target: str) -> None:
-    """Compressed requests and answers."""
+def test_gzip_works_for_requests_and_responses(client: _transport.Transport, target: str) -> None:
     channel = client.connect(target, _transport.ChannelSettings(gzip=True))
     assert channel.unary("/test.Echo/Unary", b"z" * 100_000) == b"z" * 100_000
 
 
-def test_unreachable(client: _transport.Transport) -> None:
-    """Nobody there: UNAVAILABLE with grpc-go's text, and a failed channel."""
+def test_an_unreachable_server_gives_unavailable(client: _transport.Transport) -> None:
+    """The error has grpc-go's text, and the channel is marked as failed."""
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         port = taken.getsockname()[1]
@@ -212,7 +214,7 @@ def test_unreachable(client: _transport.Transport) -> None:
     assert channel.state == "failed"
 
 
-def test_reconnects(client: _transport.Transport) -> None:
+def test_a_channel_reconnects(client: _transport.Transport) -> None:
     """After its server is gone and back, the same channel works again."""
     settings = _transport.Settings(methods=[("/test.Echo/Unary", "unary")])
     target, rounds = "127.0.0.1:0", 2
@@ -243,7 +245,9 @@ def test_closed_channel_ends_its_calls(client: _transport.Transport, target: str
     assert channel.state == "closed"
 
 
-def test_http_request(client: _transport.Transport, server: EchoServer, address: str) -> None:
+def test_http_requests_reuse_a_connection(
+    client: _transport.Transport, server: EchoServer, address: str
+) -> None:
     """HTTP requests, one connection for several in a row, HEAD without a body."""
     channel = client.connect(address)
     for number in range(3):
@@ -303,7 +307,7 @@ def test_http_streams_both_ways(client: _transport.Transport, server: EchoServer
 
 
 def test_uploads_are_answered(client: _transport.Transport, server: EchoServer) -> None:
-    """A connection that stopped reading for what it had to send goes on once it is sent."""
+    """A connection that paused reading for its pending output resumes once that is sent."""
     address = server.transport.listen("http://127.0.0.1:0", streaming=["/raft/"]).address
 
     def answer(event: tuple[Any, ...]) -> None:

@@ -103,7 +103,7 @@ def test_streams_wait_for_the_servers_limit(
 
 
 def test_refused_calls_are_repeated(client: _transport.Transport, listener: socket.socket) -> None:
-    """The server has not looked at them; streams bring along what was sent on them."""
+    """The server has not processed them. A stream resends its earlier messages."""
     channel = dial(client, listener)
     unary, chat = channel.start_unary(UNARY, b"one"), channel.start_stream(CHAT)
     for message in (b"two", b"three"):

@@ -28,25 +28,25 @@ def test_unary_call_echoes(channel: grpc.Channel) -> None:
         assert call(message[:size], timeout=10) == message[:size]
 
 
-def test_many_calls_at_once(channel: grpc.Channel) -> None:
+def test_concurrent_calls_get_their_own_responses(channel: grpc.Channel) -> None:
     """A thousand calls in flight on one connection all get their own answer."""
     call = channel.unary_unary("/test.Echo/Unary")
     futures = [call.future(b"%d" % i) for i in range(1000)]
     assert [future.result() for future in futures] == [b"%d" % i for i in range(1000)]
 
 
-def test_server_stream(channel: grpc.Channel) -> None:
+def test_a_server_stream_delivers_every_message(channel: grpc.Channel) -> None:
     """A server-streaming call gets every message and then OK."""
     assert list(channel.unary_stream("/test.Echo/Repeat")(b"m")) == [b"m"] * 3
 
 
-def test_client_stream(channel: grpc.Channel) -> None:
+def test_a_client_stream_keeps_its_order(channel: grpc.Channel) -> None:
     """A client-streaming call's messages arrive in order."""
     messages = [b"%d," % i for i in range(50)]
     assert channel.stream_unary("/test.Echo/Collect")(iter(messages)) == b"".join(messages)
 
 
-def test_bidi_stream(channel: grpc.Channel) -> None:
+def test_a_bidi_stream_responds_while_the_client_sends(channel: grpc.Channel) -> None:
     """A bidirectional call answers while its client is still sending."""
     messages = [b"x" * size for size in (1, 100_000, 0, 17)]
     assert list(channel.stream_stream("/test.Echo/Chat")(iter(messages))) == messages
@@ -59,7 +59,7 @@ def test_large_stream_passes_the_window(server: EchoServer, channel: grpc.Channe
     assert server.transport.stats()["partial_bytes"] == 0
 
 
-def test_status_with_text(channel: grpc.Channel) -> None:
+def test_a_status_text_arrives_unchanged(channel: grpc.Channel) -> None:
     """Code and text arrive exactly, whatever characters the text has."""
     with pytest.raises(grpc.RpcError) as caught:
         channel.unary_unary("/test.Echo/Fail")(b"")
@@ -74,7 +74,7 @@ def test_status_with_text(channel: grpc.Channel) -> None:
         ("/other.Service/M", "unknown service other.Service"),
     ],
 )
-def test_unknown_path(channel: grpc.Channel, path: str, text: str) -> None:
+def test_unknown_methods_are_refused(channel: grpc.Channel, path: str, text: str) -> None:
     """Unknown methods and services are refused with grpc-go's words."""
     with pytest.raises(grpc.RpcError) as caught:
         channel.unary_unary(path)(b"")
@@ -111,7 +111,7 @@ def test_a_deadline_is_propagated_and_enforced(server: EchoServer, channel: grpc
     assert server.transport.stats()["stale_replies"] == 1
 
 
-def test_cancel(server: EchoServer, channel: grpc.Channel) -> None:
+def test_a_cancellation_is_reported_once(server: EchoServer, channel: grpc.Channel) -> None:
     """A client that gives up makes one CANCELLED with code 1."""
     future = channel.unary_unary("/test.Echo/Never").future(b"")
     (unary,) = server.wait_for(_transport.UNARY)
@@ -119,7 +119,7 @@ def test_cancel(server: EchoServer, channel: grpc.Channel) -> None:
     assert server.wait_for(_transport.CANCELLED) == [(_transport.CANCELLED, unary[1], 1)]
 
 
-def test_gzip_both_ways(address: str) -> None:
+def test_gzip_works_in_both_directions(address: str) -> None:
     """Compressed requests are understood and answered compressed."""
     with grpc.insecure_channel(address, compression=grpc.Compression.Gzip) as channel:
         message = b"a" * 100_000
@@ -127,8 +127,8 @@ def test_gzip_both_ways(address: str) -> None:
         assert list(channel.unary_stream("/test.Echo/Repeat")(message)) == [message] * 3
 
 
-def test_unknown_compression(address: str) -> None:
-    """A compression that nobody has is refused by name."""
+def test_an_unknown_compression_is_refused(address: str) -> None:
+    """The error names it."""
     with grpc.insecure_channel(address, compression=grpc.Compression.Deflate) as channel:
         with pytest.raises(grpc.RpcError) as caught:
             channel.unary_unary("/test.Echo/Unary")(b"a" * 1000)
@@ -136,7 +136,7 @@ def test_unknown_compression(address: str) -> None:
         assert "deflate" in caught.value.details()
 
 
-def test_message_limit(start_server: Callable[..., EchoServer]) -> None:
+def test_a_message_over_the_limit_is_refused(start_server: Callable[..., EchoServer]) -> None:
     """At the limit a message passes, one byte more is refused with grpc-go's text."""
     server = start_server(recv_max_bytes=1000)
     address = server.transport.listen("http://127.0.0.1:0").address
@@ -154,7 +154,7 @@ def test_message_limit(start_server: Callable[..., EchoServer]) -> None:
 
 
 def test_slow_reader_is_reported(server: EchoServer, channel: grpc.Channel) -> None:
-    """`send` tells who is over the high-water mark, and WRITABLE when that is over."""
+    """`send` returns the calls above the high-water mark, and WRITABLE reports when they drain."""
     stream = channel.unary_stream("/test.Echo/Never")(b"")
     (unary,) = server.wait_for(_transport.UNARY)
     chunk = bytes(1 << 20)
@@ -183,7 +183,7 @@ def test_drain_finishes_what_is_open(server: EchoServer, channel: grpc.Channel) 
 
 
 def test_bad_arguments_are_type_errors(server: EchoServer) -> None:
-    """A batch that is not what it should be raises, and nothing breaks."""
+    """A malformed batch raises, and the transport keeps working."""
     bad: list[Any] = [[1], [(1,)], [(1, "text")], None, [("x", b"")]]
     for batch in bad:
         with pytest.raises((TypeError, IndexError)):

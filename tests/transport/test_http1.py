@@ -53,7 +53,7 @@ def receive_until(sock: socket.socket, end: bytes) -> bytes:
     return received
 
 
-def test_simple_request(address: str) -> None:
+def test_a_simple_request_is_answered(address: str) -> None:
     """Status line, headers and body, and the connection closes when asked to."""
     answer = exchange(address, b"GET /x?y=1 HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
     head, body = answer.split(b"\r\n\r\n", 1)
@@ -66,8 +66,7 @@ def test_simple_request(address: str) -> None:
     assert body == b"/x?y=1"
 
 
-def test_keep_alive_and_pipelining(address: str) -> None:
-    """Requests that arrive together are answered one after the other, in order."""
+def test_pipelined_requests_are_answered_in_order(address: str) -> None:
     requests = b"".join(b"GET /%d HTTP/1.1\r\nHost: h\r\n\r\n" % i for i in range(20))
     last = b"GET /last HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
     answer = exchange(address, requests + last)
@@ -76,8 +75,7 @@ def test_keep_alive_and_pipelining(address: str) -> None:
     assert positions == sorted(positions)
 
 
-def test_request_cut_anywhere(address: str) -> None:
-    """A request may come in any pieces."""
+def test_a_request_can_be_split_at_any_byte(address: str) -> None:
     request = (
         b"POST /p HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n"
         b"5\r\nhello\r\n6;x=y\r\n world\r\n0\r\nTrailer: t\r\n\r\n"
@@ -103,8 +101,7 @@ def test_http10_closes_unless_asked(address: str) -> None:
             assert b"Connection: keep-alive\r\n" in receive_until(sock, target)
 
 
-def test_expect_continue(address: str) -> None:
-    """The body is asked for before it is sent."""
+def test_expect_continue_is_answered_before_the_body(address: str) -> None:
     with connect(address) as sock:
         sock.sendall(
             b"PUT /k HTTP/1.1\r\nHost: h\r\nContent-Length: 4\r\nExpect: 100-continue\r\n\r\n"
@@ -114,7 +111,7 @@ def test_expect_continue(address: str) -> None:
         assert receive_until(sock, b"body").startswith(b"HTTP/1.1 200 OK\r\n")
 
 
-def test_streamed_answer(server: EchoServer, address: str) -> None:
+def test_a_streamed_answer_is_framed_by_http_version(server: EchoServer, address: str) -> None:
     """A streamed answer is chunked for HTTP/1.1 and ends with the connection for HTTP/1.0."""
 
     def stream(event: tuple[Any, ...]) -> None:
@@ -130,7 +127,7 @@ def test_streamed_answer(server: EchoServer, address: str) -> None:
 
 
 def test_direct_writes_keep_their_order(server: EchoServer, address: str) -> None:
-    """However the socket fills up and empties in between; the connection is good for more."""
+    """The order holds however the socket buffer fills and drains. The connection stays usable."""
     sizes = [1, 300, 70_000, 5, 900_000, 2, 1] * 8
     pieces = [bytes([number + 1]) * size for number, size in enumerate(sizes)]
     server.http = lambda event: server.transport.http_start(event[1], 200, [], is_direct=True)
@@ -153,7 +150,7 @@ def test_direct_writes_keep_their_order(server: EchoServer, address: str) -> Non
 
 
 def test_a_direct_stream_ends_with_its_reader(server: EchoServer, address: str) -> None:
-    """The sender hears of it, and what it still sends goes nowhere."""
+    """The sender is notified, and later data is discarded."""
     server.http = lambda event: server.transport.http_start(event[1], 200, [], is_direct=True)
     with connect(address) as sock:
         sock.sendall(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -166,7 +163,7 @@ def test_a_direct_stream_ends_with_its_reader(server: EchoServer, address: str) 
     assert not server.transport.http_send(request[1], b"x")
 
 
-def test_long_poll_disconnect(server: EchoServer, address: str) -> None:
+def test_a_disconnect_during_a_long_poll_is_reported(server: EchoServer, address: str) -> None:
     """A client that disconnects during a long poll is reported, and an answer to it counts as
     stale."""
     server.http = lambda event: None
@@ -177,7 +174,10 @@ def test_long_poll_disconnect(server: EchoServer, address: str) -> None:
 
 
 def test_repeated_header_blocks_are_cached_correctly(server: EchoServer, address: str) -> None:
-    """Equal header lines are understood once; any difference is seen, in either direction."""
+    """Equal header blocks are parsed once.
+
+    Any difference is detected, in requests and responses.
+    """
     kinds: list[object] = []
 
     def answer(event: tuple[Any, ...]) -> None:
@@ -250,7 +250,7 @@ def test_header_values_are_latin1_both_ways(server: EchoServer, address: str) ->
         (b"GET / HTTP/1.1\r\nHost: h\r\n" + b"".join(b"X%d: 1\r\n" % i for i in range(300)), 431),
     ],
 )
-def test_bad_requests(
+def test_bad_requests_are_refused(
     start_server: Callable[..., EchoServer], request_bytes: bytes, status: int
 ) -> None:
     """Malformed or too large requests are refused, and the connection is closed."""
@@ -262,7 +262,7 @@ def test_bad_requests(
     assert server.transport.stats()["calls"] == 0
 
 
-def test_body_at_its_limit(start_server: Callable[..., EchoServer]) -> None:
+def test_the_body_limit_is_exact(start_server: Callable[..., EchoServer]) -> None:
     """The longest allowed body passes, chunked one byte more does not."""
     server = start_server(http_body_max_bytes=2000)
     address = server.transport.listen("http://127.0.0.1:0").address
@@ -274,15 +274,14 @@ def test_body_at_its_limit(start_server: Callable[..., EchoServer]) -> None:
     assert answer.startswith(b"HTTP/1.1 413 ")
 
 
-def test_listener_without_http(server: EchoServer) -> None:
-    """A listener for gRPC alone refuses other requests."""
+def test_a_grpc_only_listener_refuses_plain_http(server: EchoServer) -> None:
     address = server.transport.listen("http://127.0.0.1:0", http=False).address
     answer = exchange(address, b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
     assert answer.startswith(b"HTTP/1.1 415 ")
 
 
-def test_unix_socket(server: EchoServer, tmp_path: Any) -> None:
-    """A unix socket serves the same protocols and is removed when closed."""
+def test_a_unix_socket_serves_the_same_protocols(server: EchoServer, tmp_path: Any) -> None:
+    """Its file is removed on close."""
     path = tmp_path / "sock"
     listener = server.transport.listen(f"unix://{path}")
     assert path.stat().st_mode & 0o777 == 0o600
@@ -293,7 +292,7 @@ def test_unix_socket(server: EchoServer, tmp_path: Any) -> None:
     assert not path.exists()
 
 
-def test_address_in_use_and_free_again(server: EchoServer) -> None:
+def test_an_address_is_free_as_soon_as_its_listener_closes(server: EchoServer) -> None:
     """A taken address raises with errno; a closed listener's address can be bound at once."""
     listener = server.transport.listen("http://127.0.0.1:0")
     with pytest.raises(_transport.TransportError) as caught:

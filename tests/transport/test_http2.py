@@ -117,8 +117,8 @@ def test_disconnect_cancels(connect: Connect) -> None:
     assert server.transport.stats()["calls"] == 0
 
 
-def test_too_many_pings(connect: Connect) -> None:
-    """Pings faster than allowed: two are forgiven, then the client is sent away by name."""
+def test_too_many_pings_end_the_connection(connect: Connect) -> None:
+    """Two early pings are tolerated. The next one gets a GOAWAY with the reason."""
     server, wire = connect(keepalive_min_time_ms=60_000)
     wire.call(1, b"/test.Echo/Never")
     server.wait_for(_transport.UNARY)
@@ -145,7 +145,7 @@ def test_a_ping_after_each_answer_is_allowed(connect: Connect) -> None:
 
 
 def test_pings_during_a_long_answer_are_allowed(connect: Connect) -> None:
-    """One answer excuses as many pings as it has pieces: Go clients ping while they receive."""
+    """Each piece of a response allows one ping, because Go clients ping while they receive."""
     server, wire = connect(keepalive_min_time_ms=60_000)
     size = 500_000
     server.http = lambda event: server.transport.http_reply(event[1], 200, [], b"x" * size)
@@ -172,8 +172,8 @@ def test_silent_client_is_pinged_and_dropped(connect: Connect) -> None:
         wire.next(DATA)
 
 
-def test_streams_max(connect: Connect) -> None:
-    """One stream beyond the limit is refused, and announced limits are announced."""
+def test_a_stream_over_the_limit_is_refused(connect: Connect) -> None:
+    """The server announces its limits."""
     server, wire = connect(streams_max=2)
     _, _, _, settings = wire.next(SETTINGS)
     assert struct.pack(">HI", 3, 2) in settings
@@ -183,7 +183,7 @@ def test_streams_max(connect: Connect) -> None:
     assert len(server.wait_for(_transport.UNARY, 2)) == 2
 
 
-def test_calls_max(connect: Connect) -> None:
+def test_a_call_over_the_transports_limit_is_refused(connect: Connect) -> None:
     """Beyond the transport's limit of calls, new ones get UNAVAILABLE."""
     server, wire = connect(calls_max=1)
     wire.call(1, b"/test.Echo/Never")
@@ -217,7 +217,7 @@ def test_full_inbox_stops_reading() -> None:
     assert largest <= 10 + one_read
 
 
-def test_http_over_http2(connect: Connect) -> None:
+def test_plain_http_works_over_http2(connect: Connect) -> None:
     """A request that is not gRPC becomes an HTTP event with a host header."""
     server, wire = connect()
     wire.send(
@@ -249,8 +249,8 @@ def test_data_after_a_unary_message_is_ignored(connect: Connect, behind: bytes) 
 
 
 @pytest.mark.parametrize("torn", [HI[:3], HI[:-1]])
-def test_a_message_that_is_cut_short(connect: Connect, torn: bytes) -> None:
-    """Unknown, with grpc-go's words."""
+def test_a_truncated_message_is_an_error(connect: Connect, torn: bytes) -> None:
+    """The code is Unknown, with grpc-go's text."""
     _, wire = connect()
     wire.send(HEADERS, END_HEADERS, 1, request_block(b"/test.Echo/Unary"))
     wire.send(DATA, END_STREAM, 1, torn)
@@ -280,7 +280,7 @@ def test_plain_http_to_a_grpc_method_gets_an_error(
 
 
 def test_single_calls_are_answered_correctly_on_the_fast_path(connect: Connect) -> None:
-    """One call at a time takes a short cut; answers, acknowledgements and figures stay right."""
+    """Responses, acknowledgements and metrics stay correct."""
     server, wire = connect()
     for number in range(50):
         stream = 2 * number + 1
@@ -334,7 +334,7 @@ def test_fast_path_answers_reach_a_slow_reader_intact(connect: Connect) -> None:
     assert server.transport.stats()["calls"] == 0
 
 
-def test_too_many_resets(connect: Connect) -> None:
+def test_too_many_resets_end_the_connection(connect: Connect) -> None:
     """A client that repeatedly cancels new calls is disconnected. A thousand cancellations at once
     are allowed."""
     server, wire = connect()

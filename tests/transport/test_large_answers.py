@@ -1,4 +1,4 @@
-"""Large messages are not copied: they are kept by reference, sent as windows allow, and let go."""
+"""Large messages are held by reference, sent as flow control allows, and then released."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def channel(address: str) -> Iterator[grpc.Channel]:
 def test_pieces_make_one_message(
     server: EchoServer, channel: grpc.Channel, sizes: tuple[int, ...], compression: Any
 ) -> None:
-    """However a message is cut, its reader sees the whole; afterwards nobody holds the pieces."""
+    """The reader gets the whole message for any split, and the pieces are released afterwards."""
     call = channel.unary_unary("/test.Echo/Never").future(b"", compression=compression)
     (unary,) = server.wait_for(_transport.UNARY)
     pieces = [pattern(size) for size in sizes]
@@ -81,7 +81,9 @@ def test_pieces_make_one_message(
     assert watched.are_let_go(server)
 
 
-def test_large_and_small_in_one_batch(server: EchoServer, channel: grpc.Channel) -> None:
+def test_a_batch_can_mix_large_and_small_messages(
+    server: EchoServer, channel: grpc.Channel
+) -> None:
     """Each call gets its own, whatever else is in the batch."""
     never = channel.unary_unary("/test.Echo/Never")
     calls = {b"%d" % i: never.future(b"%d" % i) for i in range(4)}
@@ -99,10 +101,10 @@ def test_large_and_small_in_one_batch(server: EchoServer, channel: grpc.Channel)
 
 
 @pytest.mark.parametrize("compression", [grpc.Compression.NoCompression, grpc.Compression.Gzip])
-def test_large_messages_of_a_stream(
+def test_large_stream_messages_keep_their_order(
     server: EchoServer, channel: grpc.Channel, compression: Any
 ) -> None:
-    """Large and small messages of one stream keep their order, and are let go."""
+    """They are released after sending."""
     stream = channel.unary_stream("/test.Echo/Never")(b"", compression=compression)
     (unary,) = server.wait_for(_transport.UNARY)
     large = [pattern(LARGE), pattern(LARGE + 5), pattern(2_000_000)]
@@ -165,7 +167,6 @@ def test_an_answer_cancelled_midway_is_freed(connect: Connect) -> None:
 
 
 def test_answers_to_ended_calls_are_freed(server: EchoServer, channel: grpc.Channel) -> None:
-    """Answers to calls that have ended are freed."""
     call = channel.unary_unary("/test.Echo/Never").future(b"")
     (unary,) = server.wait_for(_transport.UNARY)
     call.cancel()
@@ -177,8 +178,7 @@ def test_answers_to_ended_calls_are_freed(server: EchoServer, channel: grpc.Chan
     assert watched.are_let_go(server)
 
 
-def test_close_with_answers_under_way(connect: Connect) -> None:
-    """A transport that is closed keeps nothing."""
+def test_closing_frees_pending_answers(connect: Connect) -> None:
     server, wire = connect()
     wire.call(1, b"/test.Echo/Never")
     (unary,) = server.wait_for(_transport.UNARY)
@@ -190,7 +190,7 @@ def test_close_with_answers_under_way(connect: Connect) -> None:
     assert watched.are_let_go(server)
 
 
-def test_large_chunks_over_http1(server: EchoServer, address: str) -> None:
+def test_large_chunks_work_over_http1(server: EchoServer, address: str) -> None:
     """A streamed HTTP/1.1 answer takes large chunks in a batch, too."""
     chunk = pattern(LARGE + 7)
     chunks = [chunk, chunk]

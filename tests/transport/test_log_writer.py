@@ -45,7 +45,7 @@ def synced(inbox: _transport.Transport, count: int) -> list[tuple[Any, ...]]:
     return found
 
 
-def test_writes_in_order(
+def test_writes_are_appended_in_order(
     inbox: _transport.Transport, writer: _transport.LogWriter, fd: int
 ) -> None:
     """Everything is written where the last write ended, and reported in order."""
@@ -59,8 +59,8 @@ def test_writes_in_order(
     assert os.pread(fd, 100, 0) == b"".join(b"%02d" % token for token in range(20))
 
 
-def test_write_now(writer: _transport.LogWriter, fd: int) -> None:
-    """The short path appends too and tells how long it took."""
+def test_write_now_appends_and_returns_its_duration(writer: _transport.LogWriter, fd: int) -> None:
+    """`write_now` is the fast path."""
     assert writer.write_now(fd, b"abc", True) > 0
     assert writer.write_now(fd, b"def", False) > 0
     assert os.pread(fd, 100, 0) == b"abcdef"
@@ -107,8 +107,11 @@ def test_closed_descriptor_is_an_error(
 def test_a_failed_sync_is_final(
     inbox: _transport.Transport, writer: _transport.LogWriter, fd: int, short: bool
 ) -> None:
-    """The bytes may not be on the disk though a second sync would say so: nothing follows them,
-    even when the error is cleared. (Pipes can be written to, but not synced.)"""
+    """The bytes may be lost even if a second sync succeeds, so no write follows, even after the
+    error is cleared.
+
+    The test uses a pipe, which can be written but not synced.
+    """
     reader, pipe = os.pipe()
     try:
         if short:
@@ -132,7 +135,7 @@ def test_a_failed_sync_is_final(
 def test_a_write_that_cannot_be_truncated_is_final(
     inbox: _transport.Transport, writer: _transport.LogWriter
 ) -> None:
-    """Part of it may stand where its repetition would follow. (A pipe that is full.)"""
+    """A partial write may remain in front of its retry. The test uses a full pipe."""
     reader, pipe = os.pipe()
     os.set_blocking(pipe, False)
     try:
@@ -145,8 +148,8 @@ def test_a_write_that_cannot_be_truncated_is_final(
         os.close(pipe)
 
 
-def test_close_finishes(inbox: _transport.Transport, fd: int) -> None:
-    """Closing waits for what was submitted and refuses more."""
+def test_close_waits_for_submitted_writes(inbox: _transport.Transport, fd: int) -> None:
+    """Later writes are refused."""
     writer = _transport.LogWriter(inbox)
     for token in range(10):
         writer.submit(token, fd, b"x", False)
@@ -157,7 +160,7 @@ def test_close_finishes(inbox: _transport.Transport, fd: int) -> None:
         writer.submit(11, fd, b"x", False)
 
 
-def test_crc32c_known_value() -> None:
+def test_crc32c_matches_the_published_check_value() -> None:
     """The check value of CRC-32C (RFC 3720 B.4 and the catalogue of CRCs)."""
     assert _transport.crc32c(b"123456789") == 0xE3069283
     assert _transport.crc32c(bytes(32)) == 0x8A9136AA

@@ -46,8 +46,7 @@ def test_arbitrary_bytes_decode_or_raise_value_error(data: bytes) -> None:
         pass
 
 
-def test_unknown_and_repeated_fields() -> None:
-    """Fields of later versions are passed over, of equal ones the last counts."""
+def test_unknown_fields_are_skipped_and_the_last_duplicate_wins() -> None:
     record = b"\x0a\x01a" + b"\x39" + bytes(8) + b"\x45" + bytes(4) + b"\x0a\x01b" + b"\x52\x01x"
     found, rest = PAIRS.decode(b"\x12" + bytes([len(record)]) + record + b"\x7a\x00")
     assert found == [(b"b", b"", 0, 0, 0, 0)]
@@ -58,14 +57,14 @@ def test_unknown_and_repeated_fields() -> None:
     "data",
     [b"\x12", b"\x12\x05ab", b"\x12\x02\x08\x01", b"\x12\x02\x0b\x0c", b"\x08" + b"\xff" * 10],
 )
-def test_broken_messages(data: bytes) -> None:
-    """Cut, of another type than named, with groups, with a varint of too many bytes."""
+def test_broken_messages_are_refused(data: bytes) -> None:
+    """The cases are truncation, a wrong wire type, groups and an overlong varint."""
     with pytest.raises(ValueError, match="not a protobuf message"):
         PAIRS.decode(data)
 
 
 def test_invalid_record_definitions_are_refused() -> None:
-    """Kinds have names; records are small."""
+    """Field kinds must be known, and the size of a record is limited."""
     with pytest.raises(TypeError):
         Records(1, [(1, "text")])  # type: ignore[list-item]
     with pytest.raises(ValueError, match="fields"):

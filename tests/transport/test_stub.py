@@ -1,4 +1,4 @@
-"""The typed page of the boundary agrees with the binary."""
+"""The type stub of the Rust extension agrees with the binary."""
 
 import subprocess
 import sys

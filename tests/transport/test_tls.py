@@ -44,7 +44,7 @@ def call(channel: _transport.Channel) -> bytes:
     return channel.unary("/test.Echo/Unary", b"secret", timeout_ms=10_000)
 
 
-def test_server_certificate(
+def test_clients_verify_the_server_certificate(
     server: EchoServer, client: _transport.Transport, authority: Authority, tmp_path: Path
 ) -> None:
     """Clients that trust the server's authority can connect, others cannot."""
@@ -61,7 +61,7 @@ def test_server_certificate(
     assert caught.value.code == 14
 
 
-def test_large_messages(
+def test_large_messages_pass_through_tls(
     server: EchoServer, client: _transport.Transport, authority: Authority
 ) -> None:
     """Megabytes in both directions through TLS."""
@@ -71,7 +71,7 @@ def test_large_messages(
         assert channel.unary("/test.Echo/Unary", message, timeout_ms=20_000) == message
 
 
-def test_foreign_clients(server: EchoServer, authority: Authority) -> None:
+def test_third_party_clients_connect_over_tls(server: EchoServer, authority: Authority) -> None:
     """grpcio and Python's ssl module talk to the same TLS port, by HTTP/2 and HTTP/1.1."""
     address = serve(server, authority)
     credentials = grpc.ssl_channel_credentials(Path(authority.file).read_bytes())
@@ -94,7 +94,7 @@ def test_foreign_clients(server: EchoServer, authority: Authority) -> None:
     assert event[7].common_name is None
 
 
-def test_client_certificates(
+def test_a_required_client_certificate_is_verified(
     server: EchoServer, client: _transport.Transport, authority: Authority, tmp_path: Path
 ) -> None:
     """A required certificate must be there and be signed by the authority; its names are known."""
@@ -147,10 +147,10 @@ def test_a_trusted_self_signed_certificate_is_accepted(
 
 
 @pytest.mark.parametrize("encoding", [Encoding.PEM, Encoding.DER])
-def test_revoked_certificates(
+def test_revoked_certificates_are_refused(
     server: EchoServer, client: _transport.Transport, authority: Authority, encoding: Encoding
 ) -> None:
-    """Lists in either form count, and from the next handshake on; what is none is refused."""
+    """Both CRL formats work and apply from the next handshake. An invalid CRL is refused."""
     crl_file = authority.folder / "revoked.crl"
     crl_file.write_bytes(authority.revoke(encoding))
     rules = {"ca_file": authority.file, "client_auth": "required", "crl_file": str(crl_file)}
@@ -177,7 +177,7 @@ def test_an_expired_ca_is_refused(
         call(channel_to(client, address, ca_file=cert_file))
 
 
-def test_optional_client_certificate(
+def test_a_client_certificate_can_be_optional(
     server: EchoServer, client: _transport.Transport, authority: Authority
 ) -> None:
     """With "optional" a client without certificate is served, and has no name."""
@@ -200,7 +200,9 @@ def peer_name(address: str, authority: Authority, name: str) -> str:
     return certificate.subject.rfc4514_string()
 
 
-def test_sni_and_reload(server: EchoServer, authority: Authority) -> None:
+def test_certificates_are_selected_by_sni_and_reloaded(
+    server: EchoServer, authority: Authority
+) -> None:
     """The name asked for selects the certificate; changed files count from the next handshake."""
     special = authority.issue("special", "special", "special.example")
     address = serve(server, authority, sni=[("special.example", *special)])
@@ -230,14 +232,13 @@ def test_sni_and_reload(server: EchoServer, authority: Authority) -> None:
         ),
     ],
 )
-def test_versions_and_suites(
+def test_the_configured_versions_and_suites_are_negotiated(
     server: EchoServer,
     authority: Authority,
     settings: dict[str, Any],
     version: str,
     cipher: str | None,
 ) -> None:
-    """The configured versions and suites are what is negotiated."""
     host, port = serve(server, authority, **settings).split(":")
     context = ssl.create_default_context(cafile=authority.file)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
@@ -250,7 +251,7 @@ def test_versions_and_suites(
         assert cipher is None or (used is not None and used[0] == cipher)
 
 
-def test_bad_settings(authority: Authority) -> None:
+def test_invalid_settings_are_refused(authority: Authority) -> None:
     """Unknown names are refused when the settings are made, missing files when listening."""
     with pytest.raises(ValueError, match="cipher suite"):
         _transport.ClientTls(cipher_suites=["TLS_NULL"])
@@ -267,7 +268,9 @@ def test_bad_settings(authority: Authority) -> None:
 @pytest.mark.parametrize(
     "begin", [b"GET / HTTP/1.1\r\nHost: h\r\n\r\n", b"PRI * HTTP/2.0\r\n\r\nSM"]
 )
-def test_plain_text_on_the_tls_port(server: EchoServer, authority: Authority, begin: bytes) -> None:
+def test_plaintext_on_the_tls_port_is_refused(
+    server: EchoServer, authority: Authority, begin: bytes
+) -> None:
     """The server closes the connection without an alert, as Go's etcd does."""
     host, port = serve(server, authority).split(":")
     with socket.create_connection((host, int(port)), timeout=10) as wire:
@@ -320,7 +323,7 @@ def test_every_refused_handshake_is_reported(
 def test_one_port_serves_tls_and_plaintext(
     server: EchoServer, client: _transport.Transport, authority: Authority
 ) -> None:
-    """TLS at a URL without it: by its first byte a connection says what it speaks."""
+    """The first byte of a connection tells whether it uses TLS."""
     cert_file, key_file = authority.issue("server", "server", "localhost")
     tls = _transport.ServerTls(cert_file=cert_file, key_file=key_file)
     address = server.transport.listen("http://127.0.0.1:0", tls=tls).address

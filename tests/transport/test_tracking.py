@@ -39,7 +39,7 @@ def test_an_unread_answer_is_reported_when_it_is_dropped(connect: Connect, end: 
     until(ended.is_set)
 
 
-def test_a_dead_call_is_reported_at_once(server: EchoServer) -> None:
+def test_tracking_an_ended_call_reports_it_at_once(server: EchoServer) -> None:
     server.transport.track(12345, (ended := Event()).set)
     until(ended.is_set)
 

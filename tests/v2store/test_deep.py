@@ -1,5 +1,8 @@
-"""Paths of thousands of parts, which a Go member with TLS lets into the log: every member carries
-them out, at Python's ordinary recursion limit, and in time that grows as what is asked for."""
+"""Paths with thousands of segments, which a Go member with TLS accepts into the log.
+
+Every member applies them within Python's default recursion limit, in time proportional to the
+request.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,7 @@ def refusal(store: Store, path: str) -> tuple[int, str]:
 
 
 def test_the_recursion_limit_is_not_raised() -> None:
-    """Nothing here raises it, so that the other tests show what they say."""
+    """A raised limit would make the other tests meaningless."""
     assert sys.getrecursionlimit() < DEPTH
 
 
@@ -64,7 +67,7 @@ def test_a_recursive_get_shows_all_levels() -> None:
 
 
 def test_a_deep_tree_is_recovered_from_a_snapshot() -> None:
-    """To the byte, and what follows is the same on both."""
+    """The recovered store is byte-identical, and both stores then behave the same."""
     store, other = deep_store(), Store()
     saved = capture(store).encode()
     recover(other, saved)
@@ -90,7 +93,10 @@ def test_a_snapshot_excludes_later_changes() -> None:
 @pytest.mark.parametrize("waiters_elsewhere", [0, 2 * DEPTH])
 @pytest.mark.parametrize("how", ["delete", "expire"])
 def test_waiters_below_a_deleted_directory_are_notified(how: str, waiters_elsewhere: int) -> None:
-    """Whether few wait, or more than there are nodes. Where nothing was, nobody is told."""
+    """This holds with few waiters and with more waiters than nodes.
+
+    Waiters on paths that did not exist are not notified.
+    """
     store = deep_store()
     for number in range(waiters_elsewhere):
         store.watch(f"/1/other{number}", recursive=True, stream=True, since=0)
@@ -112,7 +118,7 @@ def test_waiters_below_a_deleted_directory_are_notified(how: str, waiters_elsewh
 
 @pytest.mark.parametrize("waiters_elsewhere", [0, 2 * DEPTH])
 def test_recursive_waiters_are_notified_of_a_deep_change(waiters_elsewhere: int) -> None:
-    """Recursive waiters on its way, none beside it: also where a path only begins alike."""
+    """Only waiters on its ancestors are notified, not those that just share a string prefix."""
     store = Store()
     for number in range(waiters_elsewhere):
         store.watch(f"/1/other{number}", recursive=True, stream=True, since=0)
@@ -132,8 +138,11 @@ def test_recursive_waiters_are_notified_of_a_deep_change(waiters_elsewhere: int)
 
 
 def test_output_with_too_many_path_bytes_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its paths are the square of its names, and stand nowhere: what would write them out is
-    refused, a snapshot too, until it is deleted. Here beyond 16 MB, of 400."""
+    """The total size of the paths is quadratic in the depth, and the paths are not stored.
+
+    Output that would contain them, including a snapshot, is refused until the tree is deleted. Here
+    the limit is 16 MB and the paths have 400 MB.
+    """
     for module in (trees, snapshots):
         monkeypatch.setattr(module, "PATHS_CHARACTERS_MAX", 1 << 24)
     store = Store()
@@ -149,7 +158,7 @@ def test_output_with_too_many_path_bytes_is_refused(monkeypatch: pytest.MonkeyPa
 
 
 def test_the_path_size_limit_is_exact(monkeypatch: pytest.MonkeyPatch) -> None:
-    """At the limit everything is written, one character beyond nothing."""
+    """Output at the limit is complete. One more character is refused."""
     store = Store()
     done(store, "PUT", "/1/ab/c", "v")
     shown, saved = len("/1/ab"), len("/0") + len("/1") + len("/1/ab")
@@ -175,8 +184,8 @@ JSON = [
 
 
 @pytest.mark.parametrize("text", JSON)
-def test_deep_json_is_read_as_other_json(text: str) -> None:
-    """Inside of 2,000 lists, beyond which Python's own reader gives up."""
+def test_deeply_nested_json_is_parsed(text: str) -> None:
+    """The value is inside 2,000 lists, which exceeds the limit of Python's own parser."""
     try:
         expected = json.loads(text)
     except ValueError:

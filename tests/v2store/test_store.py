@@ -158,7 +158,7 @@ def test_nodes_expire_in_order_with_their_children() -> None:
 
 
 def test_a_node_created_with_an_expiry_before_2000_never_expires() -> None:
-    """On update it is what it says: long due."""
+    """An update with such a time makes the node expire at once."""
     store = Store()
     event = store.set("/1/a", "x", expire_ns=YEAR_2000_NS - 1, now_ns=NOW)
     assert event.node.expire_ns == 0
@@ -203,7 +203,6 @@ def test_a_malformed_snapshot_is_refused(data: bytes) -> None:
 
 
 def test_an_unknown_method_is_refused() -> None:
-    """Apply does not guess."""
     with pytest.raises(ValueError, match="unknown v2 method"):
         apply(Store(), Request("PATCH", "/1/a"), NOW)
 
@@ -218,7 +217,7 @@ def test_an_unknown_method_is_refused() -> None:
         ("\u2028\u2029\ufffd", '"\\u2028\\u2029\ufffd"'),
     ],
 )
-def test_strings_as_go_writes_them(text: str, quoted: str) -> None:
+def test_strings_are_escaped_as_in_go(text: str, quoted: str) -> None:
     """HTML characters and line separators escaped, no short \\b and \\f, broken UTF-8 replaced."""
     assert quote(text) == quoted
 
@@ -232,7 +231,7 @@ def test_strings_as_go_writes_them(text: str, quoted: str) -> None:
         (1_795_284_624_000_000_000, "2026-11-21T18:10:24Z"),
     ],
 )
-def test_times_as_go_writes_them(ns: int, text: str) -> None:
+def test_times_are_formatted_as_in_go(ns: int, text: str) -> None:
     """RFC 3339, nine digits with trailing zeros cut; offsets are understood."""
     assert format_time(ns) == text
     assert parse_time(text) == ns
@@ -242,7 +241,7 @@ def test_times_as_go_writes_them(ns: int, text: str) -> None:
 
 @given(st.lists(st.sampled_from(["", ".", "..", "a", "b", "_c"]), max_size=8))
 @settings(max_examples=200, deadline=None, derandomize=True)
-def test_clean_paths(parts: list[str]) -> None:
+def test_paths_are_cleaned(parts: list[str]) -> None:
     """Absolute, no empty or dotted parts, and cleaning twice changes nothing."""
     path = clean("/".join(parts))
     assert path == "/" or not {"", ".", ".."} & set(path[1:].split("/"))

@@ -1,4 +1,4 @@
-"""Go etcd 3.5.1 reads our log, and its locks and ours keep each other away."""
+"""Go etcd 3.5.1 reads corum's log, and their file locks exclude each other."""
 
 import subprocess
 from pathlib import Path
@@ -59,7 +59,7 @@ def written_log(server: servers.Server, puts: int) -> Wal:
 def test_go_starts_from_our_log(
     go_program: servers.Program, go_tools: Path, tmp_path: Path
 ) -> None:
-    """Go replays our segments: every key is there, and what it writes on we read."""
+    """Go replays every key from our segments, and we read what it appends."""
     server = servers.Server(go_program, tmp_path)
     written_log(server, puts=300).close()
     wal_dir = DataDir(server.data_dir).wal
@@ -97,7 +97,7 @@ def test_go_etcd_and_corum_lock_each_other_out(go_program: servers.Program, tmp_
 def test_go_starts_from_our_snapshot_file(
     go_program: servers.Program, go_tools: Path, tmp_path: Path
 ) -> None:
-    """A Go member's `.snap` written again by us, with our record of it in the log, is good."""
+    """Go accepts its `.snap` file as rewritten by corum, with corum's record in the log."""
     with servers.running(go_program, tmp_path, "--snapshot-count=20") as server:
         for number in range(50):
             servers.etcdctl(go_tools / "etcdctl", server, "put", f"k{number}", "v")

@@ -39,8 +39,8 @@ def test_a_directory_of_another_user_keeps_its_mode(
     assert stat.S_IMODE(data.member.stat().st_mode) == 0o700
 
 
-def test_wal_elsewhere(tmp_path: Path) -> None:
-    """`--wal-dir`: its parents are made, itself is left to the log."""
+def test_the_wal_directory_can_be_separate(tmp_path: Path) -> None:
+    """The parents of `--wal-dir` are created here; the log creates the directory itself."""
     data = DataDir(tmp_path / "d", tmp_path / "fast" / "disk" / "wal")
     data.create()
     assert data.wal == tmp_path / "fast" / "disk" / "wal"
@@ -79,8 +79,8 @@ def test_a_directory_counts_as_a_member_only_with_a_log(data: DataDir) -> None:
     assert data.has_wal()
 
 
-def test_one_process_at_a_time(data: DataDir) -> None:
-    """The second is told which directory; after the first has gone it may."""
+def test_only_one_process_can_lock_the_directory(data: DataDir) -> None:
+    """The error names the directory. The lock is free after the first process exits."""
     data.create()
     other = DataDir(data.path)
     data.lock()

@@ -47,7 +47,7 @@ def test_records_of_go_3_7_3_differ_only_in_omitted_zeros(tmp_path: Path) -> Non
     assert {entry.type for entry in found.entries[1:]} == {EntryType.NORMAL}
 
 
-def test_replay_of_go_3_5_1_from_its_snapshot(tmp_path: Path) -> None:
+def test_a_go_3_5_1_log_is_replayed_from_its_snapshot(tmp_path: Path) -> None:
     """From the record of a snapshot on, only later entries are collected."""
     snap = decode_file(golden(SNAP))
     names = segment_names(segment(tmp_path, "go-3.5.1-wal"))
@@ -64,7 +64,7 @@ def test_snap_of_go_3_5_1_is_written_identically() -> None:
     assert encode_file(decode_file(golden(SNAP))) == golden(SNAP)
 
 
-def test_first_bytes_of_a_log() -> None:
+def test_the_first_bytes_of_a_log_match_go() -> None:
     """CRC record, metadata, snapshot (0, 0): the start of every WAL, from Go's hex dump."""
     metadata = codec.encode_metadata(7616583982444832909, 3586811377195397337)
     start = (records.SNAPSHOT, codec.encode_wal_snapshot(WalSnapshot()))

@@ -1,4 +1,4 @@
-"""The log against a list: whatever is saved, cut, torn or flipped, it is that list or an error."""
+"""After any saves, cuts, torn writes or bit flips, the log equals a list model or is refused."""
 
 import shutil
 import tempfile
@@ -122,7 +122,7 @@ def test_the_log_matches_a_list_model(steps: list[object]) -> None:
 def test_torn_last_write_leaves_a_prefix_of_it(
     steps: list[object], last: tuple[int, list[int], bool], data: st.DataObject
 ) -> None:
-    """Lose any sectors of an unsynced write: all before it stays, of it stays a prefix."""
+    """If an unsynced write loses sectors, all earlier writes and a prefix of this one remain."""
     with tempfile.TemporaryDirectory() as folder:
         scene = play(Path(folder), steps)
         scene.wal.close()
@@ -159,7 +159,7 @@ def tear(path: Path, begin: int, length: int, data: st.DataObject) -> None:
 def test_a_flipped_bit_never_causes_silent_loss(
     steps: list[object], last: tuple[int, list[int], bool], data: st.DataObject
 ) -> None:
-    """In what was synced, a flipped bit is refused, or it was in bytes that mean nothing."""
+    """A flipped bit in synced data is detected, unless it is in unused bytes."""
     with tempfile.TemporaryDirectory() as folder:
         scene = play(Path(folder), steps)
         scene.save(*last)

@@ -1,4 +1,4 @@
-"""Frames: what is the end, what is torn, what is damage."""
+"""Frames: distinguishing the end of the log, a torn write and corruption."""
 
 import pytest
 from hypothesis import example, given
@@ -45,7 +45,7 @@ def test_missing_last_sector_is_torn() -> None:
     assert torn == Fault(last, "wal: crc mismatch", torn=True)
 
 
-def test_torn_in_the_middle_of_a_batch() -> None:
+def test_a_gap_inside_a_batch_is_a_torn_write() -> None:
     """Sectors of one write arrive in any order: what follows the gap was never synced either."""
     data = image()
     second = offsets(data)[2]
@@ -87,7 +87,7 @@ def test_changed_chain_value_is_damage() -> None:
 
 @pytest.mark.parametrize("bit", range(64))
 def test_flipped_length_is_damage_not_a_tear(bit: int) -> None:
-    """A length that reaches into the zeros would pass for torn; synced entries behind would go."""
+    """A length that reaches into the zeros would look torn, and lose later synced entries."""
     data = image()
     second = offsets(data)[2]
     length = int.from_bytes(data[second : second + 8], "little") ^ 1 << bit
@@ -104,9 +104,12 @@ def test_length_flipped_to_zero_is_not_the_end() -> None:
     assert found == Fault(second, "wal: length field of a record is gone", torn=False)
 
 
-def test_length_flipped_to_zero_at_the_end_of_a_sector() -> None:
-    """The record behind it is whole. Where nothing may be torn, that is damage; in the last segment
-    power may have failed when its second sector was written and its first was not."""
+def test_a_zero_length_at_the_end_of_a_sector_is_torn_only_in_the_last_segment() -> None:
+    """The record after it is intact.
+
+    In an earlier segment that is corruption. In the last one, power may have failed after the
+    record's second sector was written but before its first.
+    """
     head = records.encode_crc(0)
     fill, crc = records.encode([(ENTRY, b"f" * (504 - len(head) - 8 - 12))], 0)
     assert len(head + fill) == 504

@@ -124,7 +124,7 @@ def test_cut_begins_the_next_segment(directory: Path) -> None:
 
 
 def test_entries_overwritten_before_a_snapshot_stay_overwritten(directory: Path) -> None:
-    """Entries 5 to 8 of term 1 were never committed: others took the place from 3 on."""
+    """Entries 5 to 8 of term 1 were never committed, and were overwritten from index 3 on."""
     wal = create(directory)
     save(wal, entries(1, 8), commit=2)
     save(wal, entries(3, 4, term=2), commit=4)
@@ -139,8 +139,10 @@ def test_entries_overwritten_before_a_snapshot_stay_overwritten(directory: Path)
 
 @pytest.mark.parametrize("index", [3, 4])
 def test_entries_replaced_by_a_leaders_snapshot_stay_replaced(directory: Path, index: int) -> None:
-    """The log's own entry at its index was another one, or it had none; behind a snapshot that the
-    member made itself, entries stay."""
+    """The log had a different entry at the snapshot's index, or none.
+
+    Entries after a locally created snapshot stay.
+    """
     wal = create(directory)
     save(wal, entries(1, 2), commit=2)
     save(wal, entries(3, 8, term=1), commit=2)
@@ -179,7 +181,7 @@ def test_a_snapshot_without_later_entries_names_the_next_segment(directory: Path
 
 
 def test_new_segment_repeats_the_hard_state(directory: Path) -> None:
-    """So that older segments can go, although no later write tells term and vote."""
+    """Older segments can then be deleted, even if no later write has the term and vote."""
     wal = create(directory)
     save(wal, entries(1, 20), commit=20)
     wal.cut()
@@ -197,7 +199,7 @@ def test_new_segment_repeats_the_hard_state(directory: Path) -> None:
 def test_a_restart_reads_only_the_needed_segments(
     directory: Path, patch_io: pytest.MonkeyPatch
 ) -> None:
-    """No segment before the newest snapshot's record, and of the others no entry before it."""
+    """Segments and entries before the newest snapshot's record are skipped."""
     files = SnapshotFiles(directory.parent)
     wal = create(directory)
     for first in (1, 301, 601):
@@ -233,7 +235,6 @@ def test_a_restart_reads_only_the_needed_segments(
 def test_a_read_error_names_the_file_and_offset(
     directory: Path, patch_io: pytest.MonkeyPatch
 ) -> None:
-    """File and offset, so that it is known what is lost."""
     create(directory).close()
 
     def pread(fd: int, size: int, offset: int) -> bytes:
@@ -316,8 +317,8 @@ def test_a_cut_whose_sync_failed_must_not_be_repeated(
         assert [entry.index for entry in again.replay.entries] == list(range(1, 21))
 
 
-def test_repeated_write_after_a_full_disk(directory: Path) -> None:
-    """Bytes of a write that failed and was cut off again are written again as they are."""
+def test_a_write_can_be_retried_after_a_full_disk(directory: Path) -> None:
+    """The failed write is truncated, and the same bytes are written again."""
     wal = create(directory)
     save(wal, entries(1, 2))
     write = wal.save(None, entries(3, 4), must_sync=True)
@@ -355,7 +356,7 @@ def test_gap_between_segments_is_refused(directory: Path) -> None:
         reopen(directory)
 
 
-def test_no_log_at_all(tmp_path: Path) -> None:
+def test_a_missing_log_is_reported(tmp_path: Path) -> None:
     """An absent or empty directory raises an error that names the cause."""
     with pytest.raises(WalFilesMissing, match="file not found"):
         reopen(tmp_path / "nothing")
@@ -381,7 +382,7 @@ def test_snapshot_of_another_term_is_refused(directory: Path) -> None:
 
 
 def test_only_committed_snapshots_are_valid(directory: Path) -> None:
-    """A record of a snapshot beyond the commit index is from a history that may not have been."""
+    """A snapshot record beyond the commit index may belong to an uncommitted history."""
     wal = create(directory)
     save(wal, entries(1, 9), commit=5)
     known = WalSnapshot(5, 1, ConfState(voters=(1,)))
@@ -560,7 +561,7 @@ def test_a_log_can_be_created_with_initial_records(directory: Path) -> None:
     assert read(directory, WalSnapshot(3, 1)).entries == entries(4, 4)
 
 
-def test_first_content_larger_than_a_segment(directory: Path) -> None:
+def test_initial_records_may_exceed_a_segment(directory: Path) -> None:
     """It is written whole; the next segment begins at the first opportunity."""
     first = entries(1, 90, data=b"z" * 100)
     wal = Wal.create(directory, METADATA, entries=first, segment_bytes=SMALL)

@@ -80,7 +80,6 @@ def test_broken_file_is_set_aside(files: SnapshotFiles) -> None:
 def test_a_malformed_snapshot_error_names_the_file(
     files: SnapshotFiles, content: bytes, text: str
 ) -> None:
-    """The error names the file."""
     path = files.path(1, 1)
     path.write_bytes(content)
     with pytest.raises(SnapshotBroken, match=rf"snap: {text}.*file {path}"):
@@ -120,7 +119,7 @@ def test_received_databases_are_released(files: SnapshotFiles) -> None:
 
 
 def test_other_files_are_ignored(files: SnapshotFiles) -> None:
-    """Names that are none of ours neither load nor change."""
+    """Unrelated files are neither loaded nor changed."""
     for name in ("x.snap", "0000000000000001-000000000000000g.snap", "db.lmdb"):
         (files.directory / name).write_bytes(b"")
     assert files.newest(known(1)) is None

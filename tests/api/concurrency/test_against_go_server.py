@@ -1,4 +1,4 @@
-"""One conversation about locks and elections with Go etcd and with ours: the same answers."""
+"""Go etcd and corum give the same answers to one sequence of lock and election requests."""
 
 from __future__ import annotations
 
@@ -87,6 +87,6 @@ def observed(talk: Talk) -> list[Any]:
 def test_locks_and_elections_match_go_etcd(
     go_program: servers.Program, our_program: servers.Program, tmp_path: Path
 ) -> None:
-    """Keys, revisions, leader keys, codes and texts."""
+    """The comparison covers keys, revisions, leader keys, status codes and error texts."""
     ours, theirs = said(our_program, tmp_path / "ours"), said(go_program, tmp_path / "go")
     assert [pair for pair in zip(ours, theirs, strict=True) if pair[0] != pair[1]] == []

@@ -1,4 +1,4 @@
-"""Locks and elections of a member: who waits, who is next, and what is left when a client goes."""
+"""A member's lock and election services: order of waiters, and cleanup after a client leaves."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_a_free_lock_is_acquired_immediately(talk: Talk) -> None:
 
 
 def test_a_lock_without_a_lease_gets_a_60_second_lease(talk: Talk) -> None:
-    """Which nobody keeps alive."""
+    """The member does not renew that lease."""
     answer = talk.call(LOCK + "Lock", name=b"n")
     lease = int(answer.key.removeprefix(b"n/"), 16)
     found = talk.call("Lease/LeaseTimeToLive", ID=lease, keys=True)
@@ -85,7 +85,7 @@ def test_a_lock_without_a_lease_gets_a_60_second_lease(talk: Talk) -> None:
 
 
 def test_waiters_acquire_the_lock_in_request_order(talk: Talk) -> None:
-    """Three wait; each release wakes the next one, and it only."""
+    """With three waiters, each release wakes only the next one."""
     order = [b"n/1"]
     talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
     waiters = []
@@ -101,7 +101,7 @@ def test_waiters_acquire_the_lock_in_request_order(talk: Talk) -> None:
 
 
 def test_a_cancelled_waiter_does_not_unblock_the_next(talk: Talk) -> None:
-    """Takes its key with it; who is behind it still waits for the holder."""
+    """Its key is deleted, and the next waiter still waits for the holder."""
     talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
     middle = waiting(talk, LOCK + "Lock", grant(talk, 2), [b"n/1"])
     last = waiting(talk, LOCK + "Lock", grant(talk, 3), [b"n/1", b"n/2"])
@@ -113,7 +113,7 @@ def test_a_cancelled_waiter_does_not_unblock_the_next(talk: Talk) -> None:
 
 
 def test_a_timed_out_waiter_leaves_no_key(talk: Talk, member: corum.Member) -> None:
-    """Hears its deadline, leaves no key behind, and no call under way."""
+    """The waiter gets a deadline error and leaves no key and no pending call."""
     talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
     late = talk.call(LOCK + "Lock", timeout_s=0.2, name=b"n", lease=grant(talk, 2))
     assert late.code == "DEADLINE_EXCEEDED"
@@ -123,7 +123,7 @@ def test_a_timed_out_waiter_leaves_no_key(talk: Talk, member: corum.Member) -> N
 
 
 def test_revoking_the_holders_lease_releases_the_lock(talk: Talk) -> None:
-    """Loses the lock to the next; a waiter whose own lease is gone when its turn comes is told."""
+    """The next waiter gets the lock. A waiter whose own lease has expired gets an error instead."""
     talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
     second = waiting(talk, LOCK + "Lock", grant(talk, 2), [b"n/1"])
     third = waiting(talk, LOCK + "Lock", grant(talk, 3), [b"n/1", b"n/2"])
@@ -149,7 +149,7 @@ def test_nested_names_share_a_lock(talk: Talk) -> None:
 
 
 def test_the_next_candidate_leads_after_a_resignation(talk: Talk) -> None:
-    """The first leads at once, the next when it resigns; the value is what it came with."""
+    """The first candidate leads at once, the second after the resignation, with its own value."""
     first = talk.call(ELECTION + "Campaign", name=b"n", lease=grant(talk, 1), value=b"one")
     assert (first.leader.key, first.leader.rev, first.leader.lease) == (b"n/1", 2, 1)
     second = waiting(talk, ELECTION + "Campaign", grant(talk, 2), [b"n/1"], value=b"two")
@@ -164,7 +164,7 @@ def test_the_next_candidate_leads_after_a_resignation(talk: Talk) -> None:
 
 
 def test_campaigning_again_proclaims(talk: Talk) -> None:
-    """With the same lease; the leader key stays the old one."""
+    """A second campaign with the same lease keeps the leader key."""
     first = talk.call(ELECTION + "Campaign", name=b"n", lease=grant(talk, 1), value=b"1")
     again = talk.call(ELECTION + "Campaign", name=b"n", lease=1, value=b"2")
     assert again.leader == first.leader
@@ -183,7 +183,7 @@ def test_a_candidate_whose_key_is_gone_is_not_elected(talk: Talk) -> None:
 
 
 def test_observers_receive_every_leader_and_proclamation(talk: Talk) -> None:
-    """The first leader although there was none yet, what it proclaims, and its successors."""
+    """An observer that starts before the election sees each leader and each proclaimed value."""
     heard = talk.stream(ELECTION + "Observe", name=b"n")
     talk.call("KV/Put", key=b"n/-not yet", value=b"")
     talk.call("KV/DeleteRange", key=b"n/-not yet")
@@ -203,7 +203,7 @@ def test_observers_receive_every_leader_and_proclamation(talk: Talk) -> None:
 
 
 def test_a_late_observer_first_gets_the_current_leader(talk: Talk) -> None:
-    """Hears the present leader's last word first."""
+    """The first response has the leader's latest value."""
     talk.call(ELECTION + "Campaign", name=b"n", lease=grant(talk, 1), value=b"1")
     heard = talk.stream(ELECTION + "Observe", name=b"n")
     assert next(heard).kv.value == b"1"
@@ -214,7 +214,7 @@ def test_a_late_observer_first_gets_the_current_leader(talk: Talk) -> None:
 
 
 def test_recipes_use_the_callers_permissions(talk: Talk) -> None:
-    """A recipe does what its caller may do; refusals are Unknown, as etcd's."""
+    """Permission errors have the code Unknown, as in etcd."""
     _, token = talk.with_users()
     assert talk.call(LOCK + "Lock", token, name=b"a").key.startswith(b"a/")
     for path in (LOCK + "Lock", ELECTION + "Campaign", ELECTION + "Leader"):
@@ -228,7 +228,7 @@ def test_recipes_use_the_callers_permissions(talk: Talk) -> None:
 
 
 def test_locks_and_elections_work_through_the_gateway(member: corum.Member, talk: Talk) -> None:
-    """Locks and elections as JSON; an observation is a stream of lines; leaving unlocks."""
+    """An observation is a stream of JSON lines, and a disconnect cancels a lock request."""
     host, _, port = member.endpoint.rpartition(":")
     name = base64.b64encode(b"n").decode()
 
@@ -252,7 +252,7 @@ def test_locks_and_elections_work_through_the_gateway(member: corum.Member, talk
 
 
 def test_a_stopping_member_fails_its_waiting_calls(member: corum.Member) -> None:
-    """With etcd's word for it."""
+    """The error has etcd's text."""
     with Talk(member.endpoint) as talk:
         talk.call(LOCK + "Lock", name=b"n", lease=grant(talk, 1))
         waiter = waiting(talk, LOCK + "Lock", grant(talk, 2), [b"n/1"])
@@ -262,8 +262,8 @@ def test_a_stopping_member_fails_its_waiting_calls(member: corum.Member) -> None
     assert error.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
-def test_an_observer_that_does_not_read_is_bounded() -> None:
-    """So much is kept for it in order; then its call ends."""
+def test_the_buffer_of_an_observer_that_does_not_read_is_bounded() -> None:
+    """Responses are buffered in order up to a limit; then the call ends."""
     node = Lone().node
     call = MultiStepCall(services_of(node).election.context, 1, None)
     call.blocked()

@@ -1,4 +1,4 @@
-"""Every call that the console makes, asked of a real member, and of Go etcd for comparison."""
+"""Every call of the console, sent to a real member and, for comparison, to Go etcd."""
 
 import base64
 import json
@@ -133,7 +133,7 @@ def test_console_calls_match_the_gateway_schema() -> None:
         assert set(fields) <= known, name
 
 
-def test_the_script_has_every_call_and_field() -> None:
+def test_the_test_script_covers_every_console_call_and_field() -> None:
     """A call or field that the page starts to use must be added to this test."""
     asked = {
         name: {field for one, body in SCRIPT if one == name for field in body} for name in CALLS
@@ -151,7 +151,7 @@ REFUSED = {
 
 
 def test_a_member_serves_every_console_call() -> None:
-    """A member does what the page asks, and says no in etcd's words."""
+    """Refused calls get etcd's error texts."""
     with corum.Member(bcrypt_cost=4) as member:
         said = list(converse(member.endpoint))
     refused = {name: found["message"] for name, status, found in said if status != 200}
@@ -162,7 +162,7 @@ def test_a_member_serves_every_console_call() -> None:
 @pytest.mark.process
 @pytest.mark.slow
 def test_go_etcd_serves_every_console_call(go_program: servers.Program, tmp_path: Path) -> None:
-    """The page works beside Go etcd: the same questions have answers of the same form."""
+    """Go etcd's responses have the same structure, so the console works with it too."""
     script = [(name, body) for name, body in SCRIPT if not NOT_OF_GO.match(name)]
     with servers.running(go_program, tmp_path / "go", "--bcrypt-cost=4") as server:
         theirs = [(name, shape(found)) for name, _, found in converse(server.endpoint, script)]

@@ -65,8 +65,8 @@ def test_a_matching_etag_returns_304(endpoint: str) -> None:
     assert head.getheader("Content-Length") == str(len((app.STATIC / "index.html").read_bytes()))
 
 
-def test_other_paths(endpoint: str) -> None:
-    """The console has a folder's address; what is not in it is not found; nothing is written."""
+def test_paths_and_methods_outside_the_console_are_refused(endpoint: str) -> None:
+    """The console is served as a directory. Unknown files are not found, and writes are refused."""
     answer, _ = ask(endpoint, "/console")
     assert (answer.status, answer.getheader("Location")) == (301, "console/")
     for path in ("/consoles", "/console/app.py", "/console/%2e%2e/app.py", "/console/..%2fapp.py"):
@@ -76,7 +76,9 @@ def test_other_paths(endpoint: str) -> None:
 
 
 def test_security_headers_forbid_framing_and_foreign_scripts(endpoint: str) -> None:
-    """No frame around it, no script but its own, no cookie; it may speak to members only."""
+    """The console cannot be framed, runs only its own scripts, sets no cookie and calls only
+    members.
+    """
     answer, _ = ask(endpoint, "/console/")
     policy = answer.getheader("Content-Security-Policy", "")
     assert "default-src 'none'; script-src 'self'; style-src 'self'" in policy
@@ -88,7 +90,7 @@ def test_security_headers_forbid_framing_and_foreign_scripts(endpoint: str) -> N
 
 
 def test_member_addresses_cannot_inject_into_the_content_policy() -> None:
-    """An address that could say more than where a member is does not get in."""
+    """An address that could add directives to the policy is left out."""
     urls = [
         "https://b:2379",
         "http://a.example:1",
@@ -101,7 +103,7 @@ def test_member_addresses_cannot_inject_into_the_content_policy() -> None:
 
 
 def test_the_guide_names_every_page_and_only_existing_flags() -> None:
-    """docs/console.md beside the menu and the flags of etcd."""
+    """Compares docs/console.md with the console's menu and with etcd's flags."""
     guide = (Path(__file__).resolve().parents[3] / "docs/console.md").read_text()
     menu = re.findall(r"^  \w+: \[\"([^\"]+)\"", (app.STATIC / "app.mjs").read_text(), re.M)
     assert len(menu) == 10
@@ -111,14 +113,14 @@ def test_the_guide_names_every_page_and_only_existing_flags() -> None:
 
 
 def test_gzip_follows_accept_encoding() -> None:
-    """A weight of 0 means no."""
+    """`q=0` disables gzip."""
     for accepted, is_packed in (("gzip;q=0", False), ("identity", False), ("*", True)):
         answer = app.answer("GET", "/console/", {"accept-encoding": accepted}, ())
         assert (("content-encoding", "gzip") in answer.headers) is is_packed
 
 
 def test_the_host_whitelist_applies_to_the_console() -> None:
-    """--host-whitelist holds for the console, too: a page whose name was pointed here gets none."""
+    """--host-whitelist protects the console against DNS rebinding."""
     member = corum.Member()
     member._settings.http = Rules(host_whitelist=("localhost",))
     with member:
@@ -127,7 +129,7 @@ def test_the_host_whitelist_applies_to_the_console() -> None:
 
 
 def test_a_disabled_console_is_not_served() -> None:
-    """Without it the path is unknown, as in etcd."""
+    """The path is not found, as in etcd."""
     member = corum.Member()
     member._settings.http = Rules(console=False)
     with member:

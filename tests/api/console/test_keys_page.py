@@ -54,7 +54,7 @@ def shows(page: Page, *keys: str) -> None:
 
 
 def test_leaving_unsaved_edits_needs_confirmation(page: Page, client: corum.Client) -> None:
-    """Links, the back button and Cancel ask first; keeping the edit keeps its address, too."""
+    """Links, the back button and Cancel ask first. Keeping the edit also keeps the URL."""
     client.put("draft", "before")
     page.go("#/keys?key=draft")
     page.click("Edit")
@@ -118,7 +118,7 @@ def test_the_open_key_is_always_in_the_list(
 
 
 def test_pages_go_forward_and_back(page: Page, client: corum.Client) -> None:
-    """And a link to a key far behind opens the page that has it."""
+    """A link to a key on a later page opens that page."""
     for number in range(450):
         client.put(f"many/{number:03}", "x")
     page.go("#/keys?prefix=many%2F")
@@ -198,13 +198,13 @@ def test_a_new_key_can_have_a_ttl(page: Page, client: corum.Client, is_phone: bo
 
 
 def test_the_overview_shows_the_quota(page: Page) -> None:
-    """With the part that is used, and its trend."""
+    """It also shows the used space and its trend."""
     page.sees("of 2.00 GiB, under 1 % full")
     page.sees("Measuring growth")
 
 
 def test_every_icon_has_a_label(page: Page) -> None:
-    """And all of them are on the screen."""
+    """All icons are also inside the viewport."""
     words = page.run(
         "[...document.querySelectorAll('#nav span')].filter((one) => one.checkVisibility()"
         " && one.getBoundingClientRect().right <= innerWidth).map((one) => one.innerText)"

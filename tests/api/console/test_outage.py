@@ -11,7 +11,7 @@ PROBLEM = "1 of 3 members is reachable, so the cluster has no quorum."
 
 
 def test_the_console_reports_a_lost_quorum(blank: Page) -> None:
-    """On an open page, and on one that is opened only then; keys stay readable."""
+    """This works on an open page and on one opened during the outage. Keys stay readable."""
     with corum.LocalCluster(3) as cluster:
         with corum.Client(cluster.endpoints) as client:
             client.put("motd", "still here")

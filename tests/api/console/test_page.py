@@ -62,7 +62,7 @@ def test_the_console_shows_the_status_of_every_member(
 
 
 def test_every_page_opens(page: Page) -> None:
-    """Without an error, and without anything that the policy forbids."""
+    """No page causes an error or violates the content security policy."""
     for name in (*PAGES, "usage", "clients"):
         page.go(f"#/{name}")
         page.wait(f"document.querySelector('.page.{name} .card')")
@@ -92,7 +92,7 @@ def test_a_conflicting_edit_needs_confirmation(page: Page, client: corum.Client)
 
 
 def test_an_open_key_updates_live(page: Page, client: corum.Client) -> None:
-    """Others' changes appear by themselves, in the list and beside it; history is there."""
+    """Other clients' changes appear in the list and the editor, and the history is available."""
     client.put("followed/one", "first")
     page.go("#/keys?prefix=followed%2F&key=followed%2Fone")
     page.sees("first")
@@ -141,8 +141,8 @@ def test_a_watch_shows_events(page: Page, client: corum.Client) -> None:
     ]
 
 
-def test_leases(page: Page, client: corum.Client) -> None:
-    """Granted, renewed, revoked with its keys."""
+def test_leases_are_granted_renewed_and_revoked(page: Page, client: corum.Client) -> None:
+    """Revoking a lease deletes its keys."""
     page.go("#/leases")
     page.click("Grant a lease")
     page.fill("ID", "c0ffee")
@@ -159,7 +159,7 @@ def test_leases(page: Page, client: corum.Client) -> None:
 
 
 def test_a_leader_is_moved(page: Page, cluster: corum.LocalCluster) -> None:
-    """The page asks the leader for it, which is another member than the one that serves it."""
+    """The page sends the request to the leader, although another member serves the page."""
     before = cluster.leader()
     page.go("#/members")
     page.click("Make leader…")
@@ -168,8 +168,10 @@ def test_a_leader_is_moved(page: Page, cluster: corum.LocalCluster) -> None:
     assert cluster.leader() != before
 
 
-def test_maintenance(page: Page, client: corum.Client) -> None:
-    """Equal hashes, a compaction, and a snapshot that is whole."""
+def test_the_maintenance_page_hashes_compacts_and_saves_a_snapshot(
+    page: Page, client: corum.Client
+) -> None:
+    """The members' hashes are equal, and the snapshot is complete."""
     page.go("#/maintenance")
     page.click("Compare")
     page.wait("document.body.innerText.split('same').length === 5")  # and in the question
@@ -195,8 +197,8 @@ def test_the_console_creates_and_lists_v2_nodes(page: Page) -> None:
     page.sees("corum")
 
 
-def test_authentication(page: Page, client: corum.Client) -> None:
-    """Turned on from the page; reloading forgets who one is, and logging in leads back."""
+def test_the_console_enables_authentication_and_logs_in(page: Page, client: corum.Client) -> None:
+    """A reload logs the user out, and logging in returns to the same page."""
     client.auth.add_user("root", "secret")
     client.auth.grant_role("root", "root")
     page.go("#/users")
@@ -224,7 +226,9 @@ def serve_file(route: Route) -> None:
 
 
 @pytest.mark.compat
-def test_beside_go_etcd(chromium: Browser, go_program: servers.Program, tmp_path: Path) -> None:
+def test_the_console_works_with_go_etcd(
+    chromium: Browser, go_program: servers.Program, tmp_path: Path
+) -> None:
     """The same page on Go etcd's own API: members, a key, its history, live changes."""
     with (
         servers.running(go_program, tmp_path / "go") as server,

@@ -75,7 +75,7 @@ def test_a_lone_member_may_have_any_peer_urls(port: Port) -> None:
 
 
 def test_invalid_peer_urls_are_refused_in_a_multi_member_cluster(port: Port) -> None:
-    """Go's other members end at such a change, for good."""
+    """Such a change would crash the other Go members permanently."""
     learner = rpc.MemberAddRequest(peerURLs=["http://127.0.0.1:2390"], isLearner=True)
     assert len(port.ask(learner).members) == 2
     me = port.node.members.local
@@ -99,8 +99,8 @@ def test_the_hash_at_the_compacted_revision_is_the_compaction_hash(port: Port) -
     assert port.ask(rpc.HashKVRequest(revision=4)) is errors.COMPACTED
 
 
-def test_downgrades(port: Port) -> None:
-    """Without a job there is nothing to cancel, which is no error since 3.6."""
+def test_cancelling_without_a_downgrade_succeeds(port: Port) -> None:
+    """This has not been an error since etcd 3.6."""
 
     def ask(**fields: Any) -> Any:
         return port.ask(rpc.DowngradeRequest(**fields), method="Maintenance/Downgrade")
@@ -113,7 +113,7 @@ def test_downgrades(port: Port) -> None:
 
 
 def test_alarm_list_ignores_the_member_id(port: Port) -> None:
-    """And a full store refuses a lease before it looks at its TTL."""
+    """Also, a full store refuses a lease before it checks the TTL."""
     port.ask(rpc.AlarmRequest(action=1, memberID=7, alarm=rpc.NOSPACE))
     assert len(port.ask(rpc.AlarmRequest(memberID=99)).alarms) == 1
     status = port.ask(rpc.StatusRequest())
@@ -122,7 +122,7 @@ def test_alarm_list_ignores_the_member_id(port: Port) -> None:
 
 
 def test_permissions_are_checked_last(port: Port) -> None:
-    """etcd checks them when a request is applied: form, token, size and alarms come before."""
+    """etcd checks permissions at apply, after validation, token, size and alarms."""
     token = auth(port)
     large = put("a", bytes(1_600_000))
     assert port.ask(put("a", "1"), token=token) is errors.AUTH_PERMISSION_DENIED

@@ -22,8 +22,8 @@ def channel() -> Iterator[grpc.Channel]:
         yield channel
 
 
-def test_watch(channel: grpc.Channel) -> None:
-    """The stream stays open; that of an unknown service says that it is unknown."""
+def test_a_health_watch_stays_open(channel: grpc.Channel) -> None:
+    """The stream of an unknown service reports that the service is unknown."""
     watch = channel.unary_stream("/grpc.health.v1.Health/Watch")
     for service, expected in (("", SERVING), ("nope", UNKNOWN)):
         question = health.HealthCheckRequest(service=service).SerializeToString()
@@ -33,8 +33,7 @@ def test_watch(channel: grpc.Channel) -> None:
         answers.cancel()
 
 
-def test_check_and_list(channel: grpc.Channel) -> None:
-    """The whole server has a status, and nothing else."""
+def test_check_and_list_report_only_the_whole_server(channel: grpc.Channel) -> None:
     check = channel.unary_unary("/grpc.health.v1.Health/Check")
     assert check(b"", timeout=20) == SERVING.SerializeToString()
     with pytest.raises(grpc.RpcError, match="unknown service"):

@@ -15,7 +15,7 @@ NOBODY = (None, None, None, None, 0, None, None)
 
 
 def test_many_leases_are_listed_by_one_worker() -> None:
-    """Calls that come while it works share the next list; few leases are listed at once."""
+    """Calls that arrive meanwhile share the next list. A short list needs no worker."""
     lone = Lone()
     service = services_of(lone.node).lease
     jobs: list[int] = []

@@ -1,4 +1,4 @@
-"""gRPC reflection tells generic tools what is there."""
+"""gRPC reflection describes the services to generic tools."""
 
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool
@@ -43,7 +43,7 @@ def test_the_files_of_a_symbol_include_all_imports(symbol: str) -> None:
     assert response.original_request.file_containing_symbol == symbol
 
 
-def test_unknown_things_are_not_found() -> None:
+def test_unknown_names_are_reported_as_not_found() -> None:
     """An error inside the response; the stream goes on."""
     assert ask(file_containing_symbol="no.Such").error_response.error_code == errors.NOT_FOUND
     assert ask(file_by_filename="no.proto").error_response.error_code == errors.NOT_FOUND

@@ -39,7 +39,7 @@ def post(member: corum.Member, path: str, body: Any, **headers: str) -> tuple[in
 
 
 def test_a_call_ends_at_its_deadline(member: corum.Member) -> None:
-    """One that waits for a lock leaves the queue; a watch says why it ends."""
+    """A lock request leaves the queue, and a watch reports why it ends."""
     lock = {"name": "bA=="}
     status, (held,) = post(member, "/v3/lock/lock", lock)
     assert status == 200

@@ -34,7 +34,7 @@ def test_every_rpc_but_range_stream_has_a_path() -> None:
     assert gateway.find("/v3/kv/nope") is None
 
 
-def test_decode() -> None:
+def test_requests_are_decoded_by_the_protobuf_json_mapping() -> None:
     """Base64, enum names, 64-bit integers as strings, oneof members, proto and camelCase names."""
     body = {
         "compare": [{"key": b64(b"k"), "target": "CREATE", "createRevision": "0", "result": 2}],
@@ -112,7 +112,7 @@ def test_bad_json_is_an_invalid_argument(body: bytes) -> None:
 
 
 def test_a_oneof_accepts_at_most_one_member() -> None:
-    """Two are refused, null is none."""
+    """Two members are refused, and null counts as absent."""
     op = '{"requestPut":{"key":"YQ=="},"requestRange":%s}'
     txn = method("/v3/kv/txn")
     found = gateway.decode(txn, b'{"success":[%b]}' % (op % "null").encode())
@@ -128,7 +128,7 @@ def test_a_transaction_too_deep_for_python_fails_with_too_many_operations() -> N
         gateway.decode(method("/v3/kv/txn"), body)
 
 
-def test_encode() -> None:
+def test_responses_are_encoded_by_the_protobuf_json_mapping() -> None:
     """Proto names, strings for 64 bits, numbers for 32, base64, nothing for zero values."""
     response = rpc.RangeResponse(
         header=rpc.ResponseHeader(cluster_id=2**64 - 1, revision=5),
@@ -146,8 +146,8 @@ def test_encode() -> None:
     assert json.loads(found) == {"hash": 7, "hash_revision": "3"}
 
 
-def test_encode_enums_and_empty_messages() -> None:
-    """Names for known numbers, numbers for others; an empty message that is there is {}."""
+def test_enums_and_empty_messages_are_encoded() -> None:
+    """Known enum values become names, others numbers. An empty message that is set becomes {}."""
     alarm = rpc.AlarmResponse(
         alarms=[rpc.AlarmMember(memberID=1, alarm=rpc.CORRUPT), rpc.AlarmMember(alarm=9)],
         header=rpc.ResponseHeader(),
@@ -176,7 +176,7 @@ def test_json_round_trip(request: rpc.RangeRequest) -> None:
     assert json_messages.message(rpc.RangeRequest, found) == request
 
 
-def test_streams_are_lines() -> None:
+def test_streams_are_encoded_as_json_lines() -> None:
     """A bidirectional body holds one JSON value after the other; answers are result lines."""
     watch = method("/v3/watch")
     body = b'{"create_request":{"key":"Zm9v"}}\n{"progress_request":{}}'
@@ -190,7 +190,7 @@ def test_streams_are_lines() -> None:
 
 
 def test_error_format_since_etcd_3_6() -> None:
-    """code and message; in a stream under "error"."""
+    """An error has `code` and `message`; in a stream they are nested under "error"."""
     answer = gateway.failure(errors.OUT_OF_RANGE, "etcdserver: x", NEW)
     assert (answer.status, json.loads(answer.body)) == (
         400,
@@ -201,7 +201,7 @@ def test_error_format_since_etcd_3_6() -> None:
 
 
 def test_error_format_up_to_etcd_3_5() -> None:
-    """The text stands there twice; streams spell out the HTTP status; Canceled is 408."""
+    """The text appears twice, streams include the HTTP status, and Canceled maps to 408."""
     answer = gateway.failure(errors.OUT_OF_RANGE, "etcdserver: x", OLD)
     assert json.loads(answer.body) == {
         "error": "etcdserver: x",
@@ -214,8 +214,8 @@ def test_error_format_up_to_etcd_3_5() -> None:
     assert gateway.failure(errors.CANCELLED, "x", OLD).status == 408
 
 
-def test_refusals() -> None:
-    """Unknown paths and other verbs: JSON since 3.6, plain text before."""
+def test_unknown_paths_and_methods_are_refused() -> None:
+    """The body is JSON since etcd 3.6, and plain text before."""
     assert gateway.refusal("POST", "/v3/kv/put", NEW) is None
     unknown, verb = gateway.refusal("POST", "/v3/x", NEW), gateway.refusal("GET", "/v3/kv/put", NEW)
     assert unknown is not None
@@ -229,8 +229,8 @@ def test_refusals() -> None:
     assert (verb.status, verb.body) == (405, b"Method Not Allowed\n")
 
 
-def test_end_of_stream_without_a_message() -> None:
-    """The status is the error's; without an error there is no body, and since 3.6 no type."""
+def test_a_stream_without_a_message_ends_with_its_status() -> None:
+    """Without an error there is no body, and since etcd 3.6 no content type."""
     line = gateway.encode_failure(errors.USER_EMPTY.code, errors.USER_EMPTY.text, NEW)
     assert gateway.end_of_stream(3, line, NEW).status == 400
     assert gateway.end_of_stream(1, line, OLD).status == 408
@@ -243,19 +243,17 @@ def test_end_of_stream_without_a_message() -> None:
     ("timeout", "ns"),
     [("1S", 10**9), ("250m", 250 * 10**6), ("+1H", 3_600 * 10**9), ("", 0)],
 )
-def test_timeout(timeout: str, ns: int) -> None:
-    """gRPC's form of a duration."""
+def test_timeouts_are_parsed_in_the_grpc_format(timeout: str, ns: int) -> None:
     assert gateway.timeout_ns({"grpc-timeout": timeout}) == ns
 
 
 @pytest.mark.parametrize("timeout", ["abc", "5", "S", "1.5S", "5s"])
 def test_malformed_timeouts_are_refused(timeout: str) -> None:
-    """They are refused."""
     with pytest.raises(errors.EtcdError, match=f"invalid grpc-timeout: {timeout}"):
         gateway.timeout_ns({"grpc-timeout": timeout})
 
 
-def test_metadata() -> None:
+def test_headers_become_grpc_metadata() -> None:
     """`Authorization` and `Grpc-Metadata-*` become what a gRPC client would have sent."""
     assert gateway.metadata({}) == (None, None, None, None)
     assert gateway.metadata({"authorization": "a"}) == (None, "a", None, None)

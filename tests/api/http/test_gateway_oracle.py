@@ -1,7 +1,7 @@
-"""The gateway's mapping against Go etcd 3.5.1: its gateway's JSON, its gRPC port with our bytes.
+"""The gateway's JSON mapping, compared with that of Go etcd 3.5.1.
 
-For each request, Go's own gateway answers the JSON; then our `decode` makes the gRPC request from
-the same JSON, Go answers that, and our `encode` must give the same JSON again.
+Each JSON request first goes to Go's gateway. Then our `decode` converts it to a gRPC request, Go
+answers that, and our `encode` must produce the same JSON as Go's gateway.
 """
 
 import base64
@@ -116,7 +116,7 @@ def over_grpc(server: servers.Server, path: str, body: bytes) -> tuple[int, Any]
 def test_json_matches_go(
     go_server: servers.Server, path: str, request_json: dict[str, Any]
 ) -> None:
-    """Status and JSON are those of Go's gateway, volatile numbers apart."""
+    """Status and JSON equal those of Go's gateway, except for numbers that vary between calls."""
     body = json.dumps(request_json).encode()
     status, answer = go_server.http("POST", path, body)
     expected = status, masked(json.loads(answer))
@@ -125,16 +125,16 @@ def test_json_matches_go(
 
 
 @pytest.mark.parametrize("path", ["/v3/kv/nope", "/v3/", "/v3/kv/put/"])
-def test_unknown_paths(go_server: servers.Server, path: str) -> None:
-    """404 in the words of etcd up to 3.5."""
+def test_an_unknown_path_gets_404(go_server: servers.Server, path: str) -> None:
+    """The text is that of etcd up to 3.5."""
     status, body = go_server.http("POST", path, b"{}")
     ours = gateway.refusal("POST", path, EMULATED["3.5"])
     assert ours is not None
     assert (ours.status, ours.body) == (status, body)
 
 
-def test_wrong_verb(go_server: servers.Server) -> None:
-    """405 in the words of etcd up to 3.5."""
+def test_a_wrong_http_method_gets_405(go_server: servers.Server) -> None:
+    """The text is that of etcd up to 3.5."""
     status, body = go_server.http("GET", "/v3/kv/put")
     ours = gateway.refusal("GET", "/v3/kv/put", EMULATED["3.5"])
     assert ours is not None
@@ -155,7 +155,7 @@ def test_bad_json_is_refused_alike(go_server: servers.Server, body: bytes) -> No
     assert (ours.status, json.loads(ours.body)["code"]) == (status, json.loads(answer)["code"])
 
 
-def test_stream_lines(go_server: servers.Server) -> None:
+def test_a_stream_line_matches_go(go_server: servers.Server) -> None:
     """A keepalive of an unknown lease: one result line, the same JSON."""
     body = b'{"ID":"77"}'
     _, answer = go_server.http("POST", "/v3/lease/keepalive", body)

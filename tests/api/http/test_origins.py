@@ -1,4 +1,4 @@
-"""Web pages of others and a member: what their browsers are refused, and programs are not."""
+"""The origin policy: which requests are refused for browsers but allowed for other programs."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_only_cross_origin_pages_are_refused(
 
 
 def test_consoles_may_query_other_members_of_their_cluster(member: corum.Member) -> None:
-    """A page of another member, by whatever name of this machine it was opened."""
+    """Another member's console is allowed under any host name of this machine."""
     node = member._runtime.node
     other = json.loads(json.dumps(node.config.client_urls))[0].replace("127.0.0.1", "localhost")
     headers = {"Origin": other, "Host": "10.0.0.7:2379", "Accept-Language": "en"}
@@ -94,7 +94,7 @@ def test_consoles_may_query_other_members_of_their_cluster(member: corum.Member)
     [(("*",), True), (("http://evil.example:80",), True), (("http://a:1",), False)],
 )
 def test_cors_lists_the_allowed_origins(cors: tuple[str, ...], allowed: bool) -> None:
-    """With `*` all may, as in etcd; an origin on the list is told so."""
+    """`*` allows all origins, as in etcd. A listed origin is echoed in the response."""
     member = corum.Member()
     member._settings.http = Rules(cors=cors)
     with member:

@@ -43,8 +43,8 @@ class Prober:
         return answer
 
 
-def test_healthy() -> None:
-    """A linearizable read decides; 3.4's body has no reason."""
+def test_health_passes_after_a_linearizable_read() -> None:
+    """The body of etcd 3.4 has no `reason` field."""
     prober = Prober()
     answer = prober.get("/health")
     assert (answer.status, answer.body) == (200, b'{"health":"true","reason":""}')
@@ -74,8 +74,10 @@ def test_healthy() -> None:
         (WELL, {True: "x"}, "/health?serializable=true", "RANGE ERROR:x"),
     ],
 )
-def test_unhealthy(facts: status.Facts, errors: dict[bool, str], target: str, reason: str) -> None:
-    """503 and the first thing that is wrong: alarms, leader, read."""
+def test_health_fails_with_the_first_problem(
+    facts: status.Facts, errors: dict[bool, str], target: str, reason: str
+) -> None:
+    """The status is 503. The order of checks is alarms, leader, read."""
     prober = Prober(facts, errors)
     answer = prober.get(target)
     assert (answer.status, answer.body[-1:]) == (503, b"\n")
@@ -88,8 +90,7 @@ def test_a_local_read_probe_passes_without_a_leader() -> None:
     assert Prober(status.Facts((), False, False)).get("/health?serializable=true").status == 200
 
 
-def test_livez_and_readyz() -> None:
-    """ok; verbose lists the checks; a check can be asked for alone or left out."""
+def test_livez_and_readyz_can_list_select_and_exclude_checks() -> None:
     prober = Prober()
     assert prober.get("/livez").body == b"ok\n"
     assert prober.get("/readyz?verbose").body == (
@@ -104,8 +105,8 @@ def test_livez_and_readyz() -> None:
     assert 'etcd_server_healthcheck{name="serializable_read",type="livez"} 1' in text
 
 
-def test_not_ready() -> None:
-    """Each failing check says why; livez fails only for this member's own reads."""
+def test_failing_checks_report_their_cause() -> None:
+    """livez fails only if this member's own reads fail."""
     prober = Prober(status.Facts(("CORRUPT",), True, True), {False: "timed out"})
     answer = prober.get("/readyz")
     assert answer.status == 503
@@ -122,8 +123,7 @@ def test_not_ready() -> None:
     )
 
 
-def test_probe_names() -> None:
-    """Which paths are probes."""
+def test_probe_paths_are_recognized() -> None:
     assert [status.probe_named(p) for p in ("/health", "/livez/x", "/readyz", "/healthz", "/")] == [
         "health",
         "livez",
@@ -133,8 +133,8 @@ def test_probe_names() -> None:
     ]
 
 
-def test_version() -> None:
-    """storage since 3.6; unknown parts have words of their own."""
+def test_the_version_page_matches_etcd() -> None:
+    """`storage` appears since etcd 3.6. Unknown versions have placeholder texts."""
     new = json.loads(status.version("GET", EMULATED["3.7"], "3.7.0", None).body)
     assert new == {"etcdserver": "3.7.3", "etcdcluster": "3.7.0", "storage": "unknown"}
     old = json.loads(status.version("GET", EMULATED["3.5"], None, None).body)
@@ -169,7 +169,7 @@ def test_paths_are_cleaned(path: str, cleaned: str) -> None:
     assert clean_path(path) == cleaned
 
 
-def test_cors() -> None:
+def test_cors_allows_all_origins_or_the_listed_ones() -> None:
     """All origins by default; with a list only those on it."""
     assert ("access-control-allow-origin", "*") in cors_headers((), None)
     assert ("access-control-allow-origin", "*") in cors_headers(("*",), "http://a")
@@ -178,8 +178,8 @@ def test_cors() -> None:
     assert cors_headers(("http://a",), None) == ()
 
 
-def test_host_whitelist() -> None:
-    """A Host that is not on the list is refused with 421, whatever its port."""
+def test_a_host_outside_the_whitelist_gets_421() -> None:
+    """The port in the Host header is ignored."""
     assert host_refusal(("*",), "evil") is None
     assert host_refusal(("localhost", "::1"), "localhost:2379") is None
     assert host_refusal(("localhost", "::1"), "[::1]:2379") is None

@@ -29,7 +29,7 @@ def sent(opcode: int, data: bytes, *, final: bool = True, reserved: int = 0) -> 
     return head + mask + bytes(b ^ m for b, m in zip(data, mask * (size // 4 + 1), strict=False))
 
 
-def test_handshake_of_the_rfc() -> None:
+def test_the_handshake_matches_the_rfc_example() -> None:
     """RFC 6455 §1.3: the key of its example gets the answer of its example."""
     assert websocket.is_upgrade(HANDSHAKE)
     assert websocket.refusal("GET", HANDSHAKE) is None
@@ -42,13 +42,12 @@ def test_handshake_of_the_rfc() -> None:
 
 @pytest.mark.parametrize("name", ["connection", "upgrade"])
 def test_an_upgrade_needs_both_headers(name: str) -> None:
-    """Both headers must ask for it."""
     assert not websocket.is_upgrade({k: v for k, v in HANDSHAKE.items() if k != name})
     assert not websocket.is_upgrade(HANDSHAKE | {name: "h2c"})
 
 
-def test_refused_handshakes() -> None:
-    """Another verb, another version, a key that is none."""
+def test_invalid_handshakes_are_refused() -> None:
+    """The cases are a wrong method, a wrong version and an invalid key."""
     for verb, more, status in (
         ("POST", {}, 405),
         ("GET", {"sec-websocket-version": "12"}, 400),
@@ -62,7 +61,7 @@ def test_refused_handshakes() -> None:
         assert ("sec-websocket-version", "13") in answer.headers
 
 
-def test_token_in_a_subprotocol() -> None:
+def test_a_token_can_be_sent_as_a_subprotocol() -> None:
     """Browsers cannot send it otherwise; the answer names the scheme only."""
     asked = HANDSHAKE | {"sec-websocket-protocol": "Bearer, abc.5"}
     assert websocket.authorization(asked)["authorization"] == "Bearer abc.5"

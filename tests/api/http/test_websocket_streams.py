@@ -1,4 +1,4 @@
-"""The gateway's streams over websockets, as a foreign library for them and a raw socket see it."""
+"""The gateway's streams over websockets, tested with a third-party library and a raw socket."""
 
 import base64
 import contextlib
@@ -79,8 +79,8 @@ def test_watchers_can_be_added_while_events_are_read(member: corum.Member) -> No
         assert heard(wire)["result"]["watch_id"] == "1"
 
 
-def test_renewals(member: corum.Member) -> None:
-    """One answer each, on a socket that stays open."""
+def test_each_lease_renewal_gets_one_response(member: corum.Member) -> None:
+    """The socket stays open."""
     lease = post(member.endpoint, "/v3/lease/grant", {"TTL": 60})["ID"]
     with open_socket(member.endpoint, "/v3/lease/keepalive") as wire:
         for _ in range(3):
@@ -89,7 +89,7 @@ def test_renewals(member: corum.Member) -> None:
 
 
 def test_closing_the_socket_ends_the_watch(member: corum.Member) -> None:
-    """A watch whose socket is closed, in good order or not, is no more."""
+    """This holds for both clean and abrupt closes."""
     endpoint = member.endpoint.removeprefix("http://")
 
     def watchers() -> int:
@@ -115,7 +115,7 @@ def test_closing_the_socket_ends_the_watch(member: corum.Member) -> None:
 
 
 def test_a_malformed_message_ends_the_stream(member: corum.Member) -> None:
-    """With a line that says why, and a close."""
+    """The server sends an error line and then a close frame."""
     with open_socket(member.endpoint) as wire:
         wire.send("nonsense")
         error = heard(wire)
@@ -127,7 +127,6 @@ def test_a_malformed_message_ends_the_stream(member: corum.Member) -> None:
 
 
 def test_unary_and_unknown_paths_refuse_websockets(member: corum.Member) -> None:
-    """Calls that are no streams have no sockets; neither have paths that nobody serves."""
     for path, status in (("/v3/kv/range", 501), ("/v3/nope", 404), ("/nope", 404)):
         with pytest.raises(InvalidStatus) as refused:
             open_socket(member.endpoint, path)
@@ -197,7 +196,7 @@ def taken(wire: socket.socket, data: bytes) -> int:
 
 
 def test_a_client_that_does_not_read_gets_back_pressure(member: corum.Member) -> None:
-    """It is read no further than a little, and nobody else waits; when it reads, all is there."""
+    """The server stops reading from it and serves others. No message is lost."""
     wire = Raw(member.endpoint, sent(1, CREATE.encode()))
     wire.frame()
     puts = 12
@@ -270,7 +269,6 @@ def shown(frame: tuple[int, bytes]) -> Any:
 def test_frames_match_go_etcd(
     member: corum.Member, go_program: servers.Program, tmp_path: Path
 ) -> None:
-    """The same frames get the same frames."""
     with servers.running(go_program, tmp_path / "go") as go:
         assert answers(member.endpoint) == answers(go.endpoint)
 

@@ -139,7 +139,7 @@ def asked() -> Iterator[Asked]:
 
 @pytest.mark.parametrize("who", ALLOWED)
 def test_v2_access_matches_the_table(asked: Asked, who: str) -> None:
-    """401 for everything else, in the words of etcd's v2 API."""
+    """All other requests get 401 with the text of etcd's v2 API."""
     for group, routes in ROUTES.items():
         for verb, path, body in routes:
             status, told = asked.ask(verb, path, body, asked.callers[who])
@@ -149,14 +149,13 @@ def test_v2_access_matches_the_table(asked: Asked, who: str) -> None:
 
 
 def test_guests_have_no_permissions_while_v3_authentication_is_on(asked: Asked) -> None:
-    """Although the role that v2 gives them when it is enabled may read and write everything."""
+    """This holds even though v2's guest role may read and write everything by default."""
     status, told = asked.ask("GET", "/v2/auth/roles/guest", None, "Basic root:v2-root")
     assert (status, json.loads(told)["permissions"]["kv"]["write"]) == (200, ["/*"])
     assert asked.ask("PUT", "/v2/keys/pub/a", "value=3")[0] == 401
 
 
 def test_without_authentication_v2_needs_no_login() -> None:
-    """Clusters that live without users notice nothing."""
     with corum.Member() as member:
         asked = Asked.__new__(Asked)
         asked.member = member

@@ -1,7 +1,7 @@
-"""The v2 keys API over HTTP, ours beside Go etcd 3.5.1: statuses, headers and bodies.
+"""The v2 keys API of corum and Go etcd 3.5.1: statuses, headers and bodies are compared.
 
-Both get the same bytes. Masked: times, ids, and Raft's index and term; order of children counts
-only where it was asked for. What differs on purpose is named in `KNOWN`.
+Both get the same bytes. Times, ids, and Raft's index and term are masked. The order of children
+matters only in sorted requests. `KNOWN` lists the intended differences.
 """
 
 import http.client
@@ -240,7 +240,6 @@ ACCEPTED: list[list[Ask]] = [
 
 @pytest.mark.parametrize("talk", ACCEPTED, ids=lambda talk: f"{talk[0][0]} {talk[0][1][:40]}")
 def test_a_conversation_matches_go(two: Two, talk: list[Ask]) -> None:
-    """Every answer of it."""
     for ask in talk:
         two.same(*ask)
 
@@ -249,7 +248,7 @@ def test_a_conversation_matches_go(two: Two, talk: list[Ask]) -> None:
     "kind", [FORM + "; charset=utf-8", "text/plain", "multipart/form-data", ""]
 )
 def test_only_form_bodies_supply_parameters(two: Two, kind: str) -> None:
-    """Only a form's fields count, whatever stands behind its type."""
+    """Parameters after the media type in Content-Type make no difference."""
     two.same("PUT", "/v2/keys/k", "value=1", kind)
 
 
@@ -295,7 +294,7 @@ def filled(ask: Ask, index: int) -> Ask:
 
 
 def test_generated_conversations_match_go(two: Two, long: bool) -> None:
-    """A small tree under thousands of requests, sensible and not: never another answer."""
+    """Thousands of valid and invalid requests on a small tree all get the same answers."""
     examples = 400 if long else 15
 
     @settings(max_examples=examples, deadline=None, phases=(Phase.generate, Phase.explicit))

@@ -1,5 +1,4 @@
-"""The v2 API when things go wrong around it: members that die or are too new, clients that go or
-do not read."""
+"""The v2 API with crashed or incompatible members, and with disconnected or slow clients."""
 
 import http.client
 import json
@@ -74,8 +73,10 @@ def rss_kib(server: Server) -> int:
 
 
 def test_a_wait_outlives_the_leader(cluster: Cluster, our_program: Program) -> None:
-    """A follower's client waits on while another leader is found, and hears of the next change;
-    the dead leader's client sees its answer end, and resumes elsewhere by index."""
+    """A wait at a follower continues through the election and gets the next change.
+
+    A wait at the dead leader ends, and its client resumes at another member by index.
+    """
     for name in ("a", "b", "c"):
         cluster.add(our_program, name)
     cluster.start(["a", "b", "c"])
@@ -111,8 +112,10 @@ def test_disconnected_waiters_are_removed(our_server: Server) -> None:
 def test_v2_writes_are_refused_if_they_would_crash_a_go_member(
     cluster: Cluster, our_program: Program
 ) -> None:
-    """With a Go etcd from 3.6 on among the members, v2 writes are refused and say why: from the
-    first one on, and while it is down; v3 goes on."""
+    """If a member is Go etcd 3.6 or later, v2 writes are refused with the reason.
+
+    This starts with the first write and also holds while that member is down. v3 keeps working.
+    """
     newest = servers.go_newest()
     if newest is None:
         pytest.skip("the newest Go etcd is not built")
@@ -145,7 +148,7 @@ def test_v2_writes_are_refused_if_they_would_crash_a_go_member(
 def test_a_very_deep_path_accepted_by_go_etcd_is_applied_and_saved(
     cluster: Cluster, our_program: Program, go_program: Program
 ) -> None:
-    """Ours carry it out, show all of it as Go does, save it and start again with it."""
+    """corum members apply it, return it as Go does, save it and restart with it."""
     https = free_port()
     go = cluster.add(go_program, "g", "--enable-v2", "--auto-tls")
     go.flags = [*go.flags, f"--listen-client-urls={go.client_url},https://127.0.0.1:{https}"]
@@ -197,7 +200,7 @@ def refused(server: Server, why: str) -> None:
 def test_a_slow_client_does_not_fill_the_proxys_memory(
     our_server: Server, our_program: Program, tmp_path: Path
 ) -> None:
-    """A big answer waits at the member, not in the proxy, and comes whole in the end."""
+    """The member buffers a large response, not the proxy, and the response arrives complete."""
     size, count = 200_000, 300
     for number in range(count):
         assert put(our_server, f"/big/{number}", "v" * size)[0] == 201

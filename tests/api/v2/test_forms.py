@@ -80,8 +80,8 @@ def test_parameters_are_validated_in_etcds_order() -> None:
     ]
 
 
-def test_a_plain_read() -> None:
-    """Nothing asked is nothing wanted; HEAD reads as GET does."""
+def test_a_plain_read_has_default_options() -> None:
+    """HEAD is parsed like GET."""
     for verb in ("GET", "HEAD"):
         found = wanted(verb=verb)
         assert (found.request.method, found.request.path) == ("QGET", "/1/k")
@@ -90,7 +90,6 @@ def test_a_plain_read() -> None:
 
 
 def test_all_parameters_are_parsed() -> None:
-    """Each parameter arrives where it belongs."""
     found = wanted("wait=true&waitIndex=7&recursive=1&sorted=T&quorum=true&stream=TRUE&dir=t")
     assert (found.wait, found.since, found.quorum, found.stream) == (True, 7, True, True)
     assert (found.request.recursive, found.request.sorted, found.request.dir) == (True, True, True)
@@ -105,7 +104,7 @@ def test_all_parameters_are_parsed() -> None:
 
 @pytest.mark.parametrize(("text", "value"), [("true", True), ("0", False), ("F", False)])
 def test_prev_exist_has_three_states(text: str, value: bool) -> None:
-    """Absent does not ask."""
+    """An absent `prevExist` sets no condition."""
     assert wanted(f"prevExist={text}", "PUT").request.prev_exist is value
     assert wanted("", "PUT").request.prev_exist is None
 
@@ -123,7 +122,7 @@ def test_body_parameters_override_the_query() -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])
 @pytest.mark.parametrize("end", ["", "\n", " \r\n", "\n \n"])
 def test_a_form_saved_by_an_editor_is_accepted(encoding: str, end: str) -> None:
-    """`curl --data-binary @form.txt`: the mark and the last line end are the editor's."""
+    """With `curl --data-binary @form.txt`, the byte-order mark and final newline are ignored."""
     found = wanted(verb="PUT", body=f"value=Café+\n%0A&ttl=5{end}".encode(encoding))
     assert (found.request.val, found.request.expiration_ns) == ("Café \n\n", NOW_NS + 5 * NS_PER_S)
 
@@ -147,5 +146,5 @@ def test_a_form_in_a_code_page_is_refused() -> None:
     ],
 )
 def test_keys_get_the_internal_prefix(path: str, key: str) -> None:
-    """Escapes are undone, the rest is kept."""
+    """Percent escapes are decoded, and the rest is unchanged."""
     assert wanted(path=path).request.path == key

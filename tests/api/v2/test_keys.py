@@ -50,8 +50,8 @@ def v2(member: corum.Member) -> Iterator[Http]:
     client.connection.close()
 
 
-def test_set_get_delete(v2: Http) -> None:
-    """201 for what is new, 200 for what was there; the previous node is told."""
+def test_keys_can_be_set_read_and_deleted(v2: Http) -> None:
+    """A new key gets 201 and an existing one 200, with the previous node in the response."""
     status, event = v2.ask("PUT", "/k", value="1")
     assert (status, event["action"], event["node"]["value"]) == (201, "set", "1")
     status, event = v2.ask("PUT", "/k", value="2")
@@ -96,7 +96,7 @@ def test_a_wait_for_a_past_index_is_answered_at_once(v2: Http) -> None:
 
 
 def test_a_wait_ends_with_the_next_event(v2: Http, member: corum.Member) -> None:
-    """The head of the answer comes at once, the event when it happens."""
+    """The response headers come at once, and the event when it happens."""
     waiting = Http(member.endpoint)
     answer = waiting.send("GET", "/k?wait=true")
     assert answer.status == 200
@@ -106,7 +106,7 @@ def test_a_wait_ends_with_the_next_event(v2: Http, member: corum.Member) -> None
 
 
 def test_a_quorum_read_does_not_grow_the_log(v2: Http) -> None:
-    """Same answer, from what was confirmed to be the newest; the log does not grow of it."""
+    """It returns the same response as a plain read, after confirming that the member is current."""
     before = v2.send("PUT", "/k", value="1")
     before.read()
     for verb in ("GET", "HEAD"):
@@ -168,10 +168,10 @@ REFUSED = [  # verb, path, form, status, code, message, cause
     REFUSED,
     ids=[str(row[4]) for row in REFUSED],
 )
-def test_refusals(
+def test_errors_have_the_documented_status_code_message_and_cause(
     v2: Http, verb: str, path: str, form: Any, status: int, code: int, message: str, cause: str
 ) -> None:
-    """Status, code, message and cause of errors.md; the body ends with a newline."""
+    """The reference is errors.md. The body ends with a newline."""
     v2.ask("PUT", "/k", value="1")
     v2.ask("PUT", "/d/inside", value="1")
     answer = v2.send(verb, path, **form)
@@ -184,7 +184,7 @@ def test_refusals(
 
 
 def test_waiting_for_a_cleared_index_returns_error_401(v2: Http) -> None:
-    """A thousand events are kept; who asks for older ones is told so (401)."""
+    """The history keeps 1,000 events."""
     _, event = v2.ask("PUT", "/k", value="0")
     index = event["node"]["modifiedIndex"]
     for number in range(1_001):
@@ -195,14 +195,13 @@ def test_waiting_for_a_cleared_index_returns_error_401(v2: Http) -> None:
 
 
 def test_unsupported_verbs_get_405_with_the_allowed_ones(v2: Http) -> None:
-    """405 with what would do."""
     answer = v2.send("PATCH", "/k")
     answer.read()
     assert answer.status == 405
     assert answer.getheader("Allow") == "HEAD,GET,PUT,POST,DELETE"
 
 
-def test_the_host_in_a_target_is_not_part_of_the_path(v2: Http) -> None:
+def test_the_host_in_an_absolute_url_is_not_part_of_the_path(v2: Http) -> None:
     """Clients behind a proxy name the whole URL."""
     v2.ask("PUT", "/k", value="1")
     v2.connection.request("GET", "http://somebody:1/v2/keys/k?quorum=true")
@@ -252,7 +251,7 @@ def test_a_quorum_read_ignores_the_wait_parameter(v2: Http) -> None:
 
 
 def test_a_member_survives_an_undialable_peer_url() -> None:
-    """Such a member may be added; the others must not die of it."""
+    """Adding such a member is allowed, and must not crash the others."""
     with corum.Member() as lone:
         lone_http = Http(lone.endpoint)
         body = b'{"peerURLs": ["http://a:99999"]}'
@@ -268,7 +267,7 @@ def test_a_member_survives_an_undialable_peer_url() -> None:
 
 
 def test_allowed_origins_get_cors_headers() -> None:
-    """--cors: who is on the list is named back, others get no such header."""
+    """--cors echoes a listed origin. Other origins get no CORS header."""
     member = corum.Member()
     member._settings.http = Rules(cors=("http://a.com:80",))
     with member:

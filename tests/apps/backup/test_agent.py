@@ -294,7 +294,7 @@ def test_a_store_that_loses_its_files_gets_a_new_snapshot(
     assert restore(log)[0] == cluster_keys(client)
 
 
-def test_a_time_while_no_agent_ran_is_restored_with_a_warning(
+def test_a_restore_to_a_time_without_a_running_agent_warns(
     client: Client, store: Path, log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     catch_up(log, client)

@@ -155,7 +155,7 @@ def test_verify_removes_its_progress_bar_before_the_result(original: Path) -> No
     assert shown.endswith(b"can be restored\r\n")
 
 
-def test_the_bar_ends_full_after_a_step_with_nothing_to_do() -> None:
+def test_the_progress_bar_reaches_100_percent_after_an_empty_step() -> None:
     script = (
         "from corum.cli.progress import progress_bar\nwith progress_bar() as f: f('Step', 0, 0)"
     )

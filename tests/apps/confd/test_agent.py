@@ -1,4 +1,4 @@
-"""Files follow the keys: nothing missed, nothing rendered twice, whatever happens to etcd."""
+"""Files follow the keys through etcd's failures, without missed changes or repeated renders."""
 
 from __future__ import annotations
 
@@ -93,7 +93,6 @@ def client(endpoint: str) -> Iterator[corum.Client]:
 def test_a_change_renders_only_the_files_that_read_the_key(
     files: Files, endpoint: str, client: corum.Client
 ) -> None:
-    """Each change reaches those that read the key, and the others rest."""
     client.put("/a/x", "1")
     with files.watched(V3Source(corum.Client(endpoint))):
         until(lambda: files.newest("a") == "1 -" and files.newest("b") == "- -")
@@ -149,7 +148,7 @@ class Scripted:
 def test_keys_are_reread_after_a_compaction_or_outage(
     files: Files, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Compacted, or etcd away: everything is read again, and watched from there."""
+    """The agent rereads all keys and watches from that revision."""
     monkeypatch.setattr(schedule, "RETRY_MIN_NS", 1_000_000)
     source = Scripted(
         SourceError("away"),
@@ -168,7 +167,7 @@ def test_keys_are_reread_after_a_compaction_or_outage(
 
 
 def test_without_a_watch_the_agent_polls(files: Files) -> None:
-    """And conf.d is to be read again in between."""
+    """The agent also rereads conf.d between polls."""
     one, two = Snapshot(5, {"/a/x": "1"}), Snapshot(6, {"/a/x": "2"})
     source = Scripted(one, SourceError("away"), two, two)
     agent = Agent(files.resources, source, files.reconciler)
@@ -181,7 +180,7 @@ def test_without_a_watch_the_agent_polls(files: Files) -> None:
 def test_a_compacted_revision_ends_a_watch_with_an_error(
     endpoint: str, client: corum.Client
 ) -> None:
-    """Which is what the agent begins anew for."""
+    """This error makes the agent start again."""
     for number in range(3):
         revision = client.put("/a/x", str(number)).header.revision
     client.compact(revision)
@@ -194,7 +193,7 @@ def test_a_compacted_revision_ends_a_watch_with_an_error(
 
 
 def test_a_denied_resource_does_not_block_the_others(files: Files) -> None:
-    """One resource is refused and says what it needs; when it is allowed, it follows, too."""
+    """The refused resource names the missing permission, and is rendered once that is granted."""
     with corum.Member() as member, corum.Client(member.endpoint) as client:
         client.auth.add_user("root", "r")
         client.auth.add_role("root")

@@ -1,4 +1,4 @@
-"""`corum confd` as scripts, services and people who had confd before use it."""
+"""`corum confd` as used by scripts, services and former users of confd."""
 
 from __future__ import annotations
 
@@ -79,8 +79,8 @@ def test_onetime_mode_reports_its_result_in_the_exit_status(etc: Etc) -> None:
     assert etc.run("-onetime").exit_code == 1
 
 
-def test_settings_from_flags_environment_and_file(etc: Etc) -> None:
-    """In this order, under confd's names."""
+def test_flags_override_the_environment_and_the_file(etc: Etc) -> None:
+    """The order of precedence is flags, environment, file. The names are confd's."""
     file = etc.folder / "confd.toml"
     file.write_text('prefix = "/none"\nlog-level = "error"\nnoop = true\ntable = "x"\n')
     words = ("-onetime", "-config-file", str(file))
@@ -154,14 +154,14 @@ def test_backend_etcd_reads_the_v2_api(etc: Etc) -> None:
     ],
 )
 def test_bad_input_exits_with_an_error_message(etc: Etc, words: tuple[str, ...], said: str) -> None:
-    """With what was given, and a status that scripts see."""
+    """The message quotes the input, and the exit status reports the failure."""
     found = etc.run("-onetime", *words)
     assert found.exit_code in (1, 2)
     assert said in found.output
 
 
 def test_one_bad_resource_does_not_affect_the_others(etc: Etc) -> None:
-    """They are rendered; the status is 1 all the same."""
+    """The others are rendered, but the exit status is 1."""
     (etc.folder / "conf.d" / "bad.toml").write_text("[template]\n")
     found = etc.run("-onetime")
     assert found.exit_code == 1
@@ -172,7 +172,6 @@ def test_one_bad_resource_does_not_affect_the_others(etc: Etc) -> None:
 def test_onetime_mode_does_not_wait_for_an_unreachable_etcd(
     etc: Etc, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Once means once."""
     monkeypatch.setitem(corum.Client.__init__.__kwdefaults__, "timeout_s", 0.2)
     etc.endpoint = f"127.0.0.1:{free_port()}"
     found = etc.run("-onetime")
@@ -182,7 +181,7 @@ def test_onetime_mode_does_not_wait_for_an_unreachable_etcd(
 
 
 def test_members_are_found_by_srv_records(monkeypatch: pytest.MonkeyPatch) -> None:
-    """confd's record of a domain, else etcd's own; the one that is asked for in any case."""
+    """confd's record is tried first, then etcd's. An explicitly named record always wins."""
     asked: list[str] = []
 
     def resolve(name: str, kind: str) -> list[SimpleNamespace]:
@@ -220,7 +219,7 @@ def test_the_v2_backend_falls_back_to_v3_without_a_v2_api(
 @pytest.mark.process
 @pytest.mark.compat
 @pytest.mark.slow
-def test_certificates_for_both_apis(etc: Etc, go_program: servers.Program) -> None:
+def test_client_certificates_work_with_both_apis(etc: Etc, go_program: servers.Program) -> None:
     """Go etcd demands them; confd's flags name the files."""
     authority = Authority(etc.folder, "ca")
     cert, key = authority.issue("client", "client")

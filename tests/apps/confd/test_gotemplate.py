@@ -1,6 +1,6 @@
-"""Templates give what Go's text/template and confd's functions gave for them (`golden`).
+"""Templates give the recorded output of Go's text/template and confd's functions (`golden`).
 
-`ours` in a line is where we say it better than Go, or as confd's documentation has it.
+A case has an `ours` field where corum has a better message or follows confd's documentation.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ def test_template_functions_match_confd() -> None:
 @pytest.mark.compat
 @pytest.mark.long
 def test_the_golden_file_matches_go() -> None:
-    """The golden file is what the Go beside us makes of its templates."""
+    """The installed Go produces the golden file from its templates."""
     if shutil.which("go") is None:
         pytest.skip("Go is not installed")
     before = (GOLDEN / "templates.jsonl").read_text("utf-8")
@@ -131,13 +131,13 @@ def test_the_golden_file_matches_go() -> None:
     ],
 )
 def test_endless_nesting_is_an_error(text: str) -> None:
-    """Not a crash: what a template can nest is bounded."""
+    """The nesting depth is limited, so the process does not crash."""
     with pytest.raises(TemplateError, match=r"within each other|maximum template depth"):
         Template("t", text, {}).render()
 
 
 def test_the_deepest_allowed_nesting_renders() -> None:
-    """Blocks and parentheses up to the limit fit Python's stack, also in templates at theirs."""
+    """Blocks and parentheses at their limit fit Python's stack, even in the deepest template."""
     deep = "{{with 1}}" * 24 + "{{" + "(" * 24 + "len $" + ")" * 24 + "}}" + "{{end}}" * 24
     text = '{{define "x"}}{{if $}}{{template "x" (slice $ 1)}}{{end}}{{end}}{{template "x" $}}'
     assert Template("t", deep, {}).render("abc") == "3"

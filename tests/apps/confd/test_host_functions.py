@@ -14,21 +14,20 @@ def rendered(text: str) -> str:
     return Template("t", text, host_functions.FUNCTIONS).render()
 
 
-def test_addresses() -> None:
-    """Literal ones are their own; what is no name has none."""
+def test_address_literals_resolve_to_themselves_and_invalid_names_to_nothing() -> None:
     assert rendered('{{lookupIP "127.0.0.1"}}{{lookupIPV4 "127.0.0.1"}}') == "[127.0.0.1]" * 2
     assert rendered('{{lookupIPV6 "127.0.0.1"}}{{lookupIP "a..b"}}{{lookupIP "\\x00"}}') == "[]" * 3
 
 
 @pytest.mark.skipif(not Path("/sys/class/net/lo").exists(), reason="no interface lo")
-def test_interfaces() -> None:
-    """By name; an unknown one has no address."""
+def test_interface_addresses_are_found_by_name() -> None:
+    """An unknown interface has no address."""
     text = '{{lookupIfaceIPV4 "lo"}} {{lookupIfaceIPV4 "none"}}{{lookupIfaceIPV6 "none"}}'
     assert rendered(text) == "127.0.0.1 "
 
 
-def test_services(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Sorted, so that a DNS server that shuffles its answers changes no file."""
+def test_srv_records_are_sorted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A DNS server that shuffles its answers must not change a file."""
 
     def resolve(name: str, kind: str) -> list[SimpleNamespace]:
         if name != "_etcd._tcp.example.com":
@@ -41,8 +40,10 @@ def test_services(monkeypatch: pytest.MonkeyPatch) -> None:
     assert rendered('{{lookupSRV "none" "tcp" "example.com"}}') == "[]"
 
 
-def test_environment_files_and_clock(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """An empty variable counts as none."""
+def test_templates_can_read_the_environment_files_and_the_clock(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """An empty variable counts as unset."""
     monkeypatch.setenv("CORUM_TEST", "x")
     monkeypatch.setenv("CORUM_EMPTY", "")
     assert rendered('{{getenv "CORUM_TEST"}}{{getenv "CORUM_EMPTY" "y"}}') == "xy"

@@ -1,4 +1,4 @@
-"""One resource on the disk: files change whole, after their check, and only when they differ."""
+"""A resource's file is replaced atomically, after its check, and only if it differs."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def test_a_failed_check_leaves_the_old_file(place: Place, caplog: pytest.LogCapt
 
 
 def test_a_failed_reload_is_retried(place: Place) -> None:
-    """The file is in its place by then; the next time the command runs again, and then no more."""
+    """The file is already installed. The command runs again in the next round, and then no more."""
     command = f"test -e {place.folder}/ready && echo >> {place.reloads}"
     assert place.keep({"/a/name": "x"}, reload_cmd=command) is None
     assert place.dest.read_text() == "name = x\n"
@@ -143,26 +143,28 @@ def test_resources_with_one_reload_command_reload_once(place: Place) -> None:
 
 
 def test_a_hanging_command_is_killed(place: Place, caplog: pytest.LogCaptureFixture) -> None:
-    """With all that it started, after the resource's own time."""
+    """The command and its children are killed after the resource's timeout."""
     options = {"check_cmd": "echo begun; sleep 1000", "check_cmd_timeout": "100ms"}
     assert place.keep({"/a/name": "x"}, **options) is None
     assert "took longer than 0.1 s and was killed" in caplog.text
 
 
 def test_a_daemon_started_by_a_reload_is_not_waited_for(place: Place) -> None:
-    """Though it holds on to the output that it was given."""
+    """This holds even if the daemon keeps the command's output pipe open."""
     assert place.keep({"/a/name": "x"}, reload_cmd="sleep 3 & echo $!") is True
 
 
 def test_reload_commands_keep_their_shell_braces(place: Place) -> None:
-    """Braces of its own stay; only the two names are filled in."""
+    """Only the two placeholders are substituted."""
     command = f"echo '{{{{.Name}}}}' {{{{ .dest }}}} > {place.reloads}"
     assert place.keep({"/a/name": "x"}, reload_cmd=command)
     assert place.reloads.read_text() == f"{{{{.Name}}}} {place.dest}\n"
 
 
-def test_noop_shows_and_changes_nothing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """With the difference, if wanted."""
+def test_noop_mode_reports_changes_without_making_them(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """It prints the diff on request."""
     place = Place(tmp_path, noop=True, diff=True)
     place.dest.write_text("name = old\n")
     caplog.set_level(logging.INFO, "corum.confd")
@@ -221,7 +223,7 @@ def test_a_mount_in_a_directory_that_is_read_only(
 
 
 def test_one_template_renders_a_file_per_name(place: Place) -> None:
-    """And takes those away whose names have gone; one reload for all."""
+    """Files whose names have disappeared are deleted. The reload command runs once for all."""
     place.write("a.tmpl", '{{.}} is {{getv (printf "/a/sites/%s/host" .)}}\n')
     dest = str(place.dest.parent / "{{.}}.conf")
     options = {"dest": dest, "each": "/a/sites", "prune": True}
@@ -244,7 +246,7 @@ def test_names_with_shell_metacharacters_make_no_files(
 
 
 def test_templates_include_others(place: Place, caplog: pytest.LogCaptureFixture) -> None:
-    """Below the directory of templates, and not in circles."""
+    """Included files must be in the template directory, and cycles are refused."""
     place.write("a.tmpl", 'a{{include "part.tmpl" 3}}c\n')
     place.write("part.tmpl", '{{.}}{{getv "/a/name"}}')
     assert place.keep({"/a/name": "x"})
@@ -280,7 +282,7 @@ def test_output_is_validated_against_output_format(
 def test_jinja_templates_have_the_same_functions(
     place: Place, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Chosen by the name of the template; what is missing is an error with its line."""
+    """The file name selects Jinja. An undefined value is an error with its line number."""
     pytest.importorskip("jinja2")
     text = "{% for kv in gets('/a/*') %}{{ base(kv.Key) }}={{ kv.Value|upper }}\n{% endfor %}"
     place.write("a.conf.j2", text)
@@ -297,7 +299,7 @@ def test_jinja_templates_have_the_same_functions(
 def test_errors_give_the_location_and_a_remedy(
     place: Place, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A key that the resource does not ask for, a template that is not there, a directory."""
+    """The cases are a key outside the resource's keys, a missing template and a directory."""
     place.write("a.tmpl", 'one\n  {{getv "/b"}}')
     assert place.keep({}) is None
     assert "a.tmpl:2:4" in caplog.text
@@ -344,7 +346,7 @@ def test_template_encodings_are_handled(
 
 
 def test_numbers_from_json_are_numbers_in_jinja(place: Place) -> None:
-    """They print as they were written, count, and compare."""
+    """They print as written, and support arithmetic and comparison."""
     pytest.importorskip("jinja2")
     place.write(
         "a.j2",

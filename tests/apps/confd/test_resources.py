@@ -8,7 +8,7 @@ LEAST = '[template]\nsrc = "a.tmpl"\ndest = "/etc/a"\nkeys = ["/a"]\n'
 
 
 def test_all_confd_resource_fields_are_read() -> None:
-    """Its own example, with names in any case and the prefix of the resource."""
+    """Uses confd's own example, with case-insensitive names and a resource prefix."""
     text = """
 [Template]
 Src = "nginx.conf.tmpl"
@@ -36,7 +36,7 @@ def test_the_global_prefix_overrides_the_resource_prefix() -> None:
 
 
 def test_omitted_fields_default_to_none() -> None:
-    """Mode and owner are then those that the file has; unknown names are told."""
+    """The file then keeps its mode and owner. Unknown fields are reported."""
     found, unknown = parse_resource("a.toml", LEAST + 'uid = -1\nbackend = "x"\n')
     assert (found.mode, found.uid, found.gid) == (None, None, None)
     assert unknown == ["backend"]

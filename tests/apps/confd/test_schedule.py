@@ -1,4 +1,4 @@
-"""When resources are rendered: soon after a change, together, and less and less after failures."""
+"""Scheduling of renders: short delays after a change, batching, and backoff after failures."""
 
 from random import Random
 
@@ -29,7 +29,7 @@ def started(spacing_ns: int = 0, debounce_ns: int = 0) -> Schedule:
 
 
 def test_a_change_schedules_the_resources_that_read_its_key() -> None:
-    """After a moment in which more may come."""
+    """A short delay lets further changes arrive."""
     schedule = started()
     schedule.changed(["/a/x"], 6, LATER)
     assert schedule.next_ns() == LATER + GATHER_NS
@@ -42,9 +42,9 @@ def test_a_change_schedules_the_resources_that_read_its_key() -> None:
 
 
 def test_resources_with_one_reload_command_are_due_together() -> None:
-    """One transaction may have changed the keys of both, and shall reload once.
+    """One transaction may change the keys of both, and should cause one reload.
 
-    Not those that want a pause of their own, nor commands that name their own file.
+    Exceptions are resources with their own delay and commands that name their own file.
     """
     command = "systemctl reload web"
     resources = [
@@ -65,7 +65,7 @@ def test_resources_with_one_reload_command_are_due_together() -> None:
 
 
 def test_an_already_rendered_change_schedules_no_render() -> None:
-    """It came while the range was read, whose revision is newer."""
+    """The change arrived during a range read at a newer revision."""
     schedule = started()
     schedule.changed(["/a/x", "/b"], 5, LATER)
     schedule.changed(["/ab", "/c"], 9, LATER)
@@ -85,7 +85,7 @@ def test_rendering_is_rate_limited_under_constant_changes() -> None:
 
 
 def test_a_resource_can_set_longer_delays() -> None:
-    """Between renderings, or until its keys have rested."""
+    """It can set a minimum interval between renders, or wait until its keys stop changing."""
     schedule = started(spacing_ns=LATER)
     schedule.changed(["/a"], 6, SPACING_NS)
     assert schedule.next_ns() == LATER
@@ -96,7 +96,7 @@ def test_a_resource_can_set_longer_delays() -> None:
 
 
 def test_failures_back_off_but_changes_render_immediately() -> None:
-    """The pause doubles up to its limit; a success begins anew."""
+    """The delay doubles up to its limit, and a success resets it."""
     schedule, rng, now, pauses = started(), Random(1), LATER, list[int]()
     for _ in range(12):
         pauses.append(schedule.failed("a", 6, now, rng))

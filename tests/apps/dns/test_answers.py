@@ -78,7 +78,7 @@ def test_alias_loops_terminate() -> None:
 
 
 def test_branching_aliases_are_cut_off_in_time() -> None:
-    """Twenty names, each an alias of the next twenty times: 20 to the tenth ways."""
+    """Twenty names that each have twenty aliases to the next give 20 to the tenth paths."""
     web = {
         f"i{i}.n{n}.skydns.local": {"host": f"n{n + 1}.skydns.local"}
         for n in range(20)
@@ -104,7 +104,10 @@ def test_external_names_are_resolved_once_and_reused() -> None:
 
 
 def test_an_unresolvable_alias_fails_the_query() -> None:
-    """The alias alone would say that there is no address. With one more service it is enough."""
+    """The alias alone would wrongly imply that there is no address.
+
+    One other service avoids that.
+    """
     gone = {Question(dns.name.from_text("gone.example"), A): None}
     record_set = record_set_of({"a.web.skydns.local": {"host": "gone.example"}})
     found = ask(record_set, "web.skydns.local", "A", gone)
@@ -190,7 +193,7 @@ def test_target_strip_removes_labels_from_the_generated_name() -> None:
     assert str(ask(record_set, "y.skydns.local", "SRV").answer[0].data).endswith(" y.skydns.local.")
 
 
-def test_mail_text_and_name_servers() -> None:
+def test_mx_txt_and_ns_records_are_served() -> None:
     record_set = record_set_of(
         {
             "a.mail.skydns.local": {"host": "mx.skydns.local", "priority": 5, "mail": True},
@@ -266,7 +269,7 @@ def test_no_stored_value_crashes_a_lookup(told: list[dict[str, Any]], host: str)
 
 
 def test_groups_keep_services_apart() -> None:
-    """CoreDNS's own examples: the shortest key with a group decides, equals that differ do not."""
+    """In CoreDNS's examples, the shortest key with a group decides, unless such keys disagree."""
     one, two = {"host": "10.0.0.1"}, {"host": "10.0.0.2"}
     for first, second, found in (("g1", "g1", 2), ("g1", "", 2), ("g1", "g2", 1)):
         services = {

@@ -1,4 +1,4 @@
-"""A Go etcd cluster finds itself by the SRV records that another etcd holds."""
+"""A Go etcd cluster bootstraps from SRV records that are stored in another etcd."""
 
 import re
 import shutil

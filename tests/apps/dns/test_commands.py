@@ -1,4 +1,4 @@
-"""`corum dns register`, `unregister` and `list`, and what they say when they cannot."""
+"""`corum dns register`, `unregister` and `list`, and their error messages."""
 
 import signal
 import subprocess

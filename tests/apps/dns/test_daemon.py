@@ -1,4 +1,4 @@
-"""The whole name server beside an etcd: by UDP and TCP, with others' help, while etcd is away."""
+"""The name server with a real etcd: UDP, TCP, forwarding and etcd outages."""
 
 import contextlib
 import json
@@ -97,7 +97,7 @@ def test_answers_follow_added_and_removed_services(member: corum.Member) -> None
             until(lambda: not addresses())
 
 
-def test_instances_of_the_discovery_recipe(member: corum.Member) -> None:
+def test_instances_of_the_discovery_recipe_get_srv_records(member: corum.Member) -> None:
     with (
         corum.Client(member.endpoint) as client,
         corum.recipes.Session(client) as session,
@@ -133,7 +133,7 @@ def test_queries_for_other_zones_are_forwarded(member: corum.Member) -> None:
 
 
 def test_queries_are_answered_during_an_etcd_outage(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And it follows the next etcd at that address, though its revisions begin anew."""
+    """The server then follows a new etcd at the same address, whose revisions start again."""
     monkeypatch.setattr(following, "PROBE_S", 0.1)
     monkeypatch.setattr(following, "RETRY_S", 0.01)
     url = f"http://{HOST}:{free_port()}"
@@ -156,7 +156,7 @@ def test_queries_are_answered_during_an_etcd_outage(monkeypatch: pytest.MonkeyPa
 
 
 def test_queries_fail_until_the_records_are_loaded() -> None:
-    """So that clients ask another server; the metrics tell it, too."""
+    """The failure makes clients ask another server. The metrics show this state too."""
     url = f"http://{HOST}:{free_port()}"
     with listening(url, "skydns.local") as served:
         asked = dns.message.make_query("web.skydns.local", "A")
@@ -172,7 +172,7 @@ def test_queries_fail_until_the_records_are_loaded() -> None:
 def test_excess_connections_and_queries_are_refused(
     member: corum.Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Connections by TCP, and questions that wait for other servers."""
+    """The limits apply to TCP connections and to queries that wait for an upstream server."""
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 2)
     monkeypatch.setattr(server, "WAITING_MAX", 0)
     asked = dns.message.make_query("skydns.local", "SOA")

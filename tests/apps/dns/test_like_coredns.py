@@ -1,4 +1,4 @@
-"""The answers of CoreDNS 1.15.0, recorded (`record_coredns.py`), and where ours are better."""
+"""Comparison with answers recorded from CoreDNS 1.15.0 (`record_coredns.py`), and exceptions."""
 
 import json
 from pathlib import Path

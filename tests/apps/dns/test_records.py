@@ -53,7 +53,7 @@ def test_a_bad_value_is_reported_and_other_values_are_loaded() -> None:
     assert (len(record_set), record_set.below("/skydns")) == (0, [])
 
 
-def test_addresses() -> None:
+def test_ip_addresses_are_normalized_and_other_hosts_are_not_addresses() -> None:
     for told, found in (
         ("10.0.0.1", "10.0.0.1"),
         ("FD00:0::1", "fd00::1"),
@@ -64,8 +64,8 @@ def test_addresses() -> None:
         assert address_of(told) == found
 
 
-def test_where_services_are_written() -> None:
-    """An address gets a label of its own, an alias is all that its name has."""
+def test_an_address_gets_its_own_key_and_an_alias_the_key_of_its_name() -> None:
+    """An alias must be the only record of its name."""
     name = zones()[0]
     for host, port, key in (
         ("10.0.0.1", None, "/skydns/local/skydns/10-0-0-1"),
@@ -119,7 +119,7 @@ def test_the_record_set_matches_the_keys(batches: list[dict[str, bool]]) -> None
             assert [service.key for service in record_set.below(path)] == expected
 
 
-def test_many_at_once() -> None:
+def test_a_large_batch_of_changes_stays_sorted() -> None:
     record_set = RecordSet(ROOT)
     keys = [f"/skydns/{n}" for n in range(SORT_AT_ONCE + 5)]
     record_set.apply([change(key, {}) for key in keys])

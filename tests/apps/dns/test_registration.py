@@ -1,4 +1,4 @@
-"""`corum dns register` stays registered, whatever becomes of etcd."""
+"""`corum dns register` keeps its registration through failures of etcd."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""Bytes for bytes: what clients send, and what they are sent."""
+"""DNS queries and replies in wire format."""
 
 import asyncio
 import random
@@ -37,7 +37,7 @@ def query(name: str, rdtype: str = "A", **options: int) -> bytes:
 
 
 def test_the_case_of_a_question_is_kept(replies: Replies) -> None:
-    """Also where an answer of before is used again; resolvers check it."""
+    """This also holds for a cached answer, because resolvers check the case."""
     for name in ("web.SkyDNS.local.", "WEB.skydns.LOCAL.", "web.skydns.local.") * (ORDERS + 1):
         asked = query(name)
         answer = told(replies, asked)
@@ -46,7 +46,7 @@ def test_the_case_of_a_question_is_kept(replies: Replies) -> None:
 
 
 def test_a_cached_answer_equals_a_fresh_one(replies: Replies) -> None:
-    """With and without EDNS, with options, of any size: the second time as the first."""
+    """This holds with and without EDNS, with options, and for any size."""
     for options in ({}, {"use_edns": 0, "payload": 600}, {"use_edns": 0, "payload": 4096}):
         for rdtype in ("A", "SRV", "TXT"):
             asked = query("a.web.skydns.local", rdtype, **options)
@@ -56,7 +56,7 @@ def test_a_cached_answer_equals_a_fresh_one(replies: Replies) -> None:
 
 
 def test_edns_cookies_do_not_affect_the_cache(replies: Replies) -> None:
-    """Cookies are new in each query; they are not answered with (RFC 7873 §5.2.1)."""
+    """Each query has a new cookie, and the reply has none (RFC 7873 §5.2.1)."""
     plain = query("web.skydns.local", use_edns=0)
     for number in range(KEPT_MAX // 100):
         cookie = b"\0\x0a\0\x08" + number.to_bytes(8)
@@ -92,7 +92,7 @@ def test_changes_are_answered_at_once() -> None:
 
 
 def test_long_answers_are_truncated(replies: Replies) -> None:
-    """To what the client takes, with what fits; by TCP all comes."""
+    """A UDP reply has the records that fit the client's limit. A TCP reply has all."""
     for options, limit in (({}, 512), ({"use_edns": 0, "payload": 65_000}, EDNS_BYTES)):
         asked = query("many.skydns.local", **options)
         answer = replies.at_once(asked, tcp=False)
@@ -105,7 +105,7 @@ def test_long_answers_are_truncated(replies: Replies) -> None:
 
 
 def test_invalid_queries_are_refused(replies: Replies) -> None:
-    """Refused with the code that says why; what might be an answer gets none."""
+    """The rcode gives the reason. A message that may be a response gets no reply."""
     good = query("web.skydns.local", use_edns=0)
     update = dns.message.make_query("web.skydns.local", "A")
     update.set_opcode(dns.opcode.NOTIFY)
@@ -161,7 +161,7 @@ def test_a_query_fails_when_no_upstream_answers() -> None:
 
 
 def test_the_next_server_is_asked_after_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A failure is an answer only if nobody does better; a denial always is."""
+    """A server failure is returned only if no upstream does better. A negative answer is final."""
     first, second = ("192.0.2.1", 53), ("192.0.2.2", 53)
     rcodes = {first: dns.rcode.SERVFAIL, second: dns.rcode.NOERROR}
     asked: list[upstream.Address] = []

@@ -1,6 +1,7 @@
-"""Each test causes a trouble, follows doctor's steps, and finds the trouble gone and the data kept.
+"""Each test causes a problem, follows doctor's advice, and checks the repair and the data.
 
-Printed lines run in the shell in which doctor ran. The tests do by hand what the comments say.
+The printed commands run in the shell in which doctor ran. The tests themselves perform the steps
+that doctor prints as comments.
 """
 
 from __future__ import annotations

@@ -161,7 +161,7 @@ def test_a_wrong_password_and_an_isolated_member_are_not_reported_as_lost_quorum
     assert {one.topic for one in findings(*refused, answer(3, leader=0))} == {"login"}
 
 
-def test_writes_between_two_questions_are_no_lag() -> None:
+def test_writes_between_two_status_requests_are_not_reported_as_lag() -> None:
     later = answer(2, index=20_000), answer(3, index=20_000)
     assert findings(answer(1), *later) == []
     assert "lag" in {one.topic for one in findings(answer(1, leader=0), *later)}

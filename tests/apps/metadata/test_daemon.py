@@ -106,9 +106,8 @@ def test_x_forwarded_for_is_used_only_when_enabled(client: corum.Client) -> None
         assert behind.get("/self/me", host="10.0.0.1, 10.0.0.2") == "B"
 
 
-def test_waiting_for_a_change(client: corum.Client) -> None:
-    """Only a change of the requested path ends the wait. A client that has missed a change gets it
-    at once."""
+def test_a_wait_ends_when_its_path_changes(client: corum.Client) -> None:
+    """Only a change of the requested path ends the wait. A missed change is returned at once."""
     with serving(client.endpoints[0]) as served:
         served.manage("PUT", "/v1/mapping", {HOST: {"node": "/nodes/1"}})
         served.manage("PUT", "/v1/data/nodes", {"1": {"name": "a"}, "2": {"name": "b"}})
@@ -137,7 +136,7 @@ def test_a_disconnect_ends_the_wait(client: corum.Client) -> None:
 
 
 def test_all_data_can_be_deleted(client: corum.Client) -> None:
-    """Also names that others begin with stay; Metad's own keys are no data."""
+    """Names that only share a prefix with the deleted one stay, and so do Metad's own keys."""
     with serving(client.endpoints[0]) as served:
         data = {"a": {"b": "1", "c": "2"}, "ab": "3"}
         rules = {HOST: [{"path": "/", "mode": 1}]}
@@ -158,8 +157,8 @@ def test_all_data_can_be_deleted(client: corum.Client) -> None:
         assert not len(client.range("\0", from_key=True))
 
 
-def test_rules_are_shown_in_every_form(client: corum.Client) -> None:
-    """Metad has no text for them."""
+def test_rules_are_shown_in_every_format(client: corum.Client) -> None:
+    """Metad itself has no text format for rules."""
     with serving(client.endpoints[0]) as served:
         rules = {HOST: [{"path": "/a", "mode": 1}, {"path": "/a/b", "mode": 0}]}
         assert served.manage("PUT", "/v1/rule", rules)[0] == 200
@@ -200,7 +199,7 @@ def test_invalid_requests_are_reported(
 
 
 def test_reads_work_during_an_etcd_outage(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Reading; who writes is told."""
+    """Writes get an error."""
     monkeypatch.setattr(following, "PROBE_S", 0.1)
     url = f"http://{HOST}:{free_port()}"
     first = corum.Member(client_url=url).start()
@@ -233,7 +232,7 @@ def test_reads_work_during_an_etcd_outage(monkeypatch: pytest.MonkeyPatch) -> No
 def test_web_pages_cannot_change_the_metadata(
     served: Served, headers: dict[str, str], status: int
 ) -> None:
-    """The service holds a login to etcd, and a browser asks whatever any page tells it to."""
+    """The service is logged in to etcd, and any web page can make a browser send it requests."""
     port = http.client.HTTPConnection(HOST, served.manage_port, timeout=20)
     port.request("PUT", "/v1/data", '{"a": "A"}', headers)
     assert port.getresponse().status == status
@@ -241,7 +240,7 @@ def test_web_pages_cannot_change_the_metadata(
 
 
 def test_dns_rebinding_is_refused(served: Served) -> None:
-    """Its name was pointed here, so that for the browser it is of our origin."""
+    """The attacker's name resolves to this service, so the browser treats it as same-origin."""
     port = http.client.HTTPConnection(HOST, served.port, timeout=20)
     for headers, status in (({"Accept-Language": "en"}, 421), ({}, 404)):
         port.request("GET", "/self", None, {"Host": "evil.example:8080", **headers})

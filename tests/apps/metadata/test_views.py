@@ -1,4 +1,4 @@
-"""Keys as a tree, what may be seen of it, and the forms in which it is told."""
+"""The tree of keys, its access rules and its output formats."""
 
 import json
 from typing import Any
@@ -26,7 +26,7 @@ def world_of(data: dict[str, str], rules: list[tuple[str, int]]) -> Trees:
 @settings(max_examples=60)
 @given(st.lists(st.tuples(PATHS, st.booleans()), max_size=20))
 def test_the_tree_matches_a_dict_model(steps: list[tuple[str, bool]]) -> None:
-    """Compared with a dict; a value below which others lie does not show until they go."""
+    """A value whose key also has children is hidden until the children are deleted."""
     tree, model = Node(), dict[str, str]()
     for number, (path, is_put) in enumerate(steps):
         if is_put:
@@ -43,8 +43,8 @@ def test_the_tree_matches_a_dict_model(steps: list[tuple[str, bool]]) -> None:
     assert flat(view_of(tree).read() or {}) == shown
 
 
-def test_the_rules_of_the_guide() -> None:
-    """Metad's own example: exact names before any name, deep paths before shallow ones."""
+def test_access_rules_follow_metads_precedence() -> None:
+    """In Metad's own example, exact names beat wildcards, and deep paths beat shallow ones."""
     data = {f"/clusters/cl-{n}/{key}": "x" for n in (1, 2) for key in ("env/a", "size")}
     rules = [("/", 0), ("/clusters", 1), ("/clusters/*/env", 0), ("/clusters/cl-1", 1)]
     found = world_of({**data, "/other": "y"}, rules).root("host", ())
@@ -72,7 +72,7 @@ def test_json_becomes_keys(told: Any, keys: dict[str, str]) -> None:
 
 
 def test_excessive_nesting_is_refused() -> None:
-    """Rather than written and never shown."""
+    """Otherwise the data would be written but could never be shown."""
     deep = "[" * (DEPTH_MAX + 2) + "]" * (DEPTH_MAX + 2)
     with pytest.raises(BadRequest, match="levels"):
         keys_of(json.loads(deep))
@@ -95,7 +95,7 @@ def test_excessive_nesting_is_refused() -> None:
         ({"b": "/c"}, "10.0.0.1/a", None),
     ],
 )
-def test_mappings(told: Any, path: str, why: str | None) -> None:
+def test_mappings_are_validated(told: Any, path: str, why: str | None) -> None:
     if why is None:
         check_mapping(told, parts_of(path))
         return

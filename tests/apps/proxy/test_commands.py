@@ -42,12 +42,14 @@ def refused(capsys: pytest.CaptureFixture[str], *words: str) -> str:
         ("grpc-proxy --cert-file=x", "KeyFile and CertFile must both be present[key: , cert: x]"),
     ],
 )
-def test_wrong_flags(capsys: pytest.CaptureFixture[str], flags: str, complaint: str) -> None:
+def test_invalid_flags_are_reported(
+    capsys: pytest.CaptureFixture[str], flags: str, complaint: str
+) -> None:
     name, *given = flags.split()
     assert refused(capsys, name, "start", *given) == complaint
 
 
-def test_a_certificate_with_a_name_is_refused(
+def test_a_proxy_certificate_with_a_common_name_is_refused(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     """Members would take every client of the proxy for that user."""
@@ -79,8 +81,8 @@ def answers(records: dict[str, list[tuple[int, int, int, str]]]) -> Any:
     return resolve
 
 
-def test_members_from_dns(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Insecure ones only when they are accepted; without any record the domain is wrong."""
+def test_members_are_discovered_by_srv_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Insecure members are used only if allowed. A domain without records is an error."""
     import dns.resolver
 
     records = {"_etcd-client-x._tcp.example.com": [(2, 0, 2379, "b"), (1, 5, 2379, "a")]}
@@ -106,7 +108,7 @@ def test_members_from_dns(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.process
 @pytest.mark.slow
-def test_tls_on_both_sides_and_a_gateway(
+def test_tls_works_through_a_proxy_and_a_gateway(
     go_program: Program, our_program: Program, go_tools: Path, tmp_path: Path
 ) -> None:
     """etcdctl ─TLS▶ proxy ─TLS▶ gateway ─▶ etcd; each ends by the signal it gets."""

@@ -1,4 +1,4 @@
-"""Our gRPC proxy when members go and come, watchers are many or slow, and keys have a prefix."""
+"""The gRPC proxy with member restarts, many or slow watchers, and namespaces."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_a_watch_of_compacted_history_ends(client: Client) -> None:
 def test_a_client_that_does_not_read_uses_bounded_memory_and_misses_nothing(
     proxy: Proxy, client: Client
 ) -> None:
-    """Far more than is held for a client goes past it; then it reads all of it."""
+    """The events far exceed the client's buffer in the proxy, and the client still gets all."""
     value, puts = bytes(1 << 20), 100
     create = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=b"big"))
     with grpc.insecure_channel(proxy.endpoint) as channel:
@@ -114,7 +114,7 @@ def test_a_client_that_does_not_read_uses_bounded_memory_and_misses_nothing(
 def test_serializable_ranges_are_served_from_the_cache(
     etcd: Server, proxy: Proxy, client: Client
 ) -> None:
-    """Until somebody writes through it, even behind its back."""
+    """A write through the proxy invalidates the entry; a write that bypasses it does not."""
     request = rpc.RangeRequest(key=b"cached", serializable=True)
     client.call("KV/Put", rpc.PutRequest(key=b"cached", value=b"1"))
     assert client.call("KV/Range", request).kvs[0].value == b"1"
@@ -129,7 +129,7 @@ def test_serializable_ranges_are_served_from_the_cache(
 def test_a_member_restart_is_invisible_to_clients(
     go_program: Program, our_program: Program, tmp_path: Path
 ) -> None:
-    """Watches go on where they were, renewals and reads wait; a write's fate may be unknown."""
+    """Watches resume, and renewals and reads wait. The outcome of a write may be unknown."""
     with (
         running(go_program, tmp_path / "etcd") as member,
         proxying(our_program, tmp_path / "proxy", member) as proxy,

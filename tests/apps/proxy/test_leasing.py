@@ -1,4 +1,4 @@
-"""A value that is told without asking is the newest, whatever overtakes what on its way."""
+"""A value from the leasing cache is current, in any order of requests and responses."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_ownership_is_released_on_request(leasing: Leasing) -> None:
 
 
 def test_a_late_response_does_not_restore_released_ownership(leasing: Leasing) -> None:
-    """We asked before we heard that somebody wants it, and are answered before it is deleted."""
+    """The request is sent before the revocation arrives, and answered before the deletion."""
     late = leasing.plan_read(ASKED, KEY, 0)
     own(leasing, b"old", 10)
     wanted_back(leasing)
@@ -104,7 +104,7 @@ def test_a_late_response_does_not_restore_released_ownership(leasing: Leasing) -
 
 
 def test_keys_with_leases_are_not_cached(leasing: Leasing) -> None:
-    """It would vanish without a write."""
+    """Such a key can expire without a write."""
     plan = leasing.plan_read(ASKED, KEY, 0)
     answer(leasing, plan, 10, rpc.ResponseOp(response_range=value(b"x", lease=5)))
     assert known(leasing) is None

@@ -1,4 +1,4 @@
-"""Below a prefix, everything looks as if there were nothing else."""
+"""A namespace looks like a whole keyspace to its clients."""
 
 from __future__ import annotations
 

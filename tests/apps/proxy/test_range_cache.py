@@ -36,7 +36,7 @@ ranges = st.tuples(st.sampled_from(KEYS), st.sampled_from(ENDS)).filter(
 @settings(max_examples=100, suppress_health_check=list(HealthCheck))
 @given(asked=st.lists(ranges, max_size=12), changed=st.lists(ranges, max_size=4))
 def test_writes_invalidate_all_overlapping_ranges(asked: list, changed: list) -> None:
-    """Against the definition: two ranges concern each other when they share a key."""
+    """Compares with the definition: two ranges overlap if they share a key."""
     cache = RangeCache()
     for key, end in asked:
         cache.add(ask(key, end), b"x", 1)

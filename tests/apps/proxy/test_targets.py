@@ -19,7 +19,7 @@ def test_members_without_weight_take_turns() -> None:
 
 
 def test_traffic_is_proportional_to_weights() -> None:
-    """Also the last one's, which Go's gateway never asks."""
+    """This includes the last target, which Go's gateway never selects."""
     found = chosen(Target("a", 1, weight=1), Target("b", 1, weight=3))
     assert 0.22 < found["a"] / 4_000 < 0.28
 

@@ -1,4 +1,4 @@
-"""The gateway passes on every byte, however slow or sudden the two ends are."""
+"""The gateway forwards every byte, even if an end is slow or closes abruptly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Watchers that share watches see what they would see alone. etcd is our own WatchHub here."""
+"""Watchers that share an upstream watch get the same events as with their own.
+
+The tests use corum's WatchHub as the upstream server.
+"""
 
 from __future__ import annotations
 
@@ -211,7 +214,7 @@ def test_refusals_match_etcd(world: World) -> None:
 
 
 def test_requests_are_answered_in_their_order(world: World) -> None:
-    """etcd's word on the second creation comes first."""
+    """The upstream response to the second creation arrives first."""
     sharing = world.sharing
     wanted = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=b"a"))
     first, second = sharing.request(10, wanted), sharing.request(10, wanted)

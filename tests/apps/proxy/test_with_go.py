@@ -1,4 +1,4 @@
-"""Through our proxy and through Go's, before servers of the same kind: the same answers."""
+"""corum's proxy and Go's proxy give the same answers in front of equal servers."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def put(key: bytes, value: bytes = b"v", **more: Any) -> rpc.RequestOp:
 
 
 def test_key_requests_match_the_go_proxy(both: Both) -> None:
-    """Twice each range: the second may come from the cache."""
+    """Each range is requested twice, because the second response may come from the cache."""
     for n in range(4):
         both.same("KV/Put", rpc.PutRequest(key=b"k%d" % n, value=b"v", prev_kv=True))
     for asked in (
@@ -127,7 +127,7 @@ def test_leases_match_the_go_proxy(both: Both) -> None:
 
 
 def test_watches_match_the_go_proxy(both: Both) -> None:
-    """From now, from a revision, filtered, with what was before; until it is cancelled."""
+    """Covers current and past start revisions, filters, previous values and cancellation."""
     base = both.same("KV/Put", rpc.PutRequest(key=b"w", value=b"0"))["header"]["revision"]
     found = []
     for client in both.clients:
@@ -195,7 +195,10 @@ def test_http_pages_match_the_go_proxy(both: Both) -> None:
 
 
 def test_permissions_match_the_go_proxy(both: Both) -> None:
-    """Users are the servers'; tokens pass. Watching asks for permission, too."""
+    """The proxy forwards tokens to the servers, which have the users.
+
+    Watches need permission too.
+    """
     for client in both.clients:
         for name, request in (
             ("UserAdd", rpc.AuthUserAddRequest(name="root", password="r")),
@@ -234,8 +237,8 @@ def _first_watch_answer(client: Client) -> Any:
         return answer if isinstance(answer, Refused) else (answer.watch_id, answer.canceled)
 
 
-def test_wrong_flags(go_program: Program, our_program: Program) -> None:
-    """The same help and, word for word, the same complaints and exit codes."""
+def test_help_and_flag_errors_match_the_go_proxy(go_program: Program, our_program: Program) -> None:
+    """The exit codes match too."""
     for words in (
         "gateway start --help",
         "gateway start --endpoints=127.0.0.1:23790",

@@ -56,20 +56,19 @@ def hash_of(content: dict[bytes, list[tuple[bytes, bytes]]]) -> int:
         ("go-3.5.1-deep.db", 30440336),
     ],
 )
-def test_everything_is_read(tmp_path: Path, name: str, hash_: int) -> None:
+def test_all_rows_of_a_go_database_are_read(tmp_path: Path, name: str, hash_: int) -> None:
     """The hash over all rows is the one that Go's etcdutl prints for the file."""
     assert hash_of(read_all(put(tmp_path, golden(name)))) == hash_
 
 
-def test_buckets_of_a_small_database(tmp_path: Path) -> None:
-    """Inline buckets, empty ones, and one with a page of its own."""
+def test_inline_empty_and_paged_buckets_are_read(tmp_path: Path) -> None:
     content = read_all(put(tmp_path, golden("go-3.5.1-small.db")))
     assert {name.decode(): len(rows) for name, rows in content.items()} == ROWS_SMALL
     meta = dict(content[b"meta"])
     assert schema.from_u64(meta[schema.CONSISTENT_INDEX]) == 30
 
 
-def test_values_over_several_pages(tmp_path: Path) -> None:
+def test_values_in_overflow_pages_are_read(tmp_path: Path) -> None:
     """A value of 9000 bytes lies in overflow pages; `get` finds it through two branch levels."""
     path = put(tmp_path, golden("go-3.5.1-deep.db"))
     with Database(path) as database:
@@ -104,8 +103,8 @@ def test_one_damaged_meta_page_is_tolerated(tmp_path: Path) -> None:
             assert database.page_bytes == PAGE
 
 
-def test_no_valid_meta_page(tmp_path: Path) -> None:
-    """Both checksums wrong: etcd's words for a file that is no database."""
+def test_a_file_without_a_valid_meta_page_is_refused(tmp_path: Path) -> None:
+    """If both checksums are wrong, the error is etcd's for an invalid database."""
     content = patched(golden("go-3.5.1-small.db"), 40, b"\xff")
     content = patched(content, PAGE + 40, b"\xff")
     with pytest.raises(BboltError, match=r"invalid database: .* has no valid meta page"):
@@ -113,13 +112,13 @@ def test_no_valid_meta_page(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 100, 1023])
-def test_file_too_small(tmp_path: Path, size: int) -> None:
+def test_a_tiny_file_is_refused(tmp_path: Path, size: int) -> None:
     """An empty or tiny file is refused before it is mapped."""
     with pytest.raises(BboltError, match=f"invalid database: .* has only {size} bytes"):
         Database(put(tmp_path, bytes(size)))
 
 
-def test_cut_off_file(tmp_path: Path) -> None:
+def test_a_truncated_file_is_refused(tmp_path: Path) -> None:
     """A download that ended early: fewer bytes than the meta page promises."""
     content = golden("go-3.5.1-small.db")
     with pytest.raises(BboltError, match="has 40000 bytes, should have 53248"):
@@ -148,7 +147,7 @@ HEADER = struct.Struct("<QHHI")
 def test_damaged_page_headers_are_reported(
     tmp_path: Path, header: tuple[int | None, int, int, int], text: str
 ) -> None:
-    """Pages have no checksum: what makes no sense is refused with the page's number."""
+    """Pages have no checksum, so an implausible header is refused with the page number."""
     content = golden("go-3.5.1-small.db")
     at = root_page(content)
     number, *rest = header
@@ -158,7 +157,7 @@ def test_damaged_page_headers_are_reported(
         read_all(path)
 
 
-def test_element_outside_its_page(tmp_path: Path) -> None:
+def test_an_element_outside_its_page_is_refused(tmp_path: Path) -> None:
     """A length that reaches over the page's end does not read its neighbour."""
     content = golden("go-3.5.1-small.db")
     at = root_page(content) + 16 + 12
@@ -168,7 +167,6 @@ def test_element_outside_its_page(tmp_path: Path) -> None:
 
 
 def test_a_page_cycle_is_an_error(tmp_path: Path) -> None:
-    """A cycle of pages ends in an error."""
     content = golden("go-3.5.1-small.db")
     at = root_page(content)
     page = HEADER.pack(at // PAGE, 1, 2, 0) + 2 * struct.pack("<IIQ", 32, 0, at // PAGE)
@@ -177,7 +175,7 @@ def test_a_page_cycle_is_an_error(tmp_path: Path) -> None:
         read_all(path)
 
 
-def test_keys_out_of_order(tmp_path: Path) -> None:
+def test_keys_out_of_order_are_refused(tmp_path: Path) -> None:
     """A changed key is noticed where it breaks the order."""
     content = golden("go-3.5.1-deep.db")
     key = (300).to_bytes(8, "big") + b"_" + bytes(8)

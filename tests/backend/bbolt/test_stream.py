@@ -1,4 +1,4 @@
-"""A database read while it arrives: all of it, nothing but it, and in whatever pieces."""
+"""Reading a database as a stream, in chunks of any size, and refusing incomplete ones."""
 
 import random
 from collections.abc import Sequence
@@ -61,12 +61,12 @@ def taken(data: bytes, piece: int) -> dict[bytes, Rows]:
 
 @pytest.mark.parametrize("piece", [1_000, PAGE_BYTES, 65_537, 1 << 24])
 def test_all_rows_come_in_order(piece: int) -> None:
-    """However the bytes are cut."""
+    """The chunk boundaries do not matter."""
     assert taken(image(buckets()), piece) == buckets()
 
 
 def test_a_marked_file_is_still_a_valid_database(tmp_path: Path) -> None:
-    """The mark is where bbolt does not look."""
+    """The marker is in bytes that bbolt ignores."""
     write_database(tmp_path / "db", Image([source(*one) for one in buckets().items()]))
     with Database(tmp_path / "db") as database:
         found = {
@@ -76,7 +76,7 @@ def test_a_marked_file_is_still_a_valid_database(tmp_path: Path) -> None:
 
 
 def test_other_files_have_no_marker() -> None:
-    """Without it, with a damaged one, and with one that claims more than page 0 holds."""
+    """The cases are no marker, a damaged one, and one whose length exceeds page 0."""
     head = bytearray(image(buckets())[:HEAD_BYTES])
     assert spans_of(bytes(head)) is not None
     for at in (1_024, 1_060):
@@ -89,7 +89,7 @@ def test_other_files_have_no_marker() -> None:
 
 
 def test_a_truncated_or_extended_stream_is_refused() -> None:
-    """Cut anywhere, by a page or by a byte, or continued."""
+    """The stream is short by a page or a byte, or has extra bytes."""
     data = image(buckets())
     for end in (PAGE_BYTES, len(data) // 2, len(data) - PAGE_BYTES, len(data) - 1):
         with pytest.raises(BboltError):

@@ -54,12 +54,12 @@ def test_rows_round_trip(tmp_path: Path) -> None:
     assert list(found.items()) == [(b"a", []), (b"key", rows), (b"meta", meta)]
 
 
-def test_no_bucket_at_all(tmp_path: Path) -> None:
+def test_a_database_without_buckets_is_valid(tmp_path: Path) -> None:
     """The smallest database: two metas and an empty catalog."""
     assert written(tmp_path / "db") == {}
 
 
-def test_go_database_written_again(tmp_path: Path) -> None:
+def test_a_go_database_round_trips(tmp_path: Path) -> None:
     """A database of Go's etcd that corum has read and written again has the same content."""
     before = tmp_path / "go"
     before.write_bytes(golden("go-3.5.1-deep.db"))
@@ -100,7 +100,7 @@ def test_no_branch_has_a_single_child(key_bytes: list[int]) -> None:
 
 
 def test_tree_of_three_levels_is_balanced(tmp_path: Path) -> None:
-    """All leaves at one depth, branches full but for the last ones."""
+    """All leaves have the same depth, and all branches except the last ones are full."""
     rows = revisions(60_000, value_bytes=30)
     write_database(tmp_path / "db", Image([source(b"key", rows, 1000)]))
     with Database(tmp_path / "db") as database:
@@ -150,7 +150,7 @@ def test_saved_snapshot_has_a_trailer(tmp_path: Path) -> None:
 
 
 @pytest.mark.compat
-def test_go_checks_our_file(go_tools: Path, tmp_path: Path) -> None:
+def test_go_computes_the_same_hash_for_our_copy(go_tools: Path, tmp_path: Path) -> None:
     """Go's etcdutl computes the same hash for our copy as for its own file."""
     ours, theirs = tmp_path / "ours.db", tmp_path / "theirs.db"
     theirs.write_bytes(golden("go-3.5.1-deep.db"))

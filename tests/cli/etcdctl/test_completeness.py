@@ -26,7 +26,7 @@ def _help(tool: Path, *words: str) -> str:
 
 
 def test_all_commands_and_flags_of_go_etcdctl_exist(go_tools: Path) -> None:
-    """From the help of etcdctl 3.5.1, its commands and theirs."""
+    """The list comes from the help of etcdctl 3.5.1, including subcommands."""
     tool = go_tools / "etcdctl"
     listed = _help(tool).partition("COMMANDS:")[2].partition("OPTIONS:")[0]
     commands = [line.strip().split("\t")[0].split() for line in listed.splitlines() if line.strip()]
@@ -41,7 +41,7 @@ def test_all_commands_and_flags_of_go_etcdctl_exist(go_tools: Path) -> None:
 
 
 def test_root_help_lists_every_command() -> None:
-    """Also those below a noun, one line each."""
+    """Subcommands are listed too, one per line."""
     page = help_text([PROGRAM])
     for words in ("auth enable", "lease keep-alive", "put", "check perf", "downgrade cancel"):
         assert re.search(rf"^\t{words} ", page, re.M), words
@@ -49,14 +49,14 @@ def test_root_help_lists_every_command() -> None:
 
 @pytest.mark.parametrize("shell", completion.SHELLS)
 def test_completion_scripts_name_the_commands(shell: str) -> None:
-    """A script for each shell, with commands below nouns and flags."""
+    """The script for each shell has the subcommands and flags."""
     script = completion.script(PROGRAM, shell)
     assert "keep-alive" in script
     assert "print-value-only" in script
 
 
-def test_bash_completes(tmp_path: Path) -> None:
-    """The script in a real bash: sub-commands of a noun, flags of a command."""
+def test_bash_completes_subcommands_and_flags(tmp_path: Path) -> None:
+    """The script runs in a real bash."""
     path = tmp_path / "script"
     ask = 'COMP_CWORD=2; _etcdctl_complete; echo "${COMPREPLY[@]}"\n'
     tries = f"COMP_WORDS=(etcdctl lease k); {ask}COMP_WORDS=(etcdctl get --pri); {ask}"

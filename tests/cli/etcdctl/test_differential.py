@@ -1,4 +1,4 @@
-"""The same command lines to Go's etcdctl 3.5.1 and ours: output, complaints, exit status."""
+"""Go's etcdctl 3.5.1 and ours are compared on stdout, stderr and exit status."""
 
 import sys
 from pathlib import Path
@@ -389,7 +389,6 @@ COMPLAINTS = [
     ],
 )
 def test_output_matches_go_etcdctl(steps: list[Step], tmp_path: Path, go_tools: Path) -> None:
-    """Every line gets the same output, complaint and exit status from both."""
     go, ours = both(tmp_path, go_tools, steps)
     differing = [
         f"{' '.join(g.words)}\n  go   {g.status} {g.out!r} {g.err!r}\n"

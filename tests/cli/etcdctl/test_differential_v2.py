@@ -161,7 +161,6 @@ USERS = [
     ],
 )
 def test_output_matches_go_etcdctl(steps: list[Step], tmp_path: Path, go_tools: Path) -> None:
-    """Every line gets the same output, complaint and exit status from both."""
     go, ours = both(tmp_path, go_tools, steps, api="2")
     differing = [
         f"{' '.join(g.words)}\n  go   {g.status} {g.out!r} {g.err!r}\n"

@@ -40,16 +40,17 @@ FLAGS = (
         (["--limit=1", "--limit=2"], "limit", 2),
     ],
 )
-def test_ways_to_give_a_flag(words: list[str], name: str, value: object) -> None:
-    """Every spelling that pflag takes."""
+def test_all_flag_spellings_of_pflag_are_accepted(
+    words: list[str], name: str, value: object
+) -> None:
     values, rest, _ = parse(FLAGS, words)
     assert dict(values.shown())[name] == values.flag(name).shown(value)  # type: ignore[union-attr,arg-type]
     assert rest == []
     assert name in values.changed
 
 
-def test_flags_between_arguments_and_the_separator() -> None:
-    """`--` ends the flags; how many arguments stood before it is told."""
+def test_flags_may_stand_between_arguments_until_the_separator() -> None:
+    """`--` ends the flags, and the parser reports how many arguments precede it."""
     values, rest, dash = parse(FLAGS, ["a", "--limit", "1", "b", "-", "--", "--prefix", "c"])
     assert (rest, dash) == (["a", "b", "-", "--prefix", "c"], 3)
     assert not values.boolean("prefix")
@@ -85,7 +86,6 @@ def test_flags_between_arguments_and_the_separator() -> None:
     ],
 )
 def test_flag_errors_match_pflag(words: list[str], complaint: str) -> None:
-    """pflag's words."""
     with pytest.raises(FlagError) as told:
         parse(FLAGS, words)
     assert str(told.value) == complaint
@@ -100,7 +100,7 @@ def test_commands_are_found_after_flags_and_by_prefix() -> None:
     assert [c.name for c in resolve(PROGRAM, ["e", "x"])[0]] == ["etcdctl"]
 
 
-def test_suggestions_for_a_typing_error() -> None:
+def test_a_typo_gets_suggestions() -> None:
     """Names at most two edits away."""
     assert suggestions(PROGRAM, "gte") == ["get"]
     assert suggestions(PROGRAM, "xxxxxxxx") == []
@@ -208,5 +208,5 @@ def test_quotes_match_go(data: bytes, quoted: str) -> None:
         (2**31, "2.1 GB"),
     ],
 )
-def test_sizes(number: int, shown: str) -> None:
+def test_sizes_are_formatted_as_in_go(number: int, shown: str) -> None:
     assert gotext.human_bytes(number) == shown

@@ -20,14 +20,14 @@ def request(data: bytes, *, from_file: bool = False) -> rpc.TxnRequest:
 
 @pytest.mark.parametrize("length", range(len(WHOLE.encode())))
 def test_a_truncated_transaction_is_refused(length: int) -> None:
-    """Wherever it was: half a value and half of the requests are worse than none."""
+    """The position of the cut does not matter: a partial transaction is worse than none."""
     with pytest.raises(ExitError, match=r"nothing was sent|invalid|malformed") as refused:
         request(WHOLE.encode()[:length])
     assert refused.value.code == 3
 
 
 def test_a_file_may_lack_the_last_empty_line() -> None:
-    """Editors save it so. Within its last word it was cut off all the same."""
+    """Editors save files that way. A file that ends inside a word is still truncated."""
     whole = request(WHOLE.encode())
     assert request(WHOLE.encode()[:-1], from_file=True) == whole
     with pytest.raises(ExitError, match="nothing was sent"):
@@ -56,7 +56,7 @@ def test_a_transaction_is_parsed_in_any_encoding_and_line_ending(saved: bytes) -
 
 
 def test_bytes_of_a_code_page_are_sent_with_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
-    """etcd keeps any bytes; who did not mean them is told the line."""
+    """etcd stores any bytes. The warning names the line in case they were not intended."""
     found = request("\nput a 1\nput b ü\n\n".encode("cp1252"))
     assert found.success[1].request_put.value == b"\xfc"
     assert capsys.readouterr().err.startswith("Warning: line 3 is not UTF-8")

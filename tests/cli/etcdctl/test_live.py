@@ -112,8 +112,8 @@ def test_waiting_for_a_dead_member_prints_a_notice(tmp_path: Path, words: tuple[
     assert waiting.end(signal.SIGTERM) == -signal.SIGTERM
 
 
-def test_watch_prints_past_and_present(start: Callable[..., Running], client: Client) -> None:
-    """From a revision on, and then what comes; a signal ends it."""
+def test_watch_prints_past_and_new_events(start: Callable[..., Running], client: Client) -> None:
+    """A signal ends the command."""
     revision = client.put("w1", "v1").header.revision
     client.put("w1", "v2")
     watch = start("watch", "w1", f"--rev={revision}", "--prev-kv")
@@ -152,7 +152,9 @@ def test_watch_runs_a_command(start: Callable[..., Running], client: Client) -> 
     assert watch.err.endswith("error (exit status 3)\n")
 
 
-def test_watch_from_the_environment(start: Callable[..., Running], client: Client) -> None:
+def test_watch_takes_its_range_from_the_environment(
+    start: Callable[..., Running], client: Client
+) -> None:
     """ETCDCTL_WATCH_KEY and its range end stand for the arguments."""
     revision = client.put("w2", "x").header.revision
     environment = {"ETCDCTL_WATCH_KEY": "w1", "ETCDCTL_WATCH_RANGE_END": "w3"}
@@ -161,8 +163,10 @@ def test_watch_from_the_environment(start: Callable[..., Running], client: Clien
     assert watch.err == ""
 
 
-def test_interactive_watch(start: Callable[..., Running], client: Client) -> None:
-    """Several watches, a mistake between them, progress, and the end of the input."""
+def test_an_interactive_watch_runs_several_commands(
+    start: Callable[..., Running], client: Client
+) -> None:
+    """Covers several watches, an invalid line, a progress request and the end of input."""
     revision = client.put("i/1", "a").header.revision
     watch = start("watch", "-i")
     watch.type(f"watch i/1 --rev={revision}\n")
@@ -239,7 +243,9 @@ def test_lock_runs_a_command(start: Callable[..., Running], client: Client) -> N
     assert client.range("l2/", prefix=True).count == 0
 
 
-def test_election(start: Callable[..., Running], client: Client) -> None:
+def test_an_observer_sees_each_elected_leader(
+    start: Callable[..., Running], client: Client
+) -> None:
     """An observer sees the first leader, and the second when the first resigns."""
     first = start("elect", "e", "one")
     first.wait_for("one\n")
@@ -267,7 +273,7 @@ def test_keep_alive_until_the_lease_is_gone(start: Callable[..., Running], clien
     assert keeper.out.endswith(f"lease {lease.lease_id:016x} expired or revoked.\n")
 
 
-def test_make_mirror(
+def test_make_mirror_copies_keys_and_changes(
     start: Callable[..., Running], client: Client, go_program: servers.Program, tmp_path: Path
 ) -> None:
     """The command copies all existing keys, and then every change, to another prefix."""
@@ -313,7 +319,7 @@ def test_check_load_is_written_concurrently_and_cleaned_up(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """A check's load is written whole by as many at a time as it says, and taken away again."""
+    """The check writes all its keys with the stated concurrency, and deletes them afterwards."""
     monkeypatch.setattr(check, "SCALE_LOADS", {"s": check.Load(3_000, 1_000)})
     words = ["etcdctl", f"--endpoints={server.endpoint}", "--command-timeout=60s"]
     monkeypatch.setattr(sys, "argv", [*words, "check", "datascale", "--load=s"])

@@ -1,4 +1,4 @@
-"""Restore both ways: Go's etcdutl takes what we saved, our member starts from what we restored."""
+"""Go's etcdutl restores corum's snapshots, and corum restores Go's."""
 
 import subprocess
 from pathlib import Path
@@ -38,7 +38,7 @@ def utl(go_tools: Path, *words: object) -> str:
     return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
 
 
-def test_go_status_of_a_snapshot_from_our_backend(go_tools: Path, tmp_path: Path) -> None:
+def test_go_reports_the_same_status_for_our_snapshot(go_tools: Path, tmp_path: Path) -> None:
     """Hash, revision and number of rows are those of the file the rows came from."""
     assert utl(go_tools, "snapshot", "status", our_snapshot(tmp_path)).startswith(
         "1d07b90, 464, 2481, "

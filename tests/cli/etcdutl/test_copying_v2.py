@@ -175,7 +175,7 @@ def test_copy_v2_works_on_a_data_directory(
 def test_a_running_member_is_not_written_to(
     our_server: Server, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Its lock holds."""
+    """The member's lock on its directory prevents it."""
     capfd.readouterr()
     words = ["copy-v2", "--data-dir", str(our_server.data_dir), "--timeout", "200ms"]
     assert command.run(PROGRAM, words) == 1
@@ -223,7 +223,7 @@ def listed(server: Server) -> list[str]:
 
 
 def test_an_invalid_cluster_size_is_refused() -> None:
-    """Before anything is asked."""
+    """It is refused before any request is sent."""
     run: Callable[..., Any] = CliRunner().invoke
     assert run(program, ["discovery", "new", "--size", "0"]).exit_code == 2
     ran = run(program, ["discovery", "new", "--endpoint", "http://127.0.0.1:1"])

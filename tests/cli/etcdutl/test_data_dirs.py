@@ -214,14 +214,14 @@ def test_a_backup_into_a_used_directory_is_refused(run: Run, filled: Server) -> 
 
 
 def test_a_failed_backup_leaves_no_directory(run: Run, tmp_path: Path) -> None:
-    """No half directory that a member might start from."""
+    """A member must not be able to start from a partial backup."""
     ran = run("backup", "--data-dir", tmp_path / "none", "--backup-dir", tmp_path / "copy")
     assert ran.code == 1
     assert ran.err.startswith("Error: ")
     assert not (tmp_path / "copy" / "member").exists()
 
 
-def test_storage_versions_up_and_down(run: Run, filled: Server) -> None:
+def test_the_storage_version_can_be_raised_and_lowered(run: Run, filled: Server) -> None:
     """Each step says what it did; the field is there from 3.6 on; the member still starts."""
 
     def migrate(version: str, *more: str) -> Ran:

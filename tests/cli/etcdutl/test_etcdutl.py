@@ -54,7 +54,7 @@ def run(capfd: pytest.CaptureFixture[str]) -> object:
 # --- snapshot status ---------------------------------------------------------------------------
 
 
-def test_status_in_every_format(run, deep: Path) -> None:
+def test_status_matches_go_in_every_format(run, deep: Path) -> None:
     """Byte for byte what etcdutl 3.7.3 prints (its table in ASCII, as 3.5 drew it)."""
     assert run("snapshot", "status", deep).out == "1d07b90, 464, 2372, 1.2 MB, \n"
     assert run("snapshot", "status", deep, "-w", "json").out == (
@@ -109,7 +109,7 @@ def test_usage_errors_match_go_etcdutl(run, words: list[str], code: int, text: s
     assert ran.out == ""
 
 
-def test_status_of_a_damaged_file(run, tmp_path: Path) -> None:
+def test_status_of_a_damaged_file_fails(run, tmp_path: Path) -> None:
     """A page that makes no sense is an error, not a hash."""
     content = bytearray(golden("go-3.5.1-small.db"))
     path = put(tmp_path, "db", bytes(content))
@@ -144,14 +144,16 @@ def test_hashkv_matches_go(run, deep: Path) -> None:
         (3, "mvcc: required revision has been compacted"),
     ],
 )
-def test_hashkv_outside_the_history(run, deep: Path, revision: int, text: str) -> None:
+def test_hashkv_refuses_a_revision_outside_the_history(
+    run, deep: Path, revision: int, text: str
+) -> None:
     """Refused with the store's own words."""
     ran = run("hashkv", deep, "--rev", revision)
     assert (ran.code, ran.err) == (1, f"Error: {text}\n")
 
 
-def test_version(run) -> None:
-    """Two lines that scripts cut apart."""
+def test_version_prints_two_lines(run) -> None:
+    """Scripts parse these lines."""
     lines = run("version").out.splitlines()
     assert lines[0].startswith("etcdutl version: 3.7.")
     assert lines[1] == "API version: 3.7"
@@ -338,7 +340,7 @@ def test_defrag_keeps_everything(run, deep: Path, tmp_path: Path) -> None:
     backend.close()
 
 
-def test_defrag_of_a_go_members_directory(run, deep: Path, tmp_path: Path) -> None:
+def test_defrag_rewrites_a_go_members_database(run, deep: Path, tmp_path: Path) -> None:
     """A bbolt backend is rewritten in its own format, without its free pages."""
     data = DataDir(tmp_path / "go")
     data.create()
@@ -350,7 +352,6 @@ def test_defrag_of_a_go_members_directory(run, deep: Path, tmp_path: Path) -> No
 
 
 def test_defrag_gives_up_on_a_locked_directory(run, tmp_path: Path) -> None:
-    """A member that runs keeps its directory."""
     data = DataDir(tmp_path / "n")
     data.create()
     LmdbBackend(data.backend).close()
@@ -375,7 +376,7 @@ def test_defrag_respects_bbolts_lock(run, tmp_path: Path) -> None:
 
 
 def test_defrag_reports_a_missing_backend(run, tmp_path: Path) -> None:
-    """No backend there: told, and none is made."""
+    """No new backend is created."""
     ran = run("defrag", "--data-dir", tmp_path / "n")
     assert ran.code == 1
     assert "no such file or directory" in ran.err

@@ -1,4 +1,4 @@
-"""Which data directories `corum member run` takes for good, empty or damaged."""
+"""How `corum member run` classifies data directories as good, empty or damaged."""
 
 import os
 import shutil

@@ -1,6 +1,6 @@
-"""Patroni in its `etcd:` mode keeps a real PostgreSQL with us: elect, replicate, fail over.
+"""Patroni in `etcd:` mode manages a real PostgreSQL cluster through corum.
 
-PostgreSQL refuses root, so under root everything of Patroni's runs as another user.
+PostgreSQL refuses to run as root, so under root Patroni runs as another user.
 """
 
 import contextlib
@@ -154,8 +154,10 @@ def base() -> Iterator[Path]:
         yield Path(name)
 
 
-def test_elect_and_fail_over(foreign: Foreign, our_server: Server, base: Path) -> None:
-    """One leads; what it writes reaches the other; when it dies the other leads, with the rows."""
+def test_patroni_elects_a_primary_and_fails_over(
+    foreign: Foreign, our_server: Server, base: Path
+) -> None:
+    """The replica receives the primary's rows, and takes over with them when the primary dies."""
     programs = postgres_folder()
     if programs is None:
         pytest.skip("PostgreSQL is not installed")

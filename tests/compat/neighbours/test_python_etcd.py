@@ -151,7 +151,7 @@ finally:
 """
 
 
-def test_start_up_and_rendezvous_as_by_pytorch(foreign: Foreign) -> None:
+def test_a_pytorch_style_rendezvous_works(foreign: Foreign) -> None:
     """`etcd` found on PATH serves a rendezvous of eight workers; a watch times out and resumes."""
     out = foreign.run("-c", TORCH, str(free_port()), str(free_port()), timeout_s=180)
     assert out.splitlines() == [

@@ -32,7 +32,7 @@ def answers(output: list) -> list:
     return [decode(data) for _, data in output]
 
 
-def test_golden_bytes_of_a_put_and_a_delete(hub: WatchHub, store: FakeStore) -> None:
+def test_put_and_delete_events_have_etcds_bytes(hub: WatchHub, store: FakeStore) -> None:
     """Field order and defaults as proto3 writes them: id 0 and type PUT are left out."""
     hub.create(1, b"k")
     hub.create(1, b"k", watch_id=300)
@@ -87,8 +87,10 @@ def test_cancel_answers_known_ids_only(hub: WatchHub, store: FakeStore) -> None:
 
 
 @pytest.mark.parametrize(("start", "lost"), [(4, True), (5, False), (6, False)])
-def test_compacted_start(hub: WatchHub, store: FakeStore, start: int, lost: bool) -> None:
-    """Below the compacted revision: created, then canceled with it; at it: still readable."""
+def test_a_start_below_the_compacted_revision_is_canceled(
+    hub: WatchHub, store: FakeStore, start: int, lost: bool
+) -> None:
+    """The watch is created and then canceled with that revision. A start exactly at it works."""
     for _ in range(6):
         put(hub, store, b"a")
     store.compacted = 5
@@ -127,7 +129,7 @@ def test_a_compacted_watcher_keeps_its_id_until_it_is_canceled(
 def test_no_progress_is_sent_before_a_watchers_start_revision(
     hub: WatchHub, store: FakeStore
 ) -> None:
-    """A client that resumed from a progress revision before its start would hear too much."""
+    """A client that resumed from such a progress revision would get events before its start."""
     hub.create(1, b"a")
     hub.create(1, b"a", start_revision=3, progress_notify=True)
     assert hub.progress(1) == hub.tick(10 * MINUTE) == []
@@ -136,7 +138,7 @@ def test_no_progress_is_sent_before_a_watchers_start_revision(
     assert [(one.watch_id, one.revision) for one in answers(hub.tick(20 * MINUTE))] == [(1, 2)]
 
 
-def test_future_start_waits(hub: WatchHub, store: FakeStore) -> None:
+def test_a_watch_waits_for_its_future_start_revision(hub: WatchHub, store: FakeStore) -> None:
     """Events before the start revision are not shown, the one at it is."""
     hub.create(1, b"a", start_revision=4)
     assert put(hub, store, b"a") == put(hub, store, b"a") == []
@@ -144,7 +146,7 @@ def test_future_start_waits(hub: WatchHub, store: FakeStore) -> None:
     assert [event.mod for event in answer.events] == [4]
 
 
-def test_future_start_within_a_batch(hub: WatchHub, store: FakeStore) -> None:
+def test_a_future_start_inside_a_batch_loses_no_event(hub: WatchHub, store: FakeStore) -> None:
     """A batch that runs past the start revision leaves the rest to a slice, and loses nothing."""
     hub.create(1, b"a", start_revision=3)
     changes = [change for _ in range(3) for change in store.transact((b"a", b"v"))]
@@ -205,8 +207,8 @@ def test_progress_is_sent_only_in_intervals_without_events(hub: WatchHub, store:
     assert hub.tick(40 * MINUTE) == []
 
 
-def test_filters_and_prev_kv(hub: WatchHub, store: FakeStore) -> None:
-    """NOPUT and NODELETE drop; prev_kv is there except for creations."""
+def test_filters_drop_events_and_prev_kv_is_included(hub: WatchHub, store: FakeStore) -> None:
+    """NOPUT and NODELETE drop their events. Creations have no prev_kv."""
     hub.create(1, b"a", no_put=True)
     hub.create(1, b"a", no_delete=True)
     hub.create(1, b"a", prev_kv=True)
@@ -333,7 +335,10 @@ def test_canceled_watchers_are_cleaned_up(hub: WatchHub) -> None:
 
 
 def test_an_idle_hub_needs_no_notification(hub: WatchHub, store: FakeStore) -> None:
-    """Without watchers that wait, `notify` may be left out; who comes then sees the right time."""
+    """`notify` may be skipped without watchers.
+
+    A new watcher still starts at the right revision.
+    """
     assert hub.idle
     for _ in range(3):
         store.transact((b"a", b"v"))

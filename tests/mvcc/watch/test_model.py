@@ -254,7 +254,7 @@ class Watching(RuleBasedStateMachine):
 
 @pytest.mark.parametrize("limits", [SMALL, DEFAULT], ids=["small", "real"])
 def test_watches_are_ordered_unique_atomic_and_reliable(limits: Thresholds) -> None:
-    """Ordered, unique, reliable, atomic per revision, with limits that bite and with real ones."""
+    """The test runs with tiny limits and with the real ones."""
     run_state_machine_as_test(
         lambda: Watching(limits),
         settings=settings(max_examples=60, stateful_step_count=50, deadline=None, derandomize=True),

@@ -1,4 +1,4 @@
-"""The range index answers as brute force does, whatever comes and goes."""
+"""The range index agrees with brute force under any additions and removals."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def holds(key: bytes, end: bytes | None, probe: bytes) -> bool:
     steps=st.lists(st.tuples(KEY, st.none() | st.just(b"") | KEY, st.booleans()), max_size=120),
     probes=st.lists(KEY, min_size=1, max_size=10),
 )
-def test_matches_brute_force(steps: list, probes: list[bytes]) -> None:
+def test_lookups_match_brute_force(steps: list, probes: list[bytes]) -> None:
     """Every range that holds the key is found exactly once, after additions and removals."""
     index = RangeIndex()
     live: dict = {}
@@ -41,8 +41,8 @@ def test_matches_brute_force(steps: list, probes: list[bytes]) -> None:
     assert not found
 
 
-def test_prefix_end() -> None:
-    """The end of a prefix skips trailing 0xff; all 0xff has no end."""
+def test_a_prefix_end_skips_trailing_0xff() -> None:
+    """A prefix of only 0xff bytes has no end."""
     assert prefix_end(b"ab") == b"ac"
     assert prefix_end(b"a\xff\xff") == b"b"
     assert prefix_end(b"\xff") == b""

@@ -37,7 +37,7 @@ def test_a_learner_becomes_a_voter_by_itself(
 def test_auto_promotion_works_with_authentication(
     kind: str, request: pytest.FixtureRequest, cluster: Cluster, our_program: Program
 ) -> None:
-    """It has no login, and needs none to ask for itself."""
+    """The learner needs no login to request its own promotion."""
     first = cluster.add(request.getfixturevalue(kind), "a")
     cluster.start(["a"])
     with Client(first.endpoint) as client:

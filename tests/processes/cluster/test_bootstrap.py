@@ -1,4 +1,4 @@
-"""How members come to be a cluster, and what they say when they cannot."""
+"""Bootstrapping a cluster, and the errors when that fails."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def three(cluster: Cluster, program: Program) -> list[Server]:
 def test_a_member_that_lost_its_data_does_not_bootstrap_again(
     cluster: Cluster, our_program: Program
 ) -> None:
-    """Others know that it ran; with an empty log it could undo what was acknowledged."""
+    """The others know that it has run. With an empty log it could undo acknowledged writes."""
     wiped, witness, last = sorted(three(cluster, our_program), key=lambda one: int(id_of(one)))
     refusal = f"member {int(id_of(wiped)):x} has already been bootstrapped"
     assert put(witness, "key", "value")
@@ -77,7 +77,7 @@ def test_a_member_that_lost_its_data_does_not_bootstrap_again(
 def test_a_restart_ignores_the_initial_cluster_flags(
     cluster: Cluster, our_program: Program
 ) -> None:
-    """Ids, members and token come from the log; even a list that is none does not matter."""
+    """Ids, members and token come from the log, so even an invalid list is ignored."""
     one = cluster.add(our_program, "a")
     cluster.start(["a"])
     assert put(one, "key", "value")
@@ -128,8 +128,11 @@ def test_members_of_different_clusters_do_not_mix(cluster: Cluster, our_program:
 
 
 def test_a_proxy_restarts_as_a_proxy(cluster: Cluster, our_program: Program) -> None:
-    """Its directory says what it is and whom it forwards to; flags, and services that are gone by
-    now, do not matter. A directory of both kinds is refused."""
+    """Its directory stores its role and its targets, so flags and the discovery service are
+    ignored.
+
+    A directory with both member and proxy data is refused.
+    """
     one = cluster.add(our_program, "a")
     cluster.start(["a"])
     assert put_v2(one, "/v2/keys/key", "value=1")[0] == 201
@@ -198,9 +201,10 @@ def host(
         server.kill()
 
 
-def test_v2_discovery(cluster: Cluster, our_program: Program, host: Server) -> None:
-    """Two of two meet; the third is told that it is late, and one that lost its data that it has
-    been there already."""
+def test_v2_discovery_forms_a_cluster_and_refuses_extra_members(
+    cluster: Cluster, our_program: Program, host: Server
+) -> None:
+    """Two members form the cluster. A third gets an error, and so does one that lost its data."""
     url = announced(host, 2)
     flags = ["--initial-cluster=", f"--discovery={url}"]
     first, second = (alone(cluster, our_program, name, *flags) for name in ("a", "b"))
@@ -218,10 +222,10 @@ def test_v2_discovery(cluster: Cluster, our_program: Program, host: Server) -> N
     assert "member has been registered with discovery service" in second.log()
 
 
-def test_v2_discovery_through_a_proxy(
+def test_v2_discovery_works_through_a_proxy(
     cluster: Cluster, our_program: Program, our_server: Server
 ) -> None:
-    """--discovery-proxy is asked for a host that only it knows."""
+    """Only the --discovery-proxy can resolve the host."""
     announced(our_server, 1)
     asked: list[str] = []
     with proxying(our_server, asked) as port:
@@ -269,8 +273,10 @@ class proxying:
         self._thread.join()
 
 
-def test_v3_discovery(cluster: Cluster, our_program: Program, host: Server) -> None:
-    """The same by plain keys; who waits may be killed and come back, who is late may not come."""
+def test_v3_discovery_forms_a_cluster_and_refuses_extra_members(
+    cluster: Cluster, our_program: Program, host: Server
+) -> None:
+    """A member that is killed while it waits can restart and continue."""
     size = f"/_etcd/registry/{TOKEN}/_config/size"
     flags = [
         "--initial-cluster=",
@@ -300,7 +306,7 @@ def test_v3_discovery(cluster: Cluster, our_program: Program, host: Server) -> N
 def test_v3_discovery_authenticates_to_the_service(
     cluster: Cluster, our_program: Program, tmp_path: Path
 ) -> None:
-    """By certificates, to a service that asks for them and for a password."""
+    """The service requires a client certificate and a password."""
     authority = Authority(tmp_path, "ca")
     cert, key = authority.issue("both", "member", "localhost")
     https = f"https://127.0.0.1:{free_port()}"

@@ -72,7 +72,7 @@ def test_the_majority_continues_without_a_killed_leader(
 
 
 def test_a_member_that_fell_behind_gets_a_snapshot(cluster: Cluster, our_program: Program) -> None:
-    """The log has been cut short meanwhile: the state comes as a whole, and survives kill -9."""
+    """The log was compacted meanwhile. The installed snapshot survives kill -9."""
     three(cluster, our_program, "--snapshot-count=50", "--snapshot-catchup-entries=10")
     behind = next(m for m in cluster.members.values() if m is not cluster.leader())
     behind.kill()

@@ -1,4 +1,4 @@
-"""A member whose disk tells something else: found at its start, by the clock, by a compaction."""
+"""Corruption is detected at startup, by the periodic check and after a compaction."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_a_damaged_member_does_not_start(cluster: Cluster, our_program: Program)
 
 @pytest.mark.parametrize("how", ["--corrupt-check-time=300ms", "--compact-hash-check-time=300ms"])
 def test_a_damaged_member_is_found(cluster: Cluster, our_program: Program, how: str) -> None:
-    """The alarm names it, writes are refused everywhere, reads and disarming are not."""
+    """The alarm names the member. All members refuse writes, but allow reads and disarming."""
     gate = "--feature-gates=CompactHashCheck=true"
     flags = [how, gate] if "compact" in how else [how]
     victim = three(cluster, our_program, *flags)

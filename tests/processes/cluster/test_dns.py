@@ -1,7 +1,7 @@
-"""Members that find each other by DNS SRV records; the name server is dnsmasq.
+"""Members find each other by DNS SRV records, which dnsmasq serves.
 
-Names are looked up as the system says, so the test has a network and an /etc/resolv.conf of its own
-(Linux namespaces): it runs this file again in there.
+Members use the system resolver, so the test reruns this file in Linux namespaces with their own
+network and /etc/resolv.conf.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ def dnsmasq() -> str:
 
 
 @pytest.mark.parametrize("case", ["plain", "named", "nobody"])
-def test_members_meet_by_dns(
+def test_members_find_each_other_by_dns(
     our_program: Program, dnsmasq: str, tmp_path: Path, case: str, long: bool
 ) -> None:
-    """Listening on names; with --discovery-srv-name; and a member that no record leads to."""
+    """Covers listening on host names, --discovery-srv-name, and a member without a record."""
     if case != "plain" and not long:
         pytest.skip("with --long")
     argv = [*INSIDE, sys.executable, __file__, case, dnsmasq, str(tmp_path), *our_program.argv]

@@ -58,7 +58,7 @@ def more(writers: ClusterWriters, count: int) -> None:
     until(lambda: writers.written() >= wanted)
 
 
-def test_kill_under_load(stage: Stage, long: bool) -> None:
+def test_killing_members_under_load_loses_no_write(stage: Stage, long: bool) -> None:
     """kill -9 of the leader and of followers, at any moment; the others go on meanwhile."""
     rng = random.Random(4)
     cluster = stage.cluster
@@ -86,7 +86,7 @@ def test_acknowledged_writes_survive_killing_all_members(stage: Stage, long: boo
 
 
 def test_a_paused_leader_is_replaced_and_then_follows(stage: Stage, long: bool) -> None:
-    """SIGSTOP: another one leads; the old one wakes up, believes nothing of the past, follows."""
+    """After SIGSTOP another member leads. The old leader resumes as a follower."""
     cluster = stage.cluster
     with stage.writers() as writers:
         for _ in range(6 if long else 1):
@@ -131,7 +131,7 @@ def test_the_majority_serves_while_the_leader_is_partitioned(stage: Stage) -> No
 
 
 def test_a_leader_that_receives_nothing_steps_down(stage: Stage) -> None:
-    """It steps down by itself (check quorum); somebody who can do both leads."""
+    """It steps down by itself (check quorum), and a member that can send and receive takes over."""
     cluster = stage.cluster
     with stage.writers() as writers:
         more(writers, 20)
@@ -147,7 +147,7 @@ def test_a_leader_that_receives_nothing_steps_down(stage: Stage) -> None:
 
 
 def test_a_cluster_without_a_majority_does_not_serve(stage: Stage) -> None:
-    """Everybody alone: nobody leads, nobody acknowledges; healed, all is as before."""
+    """With all members isolated, none leads or acknowledges writes. Healing restores service."""
     cluster = stage.cluster
     with stage.writers() as writers:
         more(writers, 20)

@@ -1,4 +1,4 @@
-"""Go's own client, unchanged, on a cluster of ours whose members come and go."""
+"""Go's unmodified client on a corum cluster whose members stop and restart."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def rolled(cluster: corum.LocalCluster, restart: Callable[[str], None], seconds:
     return count
 
 
-def test_rolling_restarts(go_load: Path, long: bool) -> None:
+def test_the_go_client_survives_rolling_restarts(go_load: Path, long: bool) -> None:
     """No wrong answer, no lost or repeated event, no lost lease, in a minute of restarts."""
     seconds = LONG_S if long else SHORT_S
     with corum.LocalCluster(3, relayed=False) as cluster:
@@ -69,7 +69,7 @@ def test_rolling_restarts(go_load: Path, long: bool) -> None:
 
 
 @pytest.mark.long
-def test_rolling_kills(go_load: Path) -> None:
+def test_the_go_client_survives_rolling_kills(go_load: Path) -> None:
     """The same with SIGKILL."""
     with corum.LocalCluster(3, relayed=False, flags=["--snapshot-count=500"]) as cluster:
 

@@ -1,4 +1,4 @@
-"""Leadership that is given away, or lost, and the leases that go with it."""
+"""Leadership transfer and loss, and their effect on leases."""
 
 from __future__ import annotations
 
@@ -54,8 +54,11 @@ class NewLeader(threading.Thread):
 def test_every_leader_that_is_asked_to_stop_hands_over(
     cluster: Cluster, our_program: Program, long: bool
 ) -> None:
-    """SIGTERM under writes: it ends within 1.5 s, the next one leads within half a second and one
-    term on, and writes through another member go on without a single error."""
+    """After SIGTERM under load, the leader exits within 1.5 s.
+
+    Its successor leads within half a second, in the next term, and writes through another member
+    see no error.
+    """
     leader = three(cluster, our_program)
     figures: list[tuple[float, float]] = []
     for round_ in range(10 if long else 1):
@@ -92,7 +95,7 @@ def test_every_leader_that_is_asked_to_stop_hands_over(
 
 
 def test_leadership_is_moved_on_request(cluster: Cluster, our_program: Program) -> None:
-    """To a voter, by the leader, one term on; everything else is refused with etcd's words."""
+    """The leader transfers to a voter in the next term. Other requests get etcd's errors."""
     leader = three(cluster, our_program)
     other = next(m for m in cluster.members.values() if m is not leader)
     with Client(leader.endpoint) as client, Client(other.endpoint) as second:
@@ -110,8 +113,9 @@ def test_leadership_is_moved_on_request(cluster: Cluster, our_program: Program) 
 
 
 def test_a_lease_outlives_its_leader(cluster: Cluster, our_program: Program) -> None:
-    """The next leader gives it its whole time again, renews it on request of any member, and ends
-    it when nobody does."""
+    """The next leader resets the full TTL, accepts renewals through any member, and expires the
+    lease without them.
+    """
     leader = three(cluster, our_program, "--heartbeat-interval=50", "--election-timeout=500")
     other, third = (m for m in cluster.members.values() if m is not leader)
     with Client(other.endpoint) as client, Client(third.endpoint) as second:

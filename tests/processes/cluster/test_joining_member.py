@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 def test_a_joining_member_refuses_unauthenticated_clients(
     cluster: Cluster, our_program: servers.Program
 ) -> None:
-    """Its first callers wait until it has caught up, and are then asked who they are."""
+    """Its first callers wait until it has caught up, and are then authenticated."""
     first = cluster.add(our_program, "first")
     cluster.start(["first"])
     with Talk(first.endpoint) as talk:

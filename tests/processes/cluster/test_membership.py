@@ -63,8 +63,10 @@ def voters(server: Server) -> set[str]:
 
 
 def test_a_learner_becomes_a_voter(cluster: Cluster, our_program: Program) -> None:
-    """It gets everything, serves nobody, counts for no majority; one at a time unless told
-    otherwise."""
+    """A learner replicates everything, but serves no clients and has no vote.
+
+    By default only one learner is allowed.
+    """
     first, *_ = start(cluster, our_program, "a")
     assert put(first, "key", "value")
     learner = add(cluster, our_program, "b", learner=True)
@@ -93,8 +95,10 @@ def test_max_learners_allows_more_learners(cluster: Cluster, our_program: Progra
 
 
 def test_a_dead_member_is_replaced(cluster: Cluster, our_program: Program) -> None:
-    """Its successor gets everything; while it is dead, the cluster does not grow, but it may lose
-    the dead one; the dead one is not taken back."""
+    """The replacement catches up.
+
+    While the member is dead, it can be removed but none can be added. It cannot rejoin afterwards.
+    """
     first, _, third = start(cluster, our_program, "abc")
     with Load(cluster, 1) as load:
         load.goes_on()
@@ -133,8 +137,11 @@ def test_force_new_cluster_recovers_from_one_survivor(
 
 
 def test_a_backup_becomes_a_new_cluster(cluster: Cluster, our_program: Program) -> None:
-    """Three members from one snapshot, with revisions that no client of the old cluster has seen
-    and everything older compacted; members of the old cluster do not know it."""
+    """Three members are restored from one snapshot, with a bumped revision and all earlier ones
+    compacted.
+
+    Members of the old cluster do not recognize the new one.
+    """
     first, *_ = start(cluster, our_program, "a")
     for number in range(5):
         assert put(first, "key", str(number))
@@ -165,8 +172,11 @@ def test_a_backup_becomes_a_new_cluster(cluster: Cluster, our_program: Program) 
 
 @pytest.mark.long
 def test_a_downgrade_is_prepared(cluster: Cluster, our_program: Program) -> None:
-    """Cluster and storage go down by one; members that say they are older take part; when all of
-    them do, the job is over; what is older than the cluster does not start."""
+    """The cluster and storage versions drop by one, and older members can take part.
+
+    The downgrade ends when all members are older. A member below the cluster version does not
+    start.
+    """
     first, *_ = start(cluster, our_program, "a")
     ctl = [f"--endpoints={first.endpoint}", "downgrade"]
     until(lambda: b'"etcdcluster":"3.7.0"' in first.http("GET", "/version")[1])
@@ -203,9 +213,12 @@ def test_a_cluster_grows_and_shrinks(cluster: Cluster, our_program: Program) -> 
 
 
 @pytest.mark.long
-def test_every_member_moves(cluster: Cluster, our_program: Program) -> None:
-    """To new machines without a stop: each with its data to another address, by an update of its
-    peer URLs; then each by a successor that starts empty."""
+def test_every_member_can_move_to_a_new_address(cluster: Cluster, our_program: Program) -> None:
+    """The cluster keeps running.
+
+    Each member first moves with its data, by an update of its peer URLs, and is then replaced by an
+    empty member.
+    """
     start(cluster, our_program, "abc")
     with Load(cluster) as load:
         settled(cluster, load)

@@ -68,8 +68,11 @@ class Streams:
 def test_calls_that_require_a_leader_fail_without_one(
     cluster: Cluster, our_program: Program
 ) -> None:
-    """Their streams (watches, renewals, observers) end three election timeouts after the leader
-    was lost, their calls at once; others' go on, and writes time out."""
+    """Their streams (watches, renewals, observers) end three election timeouts after the leader is
+    lost, and their calls fail at once.
+
+    Other streams continue, and writes time out.
+    """
     for name in ("a", "b", "c"):
         cluster.add(our_program, name)
     cluster.start(["a", "b", "c"])

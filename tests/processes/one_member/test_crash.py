@@ -17,7 +17,7 @@ WRITES_BEFORE_KILL_MAX = 600
 LOAD_TIMEOUT_S = 60.0
 
 
-def test_kill_under_load(our_program: servers.Program, tmp_path: Path) -> None:
+def test_a_kill_under_load_loses_no_write(our_program: servers.Program, tmp_path: Path) -> None:
     """In every round the server dies in the middle of writes and comes back with all of them.
 
     A small --snapshot-count makes snapshots and log truncation part of what is interrupted.
@@ -46,7 +46,7 @@ def test_kill_under_load(our_program: servers.Program, tmp_path: Path) -> None:
         server.kill()
 
 
-def test_stop_under_load(our_program: servers.Program, tmp_path: Path) -> None:
+def test_a_stop_under_load_loses_no_write(our_program: servers.Program, tmp_path: Path) -> None:
     """SIGTERM in the middle of writes loses nothing either, and ends within seconds."""
     server = servers.Server(our_program, tmp_path / "server")
     try:

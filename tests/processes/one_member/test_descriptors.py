@@ -1,4 +1,4 @@
-"""Ports that are shared, and a member that has few file descriptors; Go etcd is asked."""
+"""Shared ports and a low limit of file descriptors, compared with Go etcd."""
 
 import json
 import socket
@@ -56,7 +56,7 @@ def test_two_members_share_a_port(
             assert error.endswith(IN_USE)
 
 
-def test_too_few_descriptors(
+def test_a_member_with_too_few_descriptors_exits(
     our_program: servers.Program, go_program: servers.Program, tmp_path: Path
 ) -> None:
     """A member that could serve no client exits with an error, as Go's etcd does."""
@@ -66,10 +66,12 @@ def test_too_few_descriptors(
         assert TOO_LOW in servers.Server(program, folder).log()
 
 
-def test_more_clients_than_descriptors(our_program: servers.Program, tmp_path: Path) -> None:
-    """So many are served as leave descriptors for the log; others wait, and operators are told.
+def test_excess_clients_wait_for_a_free_descriptor(
+    our_program: servers.Program, tmp_path: Path
+) -> None:
+    """The member reserves descriptors for its log, logs a warning and keeps writing.
 
-    It writes on, and who waits is served when somebody leaves.
+    A waiting client is served when another disconnects.
     """
     with (
         servers.running(limited(our_program, LIMIT), tmp_path / "ours") as server,

@@ -109,8 +109,10 @@ def test_a_torn_tail_is_repaired(stopped: servers.Server) -> None:
         assert not isinstance(client.call("KV/Put", put("after", "1")), Refused)
 
 
-def test_one_process_per_directory(our_program: servers.Program, stopped: servers.Server) -> None:
-    """A second process on the same directory does not start, and the first one goes on."""
+def test_a_second_process_cannot_use_the_directory(
+    our_program: servers.Program, stopped: servers.Server
+) -> None:
+    """The first process keeps running."""
     stopped.start()
     second = servers.Server(our_program, stopped.folder.parent / "second")
     second.flags = [f"--data-dir={stopped.data_dir}"]
@@ -125,8 +127,8 @@ def test_one_process_per_directory(our_program: servers.Program, stopped: server
     assert stopped.healthy()
 
 
-def test_directory_permissions(stopped: servers.Server) -> None:
-    """Data is its owner's alone: directories 0700, files 0600."""
+def test_data_is_private_to_its_owner(stopped: servers.Server) -> None:
+    """Directories have mode 0700 and files 0600."""
     for path in [stopped.data_dir, *stopped.data_dir.rglob("*")]:
         wanted = 0o700 if path.is_dir() else 0o600
         assert path.stat().st_mode & 0o777 == wanted, f"{path} {path.stat().st_mode:o}"

@@ -213,7 +213,7 @@ def recover(writes: Writes, client: Client) -> None:
 def test_a_failed_system_call_loses_no_data(
     server: servers.Server, tmp_path: Path, group: str, case: Case, error: str
 ) -> None:
-    """It goes on, or it ends and says why."""
+    """The member continues, or exits with the reason."""
     writes, value, before = Writes(server), b"v", 5
     if group == "A new log segment":
         value, before = LARGE, SEGMENT_BYTES // len(LARGE) - 1
@@ -273,7 +273,7 @@ def test_a_failed_start_reports_why_and_changes_nothing(
 def test_a_partial_write_is_repeated_in_full_once_space_is_free(
     our_program: servers.Program, tmp_path: Path
 ) -> None:
-    """Without a restart. No file may grow beyond a size that lies within an entry."""
+    """No restart is needed. The test sets a file size limit that falls inside an entry."""
     value = b"x" * 100_000
     with servers.running(our_program, tmp_path / "server") as server:
         writes = Writes(server)
@@ -290,7 +290,7 @@ def test_a_partial_write_is_repeated_in_full_once_space_is_free(
 
 
 def test_the_docs_list_every_call() -> None:
-    """The table says what is tested: a line for the calls of a group with the same outcomes."""
+    """The table has one row for the calls of a group that have the same outcomes."""
     rows: dict[tuple[str, str, str], list[str]] = {}
     for group, listed in GROUPS.items():
         for case in listed:

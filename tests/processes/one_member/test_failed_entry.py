@@ -1,4 +1,4 @@
-"""A real member with an injected bug: what its log says brings it back (failed-entries.md)."""
+"""A real member with an injected bug recovers by the advice in its log (failed-entries.md)."""
 
 import json
 import sys

@@ -36,7 +36,7 @@ def answers(program: servers.Program, folder: Path) -> list[Any]:
         return [masked(client.call(method, request)) for method, request in requests]
 
 
-def test_request_limits(
+def test_request_limits_match_go_etcd(
     our_program: servers.Program, go_program: servers.Program, tmp_path: Path
 ) -> None:
     """--max-request-bytes and --max-txn-ops refuse with the same codes and texts."""
@@ -44,7 +44,7 @@ def test_request_limits(
     assert ours == go
 
 
-def test_streams_of_a_connection(our_program: servers.Program, tmp_path: Path) -> None:
+def test_calls_over_the_stream_limit_wait(our_program: servers.Program, tmp_path: Path) -> None:
     """Calls beyond --max-concurrent-streams wait until a stream of the connection is free."""
     with (
         servers.running(our_program, tmp_path / "ours", *STREAM_FLAGS) as server,
@@ -105,8 +105,10 @@ def alarms(client: Client) -> Any:
     return client.call("Maintenance/Alarm", rpc.AlarmRequest()).alarms
 
 
-def test_quota(our_program: servers.Program, go_program: servers.Program, tmp_path: Path) -> None:
-    """NOSPACE is raised, refuses what grows, allows what helps, and can be disarmed."""
+def test_exceeding_the_quota_raises_nospace(
+    our_program: servers.Program, go_program: servers.Program, tmp_path: Path
+) -> None:
+    """The alarm refuses writes that need space, allows those that free it, and can be disarmed."""
     go, ours = fill_up(go_program, tmp_path / "go"), fill_up(our_program, tmp_path / "ours")
     assert isinstance(go[0], Refused), go
     assert ours == go

@@ -135,7 +135,7 @@ def read_exactly(wire: socket.socket, size: int) -> bytes:
     return bytes(got)
 
 
-def test_pings_of_a_client_that_measures_bandwidth(server: servers.Server) -> None:
+def test_bandwidth_probing_pings_are_allowed(server: servers.Server) -> None:
     """Go's client pings while a large answer streams in; that is not too many pings."""
     with Client(server.endpoint) as client:
         for number in range(8):
@@ -172,8 +172,8 @@ def test_pings_of_a_client_that_measures_bandwidth(server: servers.Server) -> No
     assert seen > 2_000_000
 
 
-def test_random_bytes(server: servers.Server) -> None:
-    """The same for bytes nobody thought of, also behind a valid beginning."""
+def test_random_bytes_do_not_harm_the_server(server: servers.Server) -> None:
+    """The bytes may also follow a valid prefix."""
     rng = random.Random(1)
     before = resident_kib(server.pid)
     with contextlib.ExitStack() as wires:
@@ -189,7 +189,7 @@ def test_random_bytes(server: servers.Server) -> None:
     assert resident_kib(server.pid) - before < GROWTH_MAX_KIB
 
 
-def test_random_messages(server: servers.Server) -> None:
+def test_random_messages_are_refused_or_answered(server: servers.Server) -> None:
     """gRPC calls whose message is noise are refused or, when they decode, answered."""
     rng = random.Random(2)
     methods = ("KV/Range", "KV/Put", "KV/Txn", "KV/DeleteRange", "Lease/LeaseGrant", "KV/Compact")

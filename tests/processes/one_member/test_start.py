@@ -1,4 +1,4 @@
-"""How the daemon starts, says what it does, and ends; where Go etcd is right, it is asked."""
+"""The daemon's startup, log and shutdown, compared with Go etcd where that applies."""
 
 import json
 import os
@@ -40,10 +40,9 @@ def server(our_program: servers.Program, tmp_path: Path) -> Iterator[servers.Ser
 
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGINT, signal.SIGKILL])
-def test_exit_status(
+def test_the_exit_status_after_a_signal_matches_go_etcd(
     our_program: servers.Program, go_program: servers.Program, tmp_path: Path, how: signal.Signals
 ) -> None:
-    """A signal ends it with Go etcd's exit status."""
     codes = []
     for program in (go_program, our_program):
         with servers.running(program, tmp_path / program.name) as server:
@@ -94,10 +93,9 @@ def end_of(program: servers.Program, folder: Path, *flags: str) -> int | None:
 
 
 @pytest.mark.parametrize("name", REFUSED_FLAGS)
-def test_refused_flags(
+def test_invalid_flags_exit_with_go_etcds_status(
     our_program: servers.Program, go_program: servers.Program, tmp_path: Path, name: str
 ) -> None:
-    """Flags that Go's etcd refuses at a start are refused with the same exit status."""
     flags = REFUSED_FLAGS[name]
     wanted = end_of(go_program, tmp_path / "go", *flags)
     assert wanted is not None, "Go etcd starts with it"
@@ -122,7 +120,7 @@ def members(server: servers.Server) -> bytes:
     return body
 
 
-def test_environment(server: servers.Server) -> None:
+def test_environment_variables_set_flags(server: servers.Server) -> None:
     """ETCD_* variables are flags; an unknown one is only warned about."""
     server.environment = {"ETCD_MAX_TXN_OPS": "3", "ETCD_NO_SUCH_THING": "1"}
     server.start()
@@ -133,8 +131,8 @@ def test_environment(server: servers.Server) -> None:
     assert "ETCD_NO_SUCH_THING" in server.log()
 
 
-def test_a_start_that_rewrites_the_database(server: servers.Server) -> None:
-    """--bootstrap-defrag-threshold-megabytes: if that frees enough, and not otherwise."""
+def test_startup_defragments_only_above_the_threshold(server: servers.Server) -> None:
+    """The flag is --bootstrap-defrag-threshold-megabytes."""
     server.start()
     with corum.Client(server.client_url) as client:
         for number in range(16):
@@ -156,7 +154,7 @@ def test_a_start_that_rewrites_the_database(server: servers.Server) -> None:
     assert server.http("GET", "/health")[0] == 200
 
 
-def test_locked_memory(server: servers.Server) -> None:
+def test_memory_is_locked_on_request(server: servers.Server) -> None:
     """With --memory-mlock, the member's pages are not swapped out. If the system does not allow
     that, the member says so."""
     server.flags = ["--memory-mlock"]
@@ -172,8 +170,7 @@ def test_locked_memory(server: servers.Server) -> None:
         assert "ulimit -l" in server.log()
 
 
-def test_config_file(our_program: servers.Program, tmp_path: Path) -> None:
-    """With a config file everything comes from it."""
+def test_a_config_file_supplies_all_settings(our_program: servers.Program, tmp_path: Path) -> None:
     server = servers.Server(our_program, tmp_path / "server")
     config = tmp_path / "etcd.yml"
     config.write_text(
@@ -208,7 +205,7 @@ def bare(server: servers.Server, environment: Mapping[str, str], **streams: obje
     )
 
 
-def test_an_environment_with_only_path(server: servers.Server) -> None:
+def test_a_member_starts_with_only_the_path_variable(server: servers.Server) -> None:
     """No HOME, no LANG, nothing but PATH."""
     with server.log_path.open("ab") as log:
         bare(
@@ -329,8 +326,8 @@ def test_every_log_line_is_json(server: servers.Server) -> None:
     assert sum(line["msg"] == READY.decode() for line in lines) == 1
 
 
-def test_console_log(server: servers.Server) -> None:
-    """Without the JSON form the same messages come as tab-separated lines."""
+def test_the_console_log_format_has_the_same_messages(server: servers.Server) -> None:
+    """Its fields are separated by tabs."""
     server.flags = ["--log-format=console"]
     server.start()
     deadline = time.monotonic() + 30
@@ -340,8 +337,8 @@ def test_console_log(server: servers.Server) -> None:
     assert len(line.split("\t")) >= 4, line
 
 
-def test_version(our_program: servers.Program) -> None:
-    """Four lines, the version first."""
+def test_version_prints_four_lines(our_program: servers.Program) -> None:
+    """The first line has the version."""
     done = subprocess.run(
         [*our_program.argv, "--version"], capture_output=True, text=True, check=True
     )
@@ -349,7 +346,7 @@ def test_version(our_program: servers.Program) -> None:
     assert begins == ["etcd Version", "Git SHA", "Go Version", "Go OS/Arch"]
 
 
-def test_a_port_in_use(our_program: servers.Program, server: servers.Server) -> None:
+def test_a_port_in_use_is_reported(our_program: servers.Program, server: servers.Server) -> None:
     """A second server on the same port exits with an error that names the port."""
     server.start()
     second = servers.Server(our_program, server.folder.parent / "second")
@@ -363,7 +360,7 @@ def test_a_port_in_use(our_program: servers.Program, server: servers.Server) -> 
     assert server.healthy()
 
 
-def test_unix_socket(our_program: servers.Program, tmp_path: Path) -> None:
+def test_a_unix_socket_serves_clients(our_program: servers.Program, tmp_path: Path) -> None:
     """A unix listen URL serves the same calls."""
     server = servers.Server(our_program, tmp_path / "server")
     name = f"localhost:{server.client_port}"  # as in Go: the socket's file in the working folder
@@ -378,7 +375,7 @@ def test_unix_socket(our_program: servers.Program, tmp_path: Path) -> None:
 
 @pytest.mark.skipif(sys.flags.optimize > 0, reason="this Python runs with -O itself")
 def test_it_refuses_to_run_without_assertions(our_program: servers.Program) -> None:
-    """Under -O the checks that stop a wrong member would be gone."""
+    """-O would remove the checks that stop a faulty member."""
     if our_program.name != "corum":
         pytest.skip("not a Python program")
     argv = [sys.executable, "-O", *our_program.argv]
@@ -388,7 +385,7 @@ def test_it_refuses_to_run_without_assertions(our_program: servers.Program) -> N
 
 
 def test_a_member_stops_in_the_middle_of_big_reads(server: servers.Server) -> None:
-    """Workers read the backend's own memory: they end before it is closed."""
+    """Workers read the backend's memory map, so they must finish before it is closed."""
     server.start()
     keys, parallel = 20_000, 8
     with Client(server.endpoint) as client:

@@ -76,7 +76,7 @@ def go_get(
 
 
 def test_clients_need_a_valid_certificate(server: SecureServer, authority: Authority) -> None:
-    """Our client and Go's etcdctl with a good certificate; none, or one of a wrong name: no."""
+    """Our client and Go's etcdctl connect with one, but not without or with a wrong name."""
     cert, key = authority.issue("good", "someone", "good.local")
     bad_cert, bad_key = authority.issue("bad", "someone", "bad.local")
     with Client(
@@ -179,8 +179,10 @@ def our_get(server: SecureServer, *flags: str) -> subprocess.CompletedProcess[st
     )  # fmt: skip
 
 
-def test_automatic_certificates(our_program: servers.Program, tmp_path: Path) -> None:
-    """--auto-tls: https without a file given; who does not check is served."""
+def test_auto_tls_serves_https_without_certificate_files(
+    our_program: servers.Program, tmp_path: Path
+) -> None:
+    """Clients that skip verification can connect."""
     server = SecureServer(our_program, tmp_path / "auto", ("--auto-tls", "--peer-auto-tls"))
     try:
         server.start()
@@ -225,10 +227,10 @@ def test_automatic_certificates_of_go_are_taken_over(
 
 
 @pytest.mark.slow
-def test_joining_go_members_with_automatic_certificates(
+def test_corum_joins_go_members_with_automatic_certificates(
     our_program: servers.Program, newest: servers.Program, cluster: Cluster
 ) -> None:
-    """Nobody can check the others' certificates, and nobody does; ours leads them, too."""
+    """Members do not verify such certificates. The corum member also works as leader."""
     for name, program in (("m1", newest), ("m2", newest), ("m3", our_program)):
         cluster.add(program, name, "--peer-auto-tls").peer_scheme = "https"
     cluster.start(["m1", "m2", "m3"])

@@ -22,7 +22,7 @@ REQUEST = b"GET /version HTTP/1.1\r\nHost: h\r\n\r\n"
 def test_idle_connections_are_evicted_for_new_clients(
     our_program: servers.Program, tmp_path: Path
 ) -> None:
-    """All places are taken by connections that ask nothing: new clients are served all the same."""
+    """Idle connections fill all slots, and new clients are still served."""
     with servers.running(limited(our_program, LIMIT), tmp_path / "ours") as server:
         address = ("127.0.0.1", server.client_port)
         crowd = [socket.create_connection(address, timeout=30) for _ in range(LIMIT // 2)]

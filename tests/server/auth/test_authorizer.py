@@ -1,4 +1,4 @@
-"""The gate's questions: what each request needs, when it is asked, and by whose word."""
+"""The authorizer: which permissions each request needs, when they are checked, and for whom."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def test_permitted_requests_pass_admission_and_apply(
 def test_forbidden_requests_are_denied_at_admission_and_apply(
     users: Users, question: str, request_: Any
 ) -> None:
-    """Before it is proposed, and at apply, should another member have let it pass."""
+    """The check at apply catches requests that another member admitted."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
         getattr(users.authorizer, question)(meta("u"), request_)
     entry = users.entry(FIELDS[question], request_, "u")
@@ -137,7 +137,6 @@ def test_root_has_all_permissions_and_anonymous_callers_none(
 
 
 def test_an_entry_with_an_old_auth_revision_is_refused(users: Users) -> None:
-    """An entry proposed under an older auth revision is refused."""
     request = rpc.PutRequest(key=b"s")
     entry = users.entry("put", request, "u", users.store.revision - 1)
     with pytest.raises(errors.AUTH_OLD_REVISION):
@@ -164,7 +163,7 @@ def test_an_entry_without_a_user_is_anonymous(users: Users) -> None:
 def test_apply_checks_no_more_permissions_than_etcd(
     users: Users, operation: int, field: str, request_: Any
 ) -> None:
-    """Go members carry these out unasked; one that refused them would differ from the others."""
+    """Go members apply these without a check, so a member that refused them would diverge."""
     users.authorizer.check_committed(operation, users.entry(field, request_, None))
 
 
@@ -182,7 +181,7 @@ def test_revoking_a_lease_needs_write_permission_on_every_key(users: Users) -> N
 
 
 def test_only_the_owner_or_root_revokes_an_empty_lease(users: Users) -> None:
-    """Only who granted it and root may end it; apply asks nothing of it, as in etcd."""
+    """The owner is the user who granted it. As in etcd, apply does not check this."""
     grant, revoke = rpc.LeaseGrantRequest(ID=9, TTL=60), rpc.LeaseRevokeRequest(ID=9)
     users.authorizer.check_committed(op.LEASE_GRANT, users.entry("lease_grant", grant, "u"))
     users.lessor.grant(LeaseId(9), 60, 0)
@@ -246,7 +245,7 @@ def test_users_may_read_their_own_user_and_roles(users: Users) -> None:
 
 
 def test_reads_are_authorized_when_they_are_served(users: Users) -> None:
-    """A right that was taken away while the read waited for its index is gone."""
+    """A permission that is revoked while the read waits for its index no longer applies."""
     served: list[int] = []
     read = (lambda call, *_: served.append(call), 1, rpc.RangeRequest(key=b"r"), meta("u"))
     users.authorizer.serve([read])
@@ -257,7 +256,7 @@ def test_reads_are_authorized_when_they_are_served(users: Users) -> None:
 
 
 def test_a_refused_read_does_not_stop_the_next(users: Users) -> None:
-    """One round serves reads of many callers; those that ask nothing of keys need no right."""
+    """One round serves many callers. Reads that touch no keys need no permission."""
     served: list[int] = []
 
     def serve(call: int, *_: Any) -> None:
@@ -272,5 +271,4 @@ def test_a_refused_read_does_not_stop_the_next(users: Users) -> None:
 
 
 def test_entries_name_no_user_while_authentication_is_off() -> None:
-    """While authentication is off nothing is said of the user."""
     assert mark(NOBODY) == b""

@@ -1,4 +1,4 @@
-"""Passwords at work: who goes first, how late a wrong one is answered, what operators are told."""
+"""Password checks: scheduling, delays after failures, and logging."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_wrong_passwords_get_increasing_delays() -> None:
 
 
 def test_an_address_that_tries_many_users_is_slowed_down_too() -> None:
-    """And may have fewer checks at work than others."""
+    """It also gets fewer concurrent checks than other addresses."""
     guesses = Guesses()
     for number in range(logins.FREE_OF_ADDRESS + 1):
         guesses.start(LoginAttempt(f"user{number}", "10.0.0.1"))
@@ -102,7 +102,7 @@ def test_concurrent_password_checks_are_limited() -> None:
 
 
 def test_failed_logins_are_logged_at_a_limited_rate() -> None:
-    """Ten lines in ten seconds, then how many there were beside them."""
+    """At most ten lines in ten seconds, followed by the number of suppressed ones."""
     guesses = Guesses()
     for _ in range(3 * logins.LINES_MAX):
         guesses.start(LoginAttempt("x" * 1_000, "10.0.0.1"))

@@ -105,7 +105,7 @@ def test_a_token_is_accepted_in_either_header() -> None:
 
 
 @pytest.mark.parametrize("token", ["", "abc", "abc.1", "x.11", "abc.11 "])
-def test_other_tokens_are_invalid(token: str) -> None:
+def test_unknown_tokens_are_invalid(token: str) -> None:
     """Also the empty one, and one whose entry was applied long ago."""
     member = Member()
     member.token()
@@ -114,7 +114,7 @@ def test_other_tokens_are_invalid(token: str) -> None:
 
 
 def test_unused_tokens_expire_on_ticks() -> None:
-    """After their time without use; use begins it anew."""
+    """Each use restarts the TTL."""
     member = Member(tokens=lambda: SimpleTokens(5 * NS_PER_S))
     token = member.token()
     for second in (4, 8, 12):
@@ -141,7 +141,7 @@ def test_disabling_authentication_allows_all_calls_and_drops_tokens() -> None:
 
 
 def test_a_jwt_carries_the_auth_revision_of_its_issue() -> None:
-    """So that changed rights make its user come again; it ends by the wall clock."""
+    """A change of permissions thus forces a new login. The token expires by the wall clock."""
     member = Member(tokens=lambda: JwtTokens("HS256", b"", SECRET, 300))
     token = member.token()
     before = member.auth.store.revision
@@ -155,8 +155,10 @@ def test_a_jwt_carries_the_auth_revision_of_its_issue() -> None:
 
 
 def test_a_jwt_with_a_future_revision_waits_for_catch_up() -> None:
-    """Another member is ahead: the call goes on when this one has caught up. Or the cluster was
-    restored from a backup, and the token is of rights that it never had: it is refused."""
+    """If another member is ahead, the call continues once this one has caught up.
+
+    If the cluster was restored from a backup and never had that revision, the token is refused.
+    """
     member = Member(tokens=lambda: JwtTokens("HS256", b"", SECRET, 300))
     revision = member.auth.store.revision
     assert isinstance(member.auth.tokens, JwtTokens)
@@ -176,7 +178,7 @@ def test_a_jwt_with_a_future_revision_waits_for_catch_up() -> None:
 
 
 def test_a_certificate_names_the_user_only_with_client_cert_auth() -> None:
-    """Only with client certificate authentication, only without token, only with a name."""
+    """The call must also have no token, and the certificate must have a common name."""
     member = Member(client_cert_auth=True)
     you = Identity("u", member.auth.store.revision)
     assert member.who(peer=certified("u")) == you
@@ -188,7 +190,7 @@ def test_a_certificate_names_the_user_only_with_client_cert_auth() -> None:
 
 
 def test_a_token_of_an_unapplied_entry_waits_for_it() -> None:
-    """Another member answered with it before this one applied it: the call is done again then."""
+    """Another member issued the token first. The call is retried once the entry is applied here."""
     member = Member()
     with pytest.raises(EarlyToken) as early:
         member.who("abc.11")
@@ -215,7 +217,7 @@ def test_waiting_for_a_token_times_out() -> None:
 
 
 def test_unknown_tokens_do_not_wait_at_a_leader_or_in_a_full_queue() -> None:
-    """A leader knows every token that there is; and only so many may wait."""
+    """A leader knows all tokens, and the queue of waiting calls is bounded."""
     leader = Member()
     leader.is_leader = True
     leader.committed = 12
@@ -231,7 +233,7 @@ def test_unknown_tokens_do_not_wait_at_a_leader_or_in_a_full_queue() -> None:
 
 
 def test_an_early_token_is_invalid_for_calls_that_do_not_wait() -> None:
-    """Reads are served later anyway; code and text are those of the kind."""
+    """Reads are served later anyway. The error has the code and text of an invalid token."""
     error = EarlyToken(5)
     kind = errors.INVALID_AUTH_TOKEN
     assert (error.code, error.text, error.index) == (kind.code, kind.text, 5)

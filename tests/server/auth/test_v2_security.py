@@ -43,7 +43,7 @@ def role(name: str, *patterns: str) -> permissions.Document:
 def test_a_trailing_star_matches_by_prefix(
     pattern: str, key: str, recursive: bool, covered: bool
 ) -> None:
-    """A star at the end covers whatever begins so; only such a one covers recursion."""
+    """Only a pattern with a trailing star permits recursive operations."""
     made = role("r", pattern)
     assert permissions.allows(made, key, write=False, recursive=recursive) == covered
     assert not permissions.allows(made, key, write=True, recursive=recursive)
@@ -73,7 +73,7 @@ def test_permissions_come_from_any_role_or_the_guest_role() -> None:
     ],
 )
 def test_malformed_user_bodies_are_refused(body: bytes) -> None:
-    """Are refused in etcd's words."""
+    """The errors have etcd's texts."""
     with pytest.raises(Refused, match=re.escape("Invalid JSON in request body.")):
         permissions.parse_user(body)
 
@@ -90,8 +90,8 @@ def test_malformed_user_bodies_are_refused(body: bytes) -> None:
         ("Bearer am9lOnB3", ("", "")),
     ],
 )
-def test_credentials(header: str, found: tuple[str, str]) -> None:
-    """The first colon parts name and password; anything else is nobody."""
+def test_credentials_are_split_at_the_first_colon(header: str, found: tuple[str, str]) -> None:
+    """A malformed header counts as no credentials."""
     assert basic(header) == found
 
 
@@ -264,7 +264,7 @@ def test_v2_auth_matches_go_etcd(
 
 @pytest.mark.process
 def test_a_password_check_is_cached_until_the_hash_changes(tmp_path: Path) -> None:
-    """bcrypt costs 50 ms: the second request of a user does without; a new password does not."""
+    """bcrypt costs 50 ms, so a user's second request skips it unless the password has changed."""
     with corum.Member(tmp_path, bcrypt_cost=4) as member:
         do = Talk(int(member.endpoint.rpartition(":")[2]))
         do("PUT", V2 + "/users/root", {"user": "root", "password": "secret-r"})

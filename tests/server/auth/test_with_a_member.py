@@ -52,8 +52,8 @@ def test_a_user_has_the_permissions_of_its_role(talk: Talk) -> None:
     assert talk.call("KV/Range", "nonsense", key=b"a") == BAD_TOKEN
 
 
-def test_wrong_passwords_and_unknown_users(talk: Talk) -> None:
-    """Both are told the same; users without password cannot come by one."""
+def test_wrong_passwords_and_unknown_users_get_the_same_error(talk: Talk) -> None:
+    """A user without a password cannot log in with one."""
     talk.call("Auth/UserAdd", name="bare", options={"no_password": True})
     off = talk.call("Auth/Authenticate", name="root", password="x")
     assert off.text == "etcdserver: authentication is not enabled"
@@ -68,7 +68,7 @@ def test_wrong_passwords_and_unknown_users(talk: Talk) -> None:
 
 
 def test_a_new_password_invalidates_old_tokens(talk: Talk) -> None:
-    """And opens the door again."""
+    """The new password allows a new login."""
     root, token = talk.with_users()
     assert talk.call("Auth/UserChangePassword", token, name="u", password="x") == DENIED
     talk.call("Auth/UserChangePassword", root, name="u", password="new")
@@ -85,7 +85,7 @@ def test_names_may_be_as_long_as_in_go_etcd(talk: Talk) -> None:
 
 
 def test_leases_expire_under_authentication(talk: Talk) -> None:
-    """The member revokes in root's name; a user may not revoke what has others' keys."""
+    """The member revokes as root. A user cannot revoke a lease with other users' keys."""
     root, token = talk.with_users()
     lease = talk.call("Lease/LeaseGrant", root, TTL=1).ID
     talk.call("KV/Put", root, key=b"x", lease=lease)
@@ -142,7 +142,7 @@ def test_renewing_another_users_lease_is_denied(talk: Talk) -> None:
 
 
 def test_jwts_with_an_old_auth_revision_are_refused() -> None:
-    """Any change of users or roles makes a client with a web token come again."""
+    """After any change of users or roles, a client with a JWT must log in again."""
 
     def tokens() -> JwtTokens:
         return JwtTokens("HS256", b"", b"a secret of more than thirty-two bytes", 300)
@@ -160,7 +160,7 @@ def test_jwts_with_an_old_auth_revision_are_refused() -> None:
 
 @pytest.mark.slow
 def test_permissions_survive_a_restart_and_passwords_never_reach_the_disk(tmp_path: Path) -> None:
-    """Users, roles and the switch are in the backend; simple tokens are not; hashes are."""
+    """The backend stores users, roles, password hashes and the auth flag, but no simple tokens."""
     member = corum.Member(tmp_path, bcrypt_cost=4)
     with member, Talk(member.endpoint) as talk:
         root, token = talk.with_users()
@@ -198,7 +198,7 @@ def test_the_gateway_takes_the_token_as_header(member: corum.Member, talk: Talk)
 
 
 def test_disabling_authentication_allows_all_callers(talk: Talk) -> None:
-    """At once, with all that users and roles are kept for the next time."""
+    """This takes effect at once. Users and roles are kept."""
     root, token = talk.with_users()
     assert talk.call("Auth/AuthDisable", token) == DENIED
     talk.call("Auth/AuthDisable", root)
@@ -223,7 +223,7 @@ def test_unused_tokens_expire() -> None:
 
 
 def test_watches_end_when_their_permission_is_revoked(talk: Talk) -> None:
-    """And with the user; those that began without one are told to log in, others go on."""
+    """Deleting the user also ends them. Anonymous watches must log in, and others continue."""
     invoke = talk._channel.stream_stream(
         "/etcdserverpb.Watch/Watch",
         request_serializer=rpc.WatchRequest.SerializeToString,

@@ -31,7 +31,7 @@ def record(level: str = "info", **fields: object) -> logs.Record:
     return logs.Record(level, "became leader", fields, caller="a/b.py:7", wall_ns=MOMENT_NS)
 
 
-def test_json_line() -> None:
+def test_a_json_line_has_zaps_fields() -> None:
     """level, ts in microseconds with Z, caller, msg, then fields with dashes."""
     line = logs.json_line(record(term=3, member_id="8e9e", urls=("a",), ok=True, none=None))
     assert line == (
@@ -40,8 +40,8 @@ def test_json_line() -> None:
     )
 
 
-def test_console_line() -> None:
-    """Columns apart by tabs, fields as spaced JSON."""
+def test_a_console_line_has_tab_separated_columns() -> None:
+    """The fields are JSON with spaces."""
     assert logs.console_line(record("warn", a=1, b='x":y')) == (
         '2026-11-21T10:13:57.524262Z\twarn\ta/b.py:7\tbecame leader\t{"a": 1, "b": "x\\":y"}\n'
     )
@@ -62,8 +62,7 @@ def test_every_line_is_json(tmp_path: Path, value: object) -> None:
     assert re.fullmatch(r"logs/test_logs\.py:\d+", loaded["caller"])
 
 
-def test_levels(tmp_path: Path) -> None:
-    """Lines below the level are not written."""
+def test_lines_below_the_level_are_dropped(tmp_path: Path) -> None:
     logs.configure(level="warn", outputs=(str(tmp_path / "log"),))
     log = logs.get().bind(member="m")
     log.info("no")
@@ -87,8 +86,7 @@ def test_an_unexpected_exception_is_logged_with_its_stack(tmp_path: Path) -> Non
     assert "KeyError" in loaded["stacktrace"]
 
 
-def test_several_outputs(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """Each output gets every line."""
+def test_each_output_gets_every_line(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     logs.configure(outputs=("stdout", "stderr", str(tmp_path / "log")))
     logs.get().info("hello")
     out, err = capfd.readouterr()
@@ -96,7 +94,7 @@ def test_several_outputs(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> N
 
 
 def test_a_file_that_cannot_be_opened_is_reported(tmp_path: Path) -> None:
-    """The caller hears of it, and the log stays what it was."""
+    """The caller gets an error, and the log configuration is unchanged."""
     with pytest.raises(OSError, match="No such file"):
         logs.configure(outputs=(str(tmp_path / "missing" / "log"),))
 
@@ -122,8 +120,8 @@ def test_rotation_sets_the_full_file_aside(tmp_path: Path) -> None:
     assert all(re.fullmatch(r"etcd-[\d-]+T[\d-]+\.\d{3}\.log", name) for name in backups)
 
 
-def test_compressed_backups(tmp_path: Path) -> None:
-    """With compress, what is set aside is gzip."""
+def test_rotated_files_can_be_compressed(tmp_path: Path) -> None:
+    """The `compress` setting selects gzip."""
     path = tmp_path / "etcd.log"
     sink = RotatingFile(str(path), Rotation(10, 0, 0, local_time=True, compress=True))
     sink.write(b"first line\n", "info")
@@ -133,8 +131,8 @@ def test_compressed_backups(tmp_path: Path) -> None:
     assert backup.read_bytes()[:2] == b"\x1f\x8b"
 
 
-def test_rotation_settings() -> None:
-    """lumberjack's names; 0 for the size means 100 MB; bad JSON is told in Go's words."""
+def test_rotation_settings_match_lumberjack() -> None:
+    """A size of 0 means 100 MB. Invalid JSON gets Go's error text."""
     found = read_rotation('{"maxsize": 0, "maxage": 3, "maxbackups": 2, "compress": true}')
     assert found == Rotation(100 << 20, 3, 2, local_time=False, compress=True)
     for text, reason in (

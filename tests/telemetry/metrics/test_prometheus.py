@@ -32,7 +32,7 @@ def test_numbers_are_formatted_as_in_go(number: float, text: str) -> None:
     assert go_float(number) == text
 
 
-def test_exposition_of_each_kind() -> None:
+def test_each_metric_type_has_the_prometheus_format() -> None:
     """HELP, TYPE, then samples; buckets are cumulative; labels are ordered by name."""
     registry = Registry()
     registry.counter("a_total", "A.").add(3)
@@ -65,7 +65,7 @@ def test_exposition_of_each_kind() -> None:
 
 
 def test_a_name_is_declared_once() -> None:
-    """Two metrics of one name are our bug."""
+    """Declaring a name twice is a programming error."""
     registry = Registry()
     registry.counter("a", "A.")
     with pytest.raises(AssertionError, match="declared twice"):
@@ -81,7 +81,7 @@ def test_external_values_are_read_at_scrape_time() -> None:
     assert "\netcd_debugging_mvcc_db_total_size_in_bytes 4096\n" in text
 
 
-def test_exponential_bounds() -> None:
+def test_exponential_bucket_bounds_match_etcd() -> None:
     """`exp(a, f, n)` of etcd's tables."""
     assert exponential(0.001, 2, 14)[-1] == pytest.approx(8.192)
     assert len(exponential(0.0001, 2, 20)) == 20
@@ -126,7 +126,7 @@ def test_process_metrics_are_there() -> None:
 
 
 def test_every_declared_metric_is_updated_or_marked_unmeasured() -> None:
-    """A metric without a figure says so in its help (`unmeasured`), not by standing at 0."""
+    """A metric that is not measured says so in its help (`unmeasured`), instead of just being 0."""
     source = Path(metrics.__file__).parents[1]
     others = (path for path in source.rglob("*.py") if path != Path(metrics.__file__))
     used = set(re.findall(r"\w+", " ".join(path.read_text() for path in others)))
