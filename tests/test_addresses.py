@@ -43,7 +43,7 @@ def test_unambiguous_addresses_are_parsed(typed: str, url: str) -> None:
     ],
 )
 def test_invalid_addresses_get_a_helpful_error(typed: str, told: str) -> None:
-    """With what to write instead; a password is not repeated."""
+    """The error suggests a correction, and does not repeat a password."""
     with pytest.raises(BadAddress, match=told):
         parse(typed)
 

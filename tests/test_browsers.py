@@ -12,7 +12,7 @@ PAGE = {"host": "127.0.0.1:2379", "accept-language": "en"}
 
 
 def test_programs_are_distinguished_from_browsers() -> None:
-    """By headers that a page can neither leave out nor set to what programs send."""
+    """Browsers are recognized by headers that a page can neither omit nor forge."""
     assert not browsers.is_browser(CURL)
     assert not browsers.is_browser(NODE)
     assert browsers.is_browser(PAGE)
@@ -42,7 +42,7 @@ def test_programs_are_distinguished_from_browsers() -> None:
 def test_cross_origin_pages_need_an_allowed_origin(
     headers: dict[str, str], is_foreign: bool
 ) -> None:
-    """A page asks its own server, or one that allows its origin."""
+    """A page may call its own server, or one that allows its origin."""
     allowed = ("http://10.0.0.2:2379", "http://a.example:80")
     origin = browsers.foreign_origin({**PAGE, **headers}, allowed)
     assert origin == (headers["origin"] if is_foreign else "")

@@ -16,7 +16,7 @@ def test_an_error_class_carries_its_code_and_text() -> None:
 
 
 def test_every_error_class_is_exported_under_its_name() -> None:
-    """Every kind stands in the module under the name it reports, and its text leads back to it."""
+    """Each class is exported under the name that it reports, and can be found by its text."""
     for name, kind in errors.KINDS.items():
         assert getattr(errors, name) is kind
         assert errors.by_text(kind.text) is kind

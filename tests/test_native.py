@@ -92,7 +92,7 @@ found = Pair(record[TAIL])
     assert names["found"] == names["Pair"](left=b"bc", right=7)
 
 
-def test_a_call_that_mypyc_would_repeat_is_found():
+def test_the_check_finds_a_call_that_mypyc_would_repeat():
     assert SPELLED_OUT["calls_in_slices"]("a[: len(b)]\nleft[os.write(fd, left) :]") == [2]
 
 

@@ -53,7 +53,7 @@ def test_a_member_restarts_without_the_calls_of_linux(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_linux", sorted({False, system.is_linux}))
-def test_linux_and_portable_branches_lock_reserve_and_count_alike(
+def test_linux_and_portable_branches_give_the_same_results(
     is_linux: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(system, "is_linux", is_linux)

@@ -42,7 +42,7 @@ def test_an_encoding_error_names_the_line_of_a_setting_and_skips_comments():
 
 
 def test_a_markdown_code_fence_is_ignored() -> None:
-    """Copied from a chat; a parser still counts the lines of the file."""
+    """Such text is often copied from a chat. Line numbers are preserved."""
     assert read_settings(b'```json\n{"a": 1}\n```\n', json.loads) == {"a": 1}
     with pytest.raises(json.JSONDecodeError, match="line 3"):
         read_settings(b"```\n{\n?}\n```", json.loads)

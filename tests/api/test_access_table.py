@@ -267,7 +267,7 @@ def test_access_matches_the_table(world: World, caller: str) -> None:
 
 
 def test_a_certificate_authenticates_the_user_that_it_names(world: World) -> None:
-    """Where --client-cert-auth is on, and no token says otherwise."""
+    """This applies with --client-cert-auth, unless the request has a token."""
     for path in ORDERED:
         check(
             world,

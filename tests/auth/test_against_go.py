@@ -115,7 +115,7 @@ def same_roles(go: Go, store: AuthStore, token: str) -> None:
 def test_auth_changes_and_permissions_match_go_etcd(
     go_program: servers.Program, tmp_path: Path
 ) -> None:
-    """250 changes with authentication on, and what three users may do in between."""
+    """Makes 250 changes with authentication on, and checks three users' permissions in between."""
     rng = random.Random(5)
     store = AuthStore(MemoryBackend(), Silent())
     with servers.running(go_program, tmp_path, "--bcrypt-cost=4") as server:

@@ -66,7 +66,7 @@ def test_a_range_is_covered_by_the_union_of_grants(granted: list, key: bytes, en
     ],
 )
 def test_range_coverage_matches_go_etcd(key: bytes, end: bytes, covered: bool) -> None:
-    """Touching grants join; empty and reversed requests have etcd's answers."""
+    """Adjacent grants are merged. Empty and reversed ranges get etcd's answers."""
     ranges = KeyRanges([(b"b", b"d"), (b"d", b"f"), (b"m", b""), (b"z", b"\0"), (b"x", b"w")])
     assert ranges.covers(key, end) == covered
 

@@ -62,7 +62,7 @@ def allowed(check: Callable[[], None]) -> bool:
 
 
 def test_the_revision_starts_at_1_and_increases_with_every_change(store: AuthStore) -> None:
-    """Enabling does not move it, disabling does; no-ops do not."""
+    """Disabling authentication counts as a change. Enabling it and no-ops do not."""
     assert store.revision == 1
     store.user_add("root", b"h")
     store.user_grant_role("root", "root")
@@ -198,7 +198,6 @@ def test_anonymous_stale_and_unknown_callers_are_refused(enabled: AuthStore) -> 
 
 
 def test_non_admins_see_only_themselves_and_their_roles(enabled: AuthStore) -> None:
-    """Without role root: only themselves and the roles they hold."""
     u = who(enabled, "u")
     enabled.check_admin(who(enabled, "root"))
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
@@ -232,7 +231,7 @@ def test_auth_changes_invalidate_tokens(backend: MemoryBackend) -> None:
 
 
 def test_state_is_restored_from_the_buckets(enabled: AuthStore, backend: MemoryBackend) -> None:
-    """A restart, or a snapshot."""
+    """This happens after a restart or a snapshot."""
     again = AuthStore(backend, Tokens())
     assert (again.enabled, again.revision) == (True, enabled.revision)
     assert again.user_list() == ["root", "u"]
@@ -243,7 +242,7 @@ def test_state_is_restored_from_the_buckets(enabled: AuthStore, backend: MemoryB
 
 
 def test_records_are_encoded_as_authpb_messages() -> None:
-    """Byte for byte what protobuf writes, options always present in a user."""
+    """The bytes equal protobuf's, and a user always has the options field."""
     user = User("ü", b"$2a$", ("a", "root"), no_password=True)
     theirs = authpb.User(
         name="ü".encode(),

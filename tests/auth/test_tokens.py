@@ -19,7 +19,7 @@ from corum.values import NS_PER_S as S
 
 
 def test_using_a_simple_token_renews_it() -> None:
-    """300 s after the last use they are gone; a use renews them."""
+    """A token expires 300 s after its last use."""
     tokens = SimpleTokens()
     token = tokens.assign("u", "P" * 16, 42, 0)
     assert token == "P" * 16 + ".42"
@@ -32,7 +32,6 @@ def test_using_a_simple_token_renews_it() -> None:
 
 
 def test_tokens_can_be_revoked_for_one_user_or_all() -> None:
-    """One user's tokens, or all."""
     tokens = SimpleTokens()
     mine = [tokens.assign("u", f"u{number}", number, 0) for number in range(3)]
     other = tokens.assign("v", "v", 9, 0)

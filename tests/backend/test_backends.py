@@ -56,7 +56,7 @@ def write_failing(backend: LmdbBackend, batch, *failures: lmdb.Error) -> Backend
 
 
 def test_a_write_is_visible_in_every_stage_of_its_commit(backend: Backend) -> None:
-    """Pending, sealed, written, committed: the value is there all the time."""
+    """The value is readable while pending, sealed, written and committed."""
     backend.put(schema.AUTH, b"k", b"v")
     seen = [backend.get(schema.AUTH, b"k")]
     batch = backend.seal(1, 1)
@@ -97,7 +97,7 @@ def test_every_batch_carries_index_and_term(backend: Backend) -> None:
 
 
 def test_only_one_batch_is_in_flight(backend: Backend) -> None:
-    """A second batch waits for the first; nothing new means no batch."""
+    """A second batch waits for the first, and no batch is made without new writes."""
     backend.put(schema.AUTH, b"k", b"1")
     batch = backend.seal(1, 1)
     assert batch is not None
@@ -109,7 +109,7 @@ def test_only_one_batch_is_in_flight(backend: Backend) -> None:
 
 
 def test_the_index_never_decreases(backend: Backend) -> None:
-    """That would apply entries twice after a restart."""
+    """A lower index would cause entries to be applied twice after a restart."""
     commit(backend, 5)
     with pytest.raises(AssertionError, match="index"):
         backend.seal(4, 1)
@@ -143,7 +143,7 @@ def test_the_reported_size_grows_with_the_data(backend: Backend) -> None:
 
 
 def test_defragmentation_shrinks_the_file(backend: Backend) -> None:
-    """After deletes the size stays; after defragmenting it is what is in use, with all data."""
+    """Deletions do not shrink the file. Defragmentation does, and keeps all data."""
     for number in range(100):
         backend.put(schema.AUTH, b"%d" % number, bytes(4_000))
     commit(backend, 1)
@@ -226,7 +226,7 @@ def test_ranges_match_a_dict_model(
 
 
 def test_uncommitted_data_is_gone_after_a_crash(tmp_path: Path) -> None:
-    """The log brings it back, from the committed index on."""
+    """Replaying the log from the committed index restores it."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
     backend.put(schema.AUTH, b"a", b"1")
     commit(backend, 1)
@@ -239,7 +239,7 @@ def test_uncommitted_data_is_gone_after_a_crash(tmp_path: Path) -> None:
 
 
 def test_a_non_durable_backend_syncs_only_on_close(tmp_path: Path) -> None:
-    """Without `durable` no commit waits for the disk; closing does, and all is there."""
+    """Commits do not wait for the disk, but all data is there after closing."""
     backend = LmdbBackend(tmp_path / "db.lmdb", durable=False)
     assert not backend.env.flags()["sync"]
     for index in range(1, 4):

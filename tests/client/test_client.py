@@ -160,7 +160,7 @@ def test_a_refused_watch_raises_the_reason(client: Client) -> None:
 
 
 def test_lease_is_kept_alive_and_revoked(client: Client) -> None:
-    """Inside the block the key outlives its TTL; behind it the key is gone."""
+    """The key outlives its TTL inside the block, and is deleted after it."""
     with client.lease(2) as lease:
         client.put("l", "x", lease=lease)
         assert lease.ttl_s == 2
@@ -199,7 +199,7 @@ def test_members_status_hashes_and_alarms_are_readable(client: Client, endpoint:
 
 
 def test_snapshot_is_whole(client: Client) -> None:
-    """Database pages, and the SHA-256 of them behind."""
+    """The file has the database pages, followed by their SHA-256."""
     import hashlib
 
     out = io.BytesIO()

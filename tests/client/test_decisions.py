@@ -24,7 +24,7 @@ S = 1_000_000_000
 
 
 def test_stays_with_the_first_endpoint_while_it_answers() -> None:
-    """No failure, no move: connections are not scattered."""
+    """The client switches endpoints only after a failure."""
     endpoints = Balancer(3)
     assert [endpoints.pick(n)[0] for n in range(5)] == [0] * 5
 
@@ -159,7 +159,7 @@ def test_a_progress_notification_advances_the_watch() -> None:
 
 
 def test_fragments_are_delivered_together() -> None:
-    """A revision is seen whole or, after a break in its middle, again from its beginning."""
+    """A revision is delivered whole. After an interruption it is fetched again from its start."""
     state = WatchState(rpc.WatchCreateRequest(key=b"k", start_revision=2))
     first, second = _events(2, 2), _events(2)
     first.fragment = True
@@ -214,7 +214,7 @@ def test_a_malformed_event_is_an_error() -> None:
 
 
 def test_a_lease_is_renewed_after_a_third_of_its_ttl_and_lost_after_all_of_it() -> None:
-    """Counted from when the renewal was sent, not from when its answer came."""
+    """Both times count from when the renewal was sent, not from its response."""
     clock = LeaseClock(9, now_ns=0)
     assert clock.wait_ns(0) == 3 * S
     assert clock.wait_ns(4 * S) == 0
@@ -247,7 +247,7 @@ def test_each_grpc_code_has_an_exception_class(
 
 
 def test_errors_have_etcds_names_too() -> None:
-    """The same exception by its gRPC code and by what etcd calls it."""
+    """The exception can be caught by its gRPC code or by etcd's name for it."""
     with pytest.raises(errors.LEASE_NOT_FOUND):
         raise from_status(5, "etcdserver: requested lease not found")
     with pytest.raises(errors.COMPACTED):
@@ -259,7 +259,7 @@ def test_errors_have_etcds_names_too() -> None:
 
 
 def test_a_lease_has_at_most_one_pending_renewal() -> None:
-    """Each after a third of its TTL; no second request before the first is answered."""
+    """A renewal is due after a third of the TTL, but not before the previous one is answered."""
     plan = RenewalPlan()
     plan.add(1, LeaseClock(9, now_ns=0))
     plan.add(2, LeaseClock(30, now_ns=0))
@@ -294,7 +294,7 @@ def test_overdue_answers_break_the_stream_and_lost_leases_are_reported() -> None
 
 
 def test_endpoints_can_be_added_and_preferred() -> None:
-    """The leader's endpoint is used first; one that was learnt comes after the others."""
+    """The leader's endpoint is used first, and a discovered one after the configured ones."""
     endpoints = Balancer(1)
     endpoints.grow()
     endpoints.prefer(1)

@@ -7,7 +7,7 @@ from corum.client.options import Options
 
 
 def test_a_certificate_needs_its_key() -> None:
-    """And the other way round; the message says which is missing."""
+    """A key also needs its certificate. The message says which is missing."""
     with pytest.raises(ValueError, match="certificate is given without its key"):
         Tls(cert_file="a.crt")
     with pytest.raises(ValueError, match="key is given without its certificate"):
@@ -16,5 +16,5 @@ def test_a_certificate_needs_its_key() -> None:
 
 @pytest.mark.parametrize(("asked_s", "kept_s"), [(2, 10), (10, 10), (30, 30), (0, 0)])
 def test_pings_are_at_least_ten_seconds_apart(asked_s: float, kept_s: float) -> None:
-    """etcd ends connections that are pinged more often; 0 is never."""
+    """etcd closes connections that ping more often. A value of 0 disables pings."""
     assert Options(keepalive_s=asked_s).keepalive_s == kept_s

@@ -71,7 +71,7 @@ def test_a_watch_sees_all_changes_made_inside_its_block(client: Client) -> None:
 
 
 def test_a_refused_watch_does_not_affect_the_others(client: Client) -> None:
-    """One that the server refuses, or that is compacted, ends alone."""
+    """A refused or compacted watch ends without affecting the stream."""
     revisions = [client.put("c", str(n)).header.revision for n in range(3)]
     client.compact(revisions[2])
     with client.watch("c") as good, client.watch("c", revision=revisions[0]) as old:
@@ -140,7 +140,7 @@ def test_a_watch_survives_server_restarts(own_server: servers.Server) -> None:
 
 
 def test_a_compaction_during_a_disconnect_raises(own_server: servers.Server) -> None:
-    """A watch that comes back too late is told, not silently moved on."""
+    """A watch whose next revision was compacted raises instead of skipping events."""
     with Client(own_server.endpoint, timeout_s=30) as client, client.watch("g") as watch:
         assert client.put("g", "1") is not None
         assert watch.receive(20)
@@ -190,7 +190,7 @@ def test_leases_share_one_stream_and_survive_an_outage(own_server: servers.Serve
 
 
 def test_loss_of_a_lease_is_reported_once(client: Client) -> None:
-    """Revoked by somebody else; the others on the stream live on."""
+    """Another client revokes one lease. The other leases on the stream stay alive."""
     told: list[int] = []
     mine, other = client.lease(3), client.lease(3)
     mine.keep_alive(lambda: told.append(mine.lease_id))
@@ -204,7 +204,7 @@ def test_loss_of_a_lease_is_reported_once(client: Client) -> None:
 
 
 def test_a_lease_can_be_renewed_manually(client: Client) -> None:
-    """One renewal, at once; of a lease that is gone it raises."""
+    """Renewing a lease that no longer exists raises."""
     lease = client.lease(100)
     assert lease.renew() == 100
     client.revoke(lease.lease_id)

@@ -123,7 +123,7 @@ def test_a_watch_returns_next_past_and_successive_changes(client: v2.Client) -> 
 
 
 def test_watching_a_cleared_index_raises(client: v2.Client) -> None:
-    """A watch from before the last thousand events is refused by name."""
+    """The history keeps 1,000 events, and an older index raises a specific exception."""
     first = client.write("/h", "0")
     for n in range(1_001):
         client.write("/h", str(n))
@@ -279,7 +279,7 @@ def test_paths_follow_the_redirect(client: v2.Client) -> None:
 
 
 def test_a_lock_ttl_starts_at_acquisition(client: v2.Client) -> None:
-    """Its place in the queue is refreshed meanwhile, so waiting costs it nothing."""
+    """A waiter's key is refreshed, so the waiting time does not count against its TTL."""
     first, second = v2.Lock(client, "t"), v2.Lock(client, "t")
     assert first.acquire(lock_ttl=60)
     waiting = beside(second.acquire, lock_ttl=1)

@@ -119,7 +119,7 @@ def test_prompt_commands_control_the_members(cluster: corum.LocalCluster) -> Non
 
 
 def test_a_cluster_grows_and_shrinks(cluster: corum.LocalCluster) -> None:
-    """A new member learns everything; one that is removed ends."""
+    """A new member catches up, and a removed one exits."""
     put(cluster, "m1", "known")
     member = cluster.add("m4")
     assert get(cluster, "m4") == b"known"
@@ -202,15 +202,15 @@ def test_members_exit_when_their_parent_is_killed() -> None:
 
 
 def test_a_forked_child_does_not_stop_the_members() -> None:
-    """The members are its parent's."""
+    """The members belong to the parent."""
     with corum.LocalCluster(1) as cluster:
         in_child(cluster.close)
         assert cluster.members["m1"].is_healthy()
         assert cluster.directory.exists()
 
 
-def test_nothing_is_left_behind() -> None:
-    """A temporary directory is gone with the cluster, and so are the processes, even paused."""
+def test_closing_leaves_no_process_or_directory() -> None:
+    """The temporary directory and all processes, even paused ones, end with the cluster."""
     with corum.LocalCluster(1) as cluster:
         member = cluster.members["m1"]
         assert member.data_dir.is_dir()

@@ -204,7 +204,7 @@ def test_a_connection_is_traced_to_its_process() -> None:
 
 
 def test_a_port_that_is_taken_is_reported() -> None:
-    """By number, before anything is started."""
+    """The error names the port, and comes before any member starts."""
     with free_listener() as taken:
         taken.listen()
         with pytest.raises(ClusterError, match=str(port_of(taken))):

@@ -180,7 +180,7 @@ def test_the_newer_of_two_backends_is_used(
 def test_a_directory_in_use_is_not_taken_over(
     cluster: Cluster, our_program: Program, go_program: Program
 ) -> None:
-    """While a Go etcd runs on it we refuse, and leave everything as it is."""
+    """corum refuses to start while a Go etcd uses the directory, and changes nothing."""
     start(cluster, go_program, 1)
     (member,) = cluster.members.values()
     second = Server(our_program, member.folder / "second")

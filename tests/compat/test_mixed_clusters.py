@@ -53,7 +53,7 @@ def replace_all(cluster: Cluster, load: Load, program: Program, *flags: str) -> 
 def test_go_etcd_is_replaced_by_corum(
     cluster: Cluster, our_program: Program, go_program: Program
 ) -> None:
-    """Three of Go 3.5.1 become three of ours under load; the cluster's version follows at last."""
+    """Three Go 3.5.1 members are replaced under load. The cluster version rises at the end."""
     three(cluster, go_program)
     with Load(cluster) as load:
         settled(cluster, load)

@@ -64,7 +64,7 @@ def test_all_flag_spellings_are_accepted(argv: tuple[str, ...]) -> None:
 
 
 def test_boolean_flags_take_no_separate_value() -> None:
-    """`--force-new-cluster false` is a switch and a stray word, as in Go."""
+    """As in Go, `--force-new-cluster false` is a boolean flag followed by a stray argument."""
     assert parse("--force-new-cluster").force_new_cluster
     assert not parse("--pre-vote=0").pre_vote
     error = refused("--force-new-cluster", "false")
@@ -237,7 +237,7 @@ def test_a_flag_wins_over_its_variable() -> None:
 
 
 def test_unknown_variables_are_warned_about() -> None:
-    """ETCD_FOO is no reason not to start."""
+    """An unknown variable such as ETCD_FOO does not prevent startup."""
     found = parse(ETCD_FOO="1", ETCD_VERSION="3")
     texts = [text for _, text, _ in found.notes if "unrecognized" in text]
     assert texts == ["unrecognized environment variable"] * 2

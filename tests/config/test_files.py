@@ -208,7 +208,7 @@ def test_a_redundant_security_setting_does_not_prevent_startup(file: Path) -> No
 
 
 def test_an_overridden_security_setting_prevents_startup(file: Path) -> None:
-    """Two maps of one name, as when files were put together."""
+    """The file has two maps of the same name, as after concatenating files."""
     one = "client-transport-security:\n  client-cert-auth: true\n"
     place = "client-cert-auth below client-transport-security"
     undone = f"FILE, line 2: {place} has no effect: line 4 undoes it"

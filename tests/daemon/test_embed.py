@@ -40,7 +40,7 @@ def test_a_third_party_client_can_put_and_get() -> None:
 
 
 def test_a_restart_on_disk_keeps_the_data(tmp_path: Path) -> None:
-    """The same object again, and another one on the same directory; revisions go on."""
+    """The same or a new object restarts on the directory, and revisions continue."""
     member = corum.Member(tmp_path / "data")
     with member:
         store(member, "k", "1")
@@ -155,7 +155,7 @@ def test_startup_errors_are_raised(tmp_path: Path) -> None:
 
 
 def test_stop_is_idempotent() -> None:
-    """And a member that never started stops as well."""
+    """Stopping a member that never started also works."""
     corum.Member().stop()
     member = corum.Member().start()
     member.stop()

@@ -110,7 +110,7 @@ def test_a_failed_sync_stops_the_member_and_keeps_the_synced_data(
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT])
 def test_writes_are_retried_when_disk_space_returns(tmp_path: Path, code: int) -> None:
-    """A write, then a new segment: each is repeated, and the log holds everything once."""
+    """A write and a segment cut each fail and are retried. The log holds everything once."""
     wal = Wal.create(tmp_path / "wal", b"\x08\x01\x10\x02", segment_bytes=SEGMENT)
     jobs, writer = HandJobs(), Writer()
     log = LogFiles(wal, Saved(), writer, jobs, fatal)

@@ -237,7 +237,7 @@ def test_a_snapshot_whose_record_the_repair_removes_is_not_installed(
 
 
 def test_an_index_of_another_layout_is_rebuilt(tmp_path: Path) -> None:
-    """A member starts on what an older version of ours wrote, whose index had other rows."""
+    """An older version of corum wrote index rows in a different layout."""
     data = data_dir(tmp_path)
     wal = join(data, FirstList(ClusterId(7), MemberId(1), ())).wal
     assert wal is not None

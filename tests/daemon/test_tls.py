@@ -91,7 +91,7 @@ def test_allowed_certificate_names_apply_on_both_ports(
 
 
 def test_unusable_tls_files_fail_at_startup(tmp_path: Path, authority: Authority) -> None:
-    """A key of another certificate, a file that is none, a suite we lack: told at the start."""
+    """The cases are a mismatched key, an invalid file and an unsupported cipher suite."""
     cert, key = authority.issue("one", "one")
     _, other = authority.issue("two", "two")
     with pytest.raises(tls.TlsError, match="private key does not match"):

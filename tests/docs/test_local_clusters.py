@@ -16,7 +16,7 @@ PAGE = (Path(__file__).resolve().parents[2] / "docs" / "local-clusters.md").read
 
 
 def test_the_example_programs_run() -> None:
-    """Each runs as it stands; the first reads after the leader's death what was put before."""
+    """Each runs unchanged. The first reads an earlier write after the leader is killed."""
     snippets = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     assert len(snippets) == 2
     printed = io.StringIO()

@@ -57,7 +57,7 @@ def test_promtool_accepts_the_alerts() -> None:
 def test_every_referenced_metric_exists(
     kind: str, request: pytest.FixtureRequest, cluster: Cluster
 ) -> None:
-    """Each has a sample once two members have been written to until they were full."""
+    """Each has a sample after writes have filled two members' databases."""
     program = request.getfixturevalue(kind)
     members = [cluster.add(program, name, f"--quota-backend-bytes={1 << 20}") for name in "ab"]
     for member in members:

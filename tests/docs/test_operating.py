@@ -64,7 +64,7 @@ def test_a_production_cluster_is_upgraded_and_moved_to_go_etcd_and_back(tmp_path
     assert printed(text, tmp_path, timeout_s=TIMEOUT_S).count("/app/greeting\nhello\n") == 2
 
 
-def test_the_unit_starts_etcd_as_the_page_says() -> None:
+def test_the_systemd_unit_starts_etcd_as_documented() -> None:
     text = (FOLDER / "production.md").read_text()
     unit = configparser.ConfigParser(interpolation=None)
     unit.optionxform = str  # type: ignore[assignment]

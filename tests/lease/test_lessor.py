@@ -18,7 +18,7 @@ def leader(min_ttl_s: int = 2) -> Lessor:
 
 @pytest.mark.parametrize(("asked", "granted"), [(-5, 2), (0, 2), (1, 2), (2, 2), (3, 3)])
 def test_short_ttls_are_raised(asked: int, granted: int) -> None:
-    """Silently, to the minimum; the answer shows the effective one."""
+    """The minimum applies silently, and the response has the effective TTL."""
     lessor = Lessor(2)
     assert lessor.grant(LeaseId(1), asked, 0) == granted
     assert lessor.ttl(LeaseId(1)) == granted
@@ -72,7 +72,10 @@ def test_a_grant_without_an_id_is_refused() -> None:
 
 
 def test_a_key_has_one_lease() -> None:
-    """Attaching moves the key; a revoke returns what is attached then, in order."""
+    """Attaching a key to another lease moves it.
+
+    A revocation returns the attached keys in order.
+    """
     lessor = Lessor(2)
     lessor.grant(LeaseId(1), 5, 0)
     lessor.grant(LeaseId(2), 5, 0)
@@ -119,7 +122,7 @@ def test_a_revocation_is_retried_after_three_seconds() -> None:
 
 
 def test_keepalive_restarts_the_ttl() -> None:
-    """Any number of renewals costs no queue entries."""
+    """Renewals add no queue entries."""
     lessor = leader()
     lessor.grant(LeaseId(1), 5, 0)
     for second in range(1, 1_000):
@@ -142,7 +145,7 @@ def test_the_remaining_ttl_is_truncated() -> None:
 
 
 def test_followers_expire_nothing_and_new_leaders_extend() -> None:
-    """Time passes for leases only under a leader; each new one gives the TTL plus the extension."""
+    """Leases expire only on a leader. Each new leader grants the TTL plus the extension."""
     lessor = Lessor(2)
     lessor.grant(LeaseId(1), 5, 0)
     assert lessor.expired(1_000 * S, 10) == []
@@ -155,7 +158,7 @@ def test_followers_expire_nothing_and_new_leaders_extend() -> None:
 
 
 def test_a_renewal_after_promotion_does_not_keep_the_extension() -> None:
-    """The deadline can move earlier, and expiry follows."""
+    """The renewal can move the deadline earlier, and the lease then expires earlier."""
     lessor = Lessor(2)
     lessor.grant(LeaseId(1), 5, 0)
     lessor.promote(0, 3 * S)
@@ -242,7 +245,10 @@ def test_extreme_lease_numbers_round_trip() -> None:
 
 
 def test_restore_recovers_everything_but_deadlines() -> None:
-    """Leases, remaining TTLs and attachments; a key of a vanished lease is attached to nothing."""
+    """Leases, remaining TTLs and attachments are restored.
+
+    A key of a missing lease is unattached.
+    """
     before = leader()
     for number in (1, 2):
         before.grant(LeaseId(number), 600, 0)

@@ -55,7 +55,7 @@ def test_hashes_after_a_compaction_match_go_etcd(store: Store) -> None:
 
 
 def test_a_compaction_hash_starts_at_the_previous_compaction(store: Store) -> None:
-    """Members compare these even when some have compacted further meanwhile."""
+    """Members can compare this hash even if some have compacted further since."""
     assert compacted(store, 3) == HashKv(1827592406, -1, 3)
     assert compacted(store, 5) == HashKv(1468967122, 3, 5)
     assert compacted(store, 7) == HashKv(17794588, 5, 7)
@@ -66,7 +66,7 @@ def test_a_compaction_hash_starts_at_the_previous_compaction(store: Store) -> No
 
 
 def test_a_key_deleted_and_put_in_one_revision_affects_only_the_compaction_hash() -> None:
-    """etcd's index finds its tombstone first; whether anything is kept changes the whole hash."""
+    """etcd's index finds the tombstone first. Whether any row is kept changes the whole hash."""
     store = Store(MemoryBackend())
     for value in (b"1", b"2"):
         write = store.begin()
@@ -83,7 +83,7 @@ def test_a_key_deleted_and_put_in_one_revision_affects_only_the_compaction_hash(
 
 @pytest.mark.parametrize("emptied", [False, True])
 def test_hashes_do_not_depend_on_compaction_progress(store: Store, emptied: bool) -> None:
-    """Members of a cluster delete at their own pace."""
+    """Each member deletes compacted rows at its own pace."""
     if emptied:
         write = store.begin()
         write.delete_range(b"\0", b"\0")

@@ -1,4 +1,4 @@
-"""Pages at a past revision: their counts are exact, and cost no walk over the keys behind them."""
+"""Pages at a past revision have exact counts, without scanning the remaining keys."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ def test_a_recent_revision_is_counted_without_scanning_the_range(compacts) -> No
 
 
 def test_skipped_pages_are_counted_from_the_nearest_known_key() -> None:
-    """From the nearest known key, before or behind; another range or revision tells nothing."""
+    """The known key may be before or after the page. Other ranges and revisions are not used."""
     pages, walks = PageCounts(3), []
 
     def walk(start: bytes, end: bytes) -> int:

@@ -133,7 +133,7 @@ def test_big_ranges_become_jobs() -> None:
 
 
 def test_a_big_count_is_kept_up_to_date() -> None:
-    """Counted once by a worker, then known, whatever is written meanwhile and afterwards."""
+    """A worker counts once. The count then follows concurrent and later writes."""
     store = Store(MemoryBackend(), thresholds=Thresholds(inline_keys_max=1))
     put(store, *[b"k%04d" % n for n in range(2_000)], b"other")
     store.backend.flush_own()
@@ -185,7 +185,7 @@ def test_a_failed_count_is_discarded() -> None:
 
 
 def test_a_batch_of_changes_ends_at_a_revision_boundary(store: Store) -> None:
-    """A limit inside a transaction is stretched to its end."""
+    """If the limit falls inside a transaction, the batch extends to the transaction's end."""
     put(store, b"a")
     put(store, b"b", b"c", b"d")
     put(store, b"e")
@@ -195,7 +195,7 @@ def test_a_batch_of_changes_ends_at_a_revision_boundary(store: Store) -> None:
 
 
 def test_changes_are_bounded_in_bytes(store: Store) -> None:
-    """Big values: a slice ends early, and the next goes on behind it."""
+    """With large values a slice ends early, and the next one continues after it."""
     for number in range(20):
         put(store, b"%d" % number, value=bytes(1 << 20))
     slices, revision = [], 2
@@ -238,7 +238,7 @@ def test_missing_index_rows_are_rebuilt_on_open(tmp_path: Path) -> None:
 
 
 def test_a_compaction_continues_after_a_restart(tmp_path: Path) -> None:
-    """Scheduled and not finished: the new store refuses the same reads and deletes the rest."""
+    """The reopened store refuses the same reads and deletes the remaining rows."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
     store = Store(backend)
     for number in range(50):
@@ -259,7 +259,7 @@ def test_a_compaction_continues_after_a_restart(tmp_path: Path) -> None:
 
 
 def test_a_compacted_key_does_not_come_back(tmp_path: Path) -> None:
-    """Its tombstone is gone from the file, so the index rows must have gone with it."""
+    """Its index rows must be deleted together with its tombstone."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
     store = Store(backend)
     put(store, b"a")
@@ -295,7 +295,7 @@ def test_a_tombstone_at_the_compacted_revision_stays(store: Store) -> None:
 
 
 def test_the_revision_survives_compacted_tombstones(tmp_path: Path) -> None:
-    """The newest revision was a tombstone and is gone: the store does not go back in time."""
+    """The revision does not decrease when compaction deletes the newest tombstone."""
     backend = LmdbBackend(tmp_path / "db.lmdb")
     store = Store(backend)
     put(store, b"a")
@@ -337,7 +337,7 @@ def test_keys_without_index_are_refused(store: Store) -> None:
 
 
 def test_hash_excludes_corum_specific_buckets(tmp_path: Path) -> None:
-    """Hash is over etcd's buckets: the same for a member that stores otherwise."""
+    """A member with a different storage layout must compute the same hash."""
     on_disk, in_memory = LmdbBackend(tmp_path / "db.lmdb"), MemoryBackend()
     stores = [Store(on_disk), Store(in_memory)]
     for at, store in enumerate(stores):

@@ -50,7 +50,7 @@ NO_LEASE, NO_KEY = put("b", "1", lease=8), put("b", ignore_value=True)
 def test_the_first_failing_operation_sets_the_error_and_nothing_is_written(
     store: Store, requests: tuple[Any, ...], error: type[errors.EtcdError]
 ) -> None:
-    """etcd 3.7 does so, too; members of one cluster must agree on what is written."""
+    """etcd 3.7 does the same, and all members must agree on what is written."""
     store.compact(4)
     with pytest.raises(error):
         carry_out(store, put("written", "x"), *requests)
@@ -66,7 +66,7 @@ def test_a_negative_revision_is_checked_against_the_compacted_revision(store: St
 
 
 def test_a_nested_transaction_goes_through_the_log() -> None:
-    """Even one that only reads (as in etcd: while the cluster is corrupt it is refused)."""
+    """This holds even if it only reads. As in etcd, it is then refused during a CORRUPT alarm."""
     assert is_read_only(plan_of(txn(success=[get("a")], failure=[get("b")])))
     assert not is_read_only(plan_of(txn(success=[txn(success=[get("a")])])))
 

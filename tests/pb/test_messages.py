@@ -52,7 +52,7 @@ def test_enums_have_names_and_numbers() -> None:
 
 
 def test_another_packages_etcd_messages_do_not_collide() -> None:
-    """The default pool can hold another rpc.proto with etcd's package beside ours."""
+    """The default pool can hold another rpc.proto with the same package name."""
     script = """
 from google.protobuf import descriptor_pb2, descriptor_pool
 from corum.pb import rpc

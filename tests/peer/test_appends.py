@@ -18,7 +18,7 @@ def test_rates_cover_the_most_recent_batches() -> None:
 
 
 def test_a_rate_needs_two_recent_batches() -> None:
-    """Neither at first, nor for one batch, nor a second after the last one."""
+    """There is no rate without batches, with only one, or one second after the last."""
     appends = Appends()
     assert appends.rates(0) == (0, 0)
     appends.count(0, 1, 10)

@@ -107,8 +107,7 @@ def peers() -> Peers:
 
 
 def test_a_transfer_from_a_dead_machine_is_abandoned(peers: Peers) -> None:
-    """The file is deleted, the next question gets the answer "no", and other members can send
-    again."""
+    """The file is deleted, a status query gets a negative answer, and the slot is freed."""
     peers.open(7, SENDER)
     peers.head(7, SENDER)
     peers.do_work()

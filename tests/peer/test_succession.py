@@ -59,7 +59,7 @@ def made(local: int) -> tuple[State, Raft, Succession]:
 
 @pytest.mark.parametrize(("local", "ticks"), [(2, 1), (3, 3)])
 def test_candidates_campaign_one_after_the_other(local: int, ticks: int) -> None:
-    """In the order of ids, two ticks apart; each once."""
+    """They campaign once each, in the order of their ids and two ticks apart."""
     state, raft, succession = made(local)
     succession.gone(1, now_ns=0)
     assert state.leader == 0

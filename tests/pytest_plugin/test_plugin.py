@@ -44,7 +44,7 @@ def test_every_test_begins_empty(pytester: pytest.Pytester) -> None:
 
 
 def test_the_next_test_begins_empty_whatever_was_left(pytester: pytest.Pytester) -> None:
-    """Authentication that is on, and keys of the v2 API, hidden ones too; at the same address."""
+    """Enabled authentication and v2 keys, even hidden ones, are reset. The address stays."""
     pytester.makepyfile(
         """
         import corum

@@ -44,7 +44,7 @@ def test_a_commit_update_is_merged_with_an_adjacent_append() -> None:
 
 
 def test_appends_with_entries_are_not_merged() -> None:
-    """Each message may be as long as Raft allows."""
+    """Each may already have the maximum size."""
     assert len(merged([append(5, 1, 5), append(6, 1, 5)])) == 2
 
 

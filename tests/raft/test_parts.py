@@ -91,7 +91,7 @@ def test_forwarded_entries_lose_their_request() -> None:
 
 
 def test_refused_conf_change_keeps_its_request() -> None:
-    """A change that is not allowed now comes out as an empty NORMAL entry, with its request."""
+    """A change that is not allowed yet becomes an empty NORMAL entry."""
     node, _ = leader()
     node.propose_conf_change(ConfChange(ConfChangeType.ADD_NODE, 2))
     refused = node.propose_conf_change(ConfChange(ConfChangeType.ADD_NODE, 3), request="who")
@@ -207,7 +207,7 @@ def test_impossible_change_is_refused_at_apply() -> None:
 def test_fitting_returns_the_longest_prefix_within_the_limit(
     sizes: list[int], limit: int, data: st.DataObject
 ) -> None:
-    """Within the limit, at least one entry, and one more would not fit."""
+    """The result has at least one entry, and one more would exceed the limit."""
     start = data.draw(st.integers(0, len(sizes) - 1))
     stop = data.draw(st.integers(start + 1, len(sizes)))
     entries = [Entry(data=b"x" * size) for size in sizes]
@@ -372,8 +372,10 @@ def test_has_ready_is_true_exactly_when_ready_is_not_empty() -> None:
 
 
 def test_pipelined_appends_overlap() -> None:
-    """With asynchronous writes a second batch is handed out before the first is durable; both are
-    committed by the answer to the second."""
+    """With asynchronous writes, a second batch starts before the first is durable.
+
+    The response to the second commits both.
+    """
     network = Network((1,), async_storage_writes=True)
     network.elect(1)
     peer = network[1]

@@ -73,7 +73,7 @@ async def _is(made: object, wanted: int) -> bool:
 
 
 def test_cancelled_acquire_leaves_nothing_behind(endpoint: str, name: str) -> None:
-    """At whatever moment it is cancelled; twice in a row, too."""
+    """This holds at any point of cancellation, and for two cancellations in a row."""
 
     async def work() -> None:
         async with AsyncClient(endpoint) as client, AsyncSession(client) as session:

@@ -128,7 +128,7 @@ def test_permits_of_dead_holders_are_reused(
 
 
 def test_waiting_outlives_a_restart_of_the_member(tmp_path: Path) -> None:
-    """Holder, waiter and consumer go on when the only member was away for a moment."""
+    """A holder, a waiter and a consumer all continue after the only member restarts."""
     url = f"http://127.0.0.1:{servers.free_port()}"
     member = corum.Member(tmp_path / "data", client_url=url).start()
     with Client(member.endpoint, timeout_s=20) as client, Session(client, 30) as session:

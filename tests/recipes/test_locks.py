@@ -84,7 +84,7 @@ def test_mutex_excludes_and_serves_in_order(client: Client, name: str) -> None:
 
 
 def test_threads_can_share_one_mutex(client: Client, name: str) -> None:
-    """One object, eight threads, a counter that only a lock keeps right."""
+    """Eight threads use one mutex object to protect a counter."""
     with Session(client) as session:
         mutex = Mutex(session, name)
         total = 0
@@ -149,7 +149,7 @@ def test_the_next_waiter_acquires_when_the_holder_dies(client: Client, name: str
 
 
 def test_waiter_whose_session_ends_is_notified(client: Client, name: str) -> None:
-    """It does not wait for a turn that cannot come, and does not hold when the holder goes."""
+    """It stops waiting, and does not acquire the lock when the holder releases it."""
     one, other = Session(client).open(), Session(client, 2).open()
     holder = Mutex(one, name)
     holder.acquire()
@@ -259,7 +259,7 @@ def test_a_lock_waiter_survives_a_compaction(client: Client, name: str) -> None:
 
 
 def test_a_semaphore_enforces_its_limit(client: Client, name: str) -> None:
-    """Never more than the limit; any release lets the longest waiting in."""
+    """Each release admits the longest waiter."""
     with Session(client) as one, Session(client) as other:
         semaphore = Semaphore(one, name, 2)
         inside, most = 0, 0

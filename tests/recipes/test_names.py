@@ -12,7 +12,7 @@ def public(thing: object) -> set[str]:
 
 
 def test_every_recipe_has_a_sync_and_an_async_version() -> None:
-    """`Async...` is made of coroutines where its plain twin is made of functions."""
+    """Each `Async...` class has coroutines where the synchronous one has functions."""
     for name in recipes.__all__:
         found = getattr(recipes, name)
         assert inspect.isclass(found) or callable(found)

@@ -43,7 +43,7 @@ def test_order_follows_revisions_and_not_clocks(client: Client, name: str) -> No
 
 
 def test_every_item_goes_to_one_consumer(client: Client, name: str) -> None:
-    """Four consumers, two producers: all items, none twice; the waiting are woken."""
+    """Two producers and four consumers handle every item once. Waiting consumers are woken."""
     queue = Queue(client, name)
     taken = [beside(lambda: [Queue(client, name).get(WAIT_S) for _ in range(15)]) for _ in range(4)]
 
@@ -70,7 +70,7 @@ def test_a_consumer_survives_a_compaction(client: Client, name: str) -> None:
 
 
 def test_a_client_can_wait_for_a_queue_size(client: Client, name: str) -> None:
-    """A size is seen when it is reached, from below and from above."""
+    """The size is detected whether the queue grows or shrinks to it."""
     queue = Queue(client, name)
     assert queue.wait_size(lambda size: size == 0) == 0
     waiting = beside(queue.wait_size, lambda size: size >= 3, WAIT_S)
@@ -211,7 +211,7 @@ def test_a_double_barrier_does_not_wait_for_dead_participants(client: Client, na
 
 
 def test_counter_loses_nothing(client: Client, name: str) -> None:
-    """Eight threads, two objects: every result once, the sum at the end."""
+    """Eight threads use two objects. Every result is unique, and the final sum is correct."""
     counters = (Counter(client, name), Counter(client, name))
     assert counters[0].value() == 0
 

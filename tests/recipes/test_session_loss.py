@@ -34,7 +34,7 @@ def test_a_registration_comes_back_after_a_lost_session(client: Client, name: st
 
 
 def test_a_leader_campaigns_again_after_a_lost_session(client: Client, name: str) -> None:
-    """Another candidate leads meanwhile, and both never at once."""
+    """Another candidate leads meanwhile, but never both at once."""
     with campaigning(client, name, "one", ttl_s=9) as one:
         first = one.wait(WAIT_S)
         with campaigning(client, name, "two", ttl_s=9) as two:
@@ -68,7 +68,7 @@ async def _lead(endpoint: str, name: str) -> None:
 
 
 def test_lost_sessions_are_recovered_with_asyncio(endpoint: str, name: str) -> None:
-    """In a task of its own."""
+    """The recovery runs in its own task."""
     import asyncio
 
     asyncio.run(_lead(endpoint, name))

@@ -98,7 +98,6 @@ def attempts(client: Client, key: str, other: str, isolation: Isolation) -> int:
 def test_read_conflicts_cause_a_retry_except_in_read_committed(
     client: Client, name: str, isolation: Isolation, wanted: int
 ) -> None:
-    """All but READ_COMMITTED begin again when what they read was changed."""
     client.put(name, "old")
     assert attempts(client, name, name + "-out", isolation) == wanted
     found = client.get(name + "-out")
@@ -134,7 +133,7 @@ def test_write_conflicts_cause_a_retry_only_in_serializable_snapshot(
 def test_serializable_transactions_read_one_revision(
     client: Client, name: str, isolation: Isolation, torn: int
 ) -> None:
-    """The serializable ones see both keys of one revision in every attempt, the others need not."""
+    """At the other isolation levels, an attempt may see two keys at different revisions."""
     client.put(f"{name}/a", "0")
     client.put(f"{name}/b", "0")
     seen: list[tuple[bytes | None, bytes | None]] = []

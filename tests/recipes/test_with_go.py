@@ -106,7 +106,7 @@ def session(client: Client) -> Iterator[Session]:
 def test_go_and_corum_mutexes_exclude_each_other(
     go: Partner, client: Client, session: Session, name: str
 ) -> None:
-    """Each waits for the other; the keys look the same; a failing TryLock agrees."""
+    """The keys have the same format, and Go's TryLock fails while we hold the lock."""
     mutex = Mutex(session, name)
     mutex.acquire()
     go.tell("lock", name)

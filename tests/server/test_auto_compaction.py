@@ -22,7 +22,7 @@ def test_short_retention_compacts_once_per_retention() -> None:
 
 
 def test_long_retention_compacts_hourly() -> None:
-    """5 hours: nothing for five hours, then hourly what is five hours old."""
+    """With 5 hours, it first waits five hours, and then compacts hourly to five hours ago."""
     found = compactions(Periodic(5 * HOUR_NS), 8 * 60)
     assert found == {300: 1, 360: 61, 420: 121, 480: 181}
 
@@ -42,7 +42,7 @@ def test_a_deposed_leader_resets_its_retention_window() -> None:
 
 
 def test_revision_mode_keeps_the_newest_revisions() -> None:
-    """Every five minutes all but the newest 3 revisions; nothing while there are no more."""
+    """Every five minutes it compacts all but the newest 3 revisions, if there are more."""
     assert compactions(ByRevision(3), 15) == {5: 3, 10: 8, 15: 13}
     assert compactions(ByRevision(100), 15) == {}
 

@@ -36,7 +36,7 @@ def test_proposals_wait_for_a_backend_that_does_not_keep_up() -> None:
 
 
 def test_a_compaction_is_answered_only_when_its_own_rows_are_deleted() -> None:
-    """The end of an older compaction says nothing about a younger one."""
+    """The end of an earlier compaction must not answer a later one."""
     member = Lone(compaction_rows=1)
     node = member.node
     for number in range(6):

@@ -48,7 +48,7 @@ def bench() -> Bench:
 
 
 def test_pending_writes_commit_after_the_interval(bench: Bench) -> None:
-    """Something pending is due 100 ms after the last commit; nothing pending never is."""
+    """Pending writes are due 100 ms after the last commit. Without any, no commit is due."""
     assert not bench.commits.due(INTERVAL_NS)
     bench.put(b"a")
     assert not bench.commits.due(INTERVAL_NS - 1)

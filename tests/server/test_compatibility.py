@@ -57,7 +57,7 @@ def test_entries_just_below_the_limits_are_proposed_during_an_upgrade():
     assert proposed(EARLIER, op.AUTH_ROLE_ADD, rpc.AuthRoleAddRequest(name="r" * 511))
 
 
-def test_a_long_name_is_accepted_or_refused_according_to_its_proposer():
+def test_a_long_name_is_accepted_or_refused_depending_on_who_proposed_it():
     def adds_role(data):
         node = Lone().node
         entry = Entry(0, 0, EntryType.NORMAL, data)

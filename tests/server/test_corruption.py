@@ -82,7 +82,7 @@ def test_without_a_majority_no_single_member_is_flagged() -> None:
 
 
 def test_missing_responses_make_the_check_inconclusive() -> None:
-    """An older compaction may be known to all."""
+    """The check can then try an older compaction, which all members may know."""
     settled, wrong, lines = minority(ME, MINE, {OTHER: None, THIRD: theirs(88, compacted=4)})
     assert (settled, wrong) == (False, [])
     assert [line[1] for line in lines] == ["Skipped peer's hash"] * 2
@@ -94,7 +94,7 @@ def put(key: bytes = b"k") -> Any:
 
 
 def test_later_writes_do_not_change_a_compaction_hash() -> None:
-    """Kept under its revision, with the compaction before; later writes do not change it."""
+    """The hash is stored under its revision, along with the previous compaction's revision."""
     member = Lone()
     for key in (b"a", b"b", b"a"):
         member.propose(op.PUT, put(key))

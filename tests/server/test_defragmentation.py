@@ -30,7 +30,7 @@ class Jobs:
 
 
 def test_the_old_file_is_freed_by_a_worker(tmp_path: Path) -> None:
-    """Commits go on before that; the client is answered after it."""
+    """Commits resume before the file is freed, and the client is answered afterwards."""
     backend, jobs = LmdbBackend(tmp_path / "db"), Jobs()
     times = Histogram((1.0,))
     commits = Commits(backend, jobs, 1, 1, lambda _: None, times)

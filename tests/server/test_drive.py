@@ -221,7 +221,7 @@ def answered(bench: Bench) -> list[int]:
 
 
 def test_entries_that_arrive_during_a_write_are_batched() -> None:
-    """However many messages a leader sends meanwhile; nothing is acknowledged before its write."""
+    """All the leader's messages form one batch, and none is acknowledged before it is written."""
     bench = Bench()
     bench.turn(bench.append(1, 2))
     bench.turn(bench.append(3, 2))
@@ -275,7 +275,7 @@ def test_a_lost_acknowledgement_is_sent_again() -> None:
 
 
 def test_a_vote_is_durable_before_it_is_sent() -> None:
-    """Also behind a write that is under way."""
+    """This also holds if another write is in flight."""
     bench = Bench()
     bench.turn(bench.append(1, 2))
     vote = Message(
@@ -415,7 +415,7 @@ def test_a_snapshots_hard_state_is_written_after_its_record() -> None:
 
 
 def test_a_new_leader_holds_a_membership_change_until_raft_can_accept_it() -> None:
-    """The removal of a busy leader reaches its successor at that moment."""
+    """For example, a busy leader's removal reaches its successor right after the election."""
     bench = Bench()
     bench.lead()
     kind, data = encode(ConfChange(ConfChangeType.REMOVE_NODE, LEADER))

@@ -47,7 +47,7 @@ def test_ids_increase_and_encode_the_member_and_start_time() -> None:
 
 
 def test_ids_do_not_repeat_after_a_restart() -> None:
-    """256 ids fit into a millisecond: a start that is later than all proposals repeats none."""
+    """One millisecond covers 256 ids, so a start after all earlier proposals repeats none."""
     old = RequestIds(MEMBER, START_MS)
     last = [old.next()[0] for _ in range(2_550)][-1]
     assert RequestIds(MEMBER, START_MS + 10).next()[0] > last
@@ -79,8 +79,11 @@ REQUESTS = {
 
 @pytest.mark.parametrize("field", REQUESTS)
 def test_an_entry_is_what_protobuf_writes(field: str) -> None:
-    """The client's bytes, spliced: equal as bytes where the header follows the request, equal in
-    meaning where protobuf would write the header (field 100) first."""
+    """The client's bytes are spliced in.
+
+    The entry is byte-identical if the header follows the request, and equivalent if protobuf would
+    write the header (field 100) first.
+    """
     operation, request = REQUESTS[field]
     queue = made()
     request_id = queue.add(operation, request.SerializeToString(), request, 5)
@@ -165,7 +168,7 @@ def test_a_proposal_over_the_pending_limit_is_refused() -> None:
 
 
 def test_a_proposal_times_out_once() -> None:
-    """At the deadline, not before; younger ones stay."""
+    """It times out exactly at its deadline, and newer proposals stay pending."""
     clock = HandClock()
     queue = made(timeout=10, clock=clock)
     first = queue.add(op.PUT, b"", None, 1)
@@ -179,7 +182,7 @@ def test_a_proposal_times_out_once() -> None:
 
 
 def test_stopping_returns_all_waiting_calls() -> None:
-    """And proposes nothing more."""
+    """Nothing more is proposed."""
     queue = made()
     for call in (1, 2, 3):
         queue.add(op.PUT, b"", None, call)

@@ -169,7 +169,7 @@ def test_a_downgrade_lowers_the_version_by_one_and_then_ends() -> None:
 
 
 def test_a_cancelled_downgrade_restores_the_version() -> None:
-    """All members are still new."""
+    """No member has been downgraded yet."""
     lone = Lone()
     with_others(lone, "3.7.3")
     downgrade(lone, ENABLE, "3.6")
@@ -181,7 +181,7 @@ def test_a_cancelled_downgrade_restores_the_version() -> None:
 
 
 def test_the_cluster_version_is_that_of_the_oldest_member() -> None:
-    """It goes up with the last member that is replaced, never down by itself."""
+    """It rises when the last old member is replaced, and never drops by itself."""
     lone = Lone(cluster_version="3.5.0", reports_storage=False)
     lone.node.versions.config = replace(lone.node.config, cluster_version="3.7.0")
     with_others(lone, "3.5.1")

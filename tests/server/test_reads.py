@@ -25,7 +25,7 @@ def calls_of(found: list[tuple[object, ...]]) -> list[object]:
 
 
 def test_all_reads_of_a_turn_share_a_round() -> None:
-    """One context for all of them, none when nobody reads, and a new one for the next turn."""
+    """They share one context. A turn without reads has none, and the next turn gets a new one."""
     reads = gathered(1, 2, 3)
     first = reads.begin_round(0)
     assert first is not None
@@ -73,7 +73,7 @@ def test_an_unknown_confirmation_is_ignored() -> None:
 
 
 def test_a_lost_read_index_round_is_retried() -> None:
-    """Every half second while no answer comes, not after it."""
+    """It is repeated every half second until it is answered."""
     reads = gathered(1)
     context = reads.begin_round(100)
     assert context is not None
@@ -86,7 +86,7 @@ def test_a_lost_read_index_round_is_retried() -> None:
 
 
 def test_a_read_fails_after_the_request_timeout() -> None:
-    """At its deadline, once; a late confirmation finds nobody."""
+    """It fails once, at its deadline. A late confirmation is ignored."""
     reads = gathered(1)
     context = reads.begin_round(0)
     assert context is not None
@@ -119,7 +119,7 @@ def test_pending_reads_are_retried_with_a_new_leader() -> None:
 
 
 def test_a_read_over_the_pending_limit_is_refused() -> None:
-    """The limit counts waiting reads. Each answered read makes way for another one."""
+    """The limit counts waiting reads. Each answered read frees a slot."""
     reads = gathered(*range(WAITING_MAX))
     with pytest.raises(errors.TOO_MANY_REQUESTS):
         reads.add(serve, -1, None)

@@ -107,14 +107,14 @@ def test_large_entries_trigger_an_earlier_snapshot() -> None:
 def test_a_snapshot_writes_the_backend_then_its_file_then_the_log_record(
     lone: Lone, keeper: Keeper
 ) -> None:
-    """A crash between any two of them leaves a log that reaches back far enough."""
+    """After a crash between any two steps, the log still has all entries needed to recover."""
     fill(lone, COUNT + 1)
     index = COUNT + 1
     assert keeper.told == [f"save {index} behind {index}", f"record {index}"]
 
 
 def test_entries_stay_until_the_record_is_durable(lone: Lone, keeper: Keeper) -> None:
-    """Afterwards those of the catch-up window stay."""
+    """Afterwards only the entries in the catch-up window stay."""
     keeper.hold = True
     storage = lone.node.raft_storage
     fill(lone, COUNT + 1)
@@ -127,7 +127,7 @@ def test_entries_stay_until_the_record_is_durable(lone: Lone, keeper: Keeper) ->
 
 
 def test_a_snapshot_that_cannot_be_saved_is_tried_again(lone: Lone, keeper: Keeper) -> None:
-    """After a second, not in every turn; nothing is forgotten meanwhile."""
+    """The retry comes after a second, and no entries are dropped meanwhile."""
     keeper.error = OSError(28, "No space left on device")
     fill(lone, COUNT + 1)
     lone.turn(500)

@@ -155,7 +155,7 @@ def test_the_alarm_ends_when_compaction_has_freed_enough() -> None:
     assert member.propose(op.PUT, put(b"again", 10_000)) in member.transport.replies
 
 
-def test_free_pages_of_an_opened_or_received_file_count_before_the_first_tick() -> None:
+def test_free_pages_count_as_free_space_before_the_first_tick() -> None:
     member = full_member()
     free(member)
     size = member.backend.size

@@ -23,7 +23,7 @@ def follower() -> tuple[Ticks, Ticked]:
 
 
 def test_a_follower_ticks_in_the_turn_of_the_leaders_heartbeat() -> None:
-    """And needs no turn of its own, even when heartbeats come somewhat late."""
+    """It needs no separate turn, even if heartbeats are slightly late."""
     ticks, part = follower()
     now_ns = INTERVAL_NS
     ticks.tick(now_ns)
@@ -37,7 +37,7 @@ def test_a_follower_ticks_in_the_turn_of_the_leaders_heartbeat() -> None:
 
 
 def test_ticks_continue_without_heartbeats() -> None:
-    """One interval each, after a last one that is a quarter longer."""
+    """The first tick after the last heartbeat is a quarter interval late; the rest are regular."""
     ticks, _ = follower()
     ticks.join(INTERVAL_NS)
     ticks.tick(INTERVAL_NS)

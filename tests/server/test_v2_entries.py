@@ -24,7 +24,10 @@ def test_non_utf8_keys_and_values_are_preserved() -> None:
 
 
 def test_member_changes_are_counted_in_the_v2_stats_as_in_etcd() -> None:
-    """Additions are creations, new URLs updates; the counts are saved and replicated."""
+    """Adding a member counts as a creation, and new URLs as an update.
+
+    The counts are replicated.
+    """
     lone = Lone()
     v2, counts = lone.node.v2_members, lone.node.v2.store.stats.counts
     before = dict(counts)

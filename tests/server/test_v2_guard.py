@@ -82,7 +82,7 @@ def test_a_request_waits_until_a_new_members_version_is_known(
 
 
 def test_a_request_is_refused_if_it_would_crash_a_member(lone: Lone) -> None:
-    """Until that member is gone."""
+    """Requests are refused until that member is removed."""
     add(lone)
     waiting = Client(lone)
     runs(lone, "3.7.3")
@@ -105,7 +105,7 @@ def test_a_request_is_refused_if_the_version_stays_unknown(lone: Lone) -> None:
 
 
 def test_the_wait_is_timed_from_process_start(lone: Lone) -> None:
-    """The list is looked at before the first turn, when the node does not know the time yet."""
+    """The member list is first examined before the first turn, when the node has no time yet."""
     lone.now_ns += HOLD_NS + 1
     lone.node.members.by_id[OTHER] = Member(OTHER, ["http://127.0.0.1:1"])
     lone.node.v2.guard.members_changed()
@@ -128,7 +128,7 @@ def test_a_held_request_is_refused_when_too_many_are_pending(lone: Lone) -> None
 
 
 def test_the_log_is_searched_once(lone: Lone) -> None:
-    """However many are refused while a member has not started yet."""
+    """This holds however many requests are refused while a member has not started."""
     add(lone)
     searched: list[int] = []
     storage = lone.node.raft_storage

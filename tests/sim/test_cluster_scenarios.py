@@ -119,7 +119,7 @@ def test_a_lease_outlives_the_leader_that_granted_it() -> None:
 
 
 def test_all_members_see_a_promotion_sent_through_a_follower() -> None:
-    """The follower hears of the promotion from the leader before its log does."""
+    """The follower gets the leader's response before it applies the promotion's entry."""
     scene = ClusterScene()
     learner = scene.add(learner=True)
     scene.until(lambda: learner.node.members.is_learner, "the learner does not hear of itself")
@@ -259,7 +259,7 @@ def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
 def test_large_entries_are_kept_for_a_slow_member_but_not_a_disconnected_one(
     is_there: bool,
 ) -> None:
-    """While writes go on, a snapshot would be old when it arrives, and the next one as well."""
+    """Under continuous writes, each snapshot would be outdated by the time it arrives."""
     scene = ClusterScene(thresholds=Thresholds(log_bytes_max=5_000, catch_up_bytes_max=5_000))
     leader, slow = scene.leader, scene.followers[0]
     begun: list[int] = []
@@ -279,7 +279,7 @@ def test_large_entries_are_kept_for_a_slow_member_but_not_a_disconnected_one(
     assert bool(begun) != is_there
 
 
-def test_a_restarted_leader_with_only_a_snapshot_sends_it() -> None:
+def test_a_restarted_leader_whose_log_has_only_a_snapshot_sends_it() -> None:
     """The leader can commit nothing until the follower has it, so it must count as applied."""
     scene = ClusterScene(snapshot_count=5, snapshot_catchup_entries=1)
     behind, third = scene.followers
@@ -303,7 +303,7 @@ def test_a_restarted_leader_with_only_a_snapshot_sends_it() -> None:
 
 
 def test_a_restarted_member_has_applied_all_that_its_backend_holds() -> None:
-    """Its log may not say yet that this was committed."""
+    """The commit index in its log may be behind the backend."""
     scene = ClusterScene(batch_interval_ns=NS_PER_MS)
     for number in range(10):
         scene.put(b"k", b"%d" % number)

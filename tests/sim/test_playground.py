@@ -139,7 +139,7 @@ def test_another_member_leads_when_the_leader_cannot() -> None:
 
 
 def test_a_minority_serves_neither_reads_nor_writes() -> None:
-    """One of three neither writes nor reads; with a second one both are possible again."""
+    """One member of three serves nothing. With a second one, reads and writes work again."""
     etcd = SimulatedEtcd(members=3)
     assert etcd.members == ["m1", "m2", "m3"]
     first, second = etcd.followers()
@@ -153,7 +153,7 @@ def test_a_minority_serves_neither_reads_nor_writes() -> None:
 
 
 def test_a_member_that_was_paused_for_long_comes_back() -> None:
-    """It gives its streams up as dead while bytes of them wait to be read, and opens new ones."""
+    """It abandons its streams while they still have unread bytes, and opens new ones."""
     etcd = SimulatedEtcd(members=3)
     follower = etcd.followers()[0]
     for number in range(3):

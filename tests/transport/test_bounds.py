@@ -296,7 +296,7 @@ def gzip_call(wire: Any, stream: int, path: bytes) -> None:
 
 
 def test_others_are_served_while_one_answer_is_compressed(connect: Connect) -> None:
-    """An answer that takes a second to compress keeps nobody waiting, on its connection or off."""
+    """A response that takes a second to compress delays no call on any connection."""
     server, wire = connect()
     gzip_call(wire, 1, b"/test.Echo/Never")
     (unary,) = server.wait_for(_transport.UNARY)
@@ -308,7 +308,7 @@ def test_others_are_served_while_one_answer_is_compressed(connect: Connect) -> N
 
 
 def test_cancelled_answers_are_not_compressed(connect: Connect) -> None:
-    """A client that gives up, or leaves, frees what was to be compressed for it."""
+    """If a client cancels or disconnects, its queued responses are freed."""
     server, wire = connect()
     pieces = [os.urandom(MIB)]
     watched = Watched(pieces)

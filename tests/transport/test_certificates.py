@@ -280,7 +280,7 @@ def ask(address: str, **tls: Any) -> bool:
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.usefixtures("trusted")
 def test_certificate_verification_matches_go(server: EchoServer, tmp_path: Path, name: str) -> None:
-    """Shown by a client to a server that asks for certificates, and by a server to a client."""
+    """Each certificate is tested both as a client certificate and as a server certificate."""
     make, expected = CASES[name]
     roots, chain = make()
     write(tmp_path, "roots", *roots)

@@ -113,7 +113,7 @@ def test_failure_is_an_rpc_error(client: _transport.Transport, target: str) -> N
 def test_a_call_ends_at_its_deadline(
     client: _transport.Transport, target: str, handlers: Handlers
 ) -> None:
-    """A call ends with DEADLINE_EXCEEDED in time, and the server hears of it."""
+    """The call ends with DEADLINE_EXCEEDED in time, and the server is notified."""
     with pytest.raises(_transport.RpcError) as caught:
         client.connect(target).unary("/test.Echo/Never", b"", timeout_ms=50)
     assert caught.value.code == 4

@@ -131,7 +131,7 @@ def test_refused_calls_are_repeated(client: _transport.Transport, listener: sock
 def test_many_calls_can_be_cancelled_at_once(
     client: _transport.Transport, start_server: Callable[..., EchoServer], streams_max: int
 ) -> None:
-    """The connection goes on, and so do the calls of others on it."""
+    """The connection and its other calls continue."""
     server = start_server(streams_max=streams_max)
     channel = client.connect(server.transport.listen("http://127.0.0.1:0").address)
     chat = channel.start_stream(CHAT)

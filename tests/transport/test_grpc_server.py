@@ -112,7 +112,7 @@ def test_a_deadline_is_propagated_and_enforced(server: EchoServer, channel: grpc
 
 
 def test_a_cancellation_is_reported_once(server: EchoServer, channel: grpc.Channel) -> None:
-    """A client that gives up makes one CANCELLED with code 1."""
+    """A client's cancellation produces one CANCELLED event with code 1."""
     future = channel.unary_unary("/test.Echo/Never").future(b"")
     (unary,) = server.wait_for(_transport.UNARY)
     future.cancel()

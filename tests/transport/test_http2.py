@@ -92,7 +92,7 @@ def connect(start_server: Callable[..., EchoServer]) -> Iterator[Connect]:
 
 
 def test_ping_is_answered(connect: Connect) -> None:
-    """A PING comes back, also while a call is open whose answer could have carried it."""
+    """This also holds while a call is open whose response could have carried the reply."""
     _, wire = connect()
     wire.send(PING, 0, 0, b"12345678")
     assert wire.next(PING) == (PING, ACK, 0, b"12345678")
@@ -163,7 +163,6 @@ def test_pings_during_a_long_answer_are_allowed(connect: Connect) -> None:
 
 
 def test_silent_client_is_pinged_and_dropped(connect: Connect) -> None:
-    """A client that does not answer the server's keepalive is gone."""
     server, wire = connect(keepalive_interval_ms=50, keepalive_timeout_ms=50)
     wire.call(1, b"/test.Echo/Never")
     assert wire.next(PING)[1] == 0
@@ -196,7 +195,7 @@ def test_a_call_over_the_transports_limit_is_refused(connect: Connect) -> None:
 
 
 def test_full_inbox_stops_reading() -> None:
-    """While nobody polls, only so many events wait; all arrive in the end."""
+    """While nothing polls, the number of queued events is bounded. All arrive eventually."""
     settings = _transport.Settings(
         methods=[("/test.Echo/Unary", "unary")], inbox_events_max=10, keepalive_min_time_ms=0
     )
@@ -237,7 +236,7 @@ HI = struct.pack(">BI", 0, 2) + b"hi"
 
 @pytest.mark.parametrize("behind", [HI, b"\x01\x02", b"\x07" * 100])
 def test_data_after_a_unary_message_is_ignored(connect: Connect, behind: bytes) -> None:
-    """In one frame with it or in the next."""
+    """The extra data may be in the message's frame or in the next one."""
     _, wire = connect()
     wire.send(HEADERS, END_HEADERS, 1, request_block(b"/test.Echo/Unary"))
     wire.send(DATA, END_STREAM, 1, HI + behind)
@@ -270,7 +269,7 @@ def test_a_truncated_message_is_an_error(connect: Connect, torn: bytes) -> None:
 def test_plain_http_to_a_grpc_method_gets_an_error(
     connect: Connect, method: bytes, kind: bytes, status: bytes, text: bytes
 ) -> None:
-    """It is told what is wrong, as by grpc-go."""
+    """The error explains the problem, as in grpc-go."""
     _, wire = connect()
     block = request_block(b"/test.Echo/Unary", method, kind)
     wire.send(HEADERS, END_HEADERS | END_STREAM, 1, block)
@@ -300,7 +299,6 @@ def test_single_calls_are_answered_correctly_on_the_fast_path(connect: Connect) 
 
 
 def test_the_answer_to_a_cancelled_single_call_is_dropped(connect: Connect) -> None:
-    """A lone call that its client has given up is cancelled, and its answer goes nowhere."""
     server, wire = connect()
     wire.call(1)
     wire.next(DATA)

@@ -84,7 +84,7 @@ def test_pieces_make_one_message(
 def test_a_batch_can_mix_large_and_small_messages(
     server: EchoServer, channel: grpc.Channel
 ) -> None:
-    """Each call gets its own, whatever else is in the batch."""
+    """Each call gets its own response."""
     never = channel.unary_unary("/test.Echo/Never")
     calls = {b"%d" % i: never.future(b"%d" % i) for i in range(4)}
     answers: dict[bytes, Any] = {

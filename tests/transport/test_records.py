@@ -26,7 +26,7 @@ def pairs(draw: st.DrawFn) -> kvpb.KeyValue:
 
 @given(st.lists(pairs(), max_size=5), INT, st.booleans())
 def test_decoding_matches_protobuf(kvs: list[kvpb.KeyValue], count: int, more: bool) -> None:
-    """Records in their order with all their fields; what is no record is left as it was."""
+    """Records are returned in order with all their fields. Other fields are left unchanged."""
     message = rpc.RangeResponse(kvs=kvs, count=count, more=more)
     message.header.revision = 7
     found, rest = PAIRS.decode(message.SerializeToString())

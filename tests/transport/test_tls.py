@@ -128,7 +128,7 @@ def test_a_required_client_certificate_is_verified(
 def test_a_trusted_self_signed_certificate_is_accepted(
     server: EchoServer, client: _transport.Transport, authority: Authority, tmp_path: Path
 ) -> None:
-    """One self-signed certificate for everything will do, as in Go, if it is the trusted one."""
+    """As in Go, one self-signed certificate works for everything if it is the trusted one."""
     cert_file, key_file = authority.itself("localhost")
     tls = _transport.ServerTls(
         cert_file=cert_file, key_file=key_file, ca_file=cert_file, client_auth="required"
@@ -203,7 +203,7 @@ def peer_name(address: str, authority: Authority, name: str) -> str:
 def test_certificates_are_selected_by_sni_and_reloaded(
     server: EchoServer, authority: Authority
 ) -> None:
-    """The name asked for selects the certificate; changed files count from the next handshake."""
+    """Changed certificate files apply from the next handshake."""
     special = authority.issue("special", "special", "special.example")
     address = serve(server, authority, sni=[("special.example", *special)])
     assert peer_name(address, authority, "special.example") == "CN=special"

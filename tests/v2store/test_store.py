@@ -58,7 +58,7 @@ def test_a_future_index_waits_and_the_start_index_is_reported() -> None:
 
 
 def test_recursive_waiters_see_descendants_except_hidden_ones() -> None:
-    """A waiter on the hidden path itself sees it."""
+    """A waiter on the hidden path itself still gets the event."""
     store = Store()
     above = wait(store, "/1/a", recursive=True, stream=True)
     root = wait(store, "/", recursive=True, stream=True)
@@ -73,7 +73,7 @@ def test_recursive_waiters_see_descendants_except_hidden_ones() -> None:
 
 
 def test_a_stream_gets_two_events_for_its_own_deletion() -> None:
-    """Once as removed, once as changed: measured on etcd 3.5.1."""
+    """One event reports the removal and one the change, as measured on etcd 3.5.1."""
     store = Store()
     put(store, "/1/a")
     stream = wait(store, "/1/a", stream=True)
@@ -100,7 +100,7 @@ def test_waiters_below_a_vanishing_directory_are_notified(how: str) -> None:
 
 @pytest.mark.parametrize(("count", "dropped"), [(100, False), (101, True)])
 def test_a_slow_stream_is_dropped_after_100_events(count: int, dropped: bool) -> None:
-    """It keeps what it has; the server ends the answer."""
+    """The queued events are kept, and the server ends the response."""
     store = Store()
     stream = wait(store, "/1/a", stream=True)
     for _ in range(count):
@@ -112,7 +112,7 @@ def test_a_slow_stream_is_dropped_after_100_events(count: int, dropped: bool) ->
 
 
 def test_the_history_keeps_1000_events_of_all_keys() -> None:
-    """The oldest kept can be asked for, the one before it is 401 with both numbers."""
+    """The oldest kept index can be requested. The one before gets error 401 with both numbers."""
     store = Store()
     for _ in range(1_005):
         put(store, "/1/a")
@@ -168,7 +168,7 @@ def test_a_node_created_with_an_expiry_before_2000_never_expires() -> None:
 
 
 def test_a_directory_can_be_refreshed_by_an_update() -> None:
-    """The documented way (3.5 alone answers an internal error); with a value it is refused."""
+    """This is the documented method (only 3.5 fails with an internal error). A value is refused."""
     store = Store()
     store.set("/1/d", "", directory=True, now_ns=NOW)
     event = store.update("/1/d", "", expire_ns=NOW + 5 * S, now_ns=NOW)
@@ -194,7 +194,7 @@ def test_recovery_drops_the_waiters() -> None:
 
 @pytest.mark.parametrize("data", [b"", b"{}", b"[]", b'{"Root":null}', b'{"Root":{"Path":1}}'])
 def test_a_malformed_snapshot_is_refused(data: bytes) -> None:
-    """And the store stays as it was."""
+    """The store is unchanged."""
     store = Store()
     put(store, "/1/a")
     with pytest.raises(ValueError):
@@ -284,7 +284,7 @@ def nodes(store: Store) -> list:
 @given(before=STEPS, after=STEPS)
 @settings(max_examples=120, deadline=None, derandomize=True)
 def test_a_recovered_store_continues_like_the_original(before: list, after: list) -> None:
-    """Same answers, same snapshot; and nothing outlives its expiry or vanishes before it."""
+    """Answers and snapshots are equal, and every node expires exactly on time."""
     store, now_ns = Store(), NOW
     for kind, path, ttl_s in before:
         now_ns += S

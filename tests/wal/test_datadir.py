@@ -72,7 +72,7 @@ def test_member_and_proxy_directories_are_recognized(
 
 
 def test_a_directory_counts_as_a_member_only_with_a_log(data: DataDir) -> None:
-    """A start that died before its log was there is a first start again."""
+    """After a crash before the log was created, the next start is a first start again."""
     data.create()
     assert not data.has_wal()
     Wal.create(data.wal, METADATA, segment_bytes=4096).close()

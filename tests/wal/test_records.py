@@ -46,7 +46,7 @@ def test_missing_last_sector_is_torn() -> None:
 
 
 def test_a_gap_inside_a_batch_is_a_torn_write() -> None:
-    """Sectors of one write arrive in any order: what follows the gap was never synced either."""
+    """Sectors of one write reach the disk in any order, so data after the gap was never synced."""
     data = image()
     second = offsets(data)[2]
     sector = second // 512 * 512 + 512
@@ -56,7 +56,7 @@ def test_a_gap_inside_a_batch_is_a_torn_write() -> None:
 
 
 def test_only_the_last_segment_can_be_torn() -> None:
-    """In a segment that has a successor, the same is damage."""
+    """In an earlier segment, the same bytes count as corruption."""
     data = image()
     last = offsets(data)[-1]
     sector = last // 512 * 512 + 512
@@ -71,22 +71,22 @@ def test_file_that_ends_within_a_record_is_torn() -> None:
     assert fault_of(data[: last + 100]) == Fault(last, "unexpected EOF", torn=True)
 
 
-def test_changed_data_is_damage() -> None:
-    """Bytes that differ, without a zero sector, were synced once: never repaired away."""
+def test_changed_data_is_corruption() -> None:
+    """Changed bytes without a zero sector were synced once, so repair must not remove them."""
     data = image()
     second = offsets(data)[2]
     found = fault_of(changed(data, second + 200, b"WWWW"))
     assert found == Fault(second, "wal: crc mismatch", torn=False)
 
 
-def test_changed_chain_value_is_damage() -> None:
+def test_a_changed_crc_chain_value_is_corruption() -> None:
     """The CRC record that begins a segment must continue the segment before."""
     found = decode(records.encode_crc(5), 6, is_last=True)
     assert found.fault == Fault(0, "wal: crc mismatch", torn=False)
 
 
 @pytest.mark.parametrize("bit", range(64))
-def test_flipped_length_is_damage_not_a_tear(bit: int) -> None:
+def test_a_flipped_length_is_corruption_and_not_a_torn_write(bit: int) -> None:
     """A length that reaches into the zeros would look torn, and lose later synced entries."""
     data = image()
     second = offsets(data)[2]
@@ -134,7 +134,7 @@ def test_frames_are_padded_to_eight_bytes() -> None:
 
 
 def test_small_crc_is_a_short_varint() -> None:
-    """One value in 16 takes four bytes; it is written without a fifth, and read."""
+    """One CRC in 16 fits in four bytes, and must be written and read without a fifth."""
     data, _ = records.encode([(ENTRY, b"%d" % number) for number in range(200)], 0)
     image = records.encode_crc(0) + data
     found = decode(image, 0, is_last=True)

@@ -108,7 +108,9 @@ def test_later_entries_replace_the_tail(directory: Path) -> None:
 
 
 def test_cut_begins_the_next_segment(directory: Path) -> None:
-    """Named by the next index; the old file shrinks to what it holds; the chain goes on."""
+    """The segment is named by the next index, the old file is truncated, and the CRC chain
+    continues.
+    """
     wal = create(directory)
     assert not wal.cut_due
     save(wal, entries(1, 20, data=b"x" * 250), commit=7)
@@ -165,8 +167,11 @@ def test_entries_replaced_by_a_leaders_snapshot_stay_replaced(directory: Path, i
     assert read(own, WalSnapshot(index, 1)).entries == entries(index + 1, 8)
 
 
-def test_a_snapshot_without_later_entries_names_the_next_segment(directory: Path) -> None:
-    """Also after a restart: a segment named older would hide the snapshot's record for ever."""
+def test_the_next_segment_is_named_after_a_snapshot_without_later_entries(directory: Path) -> None:
+    """This also holds after a restart.
+
+    An older name would hide the snapshot's record permanently.
+    """
     wal = create(directory)
     save(wal, entries(1, 3), commit=3)
     perform(wal.save_snapshot(WalSnapshot(90, 2)))
@@ -264,7 +269,7 @@ def test_no_write_while_a_cut_is_under_way(directory: Path) -> None:
 def test_failed_cut_leaves_the_log_as_it_was(
     directory: Path, patch_io: pytest.MonkeyPatch, step: str
 ) -> None:
-    """A full disk in any step: the old segment goes on being written, the cut is tried again."""
+    """If the disk is full at any step, the old segment stays in use and the cut is retried."""
 
     def full(*args: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -409,7 +414,7 @@ def test_replay_begins_at_the_segment_of_the_snapshot(directory: Path) -> None:
 
 
 def test_release_unlocks_what_a_snapshot_covers(directory: Path) -> None:
-    """Locks are given back segment by segment, never of one that later entries need."""
+    """Segments are unlocked one by one, except those that later entries need."""
     wal = create(directory)
     for first in (1, 11, 21):
         save(wal, entries(first, first + 9))
@@ -450,7 +455,7 @@ def torn(directory: Path) -> tuple[Path, list[Entry]]:
 
 
 def test_torn_log_is_repaired_with_a_copy(directory: Path) -> None:
-    """`open` says torn, `repair` cuts and keeps the original, the next `open` goes on."""
+    """`open` reports the torn write, and works again after `repair` has truncated the log."""
     path, kept = torn(directory)
     original = path.read_bytes()
     with pytest.raises(WalTorn, match=FIRST) as caught:
@@ -468,7 +473,7 @@ def test_torn_log_is_repaired_with_a_copy(directory: Path) -> None:
 
 
 def test_a_torn_hard_state_hides_no_snapshot(directory: Path) -> None:
-    """A commit index whose last bytes are zeros is a torn write, no reason not to start."""
+    """A commit index whose last bytes are zeros is a torn write, and does not prevent startup."""
     known = WalSnapshot(2, 1, ConfState((1,)))
     wal = create(directory, 64 * 1024)
     save(wal, entries(1, 3), commit=3)
@@ -517,7 +522,7 @@ def test_damage_names_file_and_offset_and_is_not_repaired(directory: Path) -> No
 
 
 def test_zeroing_ahead_never_overwrites_records(directory: Path) -> None:
-    """Housekeeping writes zeros behind what was prepared, whatever the order of the two."""
+    """Zeros are written only after the prepared writes, whichever of the two runs first."""
     size = 4 * preallocation.SLICE_BYTES
     wal = create(directory, size)
     write = wal.save(None, entries(1, 3, data=b"q" * 200_000), must_sync=True)
@@ -572,7 +577,7 @@ def test_initial_records_may_exceed_a_segment(directory: Path) -> None:
     assert read(directory).last_index == 91
 
 
-def test_creation_keeps_a_log_that_was_moved_to_the_temporary_name(directory: Path) -> None:
+def test_creation_does_not_delete_a_log_that_was_moved_to_wal_tmp(directory: Path) -> None:
     moved = directory.with_name("wal.tmp") / "0000000000000007-0000000000000100.wal"
     moved.parent.mkdir(parents=True)
     moved.write_bytes(b"entries")

@@ -35,7 +35,7 @@ def test_saved_snapshot_is_loaded(files: SnapshotFiles) -> None:
 
 
 def test_the_newest_snapshot_recorded_in_the_log_is_loaded(files: SnapshotFiles) -> None:
-    """A file is written before its record: without the record it does not count."""
+    """A file is written before its record, and is ignored without it."""
     for index in (10, 20, 30):
         files.save(snapshot(index))
     found = files.newest(known(0, 10, 20))
@@ -55,7 +55,7 @@ def test_higher_term_is_newer(files: SnapshotFiles) -> None:
 
 
 def test_broken_file_is_set_aside(files: SnapshotFiles) -> None:
-    """The one before is used; the broken one keeps its bytes under another name."""
+    """The previous snapshot is used, and the broken file is renamed."""
     files.save(snapshot(10))
     path = files.save(snapshot(20))
     content = bytearray(path.read_bytes())

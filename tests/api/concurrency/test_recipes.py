@@ -172,7 +172,7 @@ def test_campaigning_again_proclaims(talk: Talk) -> None:
 
 
 def test_a_candidate_whose_key_is_gone_is_not_elected(talk: Talk) -> None:
-    """Its lease ran out while it waited."""
+    """Its lease expired while it waited."""
     first = talk.call(ELECTION + "Campaign", name=b"n", lease=grant(talk, 1), value=b"1")
     second = waiting(talk, ELECTION + "Campaign", grant(talk, 2), [b"n/1"], value=b"2")
     talk.call("Lease/LeaseRevoke", ID=2)

@@ -125,7 +125,7 @@ def converse(endpoint: str, script: Script = SCRIPT) -> Iterator[tuple[str, int,
 
 
 def test_console_calls_match_the_gateway_schema() -> None:
-    """Each call of `calls.mjs` is a path of the gateway, each field one of its request."""
+    """Each call in `calls.mjs` is a gateway path, and each field exists in its request."""
     for name, fields in CALLS.items():
         method = gateway.find(f"/v3/{name}")
         assert method is not None, name

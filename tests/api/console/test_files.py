@@ -53,7 +53,7 @@ def test_every_file_is_served_with_its_content_type(endpoint: str) -> None:
 
 
 def test_a_matching_etag_returns_304(endpoint: str) -> None:
-    """An ETag that is known gives 304, for HEAD too; HEAD has no body."""
+    """This holds for HEAD too, whose response has no body."""
     answer, _ = ask(endpoint, "/console/")
     etag = answer.getheader("ETag")
     assert etag

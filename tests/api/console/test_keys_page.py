@@ -133,7 +133,7 @@ def test_pages_go_forward_and_back(page: Page, client: corum.Client) -> None:
 
 
 def test_long_keys_are_shortened(page: Page, client: corum.Client) -> None:
-    """Their beginning and end stay; nothing is wider than the page."""
+    """Their beginning and end stay visible, and nothing is wider than the page."""
     key = f"long/{'x' * 3000}/end"
     client.put(key, "x")
     page.go("#/keys?view=list&prefix=long%2F")
@@ -165,7 +165,7 @@ def test_two_versions_can_be_compared_and_one_restored(page: Page, client: corum
     assert client.get("past").value == b"size: 1\nname: a"
 
 
-def test_json_and_yaml_are_coloured_and_checked(page: Page, client: corum.Client) -> None:
+def test_json_and_yaml_are_highlighted_and_validated(page: Page, client: corum.Client) -> None:
     """Errors appear during typing, and do not prevent saving."""
     client.put("conf.yaml", "port: 1\nhosts: [a, b] # two")
     page.go("#/keys?key=conf.yaml")
@@ -186,7 +186,7 @@ def test_json_and_yaml_are_coloured_and_checked(page: Page, client: corum.Client
 
 
 def test_a_new_key_can_have_a_ttl(page: Page, client: corum.Client, is_phone: bool) -> None:
-    """It gets a lease of its own."""
+    """The key gets its own lease."""
     key = f"short-lived-{is_phone}"
     page.go("#/keys?make=1")
     page.fill("key", key)

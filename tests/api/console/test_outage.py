@@ -1,4 +1,4 @@
-"""Two of three members stop: the console of the third says what still works."""
+"""The console of the surviving member after two of three members have stopped."""
 
 import pytest
 

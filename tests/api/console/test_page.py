@@ -49,7 +49,7 @@ def page(tab: Page) -> Iterator[Page]:
 def test_the_console_shows_the_status_of_every_member(
     page: Page, cluster: corum.LocalCluster
 ) -> None:
-    """The page asks each member itself; one that does not answer is named."""
+    """The page queries each member directly, and names any that does not answer."""
     page.wait("document.querySelectorAll('tr[data-id]').length === 3")
     page.sees("leader")
     page.wait("!document.body.innerText.includes('unreachable')")
@@ -108,7 +108,7 @@ def test_an_open_key_updates_live(page: Page, client: corum.Client) -> None:
 
 
 def test_binary_data_is_preserved(page: Page, client: corum.Client) -> None:
-    """Keys and values that are no text, or look like markup, are shown and kept."""
+    """Keys and values that are binary or look like markup are displayed and saved unchanged."""
     key, value = b"\x00\xff<img src=x onerror=alert(1)>", bytes(range(256)) * 6000
     client.put(key, value)
     page.go("#/keys")
@@ -124,7 +124,7 @@ def test_binary_data_is_preserved(page: Page, client: corum.Client) -> None:
 
 
 def test_a_watch_shows_events(page: Page, client: corum.Client) -> None:
-    """Puts and deletions below a prefix, as they happen."""
+    """Puts and deletions below a prefix appear live."""
     page.go("#/watch")
     page.fill("prefix", "seen/")
     page.field("prefix").press("Enter")
@@ -158,7 +158,7 @@ def test_leases_are_granted_renewed_and_revoked(page: Page, client: corum.Client
     assert client.get("leased") is None
 
 
-def test_a_leader_is_moved(page: Page, cluster: corum.LocalCluster) -> None:
+def test_the_console_can_move_the_leader(page: Page, cluster: corum.LocalCluster) -> None:
     """The page sends the request to the leader, although another member serves the page."""
     before = cluster.leader()
     page.go("#/members")

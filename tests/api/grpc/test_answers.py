@@ -65,7 +65,7 @@ def auth(port: Port) -> str:
 
 
 def test_a_lone_member_may_have_any_peer_urls(port: Port) -> None:
-    """Go etcd stores them, too, even none; an unknown member comes first."""
+    """Go etcd also accepts any list, even an empty one. An unknown member is reported first."""
     me = port.node.members.local
     unknown = rpc.MemberUpdateRequest(ID=5, peerURLs=["nonsense"])
     assert port.ask(unknown) is errors.MEMBER_NOT_FOUND
@@ -85,7 +85,7 @@ def test_invalid_peer_urls_are_refused_in_a_multi_member_cluster(port: Port) -> 
 
 
 def test_the_hash_at_the_compacted_revision_is_the_compaction_hash(port: Port) -> None:
-    """Members compare these; the numbers are Go etcd 3.7.3's."""
+    """Members compare these hashes. The expected values come from Go etcd 3.7.3."""
     for request in (put("a", "1"), put("b", "2"), put("a", "3"), delete("b"), put("c", "4")):
         port.ask(request)
     port.ask(txn(success=[delete("a"), put("d", "5")]))

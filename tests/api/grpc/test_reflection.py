@@ -44,13 +44,13 @@ def test_the_files_of_a_symbol_include_all_imports(symbol: str) -> None:
 
 
 def test_unknown_names_are_reported_as_not_found() -> None:
-    """An error inside the response; the stream goes on."""
+    """The error is part of the response, and the stream stays open."""
     assert ask(file_containing_symbol="no.Such").error_response.error_code == errors.NOT_FOUND
     assert ask(file_by_filename="no.proto").error_response.error_code == errors.NOT_FOUND
 
 
 def test_garbage_is_refused() -> None:
-    """Bytes that are no request end the stream."""
+    """An undecodable request ends the stream."""
     for message in (b"\xff", b""):
         with pytest.raises(errors.EtcdError) as caught:
             answer(message)

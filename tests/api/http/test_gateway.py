@@ -27,7 +27,7 @@ def b64(data: bytes) -> str:
 
 
 def test_every_rpc_but_range_stream_has_a_path() -> None:
-    """49 methods of etcd, one of them gRPC only."""
+    """etcd has 49 methods, of which one is available only over gRPC."""
     served = {path for path in methods() if path.startswith(("/etcdserverpb", "/v3"))}
     assert served - set(gateway.PATHS.values()) == {"/etcdserverpb.KV/RangeStream"}
     assert method("/v3beta/kv/put") is method("/v3/kv/put")

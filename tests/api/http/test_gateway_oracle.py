@@ -145,7 +145,7 @@ def test_a_wrong_http_method_gets_405(go_server: servers.Server) -> None:
     "body", [b"{", b"x", b"[]", b'{"key":5}', b'{"key":"a b"}', b'{"limit":1.5}']
 )
 def test_bad_json_is_refused_alike(go_server: servers.Server, body: bytes) -> None:
-    """Status and code are Go's (the words are those of a JSON library)."""
+    """Status and code match Go's. The text comes from the JSON library and may differ."""
     status, answer = go_server.http("POST", "/v3/kv/range", body)
     method = gateway.find("/v3/kv/range")
     assert method is not None
@@ -156,7 +156,7 @@ def test_bad_json_is_refused_alike(go_server: servers.Server, body: bytes) -> No
 
 
 def test_a_stream_line_matches_go(go_server: servers.Server) -> None:
-    """A keepalive of an unknown lease: one result line, the same JSON."""
+    """A keepalive for an unknown lease gives one result line with the same JSON."""
     body = b'{"ID":"77"}'
     _, answer = go_server.http("POST", "/v3/lease/keepalive", body)
     method = gateway.find("/v3/lease/keepalive")

@@ -106,7 +106,7 @@ def test_cors_lists_the_allowed_origins(cors: tuple[str, ...], allowed: bool) ->
 def test_the_v2_proxy_enforces_the_origin_policy(
     our_server: servers.Server, our_program: servers.Program, tmp_path: Path
 ) -> None:
-    """Members see only the proxy's address; its own console goes on working."""
+    """Members see only the proxy's address. The console still works through the proxy."""
     flags = ["--proxy=on", f"--initial-cluster=default={our_server.peer_url}"]
     proxy = servers.Server(our_program, tmp_path / "proxy", flags)
     try:

@@ -86,7 +86,7 @@ def test_health_fails_with_the_first_problem(
 
 
 def test_a_local_read_probe_passes_without_a_leader() -> None:
-    """serializable=true asks this member only."""
+    """With serializable=true the probe reads only from this member."""
     assert Prober(status.Facts((), False, False)).get("/health?serializable=true").status == 200
 
 

@@ -62,7 +62,7 @@ def test_invalid_handshakes_are_refused() -> None:
 
 
 def test_a_token_can_be_sent_as_a_subprotocol() -> None:
-    """Browsers cannot send it otherwise; the answer names the scheme only."""
+    """Browsers have no other way to send it. The response names only the scheme."""
     asked = HANDSHAKE | {"sec-websocket-protocol": "Bearer, abc.5"}
     assert websocket.authorization(asked)["authorization"] == "Bearer abc.5"
     assert ("Sec-WebSocket-Protocol", "Bearer") in websocket.accepted(asked)

@@ -61,7 +61,7 @@ WRONG = [
 def test_invalid_parameters_get_etcds_code_and_cause(
     verb: str, query: str, code: int, cause: str
 ) -> None:
-    """Code and cause are etcd's; the index is 0, for the store was not asked."""
+    """The index is 0, because the request never reached the store."""
     assert refusal(query, verb) == (code, cause, 0)
 
 
@@ -110,7 +110,7 @@ def test_prev_exist_has_three_states(text: str, value: bool) -> None:
 
 
 def test_body_parameters_override_the_query() -> None:
-    """The first of repeated parameters counts; only PUT and POST of a form have a body."""
+    """The first of repeated parameters counts. Only PUT and POST read a form body."""
     assert wanted("value=query", "PUT", body=b"value=body").request.val == "body"
     assert wanted("value=one&value=two", "PUT").request.val == "one"
     assert wanted("value=query", "DELETE", body=b"value=body").request.val == "query"
@@ -128,7 +128,7 @@ def test_a_form_saved_by_an_editor_is_accepted(encoding: str, end: str) -> None:
 
 
 def test_a_form_in_a_code_page_is_refused() -> None:
-    """Its letters would be stored as question marks."""
+    """Otherwise its non-ASCII letters would be stored as question marks."""
     with pytest.raises(V2Error) as refused:
         wanted(verb="PUT", body="value=Café".encode("cp1252"))
     assert refused.value.code == errors.INVALID_FORM

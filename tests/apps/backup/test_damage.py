@@ -76,7 +76,7 @@ def test_verify_compares_the_changes_with_the_next_snapshot(original: Path, stor
 
 
 @pytest.mark.parametrize("step", ["Checking files", "Fetching the snapshot"])
-def test_files_that_expire_during_verify_are_no_damage(
+def test_files_that_expire_during_verify_are_not_reported_as_damage(
     step: str, original: Path, store: Path
 ) -> None:
     log = Log(Directory(shutil.copytree(original, store)))

@@ -110,7 +110,7 @@ def test_a_change_renders_only_the_files_that_read_the_key(
 def test_no_file_shows_a_partial_transaction(
     files: Files, endpoint: str, client: corum.Client
 ) -> None:
-    """Keys of two ranges change together, often; the last state always arrives."""
+    """Keys in two ranges change together repeatedly, and the final state is always rendered."""
     client.txn([], [put("/a/x", "0"), put("/common", "0")])
     with files.watched(V3Source(corum.Client(endpoint))):
         for number in range(200):

@@ -74,7 +74,7 @@ def test_unchanged_keys_cause_no_second_write_or_reload(place: Place) -> None:
 
 
 def test_a_file_keeps_its_mode_unless_the_resource_has_one(place: Place) -> None:
-    """A wrong mode alone is a difference, too."""
+    """A file with the right content but the wrong mode is updated too."""
     place.dest.write_text("old")
     place.dest.chmod(0o600)
     assert place.keep({"/a/name": "x"})
@@ -85,7 +85,7 @@ def test_a_file_keeps_its_mode_unless_the_resource_has_one(place: Place) -> None
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
 def test_a_file_keeps_its_owner_unless_the_resource_has_one(place: Place) -> None:
-    """Also when we are root."""
+    """This also holds when running as root."""
     place.dest.write_text("old")
     os.chown(place.dest, 12, 34)
     assert place.keep({"/a/name": "x"})
@@ -95,7 +95,7 @@ def test_a_file_keeps_its_owner_unless_the_resource_has_one(place: Place) -> Non
 
 
 def test_a_failed_check_leaves_the_old_file(place: Place, caplog: pytest.LogCaptureFixture) -> None:
-    """And says what the check printed; nothing is reloaded, no staged file is left."""
+    """The error has the check's output. Nothing is reloaded, and no staged file is left."""
     assert place.keep({"/a/name": "good"})
     check = "if grep bad {{.src}}; then echo line 1 is wrong; exit 3; fi"
     assert place.keep({"/a/name": "bad"}, check_cmd=check) is None
@@ -173,7 +173,7 @@ def test_noop_mode_reports_changes_without_making_them(
     assert (place.dest.read_text(), place.reloaded()) == ("name = old\n", 0)
 
 
-def test_sync_only_and_keep_stage_file_flags(tmp_path: Path) -> None:
+def test_sync_only_skips_commands_and_keep_stage_file_keeps_the_staged_file(tmp_path: Path) -> None:
     """`-sync-only -keep-stage-file`."""
     place = Place(tmp_path, sync_only=True, keep_stage_file=True)
     assert place.keep({"/a/name": "x"}, check_cmd="false") is True
@@ -201,7 +201,7 @@ def test_a_mounted_target_is_written_in_place(
     assert place.reloaded() == 1
 
 
-def test_a_mount_in_a_directory_that_is_read_only(
+def test_a_mounted_target_in_a_read_only_directory_is_updated(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """In a container with a read-only root, the new file is checked in another directory."""

@@ -62,7 +62,7 @@ def test_omitted_fields_default_to_none() -> None:
     ],
 )
 def test_invalid_resources_are_reported(text: str, why: str) -> None:
-    """With the file's name, and what to write instead."""
+    """The error names the file and suggests a correction."""
     with pytest.raises(ResourceError, match=rf"a\.toml: .*{why}"):
         parse_resource("a.toml", text)
 

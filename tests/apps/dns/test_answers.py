@@ -120,7 +120,7 @@ def test_an_unresolvable_alias_fails_the_query() -> None:
 
 
 def test_stored_wildcards_match_nonexistent_names() -> None:
-    """external-dns writes such records. The nearest existing name above decides."""
+    """external-dns writes such records. The closest existing ancestor selects the wildcard."""
     record_set = record_set_of(
         {
             "6381a3bb.*.apps.skydns.local": {"host": "10.0.0.1", "port": 80, "targetstrip": 1},
@@ -151,14 +151,14 @@ def test_stored_wildcards_match_nonexistent_names() -> None:
 
 
 def test_a_wildcard_does_not_match_the_zone_apex() -> None:
-    """Neither its addresses nor its name servers."""
+    """The wildcard supplies neither the apex's addresses nor its name servers."""
     record_set = record_set_of({"*.skydns.local": {"host": "10.0.0.1"}})
     assert ask(record_set, "skydns.local", "NS").answer == ()
     assert len(ask(record_set, "a.b.skydns.local", "A").answer) == 1
 
 
 def test_srv_scales_weights_and_generates_names_for_addresses() -> None:
-    """A hundred for each priority, in the ratio of the weights, 100 where there is none."""
+    """The weights of each priority are scaled to a sum of 100. A missing weight counts as 100."""
     record_set = record_set_of(
         {
             "1._http._tcp.skydns.local": {"host": "10.0.0.1", "port": 80},
@@ -234,7 +234,7 @@ def test_the_zone_name_resolves_to_its_apex_addresses() -> None:
     ]
 
 
-def test_wildcards_stand_for_one_label_each() -> None:
+def test_a_wildcard_in_a_query_matches_one_label() -> None:
     record_set = record_set_of(
         {
             "1.web.eu.skydns.local": {"host": "10.0.0.1"},

@@ -127,7 +127,7 @@ def test_invalid_queries_are_refused(replies: Replies) -> None:
 
 
 def test_corrupted_queries_cause_no_crash(replies: Replies) -> None:
-    """Queries with bytes changed, cut and added, by either transport."""
+    """The queries have changed, truncated or extra bytes, over UDP and TCP."""
     rng = random.Random(5)
     good = query("web.skydns.local", use_edns=0)
     for _ in range(2_000):

@@ -83,7 +83,7 @@ def test_undo_restores_a_key_that_one_revision_changed_twice(client: Client) -> 
 
 
 @pytest.mark.parametrize("later", ["cluster", "cluster after a gap", "timeline"])
-def test_undo_from_a_store_sees_deletions_after_the_timeline(
+def test_undo_from_a_backup_sees_deletions_made_after_its_timeline(
     later: str, client: Client, endpoint: str, tmp_path: Path
 ) -> None:
     client.txn([], [put("a", "old"), put("b", "old")])

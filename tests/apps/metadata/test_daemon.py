@@ -82,7 +82,7 @@ def served(member: corum.Member) -> Iterator[Served]:
 
 
 def test_responses_match_metad(client: corum.Client) -> None:
-    """Recorded (`names/record_metad.py`): six hosts, what they may see, in three forms."""
+    """The responses for six hosts in three formats were recorded by `names/record_metad.py`."""
     recorded = json.loads(METAD.read_text())
     with serving(client.endpoints[0], prefix="/data", xff=True) as served:
         write(served.manage_port)
@@ -96,7 +96,7 @@ def test_responses_match_metad(client: corum.Client) -> None:
 
 
 def test_x_forwarded_for_is_used_only_when_enabled(client: corum.Client) -> None:
-    """X-Forwarded-For counts only when it may; then it is the address that the proxy saw."""
+    """The client's address is then the one that the proxy appended."""
     with serving(client.endpoints[0]) as plain, serving(client.endpoints[0], xff=True) as behind:
         mapping = {"10.0.0.1": {"me": "/a"}, "10.0.0.2": {"me": "/b"}}
         assert plain.manage("PUT", "/v1/mapping", mapping)[0] == 200

@@ -80,6 +80,6 @@ def test_a_lease_lists_only_keys_in_the_namespace() -> None:
 
 @pytest.mark.parametrize("method", ["Range", "Put", "DeleteRange"])
 def test_an_empty_key_is_refused(method: str) -> None:
-    """Else it would be the prefix itself."""
+    """Otherwise it would address the prefix itself."""
     with pytest.raises(errors.EMPTY_KEY):
         ours.requests[KV + method](b"")

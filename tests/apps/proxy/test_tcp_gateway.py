@@ -92,7 +92,7 @@ def test_a_half_closed_connection_still_receives(world: World) -> None:
 
 
 def test_a_slow_reader_blocks_the_writer(world: World) -> None:
-    """And all arrives in the end."""
+    """All data still arrives."""
     member = world.member()
     with world.running() as port, dial(port) as client:
         served, _ = member.accept()

@@ -158,7 +158,7 @@ def test_damaged_page_headers_are_reported(
 
 
 def test_an_element_outside_its_page_is_refused(tmp_path: Path) -> None:
-    """A length that reaches over the page's end does not read its neighbour."""
+    """A length that extends past the page must not read the next page."""
     content = golden("go-3.5.1-small.db")
     at = root_page(content) + 16 + 12
     path = put(tmp_path, patched(content, at, (1 << 20).to_bytes(4, "little")))

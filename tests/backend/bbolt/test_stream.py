@@ -99,7 +99,7 @@ def test_a_truncated_or_extended_stream_is_refused() -> None:
 
 
 def test_pages_in_the_wrong_place_are_refused() -> None:
-    """Two that changed places; a page of another bucket; a key that is not greater."""
+    """The cases are two swapped pages, a page of another bucket, and an unsorted key."""
     data = image(buckets())
     third, fourth = (slice(n * PAGE_BYTES, (n + 1) * PAGE_BYTES) for n in (2, 3))
     swapped = data[: third.start] + data[fourth] + data[third] + data[fourth.stop :]

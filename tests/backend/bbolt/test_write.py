@@ -121,7 +121,7 @@ def test_rows_out_of_order_are_refused(tmp_path: Path) -> None:
 
 
 def test_a_source_that_changes_between_passes_fails_the_stream(tmp_path: Path) -> None:
-    """The meta pages are already sent then; the stream must fail, not end as a wrong file."""
+    """The meta pages have already been sent, so the stream must fail instead of ending corrupt."""
     passes: list[Iterable[Sequence[Row]]] = [[revisions(100)], [revisions(500)]]
     image = Image([Source(b"key", lambda: passes.pop(0))])
     with pytest.raises(BboltError, match="changed between"):

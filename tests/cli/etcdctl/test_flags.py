@@ -170,7 +170,7 @@ def test_help_shows_every_flag() -> None:
     ],
 )
 def test_durations_are_printed_as_go_does(ns: int, shown: str) -> None:
-    """And read back."""
+    """The printed form parses back to the same duration."""
     assert gotext.format_duration(ns) == shown
     assert gotext.parse_duration(shown) == ns
 

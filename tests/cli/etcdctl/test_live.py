@@ -104,7 +104,7 @@ def start(tmp_path: Path, server: servers.Server) -> Iterator[Callable[..., Runn
 
 @pytest.mark.parametrize("words", [("watch", "k"), ("lease", "keep-alive", "1234")])
 def test_waiting_for_a_dead_member_prints_a_notice(tmp_path: Path, words: tuple[str, ...]) -> None:
-    """And goes on waiting, as the member may be starting."""
+    """The command keeps waiting, because the member may be starting."""
     nobody = SimpleNamespace(endpoint="127.0.0.1:1")
     waiting = Running(tmp_path, cast("servers.Server", nobody), *words)
     until(lambda: "127.0.0.1:1: connection refused" in waiting.err_path.read_text())
@@ -139,7 +139,7 @@ def test_a_canceled_watch_is_reported_in_json(
 
 
 def test_watch_runs_a_command(start: Callable[..., Running], client: Client) -> None:
-    """It finds the event in its environment; when it fails, so does the watch."""
+    """The command gets the event in its environment. If it fails, the watch fails too."""
     revision = client.put("w1", 'a"b').header.revision
     script = "env | grep ETCD_WATCH | sort; test $ETCD_WATCH_EVENT_TYPE = '\"PUT\"' || exit 3"
     watch = start("watch", "w1", f"--rev={revision}", "--", "sh", "-c", script)
@@ -186,7 +186,7 @@ def test_an_interactive_watch_runs_several_commands(
 def test_watch_survives_a_restart(
     start: Callable[..., Running], go_program: servers.Program, tmp_path: Path
 ) -> None:
-    """A server that goes and comes back: no event is lost or printed twice."""
+    """No event is lost or printed twice."""
     own = servers.Server(go_program, tmp_path / "restart").start()
     try:
         with Client(own.endpoint) as client:
@@ -206,7 +206,7 @@ def test_watch_survives_a_restart(
 
 
 def test_lock_excludes_and_hands_over(start: Callable[..., Running], client: Client) -> None:
-    """The second waits, gets it when the first goes, and leaves nothing behind."""
+    """The second client waits, gets the lock when the first exits, and leaves no key."""
     first = start("lock", "l1")
     first.wait_for("l1/")
     second = start("lock", "l1")
@@ -221,7 +221,7 @@ def test_lock_excludes_and_hands_over(start: Callable[..., Running], client: Cli
 def test_waiting_for_a_lock_can_be_interrupted(
     start: Callable[..., Running], client: Client
 ) -> None:
-    """Then the key of the waiter is gone, and the message says why."""
+    """The waiter's key is deleted, and the message gives the reason."""
     first = start("lock", "l1")
     first.wait_for("l1/")
     second = start("lock", "l1")
@@ -232,7 +232,7 @@ def test_waiting_for_a_lock_can_be_interrupted(
 
 
 def test_lock_runs_a_command(start: Callable[..., Running], client: Client) -> None:
-    """With the key and revision in its environment; its status becomes ours."""
+    """The command gets the key and revision in its environment. etcdctl exits with its status."""
     script = "echo $ETCD_LOCK_KEY $ETCD_LOCK_REV; exit 7"
     run = start("lock", "l2", "--", "sh", "-c", script)
     assert run.process.wait(WAIT_S) == 7

@@ -38,7 +38,7 @@ def store() -> Store:
 
 
 def test_copied_keys_inherit_the_earliest_directory_expiry() -> None:
-    """In the order of their last changes, each with the earliest of all ends above it."""
+    """Keys are copied in order of modification, each with the earliest expiry of its ancestors."""
     found = of_tree(store().tree.find(KEYS_PREFIX, 0), KEYS_PREFIX)
     assert found == [
         Copied("/_hidden/x", "h", 2, 0),

@@ -128,7 +128,7 @@ def named_members(server: Server) -> list[dict[str, object]]:
 def test_a_new_cluster_continues_from_a_backup(
     run: Run, filled: Server, v3: bool, long: bool
 ) -> None:
-    """Its only member is the new one, and all keys are there; v3 keys unless they were left out."""
+    """The cluster has one new member and all keys, except v3 keys if the backup omitted them."""
     if not (v3 or long or SNAPSHOT_EVERY in filled.flags):
         pytest.skip("seldom different: --long")
     before = members_on_disk(run, filled)
@@ -222,7 +222,7 @@ def test_a_failed_backup_leaves_no_directory(run: Run, tmp_path: Path) -> None:
 
 
 def test_the_storage_version_can_be_raised_and_lowered(run: Run, filled: Server) -> None:
-    """Each step says what it did; the field is there from 3.6 on; the member still starts."""
+    """Each step is logged, the version field exists from 3.6 on, and the member still starts."""
 
     def migrate(version: str, *more: str) -> Ran:
         return run("migrate", "--data-dir", filled.data_dir, "--target-version", version, *more)
@@ -286,7 +286,7 @@ def test_v2_keys_are_found_in_snapshot_and_log(run: Run, filled: Server) -> None
 def test_a_member_without_v2_keys_passes_the_check(
     run: Run, our_server: Server, tmp_path: Path
 ) -> None:
-    """Members and versions, which are v2 content too, are no reason to complain."""
+    """The member list and versions are also v2 content, but are not reported."""
     put_v3(our_server, "k", "v")
     our_server.stop()
     ran = run("check", "v2store", "--data-dir", our_server.data_dir)

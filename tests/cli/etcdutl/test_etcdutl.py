@@ -110,7 +110,7 @@ def test_usage_errors_match_go_etcdutl(run, words: list[str], code: int, text: s
 
 
 def test_status_of_a_damaged_file_fails(run, tmp_path: Path) -> None:
-    """A page that makes no sense is an error, not a hash."""
+    """An invalid page gives an error instead of a hash."""
     content = bytearray(golden("go-3.5.1-small.db"))
     path = put(tmp_path, "db", bytes(content))
     with Database(path) as database:
@@ -147,7 +147,7 @@ def test_hashkv_matches_go(run, deep: Path) -> None:
 def test_hashkv_refuses_a_revision_outside_the_history(
     run, deep: Path, revision: int, text: str
 ) -> None:
-    """Refused with the store's own words."""
+    """The error is the store's own."""
     ran = run("hashkv", deep, "--rev", revision)
     assert (ran.code, ran.err) == (1, f"Error: {text}\n")
 
@@ -163,7 +163,7 @@ def test_version_prints_two_lines(run) -> None:
 
 
 def test_the_restored_store_equals_the_snapshot(run, deep: Path, tmp_path: Path) -> None:
-    """All buckets but the members' are the snapshot's; the index is made; the history is equal."""
+    """All buckets except the membership ones equal the snapshot's, and the index is built."""
     ran = run("snapshot", "restore", deep, "--data-dir", tmp_path / "new")
     assert (ran.code, ran.out) == (0, "")
     said = [line.split("\t")[3] for line in ran.err.splitlines()]

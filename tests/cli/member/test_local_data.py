@@ -69,7 +69,7 @@ def test_data_is_classified_by_its_state(data: DataDir, case: str) -> None:
     assert examine(data).state == state
 
 
-def test_a_lone_member_with_a_shortened_log_is_recognized(data: DataDir) -> None:
+def test_a_lone_member_with_a_truncated_log_is_recognized(data: DataDir) -> None:
     os.truncate(segment(data), 5_000)
     assert examine(data).is_alone
 
@@ -93,7 +93,7 @@ def test_an_unreadable_directory_is_an_error_and_not_damage(data: DataDir) -> No
         examine(data)
 
 
-def test_a_separate_log_is_set_aside_too(data: DataDir, tmp_path: Path) -> None:
+def test_a_separate_wal_directory_is_set_aside_too(data: DataDir, tmp_path: Path) -> None:
     data = DataDir(data.path, data.wal.rename(tmp_path / "log"))
     kept = set_aside(data)
     data.unlock()

@@ -1,4 +1,4 @@
-"""How Kubernetes keeps its objects in etcd (k8s.io/apiserver), by that package's own tests."""
+"""The tests of Kubernetes' storage layer (k8s.io/apiserver), run against corum."""
 
 import json
 import re
@@ -55,7 +55,7 @@ def suite() -> Path:
 
 
 def test_the_kubernetes_storage_tests_pass(suite: Path, our_program: Program) -> None:
-    """Objects, lists by pages, watches with progress, leases and compaction: all as with Go's."""
+    """They cover objects, paginated lists, watches with progress, leases and compaction."""
     done = subprocess.run(
         [str(suite), "-test.v"],
         env=plain_environment({"CORUM_TEST_ETCD": our_program.argv[0]}),

@@ -152,7 +152,7 @@ finally:
 
 
 def test_a_pytorch_style_rendezvous_works(foreign: Foreign) -> None:
-    """`etcd` found on PATH serves a rendezvous of eight workers; a watch times out and resumes."""
+    """Eight workers meet through the `etcd` on PATH. A watch times out and resumes."""
     out = foreign.run("-c", TORCH, str(free_port()), str(free_port()), timeout_s=180)
     assert out.splitlines() == [
         "version True", "joined 8", "alive 8", "seen final", "timed out", "ended True",

@@ -69,7 +69,7 @@ def test_ids_count_from_zero_and_skip_those_in_use(hub: WatchHub) -> None:
     ],
 )
 def test_a_bad_request_is_created_and_canceled(hub: WatchHub, request_: dict, reason: str) -> None:
-    """The stream stays open, id -1, the reason in words."""
+    """The response has id -1 and the reason. The stream stays open."""
     (refused,) = answers(hub.create(1, **request_))
     assert (refused.created, refused.canceled, refused.watch_id) == (True, True, -1)
     assert refused.cancel_reason == reason
@@ -194,7 +194,7 @@ def test_progress_request_of_a_blocked_stream_waits(hub: WatchHub) -> None:
 
 
 def test_progress_is_sent_only_in_intervals_without_events(hub: WatchHub, store: FakeStore) -> None:
-    """Every interval, to those who asked, unless events were sent in it."""
+    """Watchers that requested progress get it once per interval in which they had no event."""
     hub.create(1, b"a", progress_notify=True)
     hub.create(1, b"a")
     assert hub.tick(10 * MINUTE - 1) == []
@@ -262,7 +262,7 @@ def test_one_event_larger_than_the_limit_is_sent_whole(store: FakeStore) -> None
 
 
 def test_a_blocked_stream_buffers_nothing_and_catches_up(hub: WatchHub, store: FakeStore) -> None:
-    """While blocked nothing is handed out; afterwards everything that was missed."""
+    """A blocked stream is sent nothing, and gets all missed events when it is unblocked."""
     hub.create(1, b"a")
     hub.blocked(1)
     for _ in range(3):
@@ -351,7 +351,7 @@ def test_an_idle_hub_needs_no_notification(hub: WatchHub, store: FakeStore) -> N
 
 
 def test_a_future_watcher_keeps_the_hub_from_idling(hub: WatchHub, store: FakeStore) -> None:
-    """It has to hear that its revision has come."""
+    """The hub must notice when the watcher's start revision is reached."""
     hub.create(1, b"a", start_revision=3)
     assert not hub.idle
 
@@ -359,7 +359,7 @@ def test_a_future_watcher_keeps_the_hub_from_idling(hub: WatchHub, store: FakeSt
 def test_delete_and_put_in_one_transaction_count_as_a_creation(
     hub: WatchHub, store: FakeStore
 ) -> None:
-    """Deleted and put again in one revision: the deletion has a previous value, the put none."""
+    """The deletion has a previous value, and the put has none."""
     put(hub, store, b"a", b"1")
     hub.create(1, b"a", prev_kv=True)
     changes = store.transact((b"a", None), (b"a", b"2"))

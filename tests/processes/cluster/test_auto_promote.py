@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 def test_a_learner_becomes_a_voter_by_itself(
     kind: str, request: pytest.FixtureRequest, cluster: Cluster, our_program: Program
 ) -> None:
-    """Whether the leader is one of corum or a Go etcd; without the flag it stays a learner."""
+    """The leader may be corum or Go etcd. Without the flag the member stays a learner."""
     first = cluster.add(request.getfixturevalue(kind), "a")
     cluster.start(["a"])
     with Client(first.endpoint) as client:

@@ -113,7 +113,7 @@ def test_joining_needs_a_matching_member_list(cluster: Cluster, our_program: Pro
 
 
 def test_members_of_different_clusters_do_not_mix(cluster: Cluster, our_program: Program) -> None:
-    """Same addresses, another token: both say why they do not talk to each other."""
+    """Members with the same addresses but different tokens both log why they refuse each other."""
     one, two = cluster.add(our_program, "a"), cluster.add(our_program, "b")
     for server, token in ((one, "red"), (two, "blue")):
         server.flags = [

@@ -113,7 +113,7 @@ def test_corum_and_go_members_form_one_cluster(
 def test_a_new_member_joins_and_a_removed_one_leaves(
     cluster: Cluster, our_program: Program
 ) -> None:
-    """The newcomer learns everything; the removed process ends by itself and does not come back."""
+    """The new member catches up. The removed one exits and cannot rejoin."""
     first = cluster.add(our_program, "a")
     cluster.start(["a"])
     assert put(first, "key", "value")

@@ -54,7 +54,7 @@ def alarms(server: Server) -> list[dict[str, str]]:
 
 
 def test_a_damaged_member_does_not_start(cluster: Cluster, our_program: Program) -> None:
-    """With --experimental-initial-corrupt-check: it says why, and the others go on."""
+    """With --experimental-initial-corrupt-check it exits with the reason. The others continue."""
     victim = three(cluster, our_program, "--experimental-initial-corrupt-check")
     victim.spawn()
     assert victim.wait() == 1

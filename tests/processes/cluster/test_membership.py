@@ -116,8 +116,7 @@ def test_a_dead_member_is_replaced(cluster: Cluster, our_program: Program) -> No
 def test_force_new_cluster_recovers_from_one_survivor(
     cluster: Cluster, our_program: Program, long: bool
 ) -> None:
-    """--force-new-cluster after a majority is lost: the same cluster, one member, which grows
-    again."""
+    """After a majority is lost, the survivor forms the same cluster alone, and can grow again."""
     first, second, third = start(cluster, our_program, "abc")
     assert put(first, "key", "value")
     cluster_id = call(first, "maintenance/status", {})["header"]["cluster_id"]

@@ -206,7 +206,7 @@ def bare(server: servers.Server, environment: Mapping[str, str], **streams: obje
 
 
 def test_a_member_starts_with_only_the_path_variable(server: servers.Server) -> None:
-    """No HOME, no LANG, nothing but PATH."""
+    """Neither HOME nor LANG is set."""
     with server.log_path.open("ab") as log:
         bare(
             server,
@@ -272,7 +272,7 @@ def test_ctrl_c_stops_a_member_on_a_terminal(server: servers.Server) -> None:
 def test_systemd_is_notified_when_the_member_is_ready(
     server: servers.Server, tmp_path: Path
 ) -> None:
-    """NOTIFY_SOCKET gets READY=1, not before it serves."""
+    """NOTIFY_SOCKET gets READY=1 only once the member serves."""
     place = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(str(place))

@@ -144,7 +144,7 @@ def test_a_peers_address_must_match_its_certificate(
     tmp_path: Path,
     authority: Authority,
 ) -> None:
-    """By address or by name, unless a flag says that this does not matter; as with Go."""
+    """It may match by IP address or by name. A flag disables the check, as in Go etcd."""
     cert, key = authority.issue("member", "member")
     flags = (
         f"--peer-cert-file={cert}", f"--peer-key-file={key}",
@@ -207,7 +207,10 @@ AUTO = ("--auto-tls", "--peer-auto-tls")
 def test_automatic_certificates_of_go_are_taken_over(
     our_program: servers.Program, request: pytest.FixtureRequest, tmp_path: Path, version: str
 ) -> None:
-    """They have P-521 keys; a member starts on them, and the newest Go etcd takes them back."""
+    """They have P-521 keys.
+
+    A corum member starts with them, and so does the newest Go etcd again.
+    """
     go: servers.Program = request.getfixturevalue(version)
     server = SecureServer(go, tmp_path / "auto", AUTO, peer_scheme="https")
     certificate = server.data_dir / "fixtures" / "client" / "cert.pem"
@@ -262,7 +265,7 @@ def rejected(server: servers.Server, port: int, context: ssl.SSLContext, kind: s
 def test_refused_handshakes_are_logged(
     our_program: servers.Program, tmp_path: Path, authority: Authority
 ) -> None:
-    """By everything that listens with TLS: both ports of a member, the gRPC proxy, the v2 proxy."""
+    """This covers both ports of a member, the gRPC proxy and the v2 proxy."""
     cert, key = authority.issue("server", "server", "localhost")
     files, peer_files = (
         (f"--{prefix}cert-file={cert}", f"--{prefix}key-file={key}") for prefix in ("", "peer-")

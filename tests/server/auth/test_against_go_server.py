@@ -1,4 +1,4 @@
-"""One conversation with Go etcd and with ours: the same answers, codes and texts, call by call."""
+"""Go etcd and corum give the same responses, codes and texts to one sequence of auth calls."""
 
 from __future__ import annotations
 
@@ -170,7 +170,7 @@ def compare(ours: list[Any], theirs: list[Any]) -> None:
 def test_auth_matches_etcd_3_5(
     go_program: servers.Program, our_program: servers.Program, tmp_path: Path
 ) -> None:
-    """Etcd 3.5.1, wherever newer etcd did not change it."""
+    """Compares with etcd 3.5.1 wherever newer versions behave the same."""
     theirs = said(go_program, tmp_path / "go", AFTER)
     compare(said(our_program, tmp_path / "ours", AFTER), theirs)
 

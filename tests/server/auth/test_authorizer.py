@@ -168,7 +168,7 @@ def test_apply_checks_no_more_permissions_than_etcd(
 
 
 def test_revoking_a_lease_needs_write_permission_on_every_key(users: Users) -> None:
-    """At admission and at apply; the member's own expiries are signed by root and pass."""
+    """This is checked at admission and at apply. Expiries run as root and are allowed."""
     users.authorizer.lease(meta("u"), MINE)
     revoke = rpc.LeaseRevokeRequest(ID=YOURS)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
@@ -197,7 +197,7 @@ def test_only_the_owner_or_root_revokes_an_empty_lease(users: Users) -> None:
 
 
 def test_an_expiry_is_not_stopped_by_changed_permissions(users: Users) -> None:
-    """An admin's revision may be old where only leases are concerned, as in etcd."""
+    """As in etcd, an admin's auth revision may be outdated in a lease request."""
     revoke = rpc.LeaseRevokeRequest(ID=YOURS)
     users.authorizer.check_committed(
         op.LEASE_REVOKE, users.entry("lease_revoke", revoke, "root", 1)

@@ -91,7 +91,7 @@ def test_an_address_that_tries_many_users_is_slowed_down_too() -> None:
 
 
 def test_concurrent_password_checks_are_limited() -> None:
-    """The limit counts the logins of all users. Each answer makes way for another login."""
+    """The limit covers the logins of all users. Each answer frees a slot."""
     guesses = Guesses()
     for _ in range(logins.CHECKS_MAX):
         guesses.start(USER, right=True)
@@ -115,7 +115,7 @@ def test_failed_logins_are_logged_at_a_limited_rate() -> None:
 
 @pytest.mark.process
 def test_a_member_reports_failed_logins() -> None:
-    """Unknown users and wrong passwords look alike, cost the same work, and leave a trace."""
+    """Unknown users and wrong passwords get the same error, take equally long, and are logged."""
     said: list[tuple[str, Any]] = []
     with (
         corum.Member(

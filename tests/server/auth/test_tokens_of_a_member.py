@@ -106,7 +106,7 @@ def test_a_token_is_accepted_in_either_header() -> None:
 
 @pytest.mark.parametrize("token", ["", "abc", "abc.1", "x.11", "abc.11 "])
 def test_unknown_tokens_are_invalid(token: str) -> None:
-    """Also the empty one, and one whose entry was applied long ago."""
+    """This includes the empty token, and one whose entry was applied long ago."""
     member = Member()
     member.token()
     with pytest.raises(errors.INVALID_AUTH_TOKEN):
@@ -239,7 +239,7 @@ def test_an_early_token_is_invalid_for_calls_that_do_not_wait() -> None:
     assert (error.code, error.text, error.index) == (kind.code, kind.text, 5)
 
 
-def test_a_token_that_names_the_previous_index_is_valid_after_a_read_index() -> None:
+def test_a_token_with_the_previous_index_is_accepted_after_a_read_index() -> None:
     member = Member("3.7.3")
     token = Member("3.5.3").token()
     assert (token[-3:], Member("3.5.2").token()[-3:]) == (".10", ".11")

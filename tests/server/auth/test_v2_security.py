@@ -50,7 +50,7 @@ def test_a_trailing_star_matches_by_prefix(
 
 
 def test_permissions_come_from_any_role_or_the_guest_role() -> None:
-    """Roles that are gone count for nothing; user root has role root without being given it."""
+    """Deleted roles grant nothing. The user root has the role root implicitly."""
     users = {
         "root": {"user": "root", "roles": None},
         "joe": {"user": "joe", "roles": ["gone", "a", "b"]},
@@ -256,7 +256,7 @@ def said(program: servers.Program, folder: Path, *flags: str) -> list[Any]:
 def test_v2_auth_matches_go_etcd(
     go_program: servers.Program, our_program: servers.Program, tmp_path: Path
 ) -> None:
-    """Statuses, bodies, indexes: the store behind it changes alike, too."""
+    """Statuses, bodies and store indexes are all equal."""
     theirs = said(go_program, tmp_path / "go")
     ours = said(our_program, tmp_path / "ours", "--bcrypt-cost=4")
     assert [pair for pair in zip(ours, theirs, strict=True) if pair[0] != pair[1]] == []

@@ -125,7 +125,7 @@ def test_watches_are_refused_on_the_stream(talk: Talk, who: str | None, reason: 
 
 
 def test_renewing_another_users_lease_is_denied(talk: Talk) -> None:
-    """Ends the stream with the refusal."""
+    """The error ends the stream."""
     root, token = talk.with_users()
     lease = talk.call("Lease/LeaseGrant", root, TTL=60).ID
     talk.call("KV/Put", root, key=b"x", lease=lease)

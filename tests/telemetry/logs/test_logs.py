@@ -100,14 +100,14 @@ def test_a_file_that_cannot_be_opened_is_reported(tmp_path: Path) -> None:
 
 
 def test_a_full_disk_does_not_stop_the_program() -> None:
-    """/dev/full refuses every write; logging goes on in silence."""
+    """/dev/full refuses every write, and the errors are ignored."""
     sink = PlainFile("/dev/full")
     sink.write(b"line\n", "info")
     sink.close()
 
 
 def test_rotation_sets_the_full_file_aside(tmp_path: Path) -> None:
-    """A file beyond its size is renamed with the time; only so many are kept."""
+    """A file over the size limit is renamed with a timestamp. The number of backups is limited."""
     path = tmp_path / "etcd.log"
     sink = RotatingFile(str(path), Rotation(20, 0, 2, local_time=False, compress=False))
     for number in range(6):
