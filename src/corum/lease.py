@@ -204,8 +204,9 @@ class Lessor:
         if lease.remaining_s:
             self._renewed[lease_id] = None
         deadline_ns = lease.deadline_ns = now_ns + lease.ttl_s * NS_PER_S
-        # Avoid a heap push per keepalive: `expired` requeues an entry that is too early. An entry
-        # can be too late only after `promote` has extended the deadline.
+        # Avoid a heap push per keepalive: if the heap entry fires before the new deadline,
+        # `expired` requeues it. It can be later than the new deadline only after `promote` has
+        # extended the old one.
         assert lease.queued_ns is not None
         if deadline_ns < lease.queued_ns:
             self._queue(lease, deadline_ns)

@@ -82,7 +82,7 @@ def try_lock(fd: int) -> bool:
 def is_only_opener(fd: int) -> bool:
     """Whether no other descriptor or map refers to the file; False if the system cannot tell."""
     if is_linux:
-        with suppress(OSError):  # Linux grants a write lease only under this condition
+        with suppress(OSError):  # Linux grants a write lease only to a file's sole opener
             fcntl.fcntl(fd, fcntl.F_SETSIG, signal.SIGURG)  # the default, SIGIO, would be fatal
             fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_WRLCK)
             fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_UNLCK)

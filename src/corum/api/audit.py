@@ -108,7 +108,8 @@ class Audit:
     def note(self, call: int, path: str, message: bytes, meta: Meta) -> None:
         """Start tracking a gRPC request or stream message."""
         changes = path not in READS
-        user = self._user(meta) if changes else ""  # the change may invalidate its own token
+        # look the user up now: the change may invalidate the token
+        user = self._user(meta) if changes else ""
         self._note(call, OpenCall(path, message, meta, user, changes))
 
     def note_v2(

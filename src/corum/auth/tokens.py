@@ -93,7 +93,7 @@ class SimpleTokens:
         self._ttl_ns = ttl_ns
         self._users: dict[str, str] = {}
         self._deadlines: dict[str, int] = {}
-        # a renewed token keeps its old deadline here until that is reached
+        # A renewed token keeps its old deadline in the heap until that deadline is reached.
         self._heap: list[tuple[int, str]] = []
 
     def __len__(self) -> int:

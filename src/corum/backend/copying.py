@@ -90,7 +90,10 @@ class Copy:
         """`_left` is the number of bytes of the current frame that have yet to arrive."""
         self._rows: list[bytes] = []
         self._above: list[tuple[str, Data]] = []
-        """The sender's uncommitted rows. They fitted in its memory, which bounds their size."""
+        """The sender's uncommitted rows.
+
+        Their size is bounded, because the sender held them in memory.
+        """
 
     def feed(self, pieces: Sequence[bytes]) -> None:
         """Process the next bytes of the copy, which starts with `MARK`.

@@ -129,7 +129,7 @@ class _DefragmentJob:
         if self._old is not None:
             if self.is_old_unused:
                 self._env.close()
-                with suppress(OSError):  # closing frees the rest
+                with suppress(OSError):  # closing the file frees any remaining blocks
                     paced_files.free(self._old)
             os.close(self._old)
             self._old = None
@@ -199,7 +199,7 @@ class LmdbBackend(LayeredBackend):
     def view(self) -> View:
         self._views.check_capacity()
         txn = self.env.begin()
-        # The batch in flight may be in the file before `committed` is called.
+        # The batch in flight may already be in the file before `committed` is called.
         if isinstance(self._in_flight, _Batch) and txn.id() != self._txn.id():
             long_keys, overlays = self._in_flight.long_keys, [*self._overlays]
         else:

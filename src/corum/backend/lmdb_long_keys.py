@@ -28,7 +28,8 @@ SIDE_DATABASES: Final = (OF_INDEX, OF_OTHERS)
 DATABASES: Final = (*schema.BUCKETS, *SIDE_DATABASES)
 
 _LENGTH: Final = Struct(">I")
-# Data format 1 has no lengths in `_long`; they follow from the record (see `mvcc/index.py`).
+# Data format 1 stores no lengths in `_long`. A record's length is derived from its dead flag (see
+# `mvcc/index.py`).
 _IS_DEAD_AT: Final = 17
 _LIVE_RECORD_BYTES: Final = 58
 _DEAD_RECORD_BYTES: Final = 76

@@ -40,8 +40,10 @@ class CommittedRows:
     __slots__ = ("_cursor", "_db", "_txn", "get")
 
     get: Get
-    """The cursor's own `get`. That saves a Python frame, and a cursor that stays on its page skips
-    half of the tree walk (0.31 vs. 0.40 us).
+    """The cursor's bound `get` method.
+
+    Calling it directly saves a Python frame, and a cursor that stays on its page skips half of the
+    tree walk (0.31 vs. 0.40 us).
     """
 
     def __init__(self, txn: Transaction, db: Any) -> None:

@@ -51,7 +51,7 @@ class Lock:
 
     def release(self) -> None:
         made = self._made.get(None)
-        # It is unlocked if the process forked inside the block.
+        # In a child that was forked inside the `with` block, the lock is already released.
         if made is not None and made.locked():
             made.release()
 

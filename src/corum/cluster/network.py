@@ -194,7 +194,7 @@ class _Half(asyncio.Protocol):
             info: Callable[[str], Any] = transport.get_extra_info
             source = self._network.caller(info("sockname")[:2], info("peername")[:2])
             if source is None:
-                self.abort()  # the unknown sender may be a member that is cut off
+                self.abort()  # the sender is unknown, and may be a partitioned member
                 return
             self._source = source
             self.settle()

@@ -33,7 +33,10 @@ _NEVER_EMPTY: Final = frozenset(
         *("log-format", "log-level", "log-outputs", "logger"),
     )
 )
-"""Flags for which an empty value means the default. Templates leave one for an unset variable."""
+"""Flags for which an empty value means the default.
+
+Templates expand an unset variable to an empty value.
+"""
 
 
 def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
@@ -185,4 +188,5 @@ def _complete(config: Config, notes: list[Note]) -> None:
     try:
         config.members = urls.parse_cluster(config.initial_cluster)
     except urls.BadUrl:
-        config.members = {}  # reported on use, because a restarting member ignores the flag
+        # The error is raised when the list is needed, because a restarting member ignores the flag.
+        config.members = {}

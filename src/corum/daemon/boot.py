@@ -143,8 +143,9 @@ def _check_log(data: DataDir, last: int, applied: int, *, is_alone: bool, sync: 
     """Refuse a log that ends before the backend's last entry, unless a leader can safely refill it.
 
     A sole voter would reuse the missing indexes for new writes, and skip those as already applied.
-    Any other member could elect one that lacks acknowledged writes, because corum applies only
-    synced entries. Go etcd may apply an entry while writing it, so its database proves nothing.
+    In a larger cluster, a short log means that synced entries were lost, because corum applies only
+    synced entries. The member could then vote for a candidate that lacks acknowledged writes. A
+    database from Go etcd is exempt, because Go etcd may apply an entry while writing it.
     """
     if applied <= last:
         return

@@ -1,7 +1,7 @@
-"""A note in the data directory that says that this member has lost acknowledged entries.
+"""Records in the data directory that this member has lost acknowledged entries.
 
-Only the other members can prove that: an old copy of a data directory is intact in itself. The note
-passes the finding on to the next start by `corum member run`.
+Only the other members can detect the loss, because an old copy of a data directory looks intact.
+The marker file tells the next `corum member run` about it.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 SUFFIX: Final = ".received"
 TAKEN_OVER: Final = "db.taken-over"
-"""A Go etcd's backend that was imported; only its index is still read."""
+"""The name of Go etcd's database after its import. Only its consistent index is still read."""
 
 
 class Received:

@@ -96,8 +96,8 @@ class Runtime(LifeCycle[_transport.Transport]):
         self._cleanup.append(self._workers.close)
         self._dial_tls = settings.peer_tls and settings.peer_tls.client()
         self._data = self._data_dir()
-        # Ask the other members before listening. A member that listens has finished asking, so
-        # members that start together never wait for each other.
+        # Query the other members before listening. Any member that accepts a connection has then
+        # finished its own queries, so members that start together cannot deadlock.
         first = None if self._data is not None and self._data.has_wal() else self._first_list()
         self._listen()
         booted = self._boot(first)

@@ -100,7 +100,8 @@ class Buckets:
         record = RECORD.pack(main, b"_", sub, False, create, version, lease, *birth)
         if dead:
             self.dead.put(stored, kv)
-            # If no earlier put is stored, the tombstone's own record (version 0) takes its place.
+            # A dead key's record needs its last put. If none is stored, use the tombstone's own
+            # record (version 0).
             record = stored + (last or record)
         self.current.put(key, record)
         if lease:

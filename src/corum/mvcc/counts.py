@@ -108,8 +108,8 @@ class KeyCounts:
                 return 0, begins
             number += found - live[last]
             if end is not None and start <= begins and 1 < len(fences) < segments_max:
-                # Most ranges end at the end of a prefix. Start a segment there, so that the next
-                # range finds it.
+                # Most ranges end where a prefix ends. Start a segment there, so that the next count
+                # with this end scans no partial segment.
                 fences.insert(high, end)
                 live.insert(high, live[last] - found)
                 live[last] = found

@@ -103,8 +103,8 @@ class Index:
             return None
         start = birth + MAIN.pack(INVERT - revision)
         found = self.history.first(start, birth + _BIRTH_END)
-        # If the row found ended at or before `revision`, the key was deleted then. The row of that
-        # deletion is missing because a running compaction has removed it.
+        # If the row was superseded at or before `revision`, the key was deleted at that time, and a
+        # running compaction has already removed the deletion's row.
         if found is None or found[1][NEXT] <= bound:
             return None
         row = found[1]

@@ -452,7 +452,7 @@ class ReadView:
                 self.key, revision + 1, min(left + 1, chunk), excess_max
             ):
                 revision = changes[-1][0]
-                # a short step ended by large values costs as much as a full one
+                # Charge a full step even if large values ended it early.
                 left -= len(changes) if revision >= self.revision else chunk
                 if left < 0 or (left == 0 and revision < self.revision):
                     return None

@@ -35,7 +35,7 @@ VIEW_PENDING_MAX: Final = 20_000
 
 
 def _nothing() -> None:
-    """The default of `between`."""
+    """Do nothing; this is the default `between` callback."""
 
 
 class RangeJob:

@@ -96,7 +96,7 @@ class History(Protocol):
 
 
 def _nothing() -> None:
-    """The default of `between`."""
+    """Do nothing; this is the default `between` callback."""
 
 
 class WatchHub:
@@ -600,7 +600,7 @@ class WatchHub:
             long.join(watcher)
 
     def _step_long(self, long: RevisionInParts, out: Output) -> None:
-        """Read the next part of a long revision, or send all of it to the next watchers."""
+        """Read the next part of a long revision; once it is complete, send it to more watchers."""
         if not long.is_read and long.revision >= self._store.retained:
             changes, position = self._store.changes_of(
                 long.revision, long.position, self._thresholds.slice_changes

@@ -50,7 +50,10 @@ class CatchUpTurns:
         self._drop_if_empty(lane)
 
     def next_turn(self, limit: int) -> list[RevisionQueue]:
-        """Return up to `limit` queues. The first has the turn; the others may share its read."""
+        """Return up to `limit` queues.
+
+        The first is served next, and the others may use the changes that are read for it.
+        """
         queues = list(islice(self._order.values(), limit))
         if queues:
             self._order.move_to_end(next(iter(self._order)))

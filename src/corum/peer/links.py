@@ -243,7 +243,10 @@ class Peer:
             self._deactivate_without_streams(text)
 
     def _deactivate_without_streams(self, why: str) -> None:
-        """Handle a failed dial. A member that only took POSTs has no stream whose end shows."""
+        """Mark the member as inactive after a failed dial, unless a stream is open.
+
+        A member that is reached only by POSTs has no stream whose end would reveal its failure.
+        """
         is_read = self.app.attached or self.message.attached
         if not is_read and not any(one.attached for one in self.incoming):
             self.deactivate(why)

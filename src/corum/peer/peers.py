@@ -465,7 +465,8 @@ class Peers:
             text = '{"message":"cannot process message from removed member"}'
             self.reply(call, 403, text, "application/json")
             return
-        if message.to != self.identity.local:  # this member has taken over another one's address
+        # the message is for a member that had this address before
+        if message.to != self.identity.local:
             self.reply(call, 412, rules.OTHER_MEMBER + "\n")
             return
         if message.type == MessageType.APP:

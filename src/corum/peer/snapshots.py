@@ -35,7 +35,7 @@ STALLED_NS: Final = 20 * NS_PER_S
 """A transfer is aborted after this long without progress. The timeout doubles with each attempt, so
 that a slow link or disk eventually succeeds."""
 STALLED_MAX_NS: Final = 600 * NS_PER_S
-"""The longest stall timeout. It also applies while the receiver confirms that it is saving."""
+"""The longest stall timeout, even if the receiver keeps confirming that it is saving."""
 RETRY_NS: Final = NS_PER_S // 10
 RETRY_MAX_NS: Final = 2 * NS_PER_S
 """The pause after a failed transfer doubles up to this."""

@@ -48,8 +48,8 @@ class Succession:
         if members.local not in candidates:
             return
         self._raft.forget_leader()
-        # All members notice the loss within about a tick. The first candidate waits that long, and
-        # each later one gives the previous one time to win.
+        # All members notice the loss within about a tick, so the first candidate waits one tick.
+        # Each later candidate waits two more, which gives the previous one time to win.
         turn = 1 + 2 * candidates.index(members.local)
         self._campaign_ns = now_ns + turn * self._tick_ns
 

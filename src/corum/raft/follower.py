@@ -39,8 +39,8 @@ def _on_append(raft: Raft, msg: Message) -> None:
     last = log.accept(msg.index, msg.log_term, msg.entries, msg.commit)
     if last is not None:
         # Do not acknowledge a message that only advances the commit index. If the previous
-        # acknowledgement was lost, the leader asks again after a heartbeat. That message does not
-        # advance the commit index, so it is answered.
+        # acknowledgement was lost, the leader resends after a heartbeat. The resent message has a
+        # commit index that is already known here, so it is acknowledged.
         if msg.entries or last > raft.acknowledged or log.committed == committed:
             raft.acknowledged = last
             raft.send(Message(MessageType.APP_RESP, to=msg.sender, index=last))

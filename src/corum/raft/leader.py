@@ -309,8 +309,8 @@ def _on_snapshot_status(raft: Raft, msg: Message) -> None:
     if msg.reject:
         progress.pending_snapshot = 0
     progress.become_probe()
-    # If the snapshot arrived, its acknowledgement comes soon. If not, it is enough to retry at the
-    # next heartbeat.
+    # If the snapshot arrived, the follower acknowledges it soon. If it did not, retrying at the
+    # next heartbeat is soon enough.
     progress.paused_until_answer = True
 
 
@@ -321,9 +321,9 @@ def _on_read_index(raft: Raft, msg: Message) -> None:
     if len(msg.entries) != 1:
         raise MessageInvalid(f"READ_INDEX with {len(msg.entries)} contexts")
     if not _committed_in_own_term(raft):
-        # Before this leader commits an entry of its own term, an earlier leader may have committed
-        # more than this one knows. That includes a lone voter, whose stored commit index is behind
-        # its log.
+        # Until this leader has committed an entry of its own term, its commit index may be behind
+        # that of an earlier leader. This also applies to a lone voter, whose stored commit index is
+        # behind its log.
         if len(raft.postponed_reads) < PENDING_READS_MAX:
             raft.postponed_reads.append(msg)
         return

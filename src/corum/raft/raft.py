@@ -240,7 +240,7 @@ class Raft:
         """Advance the heartbeat timer on the leader, and the election timer on other members."""
         if self._awaits_own_vote:
             # The other members' disks may be as slow as this one, so extend the election by the
-            # same time.
+            # time that this member took to persist its vote.
             extension_max = _EXTENSION_TIMEOUTS_MAX * self.config.election_ticks
             self.election_elapsed = max(self.election_elapsed - 1, -extension_max)
             return
@@ -316,8 +316,8 @@ class Raft:
                 Message(MessageType.PRE_VOTE_RESP, to=msg.sender, term=self.term, reject=True)
             )
         elif msg.type == MessageType.STORAGE_APPEND_RESP and msg.snapshot is not None:
-            # Entries may have been overwritten in the meantime. A snapshot cannot be: it is
-            # committed.
+            # The entries of an outdated response may have been overwritten since. Its snapshot is
+            # still valid, because snapshots hold only committed entries.
             self.applied_snapshot(msg.snapshot)
 
     def send(self, msg: Message) -> None:
@@ -415,8 +415,8 @@ class Raft:
             try:
                 self.step(proposal)
             except RaftError:
-                # a leadership transfer is running; the next leader or the next entry will leave the
-                # joint configuration
+                # A leadership transfer is running. The proposal is repeated by the next leader, or
+                # after the next applied entry.
                 return
 
     def applied_snapshot(self, snapshot: Snapshot) -> None:
@@ -490,8 +490,8 @@ def _on_vote_request(raft: Raft, msg: Message) -> None:
     if not free or not raft.log.is_up_to_date(msg.index, msg.log_term):
         raft.send(Message(answer, to=msg.sender, term=raft.term, reject=True))
         return
-    # Answer with the term of the request: a pre-candidate for the next term would ignore this
-    # member's term.
+    # Answer with the request's term. A pre-candidate asks for the next term, and would ignore a
+    # response with this member's older term.
     raft.send(Message(answer, to=msg.sender, term=msg.term))
     if msg.type == MessageType.VOTE:
         raft.election_elapsed = 0

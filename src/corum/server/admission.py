@@ -165,4 +165,4 @@ def _learner_serves(policy: Policy, message: bytes) -> bool:
     try:
         return bool(rpc.RangeRequest.FromString(message).serializable)
     except DecodeError:
-        return True  # its handler refuses it
+        return True  # the service refuses the request

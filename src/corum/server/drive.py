@@ -41,8 +41,10 @@ from corum.values import MIB, NS_PER_MS
 LONE_ENTRIES_MAX: Final = 1
 """The largest batch, in entries, that the loop writes itself instead of using the log thread."""
 LONE_STREAK: Final = 1
-"""The loop bypasses the log thread only after this many consecutive single-entry writes, because
-other clients may be about to write."""
+"""The loop writes the log itself only after this many single-entry writes in a row.
+
+After a larger batch, other clients are probably about to write too.
+"""
 BACKLOG_MAX: Final = 4_096
 """Limit on batches that wait for a slow or hanging log."""
 AHEAD_BYTES_MAX: Final = 64 * MIB
@@ -149,7 +151,7 @@ class Driver:
         if not self._log.synced(token, error, took_ns):
             return
         if not self._in_flight or self._in_flight[0][0] != token:
-            return  # a record that was written without Raft, or a commit index
+            return  # Raft does not wait for this write: a snapshot record or a commit index
         self._sync_ns, self._has_synced = took_ns, True
         self._done(self._in_flight.popleft()[1])
         while self._in_flight and self._in_flight[0][0] == EMPTY_WRITE:
@@ -180,7 +182,7 @@ class Driver:
             self._note_commit()
 
     def _propose_during_write(self, proposals: Proposals) -> None:
-        """Keep this member's disk from delaying the clients of other members."""
+        """Submit proposals during a log write, so that this disk does not delay other members."""
         raft = self.raft.raft
         if not self.raft.is_leader:
             # Forward the proposals that this member queued as leader.
@@ -304,7 +306,7 @@ class Driver:
             self._snapshots.keep(message.snapshot)
             self._write([message])
         elif not message.entries and not message.responses:
-            return  # nothing depends on it
+            return  # only the commit index changed, and the next write includes it
         elif self._waiting:
             self._waiting.append(message)
         elif message.entries or self._vote_unsaved:

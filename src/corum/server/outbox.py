@@ -117,7 +117,8 @@ class Outbox:
         for observer in self._observers:
             observer(self)
         blocked: list[int] = self._convert() if self.converters else []
-        # replies first: a client waits for each, while watch events go to thousands of watchers
+        # Send replies first: a client is waiting for each, whereas watch events may go to thousands
+        # of watchers.
         if self.replies:
             replies, self.replies = self.replies, []
             transport.reply(replies)

@@ -43,7 +43,7 @@ def _anyone(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
 
 
 def _by_key(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
-    """Leave the check to the service, because permissions can change before a key is used."""
+    """Defer the check to the service, because permissions can change before a key is used."""
     return b""
 
 

@@ -263,7 +263,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
             judge = self.workload.client("judge")
             while not (yield from ask(judge)):
                 yield judge.sleep(100 * NS_PER_MS)
-                judge = self.workload.client("judge")  # perhaps at another member
+                judge = self.workload.client("judge")  # the new client may use another member
             done.append(True)
 
         while not done:

@@ -139,7 +139,7 @@ class WaiterHub:
         event = self.history.scan(waiter.key, waiter.recursive, waiter.since, waiter.start_index)
         if event is not None:
             waiter.events.append(event)
-            # a stream stays open but gets no more events, as in etcd
+            # as in etcd, a streaming wait stays open but gets no more events
             waiter.removed = not waiter.stream
             self._notified[waiter] = None
             return

@@ -81,7 +81,7 @@ class Store:
         levels = _ALL_LEVELS if recursive else 1
         try:
             return Event(GET, node.view(now_ns, levels=levels, ordered=ordered), self.index)
-        except OverflowError as error:  # counted as a success, as on all members
+        except OverflowError as error:  # every member counts this error as a success
             raise V2Error(errors.RAFT_INTERNAL, str(error), self.index) from None
 
     def watch(self, path: str, *, recursive: bool, stream: bool, since: int) -> Waiter:

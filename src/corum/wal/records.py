@@ -165,8 +165,8 @@ def decode(image: bytes, crc: int, *, is_last: bool) -> Segment:
         (found.entries if kind == ENTRY else found.notes).append(offset)
         found.end, found.crc = end, claimed
     if fault is None and _is_flipped(image, found.end, found.crc):
-        # At the end of a sector, this field may be the only part of a write that a power failure
-        # lost.
+        # If the length field ends a sector, a power failure may have lost that sector and kept the
+        # rest of the write.
         torn = is_last and _sector_end(found.end) == found.end + FRAME_ALIGN
         fault = Fault(found.end, "wal: length field of a record is gone", torn)
     elif fault is not None and fault.torn:
@@ -213,7 +213,8 @@ def _parse(record: bytes) -> tuple[int, int, bytes]:
             return head >> 8 & 0xFF, crc | head >> 27 & 0xFE00000 | head >> 56 << 28, record[at:]
     numbers, parts = numbers_and_bytes(record)
     if not numbers.keys() <= {1, 2} or not parts.keys() <= {3}:
-        raise CodecError("unknown field")  # so that a wrong length cannot swallow what follows
+        # otherwise a wrong length could absorb the following records
+        raise CodecError("unknown field")
     return numbers.get(1, 0), numbers.get(2, 0), parts.get(3, b"")
 
 

@@ -153,7 +153,8 @@ class Wal:
             found = replay(segments, start)
             with naming(segments[-1].path):
                 _reopen_tail(held[-1][1], found.end, segment_bytes)
-                # an earlier start may have crashed after naming the segment and before this sync
+                # An earlier start may have crashed after renaming the segment but before syncing
+                # the directory.
                 sync_directory(directory)
         except BaseException:
             for _, fd in held:

@@ -95,7 +95,7 @@ class Gateway:
             return
         assert method is not None
         if asks_for_socket:
-            self._http.cors(call)  # forgets the origin: a handshake needs no CORS headers
+            self._http.cors(call)  # discards the stored origin; a handshake needs no CORS headers
             self._websockets().open(call, method, headers, peer)
             return
         try:

@@ -89,8 +89,8 @@ class OriginPolicy:
         """Whether a websocket's origin is a TLS proxy in front of this member.
 
         A proxy may replace `Host`, and Chromium omits `Sec-Fetch-Site` from websocket handshakes.
-        The page's earlier requests did have that header, and a page cannot add headers to a
-        handshake.
+        So an origin is accepted if the page's earlier requests had that header, or if it matches
+        `X-Forwarded-Host`, which a page cannot add to a handshake.
         """
         forwarded = headers.get("x-forwarded-host", "").partition(",")[0].strip()
         return origin in self._proxies or browsers.is_among(origin, [f"https://{forwarded}"])

@@ -44,8 +44,8 @@ class Reports:
             self._answer(call, wrong_verb("GET"))
             return
         token = headers.get("authorization", "")
-        # A browser sends its client certificate for any page's request, so it must also send a
-        # token.
+        # A browser sends its client certificate on behalf of any web page, so its certificate
+        # counts only together with a token.
         is_anonymous = not token and browsers.is_browser(headers)
         self._serve(call, path, query, http_meta(token, None if is_anonymous else peer), None)
 

@@ -41,7 +41,7 @@ def delete_before(log: Log, kept: Snapshot) -> None:
 
 
 def first_kept(log: Log) -> int:
-    """Return the number below which files have expired; 0 if the store does not tell."""
+    """Return the number of the oldest log file that retention keeps; 0 if it is unknown."""
     try:
         return log.header(log.head().oldest).snapshot.replay_from
     except Damaged:

@@ -71,7 +71,8 @@ class Upkeep:
         now_s, oldest = time.monotonic(), self._oldest
         if self._new and self._new.name == saved.snapshot.name:
             self._new = None
-        if oldest and oldest.sequence <= saved.oldest:  # readers no longer expect the files
+        # a saved header no longer refers to the files
+        if oldest and oldest.sequence <= saved.oldest:
             self._oldest = None
             self._job = in_thread(lambda: retention.delete_before(self._log, oldest))
         elif (
@@ -101,7 +102,7 @@ class Upkeep:
         return (
             snapshot == self._lost
             or age_s >= settings.snapshot_interval_s
-            or age_s < 0  # the clock was set back, which also hides changes of users
+            or age_s < 0  # the clock was set back, so changes of users could go unnoticed
             or saved.changes_bytes >= max(settings.changes_bytes, 4 * snapshot.size_bytes)
         )
 

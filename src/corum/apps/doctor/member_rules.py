@@ -182,7 +182,8 @@ def lagging(cluster: Cluster, shell: Shell) -> Iterator[Finding]:
     newest = max((status.raft_index for _, status in cluster.statuses), default=0)
     for answer, status in cluster.statuses:
         name = cluster.name_of(answer)
-        # Members are asked at different times. One that served a linearizable read had caught up.
+        # Members are queried at different times, so their indexes differ. A member that served a
+        # linearizable read was up to date, and is compared only with its own index.
         expected = status.raft_index if answer.has_quorum else newest
         behind = expected - min(status.raft_index, status.raft_applied_index)
         if behind > ENTRIES_BEHIND and answer.member_id:

@@ -107,7 +107,7 @@ class KeyValues:
         """Cache and deliver a response. With `ordered`, a stale one is retried instead."""
         parts = self.parts
         if revision < min(passing.newest, self.newest):
-            # Only a restore from a backup makes a linearizable read go back.
+            # The revision of a linearizable read decreases only after a restore from a backup.
             if passing.is_linearizable():
                 self.cache, self.newest = RangeCache(), revision
                 self.cache.wrote(revision)
@@ -146,7 +146,7 @@ class KeyValues:
             cache.compact(rpc.CompactionRequest.FromString(message).revision)
 
     def _notice_txn(self, request: Any) -> None:
-        for compare in request.compare:  # a comparison may reveal that the cache is stale
+        for compare in request.compare:  # a compared key may have been changed without the proxy
             self.cache.invalidate(compare.key, end_of(compare.key, compare.range_end))
         for operation in (*request.success, *request.failure):
             kind = operation.WhichOneof("request")
@@ -266,7 +266,8 @@ class _ForwardedCall:
                 parts.refuse(self.call, self.method, errors.UNKNOWN, NO_GREATER)
                 return
             request = rpc.RangeRequest.FromString(self.message)
-            request.serializable = False  # waits for a lagging member, and reveals a restore
+            # A linearizable read waits for a lagging member to catch up, and detects a restore.
+            request.serializable = False
             self.message = request.SerializeToString()
         self.send()
 

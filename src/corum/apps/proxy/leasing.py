@@ -26,7 +26,8 @@ LATER: Final = 1 << 63
 """Placeholder for a future revision that is not known yet."""
 ANSWERS_MAX: Final = 8  # cached responses per key: full, keys only, count only, ...
 ANSWER_BYTES_MAX: Final = 128 << 10
-AFTER_REVOKE_NS: Final = 2 * NS_PER_S  # as in etcd, leaves the other proxy time to write again
+# How long a released key is not acquired again, so that the other proxy can write it (as in etcd).
+AFTER_REVOKE_NS: Final = 2 * NS_PER_S
 AFTER_FAILURE_NS: Final = 10 * NS_PER_S
 """A write with an unknown outcome may still be applied this much later."""
 REVOKE: Final = b"REVOKE"

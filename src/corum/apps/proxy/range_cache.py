@@ -19,7 +19,7 @@ BYTES_MAX: Final = 256 << 20
 SHARE_MAX: Final = 8
 """A single response may take at most 1/SHARE_MAX of the cache."""
 CONFIRMED_NS: Final = NS_PER_S
-"""For how long a member's answer proves that the caller has read permission."""
+"""For how long after a member's answer the caller's read permission is assumed to hold."""
 
 
 @value

@@ -66,7 +66,7 @@ class Broadcast:
         self.spec = spec
         self.next = start
         self.target = (
-            # Etcd's revision when the broadcast began; once past it, the broadcast is up to date.
+            # The upstream revision at the broadcast's start. Past it, the broadcast is up to date.
             target
         )
         self.level: dict[Watcher, None] = {}  # watchers that need every event
@@ -150,7 +150,7 @@ class Sharing:
         self.events_shared = 0
         self._groups: dict[Spec, Group] = {}
         self.revision = 0  # the newest revision seen in any response
-        self._head = b"\x0a\x00"  # that response's header, because Go's client needs one
+        self._head = b"\x0a\x00"  # the header of that response; Go's client requires one
         self._numbers = 0
         self._blocked = 0
 

@@ -207,7 +207,7 @@ class Start:
                 raise Blocked(f"{name} has not agreed to a new cluster yet")
 
     def _require_no_survivor(self, beacon: Beacon) -> None:
-        """Look for members that --initial-cluster does not name."""
+        """Raise Blocked if there may be running members that --initial-cluster does not name."""
         own = (*self._config.advertise_client_urls, *self._config.listen_client_urls)
         foreign = set(map(_host_port, self._admin.given)) - set(map(_host_port, own))
         if foreign and (not self._others or len(foreign) > len(self._config.members)):
@@ -315,7 +315,7 @@ def _require_none_runs(answers: Answers) -> None:
 
 
 def _is_void(answers: Answers, cluster: int, member: int) -> bool:
-    """Whether running members show that an id without data was removed, or has served before."""
+    """Whether running members show that this id was removed, or has already run with data."""
     running = [answer for answer in answers.values() if isinstance(answer, Running)]
     known = [one for answer in running if answer.cluster == cluster for one in answer.members]
     listed = [one for one in known if one.id == member]

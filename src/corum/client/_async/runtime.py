@@ -239,7 +239,8 @@ class Network:
             if pending > PATIENT_BYTES_MAX:
                 self._pause()
         elif pending > PENDING_BYTES_MAX:
-            stream.ended(RpcError(14, TOO_SLOW_TEXT))  # first: a stream keeps its first error
+            # Set the error before cancelling, because a stream keeps only its first error.
+            stream.ended(RpcError(14, TOO_SLOW_TEXT))
             stream.cancel()
 
 

@@ -72,7 +72,7 @@ class Watches:
                 self._asked.append(watching)
                 stream.post(request.SerializeToString())  # in the order of `_asked`
                 return stream.token
-        self.ended(stream, stream._end)  # in case it ended before it was registered
+        self.ended(stream, stream._end)  # the stream may have ended before it was registered
         watching.parted(None)
         return stream.token
 

@@ -60,7 +60,7 @@ class Watching:
         self._logins = 0
         self._token: str | None = None
         self._was_interrupted = False
-        # The revision of the member that created the watch, until it is verified.
+        # The revision that the member reported when it created the watch; None once it is verified.
         self._unverified: int | None = None
         self._failure: ClientError | None = None
         self._first: Response | None = None

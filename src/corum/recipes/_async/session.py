@@ -150,7 +150,7 @@ class AsyncSession:
     async def _grant(self, previous: AsyncLease | None) -> None:
         lease = await self.client.lease(self._ttl_s)
         with self._guard:
-            # Otherwise another caller was faster, and this lease is left to expire.
+            # If another caller has already replaced the lease, this one is left to expire.
             if self._lease is previous:
                 self._lease, self._ended, self._closed = lease, False, False
                 lease.keep_alive(partial(self._end_lease, lease))
@@ -193,7 +193,7 @@ class AsyncSession:
             if self._replacement is current and not self._closed:
                 self._replacement = fresh
                 return fresh
-        await shielded(fresh.__aexit__)  # another caller was faster
+        await shielded(fresh.__aexit__)  # another caller has already opened a replacement
         return self._replacement or self
 
     async def _lease_not_found(self, lease_id: int) -> None:

@@ -157,7 +157,7 @@ class AsyncWaitQueue:
                 else:
                     await self._wait_for_place({kv.key for kv in older}, revision, deadline)
             except Compacted:
-                pass  # history is gone; look again
+                pass  # the revision was compacted; read the queue again
 
     async def _wait_deleted(self, key: bytes, revision: int, deadline: Deadline) -> None:
         """Wait for the predecessor's key to be deleted, so one release wakes only one waiter."""

@@ -151,7 +151,7 @@ class Session:
     def _grant(self, previous: Lease | None) -> None:
         lease = self.client.lease(self._ttl_s)
         with self._guard:
-            # Otherwise another caller was faster, and this lease is left to expire.
+            # If another caller has already replaced the lease, this one is left to expire.
             if self._lease is previous:
                 self._lease, self._ended, self._closed = lease, False, False
                 lease.keep_alive(partial(self._end_lease, lease))
@@ -194,7 +194,7 @@ class Session:
             if self._replacement is current and not self._closed:
                 self._replacement = fresh
                 return fresh
-        shielded(fresh.__exit__)  # another caller was faster
+        shielded(fresh.__exit__)  # another caller has already opened a replacement
         return self._replacement or self
 
     def _lease_not_found(self, lease_id: int) -> None:

@@ -71,7 +71,8 @@ class Signal:
                     continue
                 if kv.version > 1:
                     raise
-                return Notice(kv.value, kv.mod_revision)  # version 1, so none was missed
+                # this is the key's only version, so no notice was missed
+                return Notice(kv.value, kv.mod_revision)
             if not events:
                 raise Canceled("the client was closed")
             return Notice(events[0].value, events[0].kv.mod_revision)

@@ -186,7 +186,7 @@ class Task:
         client, lease = self.session.client, self.session.lease_id
         free = [version(self._claim) == 0, create_revision(self._todo) == self._created]
         make = put(self._claim, self._mark, lease=lease)
-        try:  # safe to retry: a repeat finds this worker's mark
+        try:  # safe to retry: a repeat recognizes this worker's own claim
             done = retrying(lambda: client.txn(free, [make], [get(self._claim)]))
         except LEASE_NOT_FOUND:
             raise SessionExpired("the session has ended") from None

@@ -217,7 +217,7 @@ class Auth:
         state, index = self._state, index_of(token)
         if index is None or index < state.applied_index or len(self.early) >= EARLY_MAX:
             return
-        if index == state.applied_index:  # a Go member's token may belong to the next entry
+        if index == state.applied_index:  # a newer Go member's token names the previous index
             if self._has_newer_go_member():
                 self._check_newer(token)
         elif index <= state.committed or not state.is_leader:
@@ -386,7 +386,7 @@ class Auth:
                 request.name, request.simple_token, self._index, self._state.now_ns
             )
             if self._has_newer_go_member():
-                # The form that newer Go members accept.
+                # Newer Go members expect the token to name the entry's index minus one.
                 token = f"{request.simple_token}.{self._index - 1}"
         return bytes_field(2, token.encode())
 

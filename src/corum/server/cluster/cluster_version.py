@@ -103,8 +103,8 @@ class Versions:
         if members.me is None:
             return False
         if not state.published:
-            # Wait for an entry from a leader. A member that is published but has no such entry
-            # would appear to have lost its data (see `peer.first_contact`).
+            # Publish only after applying an entry from a leader. Otherwise this member would be
+            # listed as started with a log that looks wiped (see `peer.first_contact`).
             return state.applied_term > FIRST_TERM or len(members) == 1
         settled = members.version == self.config.cluster_version and not members.downgrade_target
         return state.is_leader and (len(members) > 1 or not settled)

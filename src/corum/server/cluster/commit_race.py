@@ -9,8 +9,7 @@ from corum.values import NS_PER_MS, NS_PER_S
 
 FACTOR: Final = 2
 MARGIN_NS: Final = 10 * NS_PER_MS
-"""A sample counts as lost if the leader's sync takes `FACTOR` times the followers' time plus this
-margin."""
+"""The leader loses a sample if its sync takes `FACTOR` times the followers' time plus this."""
 WINDOW_NS: Final = 2 * NS_PER_S
 WINDOW_SAMPLES: Final = 8
 """A window ends once it has lasted `WINDOW_NS` and has this many samples."""

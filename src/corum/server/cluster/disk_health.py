@@ -131,7 +131,8 @@ class DiskHealth:
         if now_ns < self._next_ns or not self._raft.takes_proposals:
             return
         if self.wal.hangs:
-            # A member whose log hangs cannot be re-elected, so retries cannot cause a loop.
+            # Retrying cannot pass leadership back and forth, because a member whose log hangs
+            # cannot be re-elected.
             if not self._hand_over(self.wal, "stalled", now_ns):
                 self._tried.clear()
         elif self.backend.hangs:
@@ -178,9 +179,9 @@ class DiskHealth:
             self._pause(now_ns)
 
     def _leave_blocked_quorum(self, now_ns: int) -> None:
-        """Hand over if a follower may reach voters that this leader cannot.
+        """Hand over if entries wait for a quorum that another leader might reach.
 
-        A follower whose log hangs still answers heartbeats, so Raft's check of the quorum passes.
+        A follower whose log hangs still answers heartbeats, so Raft's quorum check passes.
         """
         raft, limit = self._raft.raft, self._config.election_ticks
         voters, fit = raft.configuration.incoming, self._fit(now_ns)
@@ -214,8 +215,8 @@ class DiskHealth:
     def _hand_over(self, timer: StallTimer, reason: str, now_ns: int) -> bool:
         """Start a handover; False if no follower is fit to lead."""
         voters, fit = self._raft.raft.configuration.incoming, self._fit(now_ns)
-        # Without a fit majority the election may fail, so wait longer. Do not wait for ever: the
-        # others may reach members that this one cannot.
+        # Without a majority of prompt voters the election may fail, so wait longer. Do not wait
+        # forever: the others may reach members that this one cannot.
         if 2 * len(fit) <= len(voters) and timer.ticks <= 2 * self._config.election_ticks:
             return False
         successor = self._handover.successor(fit - self._tried)

@@ -24,7 +24,7 @@ ANSWERS_MIN: Final = 2
 """A client may always hold this many answers, so that it can issue a read while it consumes a range
 stream."""
 BLOCKED_NS_MAX: Final = 60 * NS_PER_S
-"""Reads wait this long for their own client's unread answers, which it may have abandoned."""
+"""How long a read may be blocked by its client's unread answers, which may be abandoned."""
 
 _DUE: Final = attrgetter("due")
 

@@ -105,9 +105,10 @@ class Listeners:
 
 
 def _missed(waiter: KeyWaiter, reads: ReadView) -> Change | None:
-    """Derive a change from the present state, since the history may be compacted.
+    """Infer a missed change from the current state, because the history may be compacted.
 
-    Listeners wait for a key that existed, or for the first key of an empty folder.
+    This is possible because listeners wait either for a key that existed or for the first key of an
+    empty folder.
     """
     if not waiter.whole:
         oldest = RangeOptions(limit=1, sort_order=ASCEND, sort_target=BY_CREATE)

@@ -248,8 +248,8 @@ class Ranges:
         """Start the waiting reads whose turn has come. Call it once in each turn."""
         self._spent_ns, self.wants_turn = 0, False
         if self.medium.waiting and self.medium.peek() is not None:
-            # LMDB releases the GIL for each row, and a busy worker would then keep it from the
-            # loop.
+            # Pause the workers meanwhile. LMDB releases the GIL for each row, and the loop would
+            # have to wait for a busy worker to return it every time.
             pauses_workers = self._reading.acquire(timeout=SLICE_NS / NS_PER_S)
             self._serve_slice(self.medium)
             if pauses_workers:
@@ -272,7 +272,7 @@ class Ranges:
     def _start(self, ticket: Ticket, queue: FairQueue, call: int, request: Any, _: Meta) -> None:
         start_ns = self._clock()
         try:
-            # A large read is tried again: a page is cheap once a worker has counted its range.
+            # Retry a large read on the loop: a page is cheap once a worker has counted its range.
             answer = self._try(ticket.kind, request, self._limits.inline_keys_max)
             self._tried(ticket, answer, queue)
         except errors.EtcdError as error:
@@ -282,9 +282,9 @@ class Ranges:
             self._measured(self._clock() - start_ns, 1)
 
     def tick(self, now_ns: int) -> None:
-        """Refuse the waiting reads of clients that have stopped reading.
+        """Refuse the queued reads of clients that have stopped reading.
 
-        Take their memory back if others wait for it.
+        If other clients wait for memory, also drop those clients' unread answers.
         """
         for ticket in self.medium.overdue(now_ns) + self.large.overdue(now_ns):
             self._out.error(ticket.call, errors.TOO_MANY_REQUESTS())

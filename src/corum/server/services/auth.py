@@ -58,8 +58,7 @@ class AuthService:
         self._proposals.add(operation, request.SerializeToString(), request, call.id, prefix=user)
 
     def authenticate(self, call: Rpc) -> None:
-        """Issue a token. It first waits for a read index, so that a password change takes effect at
-        once."""
+        """Issue a token after a read index, so that a password change takes effect at once."""
 
         def log_in(call_id: int, request: Any, _: object) -> None:
             try:

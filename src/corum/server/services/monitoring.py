@@ -36,7 +36,10 @@ class Facts:
 
 
 class Monitoring:
-    """A read-only view. It reports on every part, so it alone is given the whole node."""
+    """A read-only view of the node.
+
+    It reports on every part, so it is the only service that gets the whole node.
+    """
 
     def __init__(self, node: Node) -> None:
         self._node = node

@@ -41,8 +41,11 @@ _BLOCKING: Final = ("/Lock", "/Campaign", "/Observe", "/Snapshot", "/Watch")
 
 
 class Sampler:
-    """Samples every item at the start of a period, then repeatedly halves the rate and doubles the
-    weight."""
+    """Samples requests at a falling rate.
+
+    A period starts with every item sampled. The rate is then halved repeatedly, and the weight
+    doubled.
+    """
 
     def __init__(self) -> None:
         self._rng = Random(0)
@@ -68,7 +71,8 @@ class Sampler:
         if self._samples % SAMPLES_PER_WEIGHT == 0:
             self._weight *= 2
         if self._weight > 1:
-            # Geometric gaps give each item the same chance, even if clients take strict turns.
+            # Random, geometrically distributed gaps give each item the same chance, even if clients
+            # alternate.
             self._skip = int(log(1.0 - self._rng.random()) / log(1.0 - 1.0 / self._weight))
         return weight
 
@@ -115,8 +119,8 @@ class Meter:
         self._hub = hub
         self._clock = clock
         self._slow_ns = slow_ns
-        # Each log has its own rate limit, so that slow requests cannot hide the expensive one that
-        # delays them.
+        # Each log has its own rate limit. Otherwise many slow requests would suppress the line
+        # about the expensive request that delays them.
         self._slow_log = RequestLog(logger, "slow")
         self._expensive_log = RequestLog(logger, "expensive")
         self._now_ns = clock.clock_ns()

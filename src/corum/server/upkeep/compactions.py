@@ -105,9 +105,9 @@ class Compactions:
         self.next_ns = now_ns + self._pause_ns
 
     def _waits_for_watchers(self, now_ns: int) -> bool:
-        """Whether the first slice is delayed for watchers that a large write has left behind.
+        """Whether to delay the first slice for watchers that lag after a large write.
 
-        etcd queues their events in memory; here they read them from the store. A compaction that
+        They read their events from the store, whereas etcd queues them in memory. A compaction that
         replaces an unfinished one does not restart the delay, so the rows are eventually deleted.
         """
         store = self._store

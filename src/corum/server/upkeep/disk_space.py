@@ -14,7 +14,11 @@ from corum.telemetry.logger import Logger
 
 
 class DiskSpace:
-    """On a full disk, a member goes silent so another can lead. A sole voter raises an alarm."""
+    """Reacts to a full disk.
+
+    A cluster member stops sending Raft messages, so that another can lead. A sole voter raises an
+    alarm instead.
+    """
 
     def __init__(
         self,
@@ -60,7 +64,7 @@ class DiskSpace:
             return
         self._logger("error", "failed to commit to the backend", error=str(error))
         if len(self._state.conf_state.voters) > 1:
-            # an alarm would stop writes on the other members, whose disks have free space
+            # Raise no alarm: it would also stop writes on members whose disks have free space.
             self._state.backend_full = True
             self._leadership.look()
         else:

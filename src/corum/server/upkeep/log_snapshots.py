@@ -25,8 +25,11 @@ RETRY_NS: Final = NS_PER_S
 
 
 BYTES_PER_ENTRY: Final = 500
-"""A snapshot needs at least one new log entry per this many bytes of its size, so large ones are
-saved less often. They can be large because they contain the whole v2 tree (decisions/0008)."""
+"""The minimum number of entries between two snapshots is the snapshot's size divided by this.
+
+Large snapshots are thus saved less often. They can be large because they contain the whole v2 tree
+(decisions/0008).
+"""
 FREE_BYTES: Final = 1 << 20
 """This many bytes of a snapshot are exempt from `BYTES_PER_ENTRY`, because every snapshot contains
 the v2 event history."""

@@ -1,8 +1,8 @@
 """Commits the backend's pending writes as one synced transaction, in a worker.
 
-Every 100 ms or 10,000 operations (`--backend-batch-interval`, `--backend-batch-limit`), one batch
-in flight at a time. Each batch carries the applied index and its term, so a restart replays the log
-from there and applies nothing twice.
+A commit starts every 100 ms or 10,000 operations (`--backend-batch-interval`,
+`--backend-batch-limit`), and only one runs at a time. Each batch carries the applied index and its
+term, so a restart replays the log from there and applies nothing twice.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ BACKLOG_BATCHES: Final = 4
 """Proposals pause when more than this many batches of writes wait for a running commit."""
 RETRY_NS: Final = NS_PER_S
 IDLE_NS: Final = NS_PER_S
-"""Idle time after which pending index rows are committed, which makes reads faster."""
+"""Idle time after which pending index rows are committed, so that reads need not merge them."""
 
 
 class Commits:

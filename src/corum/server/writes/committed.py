@@ -92,7 +92,7 @@ class CommittedEntries:
                     replies.append((waiter.call, result))
                 else:
                     self._answer(waiter, result)
-        except (OSError, BackendError):  # the disk failed, not the entry
+        except (OSError, BackendError):  # a disk error must not be blamed on the entry
             raise
         except Exception as error:
             self.logger("error", "failed to apply an entry", **failure_fields(entry, error))

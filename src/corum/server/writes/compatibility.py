@@ -69,15 +69,19 @@ class Compatibility:
 
 
 def adds_long_name(operation: int, request: Any) -> bool:
-    """Whether the entry must begin with its header: see `is_refused_by_proposer`."""
+    """Whether the request adds a long name, so that its entry must begin with the header.
+
+    See `is_refused_by_proposer`.
+    """
     return _new_name_bytes(operation, request) > LEVEL_0_NAME_BYTES_MAX
 
 
 def is_refused_by_proposer(operation: int, request: Any, data: bytes) -> bool:
-    """Whether a level 0 member proposed this long name. Such a member refuses it at apply time.
+    """Whether the entry has a long name and was proposed by a level 0 member.
 
-    Every member must then refuse it, also when it replays the log after an upgrade. Level 0 writes
-    the header last, whereas Go etcd and level 1 write it first in these entries.
+    That member refuses the name at apply time, so every member must refuse it, also when it replays
+    the log after an upgrade. The header's position identifies the proposer: level 0 writes it last,
+    whereas Go etcd and level 1 write it first in these entries.
     """
     return adds_long_name(operation, request) and not data.startswith(_HEADER_TAG)
 

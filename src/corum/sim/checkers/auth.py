@@ -26,7 +26,8 @@ DENIED: Final = errors.AUTH_PERMISSION_DENIED.text
 def check_auth(auth: AuthWorkload) -> None:
     """Check that no permission worked after its revocation was acknowledged. Raises Violation."""
     for user, attempt, token in auth.attempts:
-        found_later = attempt.is_unknown and attempt.revision  # its write is in the history
+        # a write without a response that appears in the history
+        found_later = attempt.is_unknown and attempt.revision
         if not (attempt.succeeded or found_later):
             continue
         end = attempt.returned if attempt.succeeded else FOREVER

@@ -147,7 +147,7 @@ class Invariants:
     def _state(self, node: Node) -> None:
         index = node.state.applied_index
         if node.state.replaying or index < node.state.consistent_index:
-            return  # the backend is ahead of what is replayed
+            return  # the replay has not reached the backend's index yet
         store, members = node.store, node.members
         here = (
             store.revision,

@@ -126,7 +126,7 @@ def _check_told(maker: V2Operation, change: Change) -> None:
     body = maker.body
     told = (body["action"], path_of(body["node"]), _told(body["node"]))
     before = _told(body["prevNode"]) if "prevNode" in body else None
-    # A removed node has no value of its own; only `prevNode` has one.
+    # A removed node's value is reported only in `prevNode`.
     if (*told, before) != (change.action, change.path, change.node, change.before):
         raise Violation(f"v2: {change}: told otherwise: {maker}")
 

@@ -147,7 +147,10 @@ class Machine(SimMember):
         self.campaigns: dict[int, int] = {}
         """When this member asked for votes, by term."""
         self.late_until_ns = 0
-        """When the last delayed message arrives. An old heartbeat restarts the election timer."""
+        """The arrival time of the last delayed message.
+
+        It matters because even an old heartbeat restarts the election timer.
+        """
         self._slow_until_ns = 0
         self._first = first
         self._clock_offset_ns = 0

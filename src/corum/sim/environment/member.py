@@ -105,7 +105,10 @@ class SimMember(LifeCycle[Network]):
         self.wake_ns = WAKE_NS
         self.restart_ns = RESTART_NS
         self.is_powered = True
-        """Whether the machine has power, and so refuses connections while its process is down."""
+        """Whether the machine has power.
+
+        If so, it refuses connections while its process is down; otherwise it is silent.
+        """
         self.applied: dict[int, tuple[int, bytes]] = {}
         """The entry applied at each index, over all restarts: it must never change."""
         self.consistent_index = 0

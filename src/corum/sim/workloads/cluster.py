@@ -240,7 +240,8 @@ class ClusterWorkload(Workload):
         request = rpc.MemberListRequest(linearizable=True)
         listed: Operation = yield client.ask("Cluster/MemberList", request, 10 * NS_PER_S)
         is_current = listed.succeeded
-        if not is_current and self.chaos.is_over:  # the quorum may need the missing member
+        # Fall back to a local list: the quorum may depend on the member that has not been started.
+        if not is_current and self.chaos.is_over:
             listed = yield client.ask("Cluster/MemberList", rpc.MemberListRequest(), 10 * NS_PER_S)
         if not listed.succeeded:
             return False

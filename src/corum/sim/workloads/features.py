@@ -18,7 +18,8 @@ QUOTAS: Final = (28, 30, 34)
 QUOTA_WITH_AUTH_MIN: Final = 64
 """The minimum quota in kiB with authentication.
 
-It is larger because compaction waits for watchers, which may have lost their permission.
+It is larger because the workload compacts only what its watchers have seen, and they may have lost
+their permission.
 """
 LMDB_SHARE: Final = 0.25
 LMDB_QUOTA_FACTOR: Final = 5
