@@ -57,7 +57,7 @@ def test_operations_are_counted_before_they_are_decoded(message: bytes) -> None:
         BROKEN * 2,
     ],
 )
-def test_other_messages_are_left_to_the_decoder(message: bytes) -> None:
+def test_messages_within_the_limits_are_left_to_the_decoder(message: bytes) -> None:
     """The decoder reports their errors."""
     check_operations(message, OPS_MAX)
 

@@ -37,7 +37,7 @@ def test_a_follower_ticks_in_the_turn_of_the_leaders_heartbeat() -> None:
 
 
 def test_ticks_continue_without_heartbeats() -> None:
-    """The first tick after the last heartbeat is a quarter interval late; the rest are regular."""
+    """Only the first tick after the last heartbeat is late, by a quarter of an interval."""
     ticks, _ = follower()
     ticks.join(INTERVAL_NS)
     ticks.tick(INTERVAL_NS)

@@ -96,7 +96,7 @@ def test_a_flipped_length_is_corruption_and_not_a_torn_write(bit: int) -> None:
     assert (found.offset, found.torn) == (second, False)
 
 
-def test_length_flipped_to_zero_is_not_the_end() -> None:
+def test_a_zeroed_length_field_is_reported_as_corruption() -> None:
     """A length of zero ends the segment only if the rest of its sector is zero, too."""
     data = image(data=b"12345")
     second = offsets(data)[2]

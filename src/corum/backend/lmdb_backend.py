@@ -100,7 +100,7 @@ class _DefragmentJob:
     def __init__(self, env: Environment, copy: Path) -> None:
         self._env = env
         self._old: int | None = None
-        """Holds the old file open, so that `free` releases its blocks instead of the loop."""
+        """Keeps the old file open, so that its blocks are freed by `free` and not on the loop."""
         self.copy = copy
         self.copied = False
         self.is_old_unused = False

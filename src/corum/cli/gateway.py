@@ -41,7 +41,7 @@ def start(values: Values) -> int:
     picker = Picker(targets, random.Random())
     gateway = TcpGateway(listener, picker, delay_ns, format_duration(delay_ns), _logger)
     notify("READY=1")
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # like SIGTERM: no cleanup is needed
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # no cleanup is needed, so exit as on SIGTERM
     gc.enable()
     gateway.run()
     return 0

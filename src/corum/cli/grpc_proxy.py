@@ -48,7 +48,7 @@ def start(values: Values) -> int:
         return 1
     _log.info("started gRPC proxy", address=values.string("listen-addr"))
     notify("READY=1")
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # like SIGTERM: no cleanup is needed
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # no cleanup is needed, so exit as on SIGTERM
     gc.enable()
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)

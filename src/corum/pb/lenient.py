@@ -167,6 +167,6 @@ def _scalar(kind: int, content: memoryview) -> Any:
     number = read_varint(content, 0)[0]
     if kind == _BOOL:
         return number != 0
-    if kind == _ENUM:  # 32 bits, of either sign
+    if kind == _ENUM:  # enums are signed 32-bit integers
         return to_int64(number << 32 & (1 << 64) - 1) >> 32
     return to_int64(number) if kind == _INT64 else number

@@ -64,7 +64,7 @@ def test_ip_addresses_are_normalized_and_other_hosts_are_not_addresses() -> None
         assert address_of(told) == found
 
 
-def test_an_address_gets_its_own_key_and_an_alias_the_key_of_its_name() -> None:
+def test_addresses_are_stored_under_subkeys_and_aliases_under_the_name_itself() -> None:
     """An alias must be the only record of its name."""
     name = zones()[0]
     for host, port, key in (

@@ -106,7 +106,7 @@ def test_the_old_member_stays_when_the_quorum_needs_it(
     run(second, "b", new.peer_url)
 
 
-def test_a_finished_replacement_does_not_match_a_later_member_of_the_same_name(
+def test_a_rerun_of_a_finished_replacement_spares_a_new_member_with_the_old_name(
     cluster: Cluster, our_program: Program
 ) -> None:
     first = cluster.add(our_program, "a")

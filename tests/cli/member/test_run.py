@@ -211,7 +211,7 @@ def test_survivors_are_detected_even_if_the_flags_name_only_this_member(three: P
 
 
 @pytest.mark.long
-def test_a_new_member_joins_and_changes_address_only_after_its_old_process_exits(
+def test_a_new_member_joins_and_can_move_only_after_its_old_process_exits(
     three: Production,
 ) -> None:
     with outsider(three, "m4", "m4") as first, outsider(three, "moved", "m4") as moved:

@@ -1,4 +1,4 @@
-"""Finds out whether current keys or their history fill a database, and below which prefix."""
+"""Measures whether current keys or history fill a database, and finds the largest prefix."""
 
 from __future__ import annotations
 

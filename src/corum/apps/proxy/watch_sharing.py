@@ -103,7 +103,7 @@ class Stream:
 
 
 class Watcher:
-    """A client's watcher, by its id. `broadcast` is None while it is parked."""
+    """One watcher of a client's stream. `broadcast` is None while it is parked."""
 
     __slots__ = ("broadcast", "field", "id", "next", "spec", "stream", "wants_progress")
 

@@ -56,7 +56,7 @@ class Lock:
         self._own = own
         self._queue = partial(WaitQueue, own=own, ahead=ahead, limit=limit)
         self._guard = Guard()
-        self._places: dict[int, Place] = {}  # by token, the latest last
+        self._places: dict[int, Place] = {}  # by fencing token, oldest first
         self._holds: dict[int, _Hold] = {}  # by token
         self._entered: dict[int, list[int]] = {}  # tokens of `with` blocks, by thread or task
 
