@@ -76,8 +76,9 @@ struct Stream {
     body: Vec<u8>,            // of an HTTP request
     message: Option<Vec<u8>>, // a unary request, held until the client half-closes
     received: u64,
-    partial: usize, // bytes accounted for in `Core::partial`
-    unread: usize,  // window withheld while the client does not read its answers
+    is_dispatched: bool, // the complete unary request went to the inbox
+    partial: usize,      // bytes accounted for in `Core::partial`
+    unread: usize,       // window withheld while the client does not read its answers
     head_sent: bool,
     unsent: Option<Charge>,
     paced: Option<Charge>,

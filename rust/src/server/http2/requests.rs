@@ -138,6 +138,7 @@ impl Stream {
             body: Vec::new(),
             message: None,
             received: 0,
+            is_dispatched: false,
             partial: 0,
             unread: 0,
             head_sent: false,
@@ -150,15 +151,10 @@ impl Stream {
     /// Whether Python has received an event for this call.
     pub(super) fn is_known(&self) -> bool {
         match &self.kind {
-            Kind::Grpc { kind, .. } => !kind.takes_one() || self.dispatched(),
+            Kind::Grpc { kind, .. } => !kind.takes_one() || self.is_dispatched,
             Kind::Http { head, .. } => head.is_none(),
             Kind::Ignored => false,
         }
-    }
-
-    /// Whether a complete unary request went to the inbox, which leaves the assembler empty.
-    fn dispatched(&self) -> bool {
-        self.received == u64::MAX
     }
 
     /// Keep the count of unfinished bytes up to date.
@@ -216,7 +212,7 @@ impl Stream {
 
     pub(super) fn grpc_end(&mut self, core: &Core) -> Result<(), Status> {
         let Kind::Grpc { kind, .. } = self.kind else { return Ok(()) };
-        if self.dispatched() {
+        if self.is_dispatched {
             return Ok(());
         }
         if self.assembler.is_torn() {
@@ -239,7 +235,7 @@ impl Stream {
     fn dispatch_unary(&mut self, core: &Core, store: impl FnOnce(&mut Batch) -> Payload) {
         let Kind::Grpc { method, ref meta, deadline_ns, .. } = self.kind else { return };
         let (call, meta) = (self.call, Arc::clone(meta));
-        self.received = u64::MAX;
+        self.is_dispatched = true;
         core.push(|batch| {
             let message = store(batch);
             Event::Unary { call, method, message, meta, deadline_ns }
