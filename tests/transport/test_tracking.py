@@ -78,12 +78,10 @@ def test_a_connection_with_many_paced_calls_waits_for_answers(
     assert server.wait_for(_transport.UNARY, 10)[-1][3] == b"held back"
 
 
-def test_a_few_small_paced_calls_do_not_hold_up_their_connection(
-    start_server: Callable[..., EchoServer], client: _transport.Transport
-) -> None:
-    server = start_server(paced_methods=[NEVER])
-    channel = client.connect(server.transport.listen("http://127.0.0.1:0").address)
-    for count in range(1, 4):
-        channel.start_unary("/test.Echo/Never", b"small")
+def test_a_few_small_paced_calls_do_not_hold_up_their_connection(connect: Connect) -> None:
+    server, wire = connect(paced_methods=[NEVER])
+    for count, stream in enumerate((1, 3, 5), 1):
+        wire.call(stream, b"/test.Echo/Never")  # message and end in one frame, as Go sends them
         server.wait_for(_transport.UNARY, count)
-    assert channel.unary("/test.Echo/Unary", b"next") == b"next"
+    wire.call(7)
+    assert wire.next(DATA)[2] == 7
