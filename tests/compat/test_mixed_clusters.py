@@ -7,7 +7,7 @@ import json
 import pytest
 
 from support.clusters import Cluster, call
-from support.moving import Load, add, id_of, members, put, remove, replace, same_hash
+from support.moving import Load, add, lead, members, put, remove, replace, same_hash
 from support.servers import Program, Server
 from support.waiting import until
 
@@ -25,14 +25,6 @@ def three(cluster: Cluster, program: Program, *flags: str) -> list[str]:
 def version(server: Server) -> str:
     """The cluster's."""
     return str(json.loads(server.http("GET", "/version")[1])["etcdcluster"])
-
-
-def lead(cluster: Cluster, server: Server) -> None:
-    """Have this member lead."""
-    leader, wanted = cluster.leader(), id_of(server)
-    if leader is not server:
-        call(leader, "maintenance/transfer-leadership", {"targetID": wanted})
-        until(lambda: cluster.leader() is server)
 
 
 def settled(cluster: Cluster, load: Load) -> None:

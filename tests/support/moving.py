@@ -133,6 +133,14 @@ def members(server: Server) -> list[dict[str, Any]]:
     return list(found)
 
 
+def lead(cluster: Cluster, server: Server) -> None:
+    """Have this member lead."""
+    leader, wanted = cluster.leader(), id_of(server)
+    if leader is not server:
+        call(leader, "maintenance/transfer-leadership", {"targetID": wanted})
+        until(lambda: cluster.leader() is server)
+
+
 def id_of(server: Server) -> str:
     """The member's id, decimal."""
     answer = until(lambda: call(server, "maintenance/status", {}).get("header"))

@@ -165,7 +165,9 @@ class Endpoints:
             if not result.grantedTTL:  # TTL -1 could also be an overdue lease
                 self._peers.reply(call, 404, "lease not found\n")
                 return
-            self._protobuf(call, leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=result))
+            response = leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=result)
+            response.LeaseTimeToLiveResponse.header.SetInParent()  # a Go member panics without it
+            self._protobuf(call, response)
 
         try:
             self._leases.time_to_live(request, done)
