@@ -249,7 +249,7 @@ def test_an_index_of_another_layout_is_rebuilt(tmp_path: Path) -> None:
     backend.put(schema.INDEX_META, LAYOUT_KEY, b"1")
     backend.put(schema.CURRENT, b"key", b"a row of that time")
     backend.flush_own()
-    batch = backend.seal(5, 1)
+    batch = backend.seal(0, 0)  # the log is empty
     assert batch is not None
     assert batch.write() is None
     backend.close()

@@ -1,6 +1,7 @@
 """Sessions and locks with threads: holders, waiters and expired sessions."""
 
 import _thread
+import re
 import signal
 import threading
 
@@ -233,7 +234,8 @@ def test_a_release_during_an_outage_is_retried(
         assert len(keys(client, name)) == 1
         mutex.release()
         mutex.acquire()
-        assert keys(client, name) == [f"{name}/{session.lease_id:x}".encode()]
+        (key,) = keys(client, name)  # renamed, so that a late deletion cannot remove it
+        assert re.fullmatch(rf"{name}/{session.lease_id:x}-\d+", key.decode())
 
 
 def test_releasing_an_unheld_lock_raises(client: Client, name: str) -> None:
