@@ -241,6 +241,9 @@ def test_an_index_of_another_layout_is_rebuilt(tmp_path: Path) -> None:
     data = data_dir(tmp_path)
     wal = join(data, FirstList(ClusterId(7), MemberId(1), ())).wal
     assert wal is not None
+    log = wal.save(HardState(1, 0, 5), [Entry(1, n) for n in range(1, 6)], must_sync=True)
+    assert log is not None
+    os.write(log.fd, log.data)
     wal.close()
     backend = LmdbBackend(data.backend)
     write = Store(backend).begin()
@@ -249,7 +252,7 @@ def test_an_index_of_another_layout_is_rebuilt(tmp_path: Path) -> None:
     backend.put(schema.INDEX_META, LAYOUT_KEY, b"1")
     backend.put(schema.CURRENT, b"key", b"a row of that time")
     backend.flush_own()
-    batch = backend.seal(0, 0)  # the log is empty
+    batch = backend.seal(5, 1)
     assert batch is not None
     assert batch.write() is None
     backend.close()
