@@ -14,6 +14,7 @@ from apps.proxy.processes import Proxy, proxying
 from corum.pb import rpc
 from support.rpc import CALL_TIMEOUT_S, Client, Refused, Stream
 from support.servers import Program, Server, etcdctl, running
+from support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -162,6 +163,8 @@ def test_clients_see_only_their_namespace(
         Client(proxy.endpoint) as client,
         client.watch() as stream,
     ):
+        # The proxy registers itself in the background, and the watch must not see that.
+        until(lambda: etcdctl(tool, etcd, "get", "ns/proxies/", "--prefix").stdout)
         watch(stream, b"\0", range_end=b"\0", prev_kv=True)
         etcdctl(tool, etcd, "put", "outside", "2")
         etcdctl(tool, proxy, "put", "inside", "1")
