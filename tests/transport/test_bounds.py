@@ -246,7 +246,8 @@ def test_an_overfull_client_call_fails_alone(connect: Connect) -> None:
             events: list[tuple[Any, ...]] = []
             while not events:
                 client.stream_send(call, bytes(100_000))
-                events = client.poll(1, 10)
+                # The kernel's buffers take some bytes, so the call can become writable once more.
+                events = [one for one in client.poll(1, 10) if one[0] != _transport.WRITABLE]
             ((kind, ended, code, text, _),) = events
             assert (kind, ended, code) == (_transport.RESPONSE_END, call, 8)
             assert text == "more is sent than the other side takes"
