@@ -189,7 +189,8 @@ class Settings:
             client that sends beyond it gets RESOURCE_EXHAUSTED or 413.
         high_water_bytes, low_water_bytes: outbound bytes of one call, see `send`. While a
             bidirectional call is over the high mark, at most the client's window (1 MiB) is read
-            from it.
+            from it. Both marks are 0 for the calls of an accepted HTTP/2 connection that holds more
+            than 32 times the high mark in all.
         queued_max_bytes: a call that has this much waiting when more is sent is ended: `CANCELLED`
             (or `RESPONSE_END`) with code 8, the other side sees RESOURCE_EXHAUSTED or a broken
             answer.

@@ -254,6 +254,27 @@ def test_an_overfull_client_call_fails_alone(connect: Connect) -> None:
     assert server.errors == []
 
 
+def test_the_unread_streams_of_a_connection_share_one_limit(connect: Connect) -> None:
+    """Each stays below the high-water mark. A stream that is read goes on, a message at a time."""
+    server, wire = connect(high_water_bytes=MIB // 4, low_water_bytes=MIB // 4)
+    blocked: list[int] = []
+    stream = -1
+    while not blocked:
+        stream += 2
+        assert stream < 200, "nothing holds the sender back"
+        wire.send(HEADERS, END_HEADERS, stream, request_block(b"/test.Echo/Chat"))
+        opened = server.wait_for(_transport.STREAM_OPEN, stream // 2 + 1)[-1]
+        blocked = server.transport.send([(opened[1], bytes(MIB // 4 - 100))])
+    assert stream // 2 >= 32
+    wire.send(WINDOW_UPDATE, 0, stream, struct.pack(">I", MIB))
+    wire.send(WINDOW_UPDATE, 0, 0, struct.pack(">I", 100 * MIB))
+    received = 0
+    while received < MIB // 4 - 100:
+        _, _, number, data = wire.next(DATA)
+        received += len(data) if number == stream else 0
+    assert server.wait_for(_transport.WRITABLE) == [(_transport.WRITABLE, *blocked)]
+
+
 def test_a_client_that_does_not_read_gets_back_pressure(connect: Connect) -> None:
     """If a client does not read a stream's answers, the server reads only one window of its data,
     and more only after the client has read."""

@@ -9,12 +9,15 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::runtime::inbox::lock;
 use crate::wire::h2::IdMap;
+use crate::wire::queue::Held;
 
 pub const CLIENT: u64 = 1 << 62;
 pub const CALLS_MAX: usize = 1 << 20;
 const CHUNK: usize = 1024;
 const CHUNKS: usize = CALLS_MAX / CHUNK;
 const GENERATION_MASK: u32 = (1 << 30) - 1;
+/// The calls of one connection may together hold this many times the high-water mark.
+const CONNECTION_SHARES: usize = 32;
 
 /// Limits on a call's queued bytes; see `Settings`.
 #[derive(Clone, Copy)]
@@ -40,11 +43,23 @@ pub struct Flow {
     generation: AtomicU32,
     queued: AtomicUsize,
     over: AtomicBool,
+    connection: Mutex<Option<Held>>,
 }
 
 impl Flow {
+    /// The marks that apply now. While the connection holds too much, each of its calls may queue
+    /// only one message, so those that are read go on and the others stop growing.
+    fn marks(&self, usual: Marks) -> Marks {
+        let held = lock(&self.connection).as_ref().map_or(0, Held::bytes);
+        match held > usual.high.saturating_mul(CONNECTION_SHARES) {
+            true => Marks { high: 0, low: 0, ..usual },
+            false => usual,
+        }
+    }
+
     /// Add `size` bytes. Returns true if the call is now over `high`; a WRITABLE then follows.
-    fn add(&self, size: usize, Marks { high, low, max }: Marks) -> Level {
+    fn add(&self, size: usize, usual: Marks) -> Level {
+        let Marks { high, low, max } = self.marks(usual);
         let before = self.queued.fetch_add(size, SeqCst);
         let queued = before + size;
         if queued <= high {
@@ -62,12 +77,13 @@ impl Flow {
     }
 
     /// Subtract `size` sent bytes. Returns true if a WRITABLE is due.
-    fn sub(&self, size: usize, low: usize) -> bool {
+    fn sub(&self, size: usize, usual: Marks) -> bool {
         let queued = self.queued.fetch_sub(size, SeqCst).wrapping_sub(size);
-        queued <= low && self.over.load(SeqCst) && self.over.swap(false, SeqCst)
+        self.over.load(SeqCst) && queued <= self.marks(usual).low && self.over.swap(false, SeqCst)
     }
 
-    fn reset(&self, generation: u32) {
+    fn reset(&self, generation: u32, connection: Option<Held>) {
+        *lock(&self.connection) = connection;
         self.generation.store(generation, SeqCst);
         self.queued.store(0, SeqCst);
         self.over.store(false, SeqCst);
@@ -109,7 +125,7 @@ impl Flows {
     }
 
     pub fn sub(&self, call: u64, size: usize) -> bool {
-        size > 0 && self.with(call, |flow| flow.sub(size, self.marks.low)).unwrap_or(false)
+        size > 0 && self.with(call, |flow| flow.sub(size, self.marks)).unwrap_or(false)
     }
 
     /// Whether the call has no queued bytes.
@@ -178,7 +194,7 @@ impl<Owner: Clone> Calls<Owner> {
     }
 
     /// Allocate a call id. Returns None if `calls_max` calls are open.
-    pub fn allocate(&mut self, owner: Owner) -> Option<u64> {
+    pub fn allocate(&mut self, owner: Owner, connection: Option<Held>) -> Option<u64> {
         let slot = match self.free.pop() {
             Some(slot) => slot,
             None if self.slots.len() < self.limit => {
@@ -193,7 +209,7 @@ impl<Owner: Clone> Calls<Owner> {
         entry.deadline_ms = 0;
         let chunk = self.flows.chunks[slot as usize / CHUNK]
             .get_or_init(|| (0..CHUNK).map(|_| Flow::default()).collect());
-        chunk[slot as usize % CHUNK].reset(entry.generation);
+        chunk[slot as usize % CHUNK].reset(entry.generation, connection);
         Some((entry.generation as u64) << 32 | slot as u64)
     }
 
@@ -223,7 +239,7 @@ impl<Owner: Clone> Calls<Owner> {
         // Let senders on other threads see at once that the id is dead.
         let generation = (slot.generation + 1) & GENERATION_MASK;
         if let Some(chunk) = self.flows.chunks[index as usize / CHUNK].get() {
-            chunk[index as usize % CHUNK].reset(generation);
+            chunk[index as usize % CHUNK].reset(generation, None);
         }
         self.free.push(index);
         owner

@@ -375,7 +375,7 @@ impl Server {
 
     fn begin(&mut self, ctx: &mut Ctx<'_>, continues: bool) -> Next {
         let owner = Owner { conn: ctx.me.shared(), stream: 0 };
-        let allocated = ctx.core.calls.borrow_mut().allocate(owner);
+        let allocated = ctx.core.calls.borrow_mut().allocate(owner, None);
         let stats = ctx.core.stats();
         let Some(call) = allocated else {
             count(&stats.calls_refused, 1);

@@ -3,6 +3,7 @@
 //! A hole reserves the place of bytes that another thread produces, and blocks all later bytes.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 /// Borrowed bytes, kept until they are sent.
@@ -10,6 +11,16 @@ pub type Piece = Box<dyn AsRef<[u8]> + Send>;
 
 /// Small pushes share buffers of about this size, which are freed as they are sent.
 const BUFFER_BYTES: usize = 64 << 10;
+
+/// The memory that a group of queues holds. A part counts in full until its last byte is sent.
+#[derive(Clone, Default)]
+pub struct Held(Arc<AtomicUsize>);
+
+impl Held {
+    pub fn bytes(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+}
 
 enum Part {
     Gathered(Vec<u8>),
@@ -28,16 +39,26 @@ impl Part {
 }
 
 /// First in, first out. Nothing is moved or copied as a whole, however long the queue is.
-#[derive(Default)]
 pub struct Queue {
     parts: VecDeque<Part>, // only holes are empty
     start: usize,          // bytes of the first part that were already sent
     len: usize,
     ready: usize, // bytes before the first hole
     holes: usize,
+    held: Held,
+}
+
+impl Drop for Queue {
+    fn drop(&mut self) {
+        self.held.0.fetch_sub(self.start + self.len, Relaxed);
+    }
 }
 
 impl Queue {
+    pub fn new(held: Held) -> Self {
+        Queue { parts: VecDeque::new(), start: 0, len: 0, ready: 0, holes: 0, held }
+    }
+
     /// The number of queued bytes, including those after holes.
     pub fn len(&self) -> usize {
         self.len
@@ -59,6 +80,7 @@ impl Queue {
     }
 
     fn count(&mut self, size: usize) {
+        self.held.0.fetch_add(size, Relaxed);
         self.len += size;
         if self.holes == 0 {
             self.ready += size;
@@ -100,6 +122,7 @@ impl Queue {
             Part::Gathered(_) | Part::Kept(_) => false,
         };
         let Some(at) = self.parts.iter().position(is_it) else { return };
+        self.held.0.fetch_add(bytes.len(), Relaxed);
         self.len += bytes.len();
         self.holes -= 1;
         self.parts[at] = Part::Kept(Box::new(bytes));
@@ -122,6 +145,7 @@ impl Queue {
             if taken.len() < bytes.len() {
                 self.start += taken.len();
             } else {
+                self.held.0.fetch_sub(self.start + taken.len(), Relaxed);
                 self.start = 0;
                 self.parts.pop_front();
             }
@@ -144,7 +168,7 @@ mod tests {
     fn what_goes_in_comes_out_in_order_whatever_the_cuts() {
         let all: Vec<u8> = (0..500_000_u32).map(|i| (i % 251) as u8).collect();
         for cut in [1 << 10, 16_384, 70_001, 1 << 20] {
-            let mut queue = Queue::default();
+            let mut queue = Queue::new(Held::default());
             let mut rest = &all[..];
             for number in 0.. {
                 let size = rest.len().min(1 + 7919 * number);
@@ -172,7 +196,7 @@ mod tests {
 
     #[test]
     fn nothing_passes_a_hole_and_holes_are_filled_in_any_order() {
-        let mut queue = Queue::default();
+        let mut queue = Queue::new(Held::default());
         queue.push(b"ab");
         let first = queue.leave_hole();
         queue.push(b"cd");
@@ -205,7 +229,7 @@ mod tests {
             }
         }
         let counter = Arc::new(());
-        let mut queue = Queue::default();
+        let mut queue = Queue::new(Held::default());
         for _ in 0..3 {
             queue.keep(Box::new(Counted(Arc::clone(&counter))));
         }
@@ -220,8 +244,25 @@ mod tests {
     }
 
     #[test]
+    fn a_part_is_held_until_its_last_byte_is_sent_or_its_queue_is_dropped() {
+        let held = Held::default();
+        let (mut one, mut other) = (Queue::new(held.clone()), Queue::new(held.clone()));
+        one.keep(Box::new(vec![0; 100]));
+        one.push(b"0123456789");
+        let hole = other.leave_hole();
+        other.fill(&hole, vec![0; 1000]);
+        popped(&mut one, 99);
+        popped(&mut other, 1);
+        assert_eq!(held.bytes(), 1110);
+        popped(&mut one, 2);
+        assert_eq!(held.bytes(), 1010);
+        drop((one, other));
+        assert_eq!(held.bytes(), 0);
+    }
+
+    #[test]
     fn small_pushes_share_a_buffer_and_empty_ones_are_nothing() {
-        let mut queue = Queue::default();
+        let mut queue = Queue::new(Held::default());
         queue.push(b"");
         queue.keep(Box::new(Vec::new()));
         assert_eq!((queue.len(), queue.parts.len()), (0, 0));

@@ -336,7 +336,7 @@ impl Server {
     fn allocate(&mut self, ctx: &mut Ctx<'_>, id: u32) -> Option<u64> {
         let owner = Owner { conn: ctx.me.shared(), stream: id };
         let mut calls = ctx.core.calls.borrow_mut();
-        let call = calls.allocate(owner);
+        let call = calls.allocate(owner, Some(self.h2.held.clone()));
         let stats = ctx.core.stats();
         if call.is_some() {
             self.open += 1;

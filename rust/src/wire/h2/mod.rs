@@ -22,7 +22,7 @@ pub use frames::{code, data_frame};
 use frames::{flag, frame, kind, reset_frame, unpadded, window_update};
 
 use crate::wire::hpack::{Decoder, Encoder, Fields};
-use crate::wire::queue::{Piece, Queue};
+use crate::wire::queue::{Held, Piece, Queue};
 
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub const STREAM_WINDOW: u32 = 1 << 20;
@@ -166,6 +166,8 @@ pub struct Connection<T, F> {
     reset_ids: VecDeque<u32>,
     /// Bytes that `pump` moved from each stream's queue to the output; the caller empties it.
     pub moved: Vec<(u32, usize)>,
+    /// The memory of all streams' queues.
+    pub held: Held,
     pub goaway_sent: bool,
     /// Set when HEADERS or DATA is written; the caller resets it.
     pub has_answered: bool,
@@ -209,6 +211,7 @@ impl<T, F> Connection<T, F> {
             ready: VecDeque::new(),
             reset_ids: VecDeque::new(),
             moved: Vec::new(),
+            held: Held::default(),
             goaway_sent: false,
             has_answered: false,
         }

@@ -36,7 +36,7 @@ impl<T, F> Connection<T, F> {
             recv_window: STREAM_WINDOW as i64,
             recv_unacked: 0,
             send_window: self.peer_window,
-            queue: Queue::default(),
+            queue: Queue::new(self.held.clone()),
             end: End::Open,
             remote_closed,
             local_closed: false,
@@ -297,7 +297,7 @@ impl<T, F> Connection<T, F> {
         if !stream.queue.is_empty() {
             return self.ready.push_back(id);
         }
-        stream.queue = Queue::default();
+        stream.queue = Queue::new(self.held.clone());
         stream.in_ready = false;
         match std::mem::replace(&mut stream.end, End::Open) {
             End::Open => {}
