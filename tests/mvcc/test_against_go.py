@@ -9,7 +9,7 @@ import pytest
 
 from corum import errors
 from corum.backend.memory_backend import MemoryBackend
-from corum.mvcc import txn
+from corum.mvcc import request_checks, requests, txn
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.store import Store
 from corum.pb import kv as kvpb
@@ -42,29 +42,32 @@ class Ours:
             return Refused("", error.text)
 
     def Put(self, request: pb.PutRequest) -> pb.PutResponse:
-        txn.check_put(request)
+        put = requests.put_of(request)
+        request_checks.check_put(put)
         write = self.store.begin()
-        result = txn.apply_put(write, request, self.leases.__contains__)
+        result = txn.apply_put(write, put, self.leases.__contains__)
         write.end()
         return self._put(result)
 
     def DeleteRange(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
-        txn.check_delete(request)
+        deletion = requests.delete_of(request)
+        request_checks.check_delete(deletion)
         write = self.store.begin()
-        result = txn.execute_delete(write, request)
+        result = txn.execute_delete(write, deletion)
         write.end()
         return self._delete(result)
 
     def Range(self, request: pb.RangeRequest) -> pb.RangeResponse:
-        txn.check_range(request)
+        request_checks.check_range(request)
         return self._range(
-            self.store.range(request.key, request.range_end, txn.range_options(request))
+            self.store.range(request.key, request.range_end, requests.range_options(request))
         )
 
     def Txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
-        txn.check_txn(request, OPS_MAX)
+        plan = requests.plan_of(request)
+        request_checks.check_txn(plan, OPS_MAX)
         write = self.store.begin()
-        result = txn.apply_txn(write, request, self.leases.__contains__)
+        result = txn.apply_txn(write, plan, self.leases.__contains__)
         write.end()
         return self._txn(result, self._header())
 

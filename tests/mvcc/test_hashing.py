@@ -9,6 +9,7 @@ import pytest
 from corum import errors
 from corum.backend.memory_backend import MemoryBackend
 from corum.mvcc.hashing import HashKv
+from corum.mvcc.requests import plan_of
 from corum.mvcc.store import Store
 from corum.mvcc.txn import apply_txn
 from support.build import delete, put, txn
@@ -29,7 +30,7 @@ def store() -> Store:
     store = Store(MemoryBackend())
     for requests in HISTORY:
         write = store.begin()
-        apply_txn(write, txn(success=requests), lambda _: True)
+        apply_txn(write, plan_of(txn(success=requests)), lambda _: True)
         write.end()
     return store
 

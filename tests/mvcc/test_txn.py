@@ -8,8 +8,10 @@ import pytest
 
 from corum import errors
 from corum.backend.memory_backend import MemoryBackend
+from corum.mvcc.request_checks import check_stream
+from corum.mvcc.requests import is_read_only, plan_of
 from corum.mvcc.store import Store
-from corum.mvcc.txn import apply_txn, check_stream, is_read_only, plan_of
+from corum.mvcc.txn import apply_txn
 from support.build import get, put, txn
 
 LEASE = 7
@@ -26,7 +28,7 @@ def store() -> Store:
 
 def carry_out(store: Store, *requests: Any) -> None:
     write = store.begin()
-    apply_txn(write, txn(success=requests), lambda lease: lease == LEASE)
+    apply_txn(write, plan_of(txn(success=requests)), lambda lease: lease == LEASE)
     write.end()
 
 

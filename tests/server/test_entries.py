@@ -1,4 +1,4 @@
-"""The hand-written entry parser agrees with protobuf."""
+"""The hand-written decoder of entries agrees with protobuf."""
 
 from __future__ import annotations
 
@@ -8,46 +8,70 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from corum.mvcc.requests import delete_of, plan_of, put_of
 from corum.pb import raft_internal, rpc
-from corum.server.writes.plain_put import plain_put
+from corum.pb.scanner import Unusual
+from corum.raft import Entry
+from corum.server.writes import operations as op
+from corum.server.writes.entries import decode, key_write, user_fields
+from support.build import delete, get, put, txn
+from support.damage import damaged
 
-ids = st.integers(min_value=1, max_value=2**64 - 1)
-REVISION = 3
+Whole = raft_internal.InternalRaftRequest
 
 
 def entry(request_id: int, username: str = "", **request: Any) -> bytes:
-    revision = REVISION if username else 0
-    header = raft_internal.RequestHeader(ID=request_id, username=username, auth_revision=revision)
-    return raft_internal.InternalRaftRequest(header=header, **request).SerializeToString()
+    header = {"ID": request_id, "username": username, "auth_revision": 3 if username else 0}
+    return Whole(header=header, **request).SerializeToString()
 
 
-@given(
-    ids, st.binary(min_size=1, max_size=127), st.binary(min_size=1, max_size=16_000), st.booleans()
+WRITES = [
+    {"put": put("k", "v")},
+    {"put": put("k" * 200, "v" * 20_000)},
+    {"put": put("k")},
+    {"put": put("", "v")},
+    {"put": put("k", "v", lease=2**63 - 1)},
+    {"put": put("k", prev_kv=True)},
+    {"put": put("k", ignore_value=True)},
+    {"put": put("k", ignore_lease=True)},
+    {"delete_range": delete("a", "b", prev_kv=True)},
+    {"txn": txn(success=[put("k", "v")], failure=[get("k")])},
+]
+ENTRIES = st.builds(
+    lambda request_id, user, request: entry(request_id, user, **request),
+    st.integers(1, 2**64 - 1),
+    st.sampled_from(["", "alice"]),
+    st.sampled_from(WRITES),
 )
-def test_a_plain_put_is_parsed_by_the_fast_path(
-    request_id: int, key: bytes, value: bytes, user: bool
-) -> None:
-    """It extracts the id, key and value without building a message, also with a user header."""
-    data = entry(request_id, "alice" if user else "", put=rpc.PutRequest(key=key, value=value))
-    assert plain_put(data) == (request_id, (key, value))
 
 
-@given(
-    ids,
-    st.binary(max_size=200),
-    st.binary(max_size=200),
-    st.integers(0, 2**63 - 1),
-    st.booleans(),
-    st.booleans(),
-)
-def test_a_put_with_options_is_not_treated_as_plain(
-    request_id: int, key: bytes, value: bytes, lease: int, prev: bool, ignore: bool
-) -> None:
-    request = rpc.PutRequest(key=key, value=value, lease=lease, prev_kv=prev, ignore_lease=ignore)
-    found = plain_put(entry(request_id, put=request))
-    if found is not None:
-        assert found[0] == request_id
-        assert rpc.PutRequest(key=found[1][0], value=found[1][1]) == request
+def by_protobuf(data: bytes) -> tuple[int, int, Any]:
+    whole = Whole.FromString(data)
+    if whole.HasField("txn"):
+        return whole.header.ID, op.TXN, plan_of(whole.txn)
+    if whole.HasField("delete_range"):
+        return whole.header.ID, op.DELETE_RANGE, delete_of(whole.delete_range)
+    pair = whole.put.key, whole.put.value
+    is_plain = pair[0] and whole.put == put(*pair)
+    return whole.header.ID, op.PUT, pair if is_plain else put_of(whole.put)
+
+
+@given(ENTRIES)
+def test_key_writes_are_decoded_without_protobuf(data: bytes) -> None:
+    assert key_write(data) == by_protobuf(data)
+    header = Whole.FromString(data).header
+    header.ClearField("ID")
+    assert user_fields(data) == header.SerializeToString()
+
+
+@given(damaged(ENTRIES.map(lambda data: data.replace(b"alice", b"\0\0\0\0\0"))))
+def test_a_damaged_entry_is_left_to_protobuf_or_read_as_it_would(data: bytes) -> None:
+    try:
+        found = key_write(data)
+    except Unusual:
+        return
+    if user_fields(data).isascii():  # protobuf refuses other names; Go up to 3.6 does not
+        assert found == by_protobuf(data)
 
 
 @pytest.mark.parametrize(
@@ -55,28 +79,20 @@ def test_a_put_with_options_is_not_treated_as_plain(
     [
         b"",
         entry(7, lease_grant=rpc.LeaseGrantRequest(TTL=1)),
-        entry(7, put=rpc.PutRequest(key=b"k")),
-        entry(7, put=rpc.PutRequest(key=b"k" * 128, value=b"v")),
-        entry(7, put=rpc.PutRequest(key=b"k", value=b"v" * 20_000)),
-        entry(0, put=rpc.PutRequest(key=b"k", value=b"v")),
-        raft_internal.InternalRaftRequest(ID=7, put=rpc.PutRequest(key=b"k")).SerializeToString(),
-        rpc.PutRequest(key=b"k", value=b"v").SerializeToString(),
+        entry(0, put=put("k", "v")),
+        entry(7, put=put("k", "v")) + entry(8),
+        entry(7, put=put("k", "v"), txn=txn()),
+        Whole(ID=7, put=put("k")).SerializeToString(),
+        put("k", "v").SerializeToString(),
     ],
-    ids=["nothing", "a grant", "no value", "long key", "long value", "no id", "old id", "no entry"],
+    ids=["nothing", "a grant", "no id", "two headers", "two requests", "old id", "no entry"],
 )
-def test_other_forms_are_left_to_protobuf(data: bytes) -> None:
-    """Unusual encodings are refused, not guessed."""
-    assert plain_put(data) is None
+def test_other_entries_are_left_to_protobuf(data: bytes) -> None:
+    with pytest.raises(Unusual):
+        key_write(data)
 
 
-@given(st.binary(max_size=60), st.integers(0, 2**64 - 1))
-def test_arbitrary_bytes_never_raise_or_contradict_protobuf(data: bytes, request_id: int) -> None:
-    """If the parser accepts the bytes, its result equals protobuf's."""
-    header = entry(request_id)
-    for each in (b"\x22" + data, b"\x22" + bytes((len(data),)) + data + header):
-        found = plain_put(each)
-        if found is not None:
-            whole = raft_internal.InternalRaftRequest.FromString(each)
-            assert found[0] == whole.header.ID
-            assert (whole.put.key, whole.put.value) == found[1]
-            assert whole.put == rpc.PutRequest(key=found[1][0], value=found[1][1])
+def test_a_transaction_that_protobuf_decodes_also_becomes_a_plan() -> None:
+    request = txn(success=[put("k", "v")])
+    data = Whole(ID=7, txn=request).SerializeToString()
+    assert decode(Entry(data=data)) == (7, op.TXN, plan_of(request))

@@ -7,7 +7,7 @@ import pytest
 
 from corum import errors
 from corum.backend.thresholds import Thresholds
-from corum.mvcc.txn import plan_of
+from corum.mvcc.requests import plan_of
 from corum.pb import rpc
 from corum.server.callers import http_meta
 from corum.server.reads.fair_queue import BLOCKED_NS_MAX, FULL_QUEUES_MAX, FairQueue, Ticket

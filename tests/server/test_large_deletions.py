@@ -8,7 +8,7 @@ from corum.backend.thresholds import SMALL
 from corum.mvcc.reads import RangeOptions
 from corum.pb import rpc
 from corum.server.writes import operations as op
-from support.lone_node import Lone
+from support.lone_node import Lone, as_applied
 
 KEYS = [b"k/%02d" % number for number in range(20)]
 DELETE = rpc.DeleteRangeRequest(key=b"k/", range_end=b"k0")
@@ -39,7 +39,7 @@ def delete_and_compact(member, operation=op.DELETE_RANGE, request=DELETE):
             (op.COMPACTION, rpc.CompactionRequest(revision=4)),
             (op.PUT, rpc.PutRequest(key=KEYS[0])),
         ):
-            member.node.proposals.add_own(kind, one.SerializeToString(), one)
+            member.node.proposals.add_own(kind, one.SerializeToString(), as_applied(one))
 
     member.turn(0, propose)
 

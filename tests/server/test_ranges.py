@@ -5,7 +5,7 @@ import pytest
 from corum import errors
 from corum.api.http import gateway
 from corum.backend.thresholds import Thresholds
-from corum.mvcc.txn import plan_of
+from corum.mvcc.requests import plan_of
 from corum.pb import rpc
 from corum.server.reads.large_answers import CHUNK_BYTES
 from corum.server.upkeep.maintenance import DOWNLOADS_MAX, HASHES_MAX

@@ -9,6 +9,8 @@ from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
 from corum.daemon import boot
 from corum.daemon.memory_log import MemoryLog
+from corum.mvcc.requests import plan_of
+from corum.pb import rpc
 from corum.raft import Config, Message, RawNode, Snapshot
 from corum.server.cluster.peering import NoPeers, Peering
 from corum.server.node import Node
@@ -96,6 +98,11 @@ class Wire:
         return []
 
 
+def as_applied(request: Any) -> Any:
+    """Return a request in the form that travels beside its entry."""
+    return plan_of(request) if isinstance(request, rpc.TxnRequest) else request
+
+
 class Lone:
     """The ports of a node, and the node."""
 
@@ -157,7 +164,7 @@ class Lone:
         """Propose a request in a turn of its own; the call's number."""
         self._call += 1
         call, message = self._call, request.SerializeToString()
-        self.turn(0, lambda: self.node.proposals.add(operation, message, request, call))
+        self.turn(0, lambda: self.node.proposals.add(operation, message, as_applied(request), call))
         return call
 
     def disk_index(self) -> int:

@@ -16,11 +16,10 @@ from corum.backend.backend import (
     BackendError,
     BackendFull,
     Batch,
-    Bucket,
     DefragmentJob,
-    Reader,
     View,
 )
+from corum.backend.layers import Bucket, Reader
 
 __all__ = [
     "Backend",

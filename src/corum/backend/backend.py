@@ -13,10 +13,10 @@ starting at the consistent index that every committed batch records.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 from typing import Protocol
 
-from corum.backend.layers import Data, Overlay, Row
+from corum.backend.layers import Bucket, Overlay, Reader, Row
 
 
 class BackendError(Exception):
@@ -29,81 +29,6 @@ class BackendFull(BackendError):
 
 class BackendCorrupt(BackendError):
     """The file is damaged; `args` names the file and the damage."""
-
-
-class Reader(Protocol):
-    """Read access to one bucket, either in a point-in-time view or in the live backend."""
-
-    def get(self, key: bytes, /) -> bytes | None:
-        """Return the value of `key`. Keys may have any length."""
-        ...
-
-    def get_many(self, keys: Sequence[bytes], /) -> list[bytes | None]:
-        """Return the values of `keys` in the same order. Faster than `get` for many keys."""
-        ...
-
-    def get_some(self, keys: list[bytes], size_bytes: int, /) -> list[bytes]:
-        """Return values in order until they total `size_bytes`. All keys must exist."""
-        ...
-
-    def range(self, start: bytes = b"", end: bytes | None = None, limit: int = 0) -> list[Row]:
-        """Return the rows in [start, end) in key order. `end` None and `limit` 0 mean unbounded."""
-        ...
-
-    def first(self, start: bytes, end: bytes, /) -> Row | None:
-        """Return the first row of a range."""
-        ...
-
-    def values(
-        self, start: bytes, end: bytes | None, limit: int
-    ) -> tuple[list[bytes], bytes | None]:
-        """Return about `limit` values from the start of the range, at a third of the cost of rows.
-
-        Also returns the key to continue at, or None at the end of the range.
-        """
-        ...
-
-    def keys(self, start: bytes, end: bytes | None, limit: int) -> tuple[list[bytes], bytes | None]:
-        """Return about `limit` keys from the start of the range, and the key to continue at."""
-        ...
-
-    def count(self, start: bytes, end: bytes | None, limit: int) -> tuple[int, bytes | None]:
-        """Count the keys in the range, examining at most `limit` rows.
-
-        Also returns the key to continue at, or None at the end of the range.
-        """
-        ...
-
-    def last(self) -> Row | None:
-        """Return the row with the greatest key."""
-        ...
-
-    def scan(
-        self, start: bytes = b"", end: bytes | None = None, rows: int = 1_000
-    ) -> Iterator[list[Row]]:
-        """Yield the range in lists that end after `rows` rows or `layers.SCAN_BYTES`."""
-        ...
-
-
-class Bucket(Reader, Protocol):
-    """A writable bucket, for use on the loop thread."""
-
-    pending: dict[bytes, bytes | None]
-    """Rows written since the last `seal`; None marks a deletion. Hot paths assign to this dict
-    directly, but must never remove a key from it. Do not keep a reference: `seal` replaces it."""
-
-    def put(self, key: bytes, value: bytes, /) -> None: ...
-
-    def delete(self, key: bytes, /) -> None: ...
-
-    @property
-    def layers(self) -> tuple[Data, Data]:
-        """The sealed rows and the pending ones."""
-        ...
-
-    def entries(self) -> int:
-        """Return the number of committed rows, without pending and sealed ones, in O(1)."""
-        ...
 
 
 class Batch(Protocol):

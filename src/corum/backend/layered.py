@@ -11,7 +11,7 @@ from typing import Final
 
 from corum.backend import schema
 from corum.backend.backend import Batch, DefragmentJob, Row
-from corum.backend.layers import Base, Data, LayeredBucket, Overlay, overlaid, pending_rows
+from corum.backend.layers import Base, Bucket, Data, Overlay, overlaid, pending_rows
 from corum.backend.thresholds import Thresholds
 from corum.backend.views import Views
 
@@ -23,7 +23,7 @@ class LayeredBackend(ABC):
     """A `Backend` whose committed layer is left to subclasses. Owned by the loop."""
 
     copies_as = ""
-    buckets: dict[str, LayeredBucket]
+    buckets: dict[str, Bucket]
 
     def __init__(self, thresholds: Thresholds) -> None:
         self._views = Views(thresholds)
@@ -41,7 +41,7 @@ class LayeredBackend(ABC):
 
     # ---- reads and writes
 
-    def bucket(self, name: str) -> LayeredBucket:
+    def bucket(self, name: str) -> Bucket:
         return self.buckets[name]
 
     def get(self, bucket: str, key: bytes) -> bytes | None:

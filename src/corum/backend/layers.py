@@ -120,12 +120,14 @@ class SortedKeys:
         return keys
 
 
-class LayeredReader:
+class Reader:
     """Reads one bucket through all its layers. The newest layer that has a key wins."""
 
     __slots__ = ("_base", "_pending_keys", "_sealed", "_sealed_keys", "pending")
 
     pending: Data
+    """Rows written since the last `seal`; None marks a deletion. Hot paths assign to this dict
+    directly, but must never remove a key from it. Do not keep a reference: `seal` replaces it."""
     _sealed: Data
 
     def __init__(
@@ -148,6 +150,7 @@ class LayeredReader:
         return self._sealed, self.pending
 
     def get(self, key: bytes) -> bytes | None:
+        """Return the value of `key`. Keys may have any length."""
         found = self.pending.get(key, _MISSING)
         if found is _MISSING:
             found = self._sealed.get(key, _MISSING)
@@ -156,6 +159,7 @@ class LayeredReader:
         return found
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Return the values of `keys` in the same order. Faster than `get` for many keys."""
         if not self.pending and not self._sealed:
             return self._base.get_many(keys)
         found: list[bytes | None] = list(map(self.pending.get, keys))
@@ -179,6 +183,7 @@ class LayeredReader:
         return found
 
     def get_some(self, keys: list[bytes], size_bytes: int) -> list[bytes]:
+        """Return values in order until they total `size_bytes`. All keys must exist."""
         is_layered, committed = bool(self.pending or self._sealed), self._base.get
         values: list[bytes] = []
         for key in keys:
@@ -191,6 +196,7 @@ class LayeredReader:
         return values
 
     def range(self, start: bytes = b"", end: bytes | None = None, limit: int = 0) -> list[Row]:
+        """Return the rows in [start, end) in key order. `end` None and `limit` 0 mean unbounded."""
         out: list[Row] = []
         at: bytes | None = start
         while at is not None:
@@ -205,6 +211,7 @@ class LayeredReader:
         return out
 
     def first(self, start: bytes, end: bytes) -> Row | None:
+        """Return the first row of a range."""
         rows = self._base.range(start, end, 1)
         found = rows[0] if rows else None
         for data, ordered in (
@@ -224,6 +231,10 @@ class LayeredReader:
     def values(
         self, start: bytes, end: bytes | None, limit: int
     ) -> tuple[list[bytes], bytes | None]:
+        """Return about `limit` values from the start of the range, at a third of the cost of rows.
+
+        Also returns the key to continue at, or None at the end of the range.
+        """
         slices = self._slices(start, end)
         if not slices:
             return self._base.values(start, end, limit)
@@ -231,6 +242,7 @@ class LayeredReader:
         return [value for _, value in rows], rest
 
     def keys(self, start: bytes, end: bytes | None, limit: int) -> tuple[list[bytes], bytes | None]:
+        """Return about `limit` keys from the start of the range, and the key to continue at."""
         keys = self._base.keys(start, end, limit)
         bound = keys[-1] if len(keys) == limit else None
         parts, bound = _cut(self._slices(start, end), bound, limit)
@@ -243,10 +255,12 @@ class LayeredReader:
         return keys, None if bound is None else bound + b"\0"
 
     def count(self, start: bytes, end: bytes | None, limit: int) -> tuple[int, bytes | None]:
+        """Like `keys`, but returns their number."""
         keys, rest = self.keys(start, end, limit)
         return len(keys), rest
 
     def last(self) -> Row | None:
+        """Return the row with the greatest key."""
         keys = set(islice(reversed(self._pending_keys.refreshed()), 1))
         keys.update(islice(reversed(self._sealed_keys.refreshed()), 1))
         row = self._base.last()
@@ -266,6 +280,7 @@ class LayeredReader:
     def scan(
         self, start: bytes = b"", end: bytes | None = None, rows: int = _CHUNK
     ) -> Iterator[list[Row]]:
+        """Yield the range in lists that end after `rows` rows or `SCAN_BYTES`."""
         rest: bytes | None = start
         while rest is not None:
             keys, rest = self.keys(rest, end, rows)
@@ -333,7 +348,7 @@ def _cut(
     return parts, bound
 
 
-class LayeredBucket(LayeredReader):
+class Bucket(Reader):
     """A writable bucket, owned by the loop. Writes go to `pending`."""
 
     __slots__ = ()
@@ -345,6 +360,7 @@ class LayeredBucket(LayeredReader):
         self.pending[key] = None
 
     def entries(self) -> int:
+        """Return the number of committed rows, without pending and sealed ones, in O(1)."""
         return self._base.entries()
 
     def seal(self) -> Data:
@@ -372,13 +388,13 @@ class LayeredBucket(LayeredReader):
         self._sealed = {}
         self._sealed_keys = SortedKeys(self._sealed)
 
-    def frozen(self, base: Base) -> LayeredReader:
+    def frozen(self, base: Base) -> Reader:
         """Return a point-in-time reader of this bucket's uncommitted rows on top of `base`."""
         pending, sealed = self.pending.copy(), self._sealed
         keys = self._pending_keys.of_copy(pending), self._sealed_keys.of_copy(sealed)
-        return LayeredReader(base, pending, sealed, *keys)
+        return Reader(base, pending, sealed, *keys)
 
 
-def pending_rows(buckets: dict[str, LayeredBucket], names: Sequence[str]) -> int:
+def pending_rows(buckets: dict[str, Bucket], names: Sequence[str]) -> int:
     """Count the pending rows of the named buckets."""
     return sum(len(buckets[name].pending) for name in names)

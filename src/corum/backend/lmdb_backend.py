@@ -31,8 +31,8 @@ from corum.backend.backend import (
 from corum.backend.layered import LayeredBackend, operations
 from corum.backend.layers import (
     Base,
+    Bucket,
     Data,
-    LayeredBucket,
     Overlay,
     rows_of,
 )
@@ -315,7 +315,7 @@ class LmdbBackend(LayeredBackend):
             self._rebase()
         else:
             for name in schema.BUCKETS:
-                self.buckets[name] = LayeredBucket(self.base(name, self._txn), {}, {})
+                self.buckets[name] = Bucket(self.base(name, self._txn), {}, {})
             self._read_index()
 
     def _measure(self) -> int:

@@ -148,8 +148,8 @@ def write_rows(txn: Transaction, db: Any, data: Data) -> None:
             if data[key] is None:
                 txn.delete(key, db=db)
         keys = [key for key in keys if data[key] is not None]
-    rows = cast("list[Row]", list(zip(keys, map(data.__getitem__, keys), strict=True)))
-    if rows:
+    if keys:
+        # Not a list: a batch is too large for the processor's caches, so each pass over it is slow.
+        rows = cast("Iterator[Row]", zip(keys, map(data.__getitem__, keys), strict=True))
         with txn.cursor(db) as cursor:
-            append = not cursor.last() or bytes(cursor.key()) < rows[0][0]
-            cursor.putmulti(rows, append=append)
+            cursor.putmulti(rows, append=not cursor.last() or bytes(cursor.key()) < keys[0])

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from corum.backend import schema
-from corum.backend.layers import Data, LayeredBucket, Overlay, overlaid, rows_of
+from corum.backend.layers import Bucket, Data, Overlay, overlaid, rows_of
 from corum.backend.lmdb_long_keys import LongKeys, all_fit
 from corum.backend.lmdb_rows import CommittedRows
 from corum.backend.views import LayeredView, Views
@@ -70,7 +70,7 @@ class LmdbView(LayeredView):
         databases: Mapping[str, Any],
         long_keys: LongKeys,
         overlays: Sequence[Overlay],
-        buckets: Mapping[str, LayeredBucket],
+        buckets: Mapping[str, Bucket],
     ) -> None:
         """Create a view. `long_keys` must match `txn`; `overlays` are those not committed in it."""
         self._source: tuple[Environment, Transaction] | None = env, txn

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from corum.backend import schema
 from corum.backend.backend import Backend, BackendError, Batch, DefragmentJob, View
 from corum.backend.layered import LayeredBackend, operations
-from corum.backend.layers import Base, Data, LayeredBucket, Overlay, rows_of
+from corum.backend.layers import Base, Bucket, Data, Overlay, rows_of
 from corum.backend.sorted_rows import SortedRows
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.backend.views import LayeredView
@@ -82,7 +82,7 @@ class MemoryBackend(LayeredBackend):
         super().__init__(thresholds)
         self.disk: Final = disk or MemoryDisk()
         self.disk.merge(in_place=False)
-        self.buckets = {name: LayeredBucket(self.base(name), {}, {}) for name in schema.BUCKETS}
+        self.buckets = {name: Bucket(self.base(name), {}, {}) for name in schema.BUCKETS}
         self.reread()
 
     def reread(self) -> None:

@@ -10,21 +10,21 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from corum import errors
-from corum.backend.layers import LayeredReader
+from corum.backend.layers import Reader
 from corum.backend.thresholds import Thresholds
 
 
 class LayeredView:
     """A `View` on frozen buckets."""
 
-    def __init__(self, views: Views, buckets: dict[str, LayeredReader]) -> None:
+    def __init__(self, views: Views, buckets: dict[str, Reader]) -> None:
         self._views = views
         self._buckets = buckets
         self._on_expiry: Callable[[], None] | None = None
         self._idle_since_ns: int | None = None
         views.open.add(self)
 
-    def bucket(self, name: str) -> LayeredReader:
+    def bucket(self, name: str) -> Reader:
         return self._buckets[name]
 
     def renew(self, on_expiry: Callable[[], None]) -> None:

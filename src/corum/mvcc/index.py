@@ -63,6 +63,7 @@ NEXT: Final = slice(-8, None)
 
 INVERT: Final = (1 << 64) - 1
 _BIRTH_END: Final = b"\xff" * 17
+_REPLACED_MAX: Final = 1_024
 
 LAYOUT: Final = b"2"
 """Version of these rows, kept in `_meta`; without it the index is rebuilt from the `key` bucket."""
@@ -76,11 +77,21 @@ committed later than what they point to; opening a store indexes the later revis
 class Index:
     """Reads of the index, over the loop's buckets or a view's."""
 
-    __slots__ = ("current", "history")
+    __slots__ = ("_replaced", "current", "history")
 
     def __init__(self, bucket: Callable[[str], Reader]) -> None:
         self.current = bucket(schema.CURRENT)
         self.history = bucket(schema.HISTORY)
+        self._replaced: dict[bytes, bytes] = {}
+
+    def note_replaced(self, record: bytes, old: bytes) -> None:
+        """Remember that a put has replaced a live record, for watchers of previous values.
+
+        They ask for it moments later, and this saves them a search of the history.
+        """
+        if len(self._replaced) >= _REPLACED_MAX:
+            self._replaced.clear()
+        self._replaced[record] = old
 
     def get(self, key: bytes) -> bytes | None:
         """Return the newest record of `key`, even if the key is deleted."""
@@ -98,6 +109,9 @@ class Index:
             record = record[LAST:]
         if record[MOD] <= bound:
             return record[STORED]
+        old = self._replaced.get(record)
+        if old is not None and old[MOD] <= bound:
+            return old[STORED]
         birth = record[BIRTH]
         if birth[MOD] > bound:
             return None

@@ -397,6 +397,22 @@ class WatchHub:
     def _response(self, id_field: bytes, body: bytes) -> bytes:
         return self._header(self.revision) + id_field + body
 
+    def _deliver(
+        self, watchers: list[Watcher], head: bytes, bodies: list[wire.Body], out: Output
+    ) -> None:
+        """Add `bodies` to `out` for each watcher. Watchers with the same id share a response."""
+        for number, body in enumerate(bodies):
+            if number:
+                self._between()
+            parts = [head, b"", b"".join(body)] if len(watchers) > 1 else [head, b"", *body]
+            made: dict[bytes, bytes] = {}
+            for watcher in watchers:
+                response = made.get(watcher.id_field)
+                if response is None:
+                    parts[1] = watcher.id_field
+                    response = made[watcher.id_field] = b"".join(parts)
+                out.append((watcher.stream.id, response))
+
     def _set_blocked(self, stream: Stream, is_blocked: bool) -> None:
         change = 1 if is_blocked else -1
         stream.blocked = is_blocked
@@ -472,7 +488,7 @@ class WatchHub:
             if group.plain:
                 bodies = batch.bodies(hits, 0)
                 self._shed_excess(group.plain, bodies)
-                _deliver(group.plain, batch.head, bodies, out)
+                self._deliver(group.plain, batch.head, bodies, out)
                 self.events_total += len(hits) * len(group.plain)
             if group.special:
                 self._notify_special(group.special, hits, batch, out)
@@ -491,7 +507,7 @@ class WatchHub:
             kept = [watcher for watcher in members if watcher.state == SYNCED]
             for watcher in kept:
                 watcher.quiet = False
-            _deliver(kept, batch.head, bodies, out)
+            self._deliver(kept, batch.head, bodies, out)
             self.events_total += len(hits) * len(kept)
 
     def _shed_blocked(self, group: Group) -> None:
@@ -499,9 +515,9 @@ class WatchHub:
         for watcher in slow:
             self._fall_behind(watcher, self.revision + 1)
 
-    def _shed_excess(self, watchers: list[Watcher], bodies: list[bytes]) -> None:
+    def _shed_excess(self, watchers: list[Watcher], bodies: list[wire.Body]) -> None:
         """Mark the remaining watchers as UNSYNCED once this `notify` has reached its byte limit."""
-        size = sum(map(len, bodies)) + 1
+        size = wire.size_of(bodies) + 1
         fitting = -(-self._bytes_left // size) if self._bytes_left > 0 else 0
         self._bytes_left -= size * min(fitting, len(watchers))
         for watcher in watchers[fitting:]:
@@ -558,7 +574,7 @@ class WatchHub:
         ranged = [(watcher, scratch.group(watcher.key, watcher.end)) for watcher in chosen]
         matched = scratch.match(changes)
         batch = self._batch(changes, self.revision)
-        encoded: dict[tuple[Group, int, int], list[bytes]] = {}
+        encoded: dict[tuple[Group, int, int], list[wire.Body]] = {}
         sent: dict[Stream, int] = {}
         total = 0
         for watcher, group in ranged:
@@ -578,8 +594,8 @@ class WatchHub:
                     bodies = batch.bodies(hits[start:] if start else hits, form)
                     encoded[group, start, form] = bodies
                 if bodies:
-                    _deliver((watcher,), batch.head, bodies, out)
-                    size = sum(map(len, bodies))
+                    self._deliver([watcher], batch.head, bodies, out)
+                    size = wire.size_of(bodies)
                     sent[stream] = sent.get(stream, 0) + size
                     total += size
                     watcher.quiet = False
@@ -616,36 +632,12 @@ class WatchHub:
                 self._unsynced.push(watcher)  # `_next_unsynced` parks or cancels it
                 continue
             if bodies := events.bodies(batch):
-                _deliver((watcher,), batch.head, bodies, out)
+                self._deliver([watcher], batch.head, bodies, out)
                 watcher.quiet = False
                 self.events_total += events.count
             self._advance(watcher, long.revision, out)
-            total += sum(map(len, bodies))
+            total += wire.size_of(bodies)
             if total >= self._thresholds.slice_bytes:
                 break
         if not long.waiting:
             self._long = None
-
-
-def _deliver(
-    watchers: Sequence[Watcher], head: bytes, bodies: Sequence[bytes], out: Output
-) -> None:
-    """Add `bodies` to `out` for each watcher.
-
-    If there is only one body, watchers with the same id share the encoded response.
-    """
-    append = out.append
-    if len(bodies) != 1:
-        for watcher in watchers:
-            start = head + watcher.id_field
-            for body in bodies:
-                append((watcher.stream.id, start + body))
-        return
-    body = bodies[0]
-    made: dict[bytes, bytes] = {}
-    for watcher in watchers:
-        field = watcher.id_field
-        response = made.get(field)
-        if response is None:
-            response = made[field] = head + field + body
-        append((watcher.stream.id, response))

@@ -27,12 +27,9 @@ class Events:
         self._pieces += batch.pieces(hits, self._form)
         self.count += len(hits)
 
-    def bodies(self, batch: wire.EventBatch) -> list[bytes]:
+    def bodies(self, batch: wire.EventBatch) -> list[wire.Body]:
         """Return the bodies of the responses."""
-        bodies = batch.joined(self._pieces, self._form)
-        if len(bodies) == 1:
-            self._pieces = bodies  # the next watcher shares this copy
-        return bodies
+        return batch.bodies_of(self._pieces, self._form)
 
 
 class RevisionInParts:

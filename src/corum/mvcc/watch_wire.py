@@ -12,7 +12,7 @@ field numbers and types (rpc.md §2).
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, TypeAlias
 
 from corum.backend.thresholds import Thresholds
 from corum.mvcc.revision import Change
@@ -26,6 +26,9 @@ PROGRESS: Final = 16  # wants periodic progress notifications; does not change t
 FORM: Final = NO_PUT | NO_DELETE | PREV_KV | FRAGMENT
 
 INVALID_ID: Final = -1
+
+Body: TypeAlias = list[bytes]
+"""The body of a response in parts, which are joined once, together with the head."""
 
 ID_FIELD_MAX: Final = 11
 _FRAGMENT_FIELD: Final = b"\x38\x01"
@@ -67,6 +70,14 @@ def encode_event(change: Change, previous: bytes | None = None) -> bytes:
     old, old_head = (b"", b"") if previous is None else (previous, b"\x1a" + varint(len(previous)))
     size = len(head) + len(kv) + len(old_head) + len(old)
     return b"".join((b"\x5a", varint(size), head, kv, old_head, old))
+
+
+def size_of(bodies: list[Body]) -> int:
+    size = 0
+    for body in bodies:
+        for part in body:
+            size += len(part)
+    return size
 
 
 def is_creation(change: Change) -> bool:
@@ -120,12 +131,12 @@ class EventBatch:
         self._plain: list[bytes | None] = [None] * len(changes)
         self._with_previous: dict[int, bytes] = {}
 
-    def bodies(self, hits: Sequence[int], form: int) -> list[bytes]:
+    def bodies(self, hits: Sequence[int], form: int) -> list[Body]:
         """Encode the response bodies for the changes at `hits`. Filters may leave none."""
         hits = self._wanted(hits, form)
         encode = self._encode_with_previous if form & PREV_KV else self._encode
         if len(hits) == 1:
-            return [encode(hits[0])]
+            return [[encode(hits[0])]]
         events: list[bytes] = []
         chunk = self._thresholds.chunk_keys
         for first in range(0, len(hits), chunk):
@@ -137,28 +148,27 @@ class EventBatch:
             if size == 0:
                 return []
             if not form & FRAGMENT or size < self._fragment_bytes:
-                return [b"".join(events)]
-        bodies: list[bytes] = []
+                return [events]
+        bodies: list[Body] = []
         for run in self._runs(hits, events):
             self._between()
-            bodies += self.joined(run, form)
-            self._between()
+            bodies += self.bodies_of(run, form)
         return bodies
 
     def pieces(self, hits: Sequence[int], form: int) -> list[bytes]:
-        """Encode a part of one revision for `joined`. Each piece fits into a fragment."""
+        """Encode a part of one revision for `bodies_of`. Each piece fits into a fragment."""
         encode = self._encode_with_previous if form & PREV_KV else self._encode
         events = [encode(at) for at in self._wanted(hits, form)]
-        return _packed(events, self._fragment_bytes) if events else []
+        return [b"".join(part) for part in _packed(events, self._fragment_bytes)] if events else []
 
-    def joined(self, events: list[bytes], form: int) -> list[bytes]:
+    def bodies_of(self, events: list[bytes], form: int) -> list[Body]:
         """Return one response body for the events, or its fragments."""
         if not events:
             return []
         if not form & FRAGMENT:
-            return [b"".join(events)]
-        bodies = _packed(events, self._fragment_bytes)
-        return [_FRAGMENT_FIELD + body for body in bodies[:-1]] + bodies[-1:]
+            return [events]
+        fragments = _packed(events, self._fragment_bytes)
+        return [[_FRAGMENT_FIELD, *fragment] for fragment in fragments[:-1]] + fragments[-1:]
 
     def _wanted(self, hits: Sequence[int], form: int) -> Sequence[int]:
         if not form & (NO_PUT | NO_DELETE):
@@ -202,8 +212,8 @@ class EventBatch:
         return runs
 
 
-def _packed(events: list[bytes], bytes_max: int) -> list[bytes]:
-    """Join events into pieces of at most `bytes_max`. A larger event forms its own piece."""
+def _packed(events: list[bytes], bytes_max: int) -> list[list[bytes]]:
+    """Group events into pieces of at most `bytes_max`. A larger event forms its own piece."""
     pieces: list[list[bytes]] = [[]]
     size = 0
     for event in events:
@@ -212,4 +222,4 @@ def _packed(events: list[bytes], bytes_max: int) -> list[bytes]:
             size = 0
         pieces[-1].append(event)
         size += len(event)
-    return [b"".join(piece) for piece in pieces]
+    return pieces

@@ -6,10 +6,10 @@ rollback, so callers check a request before they write: see `txn.check_apply`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from itertools import repeat
 from operator import add
-from typing import Final, Protocol
+from typing import Protocol
 
 from corum.backend import Backend
 from corum.backend.layers import Row
@@ -36,8 +36,6 @@ from corum.mvcc.revision import (
     stored_tombstone,
     stored_tombstones,
 )
-
-NOTHING_KNOWN: Final[Mapping[bytes, bytes | None]] = {}
 
 LeaseChange = tuple[bytes, int, int]
 """(key, old lease, new lease) for a key whose lease changed. 0 means no lease."""
@@ -161,6 +159,8 @@ class Write:
             self.lease_changes.append((key, old_lease, lease))
         if self._listed:
             self._changes.append((main, key, kv))
+            if prev is not None:
+                self.reads.index.note_replaced(record, prev)
         return prev
 
     def delete_range(self, key: bytes, end: bytes = b"") -> list[bytes]:
@@ -284,18 +284,15 @@ class Write:
         return self._changes
 
 
-def put_alone(
-    store: Written, key: bytes, value: bytes, known: Mapping[bytes, bytes | None] = NOTHING_KNOWN
-) -> tuple[Change, int]:
+def put_alone(store: Written, key: bytes, value: bytes) -> tuple[Change, int]:
     """Apply one put without a lease. Return its change and the key's previous lease, or 0.
 
-    This combines `begin`, `put` and `end` for the most common write. `known` holds index records
-    that the caller has just looked up.
+    This combines `begin`, `put` and `end` for the most common write.
     """
     reads, buckets = store.reads, store.buckets
     main = reads.revision + 1
     stored = stored_key(main, 0)
-    old = known[key] if key in known else buckets.current.get(key)
+    old = buckets.current.get(key)
     if old is not None and old[DEAD]:  # a deleted key needs the general path
         write = Write(store, listed=True)
         write.put(key, value)

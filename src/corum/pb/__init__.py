@@ -15,5 +15,6 @@ loads another package's etcd messages (etcd3, aetcd, ...) sees no conflict. `too
 | `raftpb`, `walpb`, `snappb` | the same | peer messages, WAL records, .snap envelope |
 | `health`, `reflection`, `reflection_v1alpha` | grpc.* | what generic gRPC tools ask for |
 
-`wire` splices and reads messages by hand. A field's own docstring is etcd's rpc reference.
+`wire` splices and reads messages by hand, and `scanner` reads the busiest ones. A field's own
+docstring is etcd's rpc reference.
 """

@@ -30,6 +30,11 @@ def varint(number: int) -> bytes:
     return PAIRS[number & 16383] + varint(number >> 14)
 
 
+def bytes_field(number: int, data: bytes) -> bytes:
+    """Like `wire.bytes_field`, but faster."""
+    return varint(number << 3 | 2) + varint(len(data)) + data
+
+
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
     """Like `wire.read_varint`, but faster for tags and lengths of one or two bytes."""
     if at + 1 < len(data):

@@ -1,7 +1,7 @@
 """Encodes and decodes Raft messages and stream frames (peer-wire §2). Pure.
 
 The encoding matches etcd 3.5 byte for byte: proto2, with scalars written even when zero. Messages
-are encoded by hand for speed.
+are encoded and decoded by hand for speed.
 
 `msgapp` streams have three frame types: a link heartbeat, entries that continue the previous
 message (without repeating its terms), and a full message. `message` streams carry only full
@@ -13,11 +13,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import lru_cache
 from struct import Struct
-from typing import Any, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
 from corum.pb import raftpb
+from corum.pb.scanner import Scanner, Unusual
 from corum.pb.varints import varint
 from corum.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot
 from corum.values import MIB
@@ -32,8 +33,7 @@ _LINK_HEARTBEAT: Final = 0
 _APP_ENTRIES: Final = 1
 _APP: Final = 2
 _NO_SNAPSHOT: Final = b"\x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
-_UNREADABLE: Final = (DecodeError, ValueError, LookupError)
-"""Exceptions caused by malformed bytes or an unknown enum value."""
+_SNAP: Final = int(MessageType.SNAP)
 _ENTRY_TYPES: Final[tuple[EntryType, ...]] = tuple(EntryType)
 _MESSAGE_TYPES: Final[dict[int, MessageType]] = {int(kind): kind for kind in MessageType}
 
@@ -101,35 +101,79 @@ def _encode_snapshot(snapshot: Snapshot) -> bytes:
 
 def decode(data: bytes) -> Message:
     """Decode a raftpb.Message. Raises CodecError."""
+    return _decode(data, 0, len(data))
+
+
+def _decode(data: bytes, start: int, stop: int) -> Message:
     try:
-        found = raftpb.Message.FromString(data)
-        return Message(
-            _MESSAGE_TYPES[found.type],
-            to=found.to,
-            sender=getattr(found, "from"),
-            term=found.term,
-            log_term=found.logTerm,
-            index=found.index,
-            entries=[_entry(one) for one in found.entries[:]],
-            commit=found.commit,
-            snapshot=_snapshot(found),
-            reject=found.reject,
-            reject_hint=found.rejectHint,
-            context=found.context,
-        )
-    except _UNREADABLE as error:
-        raise CodecError(f"no raft message: {error}") from None
+        return _message(Scanner(data, start, stop))
+    except (Unusual, DecodeError, LookupError) as error:
+        raise CodecError(f"no raft message: {error!r}") from None
 
 
-def _entry(found: Any) -> Entry:
-    kind: int = found.Type
-    return Entry(found.Term, found.Index, _ENTRY_TYPES[kind], found.Data)
+def _message(fields: Scanner) -> Message:
+    kind = to = sender = term = log_term = index = commit = reject = reject_hint = 0
+    snapshot = context = b""
+    entries: list[Entry] = []
+    while tag := fields.advance():
+        if tag == 0x3A:
+            entries.append(_entry(fields.inner()))
+        elif tag == 0x08:
+            kind = fields.number
+        elif tag == 0x10:
+            to = fields.number
+        elif tag == 0x18:
+            sender = fields.number
+        elif tag == 0x20:
+            term = fields.number
+        elif tag == 0x28:
+            log_term = fields.number
+        elif tag == 0x30:
+            index = fields.number
+        elif tag == 0x40:
+            commit = fields.number
+        elif tag == 0x4A:
+            snapshot = fields.content()
+        elif tag == 0x50:
+            reject = fields.number
+        elif tag == 0x58:
+            reject_hint = fields.number
+        elif tag == 0x62:
+            context = fields.content()
+    return Message(
+        _MESSAGE_TYPES[kind],
+        to=to,
+        sender=sender,
+        term=term,
+        log_term=log_term,
+        index=index,
+        entries=entries,
+        commit=commit,
+        snapshot=_snapshot(snapshot) if kind == _SNAP else None,
+        reject=reject != 0,
+        reject_hint=reject_hint,
+        context=context,
+    )
 
 
-def _snapshot(found: Any) -> Snapshot | None:
-    if found.type != MessageType.SNAP:
-        return None
-    about = found.snapshot.metadata
+def _entry(fields: Scanner) -> Entry:
+    kind = term = index = 0
+    data = b""
+    while tag := fields.advance():
+        if tag == 0x08:
+            kind = fields.enum()
+        elif tag == 0x10:
+            term = fields.number
+        elif tag == 0x18:
+            index = fields.number
+        elif tag == 0x22:
+            data = fields.content()
+    return Entry(term, index, _ENTRY_TYPES[kind], data)
+
+
+def _snapshot(data: bytes) -> Snapshot:
+    found = raftpb.Snapshot.FromString(data)
+    about = found.metadata
     state = about.conf_state
     return Snapshot(
         about.index,
@@ -141,7 +185,7 @@ def _snapshot(found: Any) -> Snapshot | None:
             tuple(state.learners_next),
             state.auto_leave,
         ),
-        found.snapshot.data,
+        found.data,
     )
 
 
@@ -248,7 +292,7 @@ class MessageReader:
             if stop > end:
                 missing = stop - end
                 break
-            message = decode(data[start:stop])
+            message = _decode(data, start, stop)
             if message.type != MessageType.HEARTBEAT or message.sender or message.to:
                 messages.append(message)
             at = stop
@@ -309,11 +353,10 @@ class AppReader:
             places.append((start, at))
         if end - at < 8:
             return end - at - 8
-        parse = raftpb.Entry.FromString
         try:
-            entries = [_entry(parse(data[start:stop])) for start, stop in places]
-        except _UNREADABLE as error:
-            raise CodecError(f"no entry: {error}") from None
+            entries = [_entry(Scanner(data, start, stop)) for start, stop in places]
+        except (Unusual, LookupError) as error:
+            raise CodecError(f"no entry: {error!r}") from None
         messages.append(
             Message(
                 MessageType.APP,
@@ -336,7 +379,7 @@ class AppReader:
         stop = start + _length(data, at)
         if stop > len(data):
             return len(data) - stop
-        message = decode(data[start:stop])
+        message = _decode(data, start, stop)
         self._term = message.term
         self._index = message.entries[-1].index if message.entries else message.index
         messages.append(message)

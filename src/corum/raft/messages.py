@@ -128,7 +128,7 @@ class Entry:
 
 def payload_bytes(entries: Sequence[Entry]) -> int:
     """Return the total size of the entries' data, without encoding overhead."""
-    return sum([len(entry.data) for entry in entries])
+    return sum(len(entry.data) for entry in entries)
 
 
 @value

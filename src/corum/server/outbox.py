@@ -19,7 +19,9 @@ def whole(message: Message) -> bytes:
 
 
 def size_of(message: Message) -> int:
-    return len(message) if isinstance(message, bytes) else sum(map(len, message))
+    if isinstance(message, bytes):
+        return len(message)
+    return sum(len(piece) for piece in message)
 
 
 class Answers(Protocol):

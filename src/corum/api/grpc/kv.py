@@ -8,15 +8,11 @@ from corum import errors
 from corum.api.grpc.bounds import check_operations
 from corum.api.grpc.decoding import decoded
 from corum.api.grpc.deep_txn import read_deep
-from corum.mvcc.guarded import guarded_put
-from corum.mvcc.txn import (
-    check_delete,
-    check_range,
-    check_stream,
-    check_txn,
-    is_read_only,
-)
+from corum.mvcc.request_checks import check_delete, check_range, check_stream, check_txn
+from corum.mvcc.request_wire import read_plan
+from corum.mvcc.requests import Plan, delete_of, is_read_only, plan_of
 from corum.pb import rpc
+from corum.pb.scanner import Scanner, Unusual
 from corum.server.admission import LIGHT_BYTES
 from corum.server.callers import Meta
 from corum.server.services.kv import KvService
@@ -25,9 +21,6 @@ from corum.server.upkeep.space import plan_cost
 KEY_TAG: Final = b"\x0a"
 SERIALIZABLE: Final = b"\x38\x01"
 """Field 7 of a RangeRequest."""
-
-COMPARE_END: Final = b"\x82"
-"""The first tag byte of Compare.range_end (field 64). A message without it has no such field."""
 
 ONE_BYTE: Final = 0x80
 TWO_BYTES: Final = 0x4000
@@ -75,34 +68,35 @@ class KvHandlers:
     def delete_range(self, call: int, message: bytes, meta: Meta) -> None:
         """Delete a key or a range in one revision."""
         request = decoded(rpc.DeleteRangeRequest, message)
-        check_delete(request)
-        self._kv.delete_range(call, _without_zeros(message, request), meta, request)
+        deletion = delete_of(request)
+        check_delete(deletion)
+        self._kv.delete_range(call, _without_zeros(message, request), meta, deletion)
 
     def txn(self, call: int, message: bytes, meta: Meta) -> None:
         """Validate and run a transaction. One without writes is served as a read."""
         if len(message) > LIGHT_BYTES:
             check_operations(message, self._ops_max)
         try:
+            plan = read_plan(Scanner(message, 0, len(message)))
+        except Unusual:
+            plan, message = self._unusual_txn(message)
+        check_txn(plan, self._ops_max)
+        cost = plan_cost(plan)
+        if cost == 0 and is_read_only(plan):
+            self._kv.read_txn(call, plan, meta)
+        else:
+            self._kv.txn(call, message, meta, plan, cost)
+
+    def _unusual_txn(self, message: bytes) -> tuple[Plan, bytes]:
+        """Decode a transaction with protobuf. Return it, and its bytes for the log."""
+        try:
             request = decoded(rpc.TxnRequest, message)
         except errors.EtcdError:
             deep = read_deep(message, self._ops_max)
             if deep is None:
                 raise
-            plan = check_txn(deep[0], self._ops_max)
-            self._kv.txn(call, deep[1], meta, plan, plan_cost(plan))
-            return
-        guarded = guarded_put(request) if self._kv.takes_guarded_puts else None
-        if guarded is not None and max(1, len(guarded.checks)) <= self._ops_max:
-            if COMPARE_END in message:
-                message = _without_zeros(message, request)
-            self._kv.guarded_put(call, message, meta, guarded)
-            return
-        plan = check_txn(request, self._ops_max)
-        cost = plan_cost(plan)
-        if cost == 0 and is_read_only(plan):
-            self._kv.read_txn(call, plan, meta)
-            return
-        self._kv.txn(call, _without_zeros(message, request), meta, plan, cost)
+            return plan_of(deep[0]), deep[1]
+        return plan_of(request), _without_zeros(message, request)
 
 
 def _without_zeros(message: bytes, request: Any) -> bytes:

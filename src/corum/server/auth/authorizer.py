@@ -12,19 +12,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, cast
 
 from corum import errors
 from corum.auth import AuthStore, Identity
 from corum.lease import Lessor
-from corum.mvcc import txn
-from corum.mvcc.txn import Plan, plan_of
-from corum.pb import raft_internal, rpc
-from corum.pb.lenient import internal_request
+from corum.mvcc.requests import Delete, Plan, Put, Range, plan_of
+from corum.pb import lenient, raft_internal, rpc
+from corum.pb.scanner import Unusual
 from corum.pb.wire import bytes_field, bytes_of, int_field
 from corum.server.callers import Meta
 from corum.server.reads.linearizable import Read
 from corum.server.writes import operations as op
+from corum.server.writes.entries import user_fields
 from corum.values import LeaseId
 
 OWNERS_SPARE: Final = 1_024
@@ -125,14 +125,17 @@ class Authorizer:
         """Raise if the user in a committed entry lacks permission for its request.
 
         The checks match etcd's, because all members must reach the same result. Pass the entry's
-        Plan as `request` to avoid parsing a transaction twice.
+        decoded `request` to avoid parsing a write twice.
         """
         check = self._committed.get(operation)
-        if check is not None:
-            whole = internal_request(data)
-            header = whole.header
-            who = Identity(header.username, header.auth_revision)
-            check(who, request if isinstance(request, Plan) else getattr(whole, _FIELDS[operation]))
+        if check is None:
+            return
+        who = _writer(data) if request is not None and operation in _KEY_WRITES else None
+        if who is None:
+            whole = lenient.internal_request(data)
+            who = Identity(whole.header.username, whole.header.auth_revision)
+            request = getattr(whole, _FIELDS[operation])
+        check(who, request)
 
     # ---- when a request arrives
 
@@ -228,9 +231,15 @@ class Authorizer:
         self._store.check_read(who, key, b"")
 
     def _may_put(self, who: Identity, request: Any) -> None:
-        self._store.check_write(who, request.key, prev_kv=request.prev_kv)
-        if request.lease:
-            self._may_lease(who, request.lease, True)
+        if type(request) is tuple:  # key and value of a put without options
+            self._store.check_write(who, cast("tuple[bytes, bytes]", request)[0])
+        else:
+            self._may_write(who, request.key, request.lease, request.prev_kv)
+
+    def _may_write(self, who: Identity, key: bytes, lease: int, prev_kv: bool) -> None:
+        self._store.check_write(who, key, prev_kv=prev_kv)
+        if lease:
+            self._may_lease(who, lease, True)
 
     def _may_delete(self, who: Identity, request: Any) -> None:
         self._store.check_write(who, request.key, request.range_end, prev_kv=request.prev_kv)
@@ -240,9 +249,15 @@ class Authorizer:
         plan = request if isinstance(request, Plan) else plan_of(request)
         for compare in plan.compares:
             self._store.check_read(who, compare.key, compare.range_end)
-        for kind, asked in (*plan.success, *plan.failure):
-            if kind != txn.NOTHING:
-                _OF_KIND[kind](self, who, asked)
+        for step in plan.success + plan.failure:
+            if isinstance(step, Put):
+                self._may_write(who, step.key, step.lease, step.prev_kv)
+            elif isinstance(step, Range):
+                self._store.check_read(who, step.key, step.range_end)
+            elif isinstance(step, Delete):
+                self._may_delete(who, step)
+            elif step is not None:
+                self._may_txn(who, step)
 
     def _note_owner(self, who: Identity, request: Any) -> None:
         """Record who granted a lease. Never raises, so that all members apply the grant."""
@@ -288,12 +303,7 @@ class Authorizer:
 
 AnyAuthorizer: TypeAlias = Authorizer | OpenAuthorizer
 
-_OF_KIND: Final[dict[int, Callable[[Authorizer, Identity, Any], None]]] = {
-    txn.RANGE: Authorizer._may_range,
-    txn.PUT: Authorizer._may_put,
-    txn.DELETE: Authorizer._may_delete,
-    txn.TXN: Authorizer._may_txn,
-}
+_KEY_WRITES: Final = (op.PUT, op.TXN, op.DELETE_RANGE)
 
 _ADMIN: Final = (
     *(op.AUTH_ENABLE, op.AUTH_DISABLE),
@@ -308,6 +318,21 @@ _ADMIN: Final = (
 _FIELDS: Final[dict[int, str]] = {
     field.number: field.name for field in raft_internal.InternalRaftRequest.DESCRIPTOR.fields
 }
+
+
+def _writer(data: bytes) -> Identity | None:
+    """Return the user of a key write's entry, or None if only protobuf can read it."""
+    try:
+        return _identity(user_fields(data))
+    except Unusual:
+        return None
+
+
+@lru_cache(1_024)
+def _identity(fields: bytes) -> Identity:
+    """The inverse of `mark`."""
+    header = lenient.message(raft_internal.RequestHeader, fields)
+    return Identity(header.username, header.auth_revision)
 
 
 @lru_cache(1_024)

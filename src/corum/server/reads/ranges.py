@@ -19,8 +19,9 @@ from typing import Any, Final
 from corum import errors
 from corum.mvcc.counts import OverBudget
 from corum.mvcc.reads import BUDGET_KEY_BYTES, RangeResult
+from corum.mvcc.requests import range_of, range_options, ranges_of
 from corum.mvcc.store import Store
-from corum.mvcc.txn import range_options, read, steps_of
+from corum.mvcc.txn import read
 from corum.pb.varints import varint
 from corum.server.auth.authenticator import Auth
 from corum.server.callers import PEER, Meta
@@ -240,8 +241,8 @@ class Ranges:
         For a transaction, extrapolate from its first four ranges.
         """
         request, reads = ticket.request, self._store.reads
-        ranges = [one for _, one in steps_of(request)] if ticket.kind == TXN else [request]
-        costs = [reads.estimate(one.key, one.range_end, range_options(one)) for one in ranges[:4]]
+        ranges = ranges_of(request) if ticket.kind == TXN else [range_of(request)]
+        costs = [reads.estimate(one.key, one.range_end, one.options) for one in ranges[:4]]
         return SMALL_BYTES + sum(costs) * len(ranges) // max(1, len(costs))
 
     def step(self) -> None:

@@ -10,8 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from corum.mvcc.guarded import GuardedPut
-from corum.mvcc.txn import Plan, steps_of
+from corum.mvcc.requests import Plan, ranges_of
 from corum.server.auth.authenticator import Auth
 from corum.server.callers import Meta
 from corum.server.reads.linearizable import Reads
@@ -60,7 +59,7 @@ class KvService:
 
     def read_txn(self, call: int, plan: Plan, meta: Meta) -> None:
         """Serve a transaction without writes as a read."""
-        if all(request.serializable for _, request in steps_of(plan)):
+        if all(request.serializable for request in ranges_of(plan)):
             self._auth.authorizer.txn(meta, plan)
             self._ranges.read_txn(call, plan, meta)
         else:
@@ -81,17 +80,6 @@ class KvService:
 
     def delete_range(self, call: int, message: bytes, meta: Meta, request: Any) -> None:
         self._writes.delete_range(call, message, meta, request)
-
-    @property
-    def takes_guarded_puts(self) -> bool:
-        """Whether `guarded_put` may be used.
-
-        It checks no permissions, so authentication must be off.
-        """
-        return not self._auth.authorizer.enabled
-
-    def guarded_put(self, call: int, message: bytes, meta: Meta, request: GuardedPut) -> None:
-        self._writes.guarded_put(call, message, meta, request)
 
     def txn(self, call: int, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> None:
         self._writes.txn(call, message, meta, plan, cost_bytes)

@@ -13,8 +13,8 @@ from random import Random
 from typing import Any, Final, TypeAlias
 
 from corum import errors
+from corum.mvcc.requests import plan_of
 from corum.mvcc.store import Store
-from corum.mvcc.txn import plan_of
 from corum.pb import kv, rpc
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth

@@ -13,9 +13,7 @@ from typing import Any, Final, cast
 from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend
-from corum.mvcc import txn
-from corum.mvcc.guarded import GuardedPut
-from corum.mvcc.txn import Plan, Step
+from corum.mvcc.requests import Plan, Put, Step
 from corum.pb.varints import varint
 from corum.server.writes import operations as op
 from corum.telemetry.logger import Logger
@@ -37,11 +35,11 @@ def plan_cost(plan: Plan) -> int:
 
 def _branch_cost(steps: list[Step]) -> int:
     cost = 0
-    for kind, asked in steps:
-        if kind == txn.PUT:
-            cost += PUT_COST + len(asked.key) + len(asked.value)
-        elif kind == txn.TXN:
-            cost += plan_cost(asked)
+    for step in steps:
+        if isinstance(step, Put):
+            cost += PUT_COST + len(step.key) + len(step.value)
+        elif isinstance(step, Plan):
+            cost += plan_cost(step)
     return cost
 
 
@@ -54,14 +52,7 @@ def cost_of(operation: int, request: Any) -> int:
         return PUT_COST + len(request.key) + len(request.value)
     if operation == op.LEASE_GRANT:
         return GRANT_COST
-    if operation != op.TXN:
-        return 0
-    if isinstance(request, GuardedPut):
-        return PUT_COST + request.size
-    try:
-        return plan_cost(request if isinstance(request, Plan) else txn.plan_of(request))
-    except errors.EtcdError:
-        return 0
+    return plan_cost(request) if operation == op.TXN else 0
 
 
 def alarm_bytes(member: int, alarm: int) -> bytes:

@@ -6,34 +6,30 @@ that result. The replicated state never depends on a clock.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 
 from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.lease import Lessor
-from corum.mvcc.guarded import GuardedPut, holds
 from corum.mvcc.reads import RangeResult
+from corum.mvcc.requests import Delete, Plan, Put, delete_of, has_put, put_of, range_options
 from corum.mvcc.revision import Change
 from corum.mvcc.store import Store
 from corum.mvcc.txn import (
     DeleteResult,
-    Plan,
     PutResult,
     TxnResult,
     apply_put,
     apply_txn,
     execute_delete,
-    has_put,
-    plan_of,
-    range_options,
 )
 from corum.mvcc.watch import WatchHub
-from corum.mvcc.write import NOTHING_KNOWN, Write, put_alone
+from corum.mvcc.write import Write, put_alone
 from corum.pb import rpc
-from corum.pb.varints import varint
-from corum.pb.wire import BYTES, bytes_field, tag
+from corum.pb.varints import bytes_field, varint
+from corum.pb.wire import BYTES, tag
 from corum.server.headers import Headers, revision_only
 from corum.server.outbox import Outbox
 from corum.server.reads.key_waiters import KeyWaiter, Listeners
@@ -123,20 +119,19 @@ class Applier:
             return self.alarms.refusal()
         if type(request) is tuple:
             return self.headers.at(self._put_alone(*cast("tuple[bytes, bytes]", request)))
+        put = request if isinstance(request, Put) else put_of(request)
         write = self._begin()
         try:
-            result = apply_put(write, request, self._lease_exists)
+            result = apply_put(write, put, self._lease_exists)
         except errors.EtcdError as error:
             return error
         self._finish(write)
         header = self.headers.at(self.store.revision)
         return header if result.prev is None else header + bytes_field(2, result.prev)
 
-    def _put_alone(
-        self, key: bytes, value: bytes, known: Mapping[bytes, bytes | None] = NOTHING_KNOWN
-    ) -> int:
+    def _put_alone(self, key: bytes, value: bytes) -> int:
         """Apply a put without options and return its revision."""
-        change, lease = put_alone(self.store, key, value, known)
+        change, lease = put_alone(self.store, key, value)
         if lease:
             self.lessor.detach(key)
         if self._watched:
@@ -148,40 +143,18 @@ class Applier:
         if self.alarms.corrupt:
             return errors.CORRUPT()
         write = self._begin()
-        result = execute_delete(write, request)
+        deletion = request if isinstance(request, Delete) else delete_of(request)
+        result = execute_delete(write, deletion)
         self._finish(write)
         return self.headers.at(self.store.revision) + delete_body(result)
 
-    def txn(self, request: Any) -> Result:
+    def txn(self, plan: Plan) -> Result:
         """Apply a transaction at one revision. It is validated before anything is written."""
-        if type(request) is GuardedPut:
-            return self._guarded_put(request)
-        try:
-            plan = request if isinstance(request, Plan) else plan_of(request)
-        except errors.EtcdError as error:  # corum never proposes such a transaction
-            return error
         if self.alarms.corrupt or (self.alarms.no_space and has_put(plan)):
             return self.alarms.refusal()
-        return self.read_txn(plan)
-
-    def _guarded_put(self, txn: GuardedPut) -> Result:
-        """Apply a compare-and-put transaction on the fast path."""
-        if self.alarms.refuses_growth:
-            return self.alarms.refusal()
-        seen: dict[bytes, bytes | None] = {}
-        succeeded = holds(self.store.reads, txn.checks, seen)
-        put = txn.success if succeeded else txn.failure
-        flag = b"\x10\x01" if succeeded else b""
-        if put is None:
-            return self.headers.at(self.store.revision) + flag
-        revision = self._put_alone(*put, seen)
-        return self.headers.at(revision) + flag + put_response(revision)
-
-    def read_txn(self, request: Any) -> Result:
-        """Run a transaction without checking alarms."""
         write = self._begin()
         try:
-            result = apply_txn(write, request, self._lease_exists)
+            result = apply_txn(write, plan, self._lease_exists)
         except errors.EtcdError as error:
             return error
         self._finish(write)

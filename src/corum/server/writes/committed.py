@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from corum.backend import BackendError
-from corum.mvcc.txn import plan_of
 from corum.raft import Entry, EntryType
 from corum.server.auth.authenticator import Auth
 from corum.server.cluster.reconfiguration import Reconfiguration
@@ -19,7 +18,6 @@ from corum.server.v2 import V2
 from corum.server.writes.apply import Applier
 from corum.server.writes.durations import ApplyDurations
 from corum.server.writes.entries import decode
-from corum.server.writes.operations import TXN
 from corum.server.writes.proposals import Proposals, Waiter
 from corum.server.writes.skipped_entries import SkippedEntries, failure_fields
 from corum.telemetry.logger import Logger
@@ -76,8 +74,6 @@ class CommittedEntries:
                     continue
                 else:
                     request_id, operation, request = decode(entry)
-                    if operation == TXN:
-                        request = plan_of(request)
                     waiter = waiting.pop(request_id, None)
                 if entry.index <= consistent:
                     self.v2.replay(operation, request)

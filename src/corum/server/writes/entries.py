@@ -10,17 +10,28 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
+from corum.mvcc.request_wire import read_delete, read_plan, read_put
+from corum.mvcc.requests import plan_of
 from corum.pb import raft_internal
 from corum.pb.lenient import internal_request
+from corum.pb.scanner import Scanner, Unusual
 from corum.raft import Entry
 from corum.server import v2
 from corum.server.v2_guard import V2_ENTRY
 from corum.server.writes import operations as op
 from corum.server.writes.compatibility import is_refused_by_proposer
-from corum.server.writes.plain_put import plain_put
 
 NO_REQUEST: Final = frozenset((op.OLD_ID, op.HEADER))
 """Fields of an InternalRaftRequest that identify the caller."""
+
+_PUT_TAG: Final = op.PUT << 3 | 2
+_DELETE_TAG: Final = op.DELETE_RANGE << 3 | 2
+_TXN_TAG: Final = op.TXN << 3 | 2
+_HEADER_TAG: Final = op.HEADER << 3 | 2
+# The fields of a RequestHeader.
+_ID_TAG: Final = 0x08
+_USER_TAG: Final = 0x12
+_AUTH_REVISION_TAG: Final = 0x18
 
 
 class UnknownRequest(ValueError):
@@ -29,9 +40,10 @@ class UnknownRequest(ValueError):
 
 def decode(entry: Entry) -> tuple[int, int, Any]:
     """Decode a normal entry into (request id, operation, request). Raises UnknownRequest."""
-    plain = plain_put(entry.data)
-    if plain is not None:
-        return plain[0], op.PUT, plain[1]
+    try:
+        return key_write(entry.data)
+    except Unusual:
+        pass
     try:
         whole = _whole(entry.data)
         if whole is None:
@@ -47,8 +59,53 @@ def decode(entry: Entry) -> tuple[int, int, Any]:
             number: int = field.number
             if is_refused_by_proposer(number, message, entry.data):
                 number = op.REFUSED_NAME
-            return whole.header.ID or whole.ID, number, message
+            request = plan_of(message) if number == op.TXN else message
+            return whole.header.ID or whole.ID, number, request
     raise UnknownRequest("it holds no request that this version knows")
+
+
+def key_write(data: bytes) -> tuple[int, int, Any]:
+    """Decode a put, deletion or transaction without protobuf. Raises Unusual for other entries.
+
+    A put without options becomes a (key, value) pair, which is applied fastest.
+    """
+    fields = Scanner(data, 0, len(data))
+    tag = fields.advance()
+    request: object
+    if tag == _TXN_TAG:
+        request = read_plan(fields.inner())
+    elif tag == _PUT_TAG:
+        put = read_put(fields.inner())
+        has_options = put.lease != 0 or put.prev_kv or put.ignore_value or put.ignore_lease
+        request = put if has_options or not put.key else (put.key, put.value)
+    elif tag == _DELETE_TAG:
+        request = read_delete(fields.inner())
+    else:
+        raise Unusual
+    header = _header(fields)
+    request_id = header.number
+    while header_tag := header.advance():
+        if header_tag not in (_USER_TAG, _AUTH_REVISION_TAG):
+            raise Unusual
+    return request_id, tag >> 3, request
+
+
+def user_fields(data: bytes) -> bytes:
+    """Return the encoded fields of an entry's header that follow the id. Raises Unusual."""
+    fields = Scanner(data, 0, len(data))
+    if fields.advance() not in (_TXN_TAG, _PUT_TAG, _DELETE_TAG):
+        raise Unusual
+    return _header(fields).rest()
+
+
+def _header(fields: Scanner) -> Scanner:
+    """Return a scanner at the id of the header, which must be the next field and the last."""
+    if fields.advance() != _HEADER_TAG:
+        raise Unusual
+    header = fields.inner()
+    if fields.advance() or header.advance() != _ID_TAG or not header.number:
+        raise Unusual
+    return header
 
 
 def _whole(data: bytes) -> Any:

@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from corum import errors
-from corum.mvcc.guarded import GuardedPut
-from corum.mvcc.txn import Plan
+from corum.mvcc.requests import Plan
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
 from corum.server.callers import Meta
@@ -58,11 +57,6 @@ class KeyWrites:
         self._check_before_permissions(DELETE_RANGE, message, meta)
         user = self._auth.authorizer.delete(meta, request)
         self._proposals.add(DELETE_RANGE, message, request, call, None, user)
-
-    def guarded_put(self, call: int, message: bytes, meta: Meta, request: GuardedPut) -> None:
-        """Propose a compare-and-put transaction. Use this only while authentication is off."""
-        self._admission.check_growth(meta, PUT_COST + request.size)
-        self._proposals.add(TXN, message, request, call)
 
     def txn(self, call: int, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> None:
         """Propose a transaction that writes."""

@@ -296,7 +296,7 @@ def nobody_waits(call: Call, result: object) -> None:
 
 
 def _size_of(message: Message) -> int:
-    return sum([len(entry.data) + ENTRY_OVERHEAD for entry in message.entries])
+    return sum(len(entry.data) + ENTRY_OVERHEAD for entry in message.entries)
 
 
 def _header_with(header: bytes, extra: bytes) -> bytes:
