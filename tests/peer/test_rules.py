@@ -20,7 +20,7 @@ def test_stream_headers_have_etcds_format() -> None:
         ("X-Server-From", "1f"),
         ("X-Server-Version", "3.5.1"),
         ("X-Corum-Version", CORUM_VERSION),
-        ("X-Corum-Entries", "1"),
+        ("X-Corum-Entries", "2"),
         ("X-Min-Cluster-Version", "3.0.0"),
         ("X-Etcd-Cluster-ID", "abc"),
         ("X-PeerURLs", "http://a:1,http://b:2"),

@@ -12,7 +12,8 @@ from support.lone_node import Lone
 
 GO = {"x-server-version": "3.7.0"}
 EARLIER = GO | {"x-corum-version": "0.1.0"}
-CURRENT = EARLIER | {"x-corum-entries": "1"}
+LEVEL_1 = EARLIER | {"x-corum-entries": "1"}
+CURRENT = EARLIER | {"x-corum-entries": "2"}
 LONG_ROLE = rpc.AuthRoleAddRequest(name="r" * 512)
 
 
@@ -49,7 +50,7 @@ def test_newer_entries_are_refused_until_every_member_can_apply_them(asked):
     for headers, remedy in ((EARLIER, "upgrade it"), (None, "start it")):
         with pytest.raises(errors.EtcdError, match=f"member 7 .*{remedy}"):
             proposed(headers, *asked)
-    assert proposed(GO, *asked) == proposed(CURRENT, *asked)
+    assert proposed(GO, *asked) == proposed(LEVEL_1, *asked) == proposed(CURRENT, *asked)
 
 
 def test_entries_just_below_the_limits_are_proposed_during_an_upgrade():
@@ -70,3 +71,43 @@ def test_a_long_name_is_accepted_or_refused_depending_on_who_proposed_it():
     assert adds_role(proposed(CURRENT, op.AUTH_ROLE_ADD, LONG_ROLE))
     assert adds_role(header + request), "from Go etcd"
     assert not adds_role(request + header), "from an earlier release"
+
+
+def grant(key, range_end=b""):
+    return rpc.AuthRoleGrantPermissionRequest(name="r", perm={"key": key, "range_end": range_end})
+
+
+@pytest.mark.parametrize(
+    ("others", "sorts_as_go"),
+    [
+        ([], True),
+        ([CURRENT, GO], True),
+        ([GO, None], True),
+        ([CURRENT, None], False),
+        ([CURRENT, LEVEL_1], False),
+        ([GO, EARLIER], False),
+    ],
+)
+def test_a_grant_gets_the_sort_that_every_member_has(others, sorts_as_go):
+    proposer = Lone().node
+    for member, headers in enumerate(others, 7):
+        proposer.members.by_id[member] = Member(member, [f"http://127.0.0.1:{member}"])
+        if headers:
+            proposer.compatibility.member_runs(member, headers)
+    requests = [(op.AUTH_ROLE_ADD, rpc.AuthRoleAddRequest(name="r"))]
+    grants = [grant(b"b", b"c%02d" % number) for number in range(12)] + [grant(b"a")]
+    requests += [(op.AUTH_ROLE_GRANT_PERMISSION, request) for request in grants]
+    for operation, request in requests:
+        proposer.proposals.add(operation, request.SerializeToString(), request, 1)
+    own = proposer.proposals.take()
+    received = [Entry(0, 0, EntryType.NORMAL, entry.data) for entry in own]
+
+    def range_ends(node, entries):
+        for index, entry in enumerate(entries, node.state.applied_index + 1):
+            entry.index, entry.term = index, node.state.term
+        node.committed_entries.apply(entries)
+        return [permission.range_end for permission in node.auth.store.role_get("r")]
+
+    ends = range_ends(proposer, own)
+    assert ends == range_ends(Lone().node, received)
+    assert (ends != sorted(ends)) == sorts_as_go

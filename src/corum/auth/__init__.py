@@ -5,7 +5,8 @@ In: committed changes (`AuthStore`), identities to check. Out: an error if acces
 Invariant: users, roles and the auth revision are the same on every member at the same log index,
 and every change increments the revision. Tokens belong to one member.
 
-Reading order: `permissions` (ranges), `records` (bytes), `store`, `passwords`, `tokens`.
+Reading order: `permissions` (ranges), `records` (bytes), `store`, `passwords`, `tokens`. `go_sort`
+orders a role's permissions as Go does.
 """
 
 from corum.auth.passwords import (

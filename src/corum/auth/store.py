@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Final, Protocol
 
 from corum import errors
+from corum.auth.go_sort import go_order
 from corum.auth.passwords import CheckPassword, decoy
 from corum.auth.permissions import FROM_KEY, READWRITE, Access, Permission
 from corum.auth.records import Role, User, decode_role, decode_user
@@ -225,11 +226,14 @@ class AuthStore:
     def role_list(self) -> list[str]:
         return sorted(self._roles, key=bytes_of)
 
-    def role_grant_permission(self, name: str, permission: Permission | None) -> None:
+    def role_grant_permission(
+        self, name: str, permission: Permission | None, *, sorts_stably: bool = False
+    ) -> None:
         """Grant a permission, replacing one for the same range. Raises PERMISSION_NOT_GIVEN,
         ROLE_NOT_FOUND.
 
         Empty ranges and the empty key are INVALID_AUTH_MGMT, as in newer etcd (3.5.1 took them).
+        Permissions with the same key end up in Go's order, or with `sorts_stably` keep theirs.
         """
         if permission is None:
             raise errors.PERMISSION_NOT_GIVEN()
@@ -241,9 +245,11 @@ class AuthStore:
         at = bisect_left(granted, permission.key, key=lambda each: each.key)
         if granted[at : at + 1] and granted[at].bounds == permission.bounds:
             granted[at] = permission
+        elif sorts_stably:
+            granted = sorted([*granted, permission], key=lambda each: each.key)
         else:
             granted.append(permission)
-            granted.sort(key=lambda each: each.key)
+            granted = [granted[index] for index in go_order([each.key for each in granted])]
         self._put_role(Role(name, tuple(granted)))
         self._advance()
 

@@ -15,6 +15,7 @@ from corum.auth import (
 from corum.auth.records import encode_permission
 from corum.pb.wire import bytes_field, bytes_of
 from corum.server.writes import operations as op
+from corum.server.writes.compatibility import StableGrant
 
 
 class UserOperations:
@@ -73,11 +74,14 @@ class UserOperations:
         return b"".join([bytes_field(2, encode_permission(each)) for each in permissions])
 
     def _role_grant(self, request: Any) -> bytes:
+        sorts_stably = isinstance(request, StableGrant)
+        if sorts_stably:
+            request = request.request
         permission = None
         if request.HasField("perm"):
             perm = request.perm
             permission = Permission(perm.permType, perm.key, perm.range_end)
-        self._store.role_grant_permission(request.name, permission)
+        self._store.role_grant_permission(request.name, permission, sorts_stably=sorts_stably)
         return b""
 
 

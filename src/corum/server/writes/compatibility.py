@@ -7,6 +7,9 @@ level 0. Level 1 applies these entries as Go etcd does, and level 0 may not:
 - a new user or role with a name of more than `LEVEL_0_NAME_BYTES_MAX`;
 - a password hash that is not plain base64, and an alarm request with an unknown action.
 
+Level 2 sorts a role's permissions as Go etcd does, and lower levels sort them stably. Grants are
+too common to refuse during an upgrade, so each entry says which sort applies: see `StableGrant`.
+
 Any change to the result of applying an entry needs a new level.
 """
 
@@ -23,8 +26,9 @@ from corum.membership.members import Members
 from corum.pb import raft_internal, rpc
 from corum.pb.wire import bytes_field, bytes_of
 from corum.server.writes import operations as op
+from corum.values import value
 
-LEVEL: Final = 1
+LEVEL: Final = 2
 LEVEL_HEADER: Final = ("X-Corum-Entries", str(LEVEL))
 LEVEL_0_NAME_BYTES_MAX: Final = 511
 NAME_BYTES_MAX: Final = 32_768
@@ -36,28 +40,54 @@ _SHALLOW_BYTES_MAX: Final = 190
 _HEADER_TAG: Final = b"\xa2\x06"
 
 
+@value
+class StableGrant:
+    """A RoleGrantPermission request that every corum member applies with a stable sort.
+
+    Its entry ends with the header, like all grants of levels 0 and 1. An entry that begins with the
+    header, like all of Go etcd's, gets Go's sort. A replay after an upgrade thus gives the same
+    result as the first time.
+    """
+
+    request: Any
+
+
 class Compatibility:
     """The entry levels of the other members."""
 
     def __init__(self, members: Members) -> None:
         self._members = members
         self._levels: dict[int, int] = {}
+        self._runs_go: dict[int, bool] = {}
 
     def member_runs(self, member: int, headers: Mapping[str, str]) -> None:
         """Record a member's level from its peer headers. The header names must be in lower case."""
         announced = headers.get(LEVEL_HEADER[0].lower(), "")
         level = int(announced[:9]) if announced.isdecimal() else 0
-        self._levels[member] = level if "x-corum-version" in headers else LEVEL
+        self._runs_go[member] = "x-corum-version" not in headers
+        self._levels[member] = LEVEL if self._runs_go[member] else level
 
     def check(self, operation: int, message: bytes, request: Any) -> None:
         """Raise an EtcdError unless every member would apply this request in the same way."""
         if _new_name_bytes(operation, request) > NAME_BYTES_MAX:
             raise errors.INVALID_AUTH_MGMT()
         for member in self._members.by_id:
-            if member != self._members.local and self._levels.get(member, 0) < LEVEL:
+            if member != self._members.local and self._levels.get(member, 0) < 1:
                 if feature := _needs_level_1(operation, message, request):
                     raise self._refusal(member, feature)
                 return
+
+    def grant(self, request: Any) -> Any:
+        """Return the request to propose: a `StableGrant` if some member may lack Go's sort.
+
+        A member that has not reported its level counts as an earlier release, unless the cluster
+        has a Go member. Earlier releases must not be mixed with Go etcd.
+        """
+        others = [member for member in self._members.by_id if member != self._members.local]
+        unreported = LEVEL if any(self._runs_go.get(member) for member in others) else 0
+        if any(self._levels.get(member, unreported) < 2 for member in others):
+            return StableGrant(request)
+        return request
 
     def _refusal(self, member: int, feature: str) -> errors.EtcdError:
         if member in self._levels:
@@ -68,12 +98,18 @@ class Compatibility:
         return errors.EtcdError(errors.FAILED_PRECONDITION, text)
 
 
-def adds_long_name(operation: int, request: Any) -> bool:
-    """Whether the request adds a long name, so that its entry must begin with the header.
+def begins_with_header(operation: int, request: Any) -> bool:
+    """Whether the request's entry must begin with the header.
 
-    See `is_refused_by_proposer`.
+    See `StableGrant` and `is_refused_by_proposer`.
     """
-    return _new_name_bytes(operation, request) > LEVEL_0_NAME_BYTES_MAX
+    if operation == op.AUTH_ROLE_GRANT_PERMISSION:
+        return not isinstance(request, StableGrant)
+    return _adds_long_name(operation, request)
+
+
+def is_stable_grant(operation: int, data: bytes) -> bool:
+    return operation == op.AUTH_ROLE_GRANT_PERMISSION and not data.startswith(_HEADER_TAG)
 
 
 def is_refused_by_proposer(operation: int, request: Any, data: bytes) -> bool:
@@ -81,9 +117,13 @@ def is_refused_by_proposer(operation: int, request: Any, data: bytes) -> bool:
 
     That member refuses the name at apply time, so every member must refuse it, also when it replays
     the log after an upgrade. The header's position identifies the proposer: level 0 writes it last,
-    whereas Go etcd and level 1 write it first in these entries.
+    whereas Go etcd and higher levels write it first in these entries.
     """
-    return adds_long_name(operation, request) and not data.startswith(_HEADER_TAG)
+    return _adds_long_name(operation, request) and not data.startswith(_HEADER_TAG)
+
+
+def _adds_long_name(operation: int, request: Any) -> bool:
+    return _new_name_bytes(operation, request) > LEVEL_0_NAME_BYTES_MAX
 
 
 def _new_name_bytes(operation: int, request: Any) -> int:
@@ -92,7 +132,7 @@ def _new_name_bytes(operation: int, request: Any) -> int:
 
 def _needs_level_1(operation: int, message: bytes, request: Any) -> str:
     """Describe the part of the request that level 0 cannot apply; "" if there is none."""
-    if adds_long_name(operation, request):
+    if _adds_long_name(operation, request):
         return f"a name of more than {LEVEL_0_NAME_BYTES_MAX} bytes"
     sets_password = operation in (op.AUTH_USER_ADD, op.AUTH_USER_CHANGE_PASSWORD)
     if sets_password and not _BASE64.fullmatch(request.hashedPassword):

@@ -16,7 +16,7 @@ from corum.raft import Entry
 from corum.server import v2
 from corum.server.v2_guard import V2_ENTRY
 from corum.server.writes import operations as op
-from corum.server.writes.compatibility import is_refused_by_proposer
+from corum.server.writes.compatibility import StableGrant, is_refused_by_proposer, is_stable_grant
 from corum.server.writes.plain_put import plain_put
 
 NO_REQUEST: Final = frozenset((op.OLD_ID, op.HEADER))
@@ -47,6 +47,8 @@ def decode(entry: Entry) -> tuple[int, int, Any]:
             number: int = field.number
             if is_refused_by_proposer(number, message, entry.data):
                 number = op.REFUSED_NAME
+            elif is_stable_grant(number, entry.data):
+                return whole.header.ID or whole.ID, number, StableGrant(message)
             return whole.header.ID or whole.ID, number, message
     raise UnknownRequest("it holds no request that this version knows")
 

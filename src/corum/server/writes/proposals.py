@@ -20,8 +20,8 @@ from corum.pb.wire import BYTES, tag
 from corum.raft import Entry, EntryType, Message
 from corum.server.outbox import Call
 from corum.server.state import TurnClock
-from corum.server.writes.compatibility import Compatibility, adds_long_name
-from corum.server.writes.operations import PUT
+from corum.server.writes.compatibility import Compatibility, begins_with_header
+from corum.server.writes.operations import AUTH_ROLE_GRANT_PERMISSION, PUT
 from corum.server.writes.request_ids import ID_AT, RequestIds
 from corum.values import MIB, NS_PER_S
 
@@ -138,13 +138,15 @@ class Proposals:
             raise errors.TOO_MANY_REQUESTS()
         if self._compatibility is not None and (op != PUT or type(request) is not tuple):
             self._compatibility.check(op, message, request)
+            if op == AUTH_ROLE_GRANT_PERMISSION:
+                request = self._compatibility.grant(request)
         request_id, header = self.ids.next()
         field = self._frames.get(op) or tag(op, BYTES)
         if prefix:
             header = _header_with(header, prefix)
-        if size < 0x80:
+        if size < 0x80 and op != AUTH_ROLE_GRANT_PERMISSION:
             data = b"%b%c%b%b" % (field, size, message, header)
-        elif op != PUT and adds_long_name(op, request):
+        elif op != PUT and begins_with_header(op, request):
             data = b"%b%b%b%b" % (header, field, varint(size), message)
         else:
             data = b"%b%b%b%b" % (field, varint(size), message, header)
