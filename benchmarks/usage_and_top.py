@@ -24,6 +24,8 @@ import measure
 from corum.pb import rpc
 from corum.server.callers import http_meta
 from corum.server.services.assembly import services_of
+from corum.server.traffic.meter import MethodCounts
+from corum.telemetry.metrics import Grpc
 from large_store import LONG_S, fill, generate
 from support import servers
 from support.lone_node import Lone
@@ -84,7 +86,8 @@ def meter_ns(batch: int, gap_ns: int) -> float:
     meter, out, state = services_of(lone.node).meter, lone.node.out, lone.node.state
     meta = http_meta("", SimpleNamespace(address="127.0.0.1:1"))
     message = rpc.PutRequest(key=b"/registry/pods/default/a", value=bytes(256)).SerializeToString()
-    calls, handled = range(1_000, 1_000 + batch), [0]
+    calls = range(1_000, 1_000 + batch)
+    counts = MethodCounts(Grpc([("/etcdserverpb.KV/Put", "unary")]), 0)
     out.replies = [(call, bytes(30)) for call in calls]
 
     def replay_ns(is_metered: bool) -> int:
@@ -93,7 +96,7 @@ def meter_ns(batch: int, gap_ns: int) -> float:
             lone.now_ns = state.now_ns = lone.now_ns + batch * gap_ns
             for call in calls:
                 if is_metered:
-                    meter.request(call, "/etcdserverpb.KV/Put", message, meta, handled)
+                    meter.request(call, "/etcdserverpb.KV/Put", message, meta, counts)
             if is_metered:
                 meter._answered(out)
         return time.process_time_ns() - began

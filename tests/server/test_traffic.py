@@ -15,7 +15,7 @@ from corum.pb import rpc
 from corum.server.callers import http_meta
 from corum.server.policies import KV, LOCK, WATCH
 from corum.server.services.assembly import services_of
-from corum.server.traffic.meter import Sampler
+from corum.server.traffic.meter import MethodCounts, Sampler
 from corum.server.traffic.request_keys import key_range
 from corum.server.traffic.request_log import BURST_LINES
 from corum.server.traffic.window import ROWS_MAX, Table
@@ -92,7 +92,7 @@ def test_slow_requests_are_logged_without_values_at_a_limited_rate() -> None:
 
 def test_waiting_for_a_lock_is_not_slow() -> None:
     member = Member()
-    member.meter.request(1, LOCK + "Lock", b"\n\x01l", META, [0, 0])
+    member.meter.request(1, LOCK + "Lock", b"\n\x01l", META, MethodCounts(member.calls.grpc, 0))
     member.turn(5_000, lambda: member.meter.close(1))
     assert (member.stats, member.rows()["Lock", "l"]["seconds"]) == ([], 0)
 

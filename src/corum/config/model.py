@@ -239,7 +239,7 @@ class Config:
     auth_token_ttl: int = _auth(300, UINT, "Lifetime of a simple token in seconds.")
 
     enable_pprof: bool = _watching(False, BOOL, "Serve /debug/pprof/ on the client port.")
-    metrics: str = _watching("basic", choice("basic", "extensive", empty="basic"), "basic or extensive. Both give the same metrics.")
+    metrics: str = _watching("basic", choice("basic", "extensive", empty="basic"), "basic, or extensive to add the histogram grpc_server_handling_seconds.")
     listen_metrics_urls: tuple[str, ...] = _watching((), URLS, "Additional URLs to listen on for /metrics and the health checks.")
     enable_distributed_tracing: bool = _watching.idle(False, BOOL, "Send traces to an OpenTelemetry collector.")
     distributed_tracing_address: str = _watching.idle("localhost:4317", TEXT, "Address of the collector.")

@@ -63,6 +63,8 @@ class NodeConfig:
     """A warning is logged if a batch takes longer than this to apply."""
     slow_request_ns: int = 300 * NS_PER_MS
     """A warning is logged if a request takes longer than this."""
+    times_calls: bool = False
+    """Whether the metrics include a histogram of each gRPC method's duration."""
     hurries: bool = False
     """Whether to skip most of the first election timeout once the other members are reachable."""
     auto_compaction: Callable[[], Policy] | None = None

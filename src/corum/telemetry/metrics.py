@@ -388,22 +388,30 @@ class Grpc:
     def __init__(self, methods: Sequence[tuple[str, str]], *, extensive: bool = False) -> None:
         """`methods`: (path, "unary" | "server_stream" | "client_stream" | "bidi").
 
-        `extensive` adds a histogram of each method (`--metrics extensive`): `observe` feeds it.
+        `extensive` adds a histogram of each method (`--metrics extensive`).
         """
         size = len(methods)
         self.started = [0] * size
         self.received = [0] * size
         self.sent = [0] * size
+        """`received` and `sent` count only the messages of streams. `lines` adds the others."""
         self.handled = [[0] * _CODES for _ in range(size)]
         """The number of finished calls, indexed by method and then by status code."""
         self.handling = [Histogram(_GRPC) for _ in range(size)] if extensive else []
         self._labels = [_grpc_labels(path, kind) for path, kind in methods]
+        self._kinds = [kind for _, kind in methods]
 
     def lines(self) -> Iterable[str]:
         """Yield these metrics in the text format, for `Registry.collect`."""
+        received, sent = self.received.copy(), self.sent.copy()
+        for method, kind in enumerate(self._kinds):
+            if kind in ("unary", "server_stream"):
+                received[method] = self.started[method]
+            if kind == "unary":  # as in etcd, an error also counts as a message
+                sent[method] = sum(self.handled[method])
         for name, counts, meaning in (
-            ("grpc_server_msg_received_total", self.received, "Messages received."),
-            ("grpc_server_msg_sent_total", self.sent, "Messages sent."),
+            ("grpc_server_msg_received_total", received, "Messages received."),
+            ("grpc_server_msg_sent_total", sent, "Messages sent."),
             ("grpc_server_started_total", self.started, "Calls started."),
         ):
             yield from header(name, "counter", meaning)

@@ -20,7 +20,7 @@ from corum.server.callers import CLIENT_VERSION, HAS_LEADER, Meta, Postponed
 from corum.server.outbox import Outbox
 from corum.server.policies import POLICIES, Policy
 from corum.server.services.interface import Services
-from corum.server.traffic.meter import Meter
+from corum.server.traffic.meter import Meter, MethodCounts
 from corum.telemetry.metrics import Metrics
 from corum.values import MIB, TransportEvent
 
@@ -60,7 +60,8 @@ class Calls:
         self._meter: Meter = services.meter
         self.audit = audit
         self.index = {path: n for n, (path, _) in enumerate(METHODS)}
-        self.grpc = metrics.serve_grpc(METHODS)
+        self.grpc = metrics.serve_grpc(METHODS, extensive=services.config.times_calls)
+        self._counts = [MethodCounts(self.grpc, method) for method in range(len(METHODS))]
         self.versions: dict[str | None, int] = {None: 0}
         """Unary calls by client version; None counts missing, invalid and excess versions."""
         self._policies: list[Policy] = [POLICIES[path] for path in self.index]
@@ -75,7 +76,7 @@ class Calls:
         """Dispatch events in order: unary calls directly, and others to the handler for their
         kind."""
         unary_kind, started, versions = _transport.UNARY, self.grpc.started, self.versions
-        handled = self.grpc.handled
+        counts = self._counts
         method: int
         for event in events:
             if event[0] == unary_kind:
@@ -86,7 +87,7 @@ class Calls:
                 except KeyError:
                     versions[self._version_of(meta[CLIENT_VERSION])] += 1
                 path = self._policies[method].method
-                self._meter.request(call, path, message, meta, handled[method])
+                self._meter.request(call, path, message, meta, counts[method])
                 self._unary(call, method, message, meta)
             else:
                 others[event[0]](event)
@@ -155,7 +156,7 @@ class Calls:
         self.grpc.started[method] += 1
         stream = _Stream(method, meta, self._stream_services[METHODS[method][0]])
         self._open[call] = stream
-        self._meter.open_stream(call, METHODS[method][0], meta, self.grpc.handled[method])
+        self._meter.open_stream(call, METHODS[method][0], meta, self._counts[method])
         self._admit_stream(call, stream)
 
     def _admit_stream(self, call: int, stream: _Stream) -> None:

@@ -23,6 +23,7 @@ from corum.server.traffic.request_keys import HEAD_BYTES, key_range
 from corum.server.traffic.request_log import RequestLog, RequestStats
 from corum.server.traffic.window import Table, Totals, Window
 from corum.telemetry.logger import Logger
+from corum.telemetry.metrics import Grpc
 from corum.values import JsonObject
 
 LARGE_BYTES: Final = 128 * 1024
@@ -77,6 +78,24 @@ class Sampler:
         return weight
 
 
+class MethodCounts:
+    """One method's part of the `grpc_server_*` metrics."""
+
+    def __init__(self, grpc: Grpc, method: int) -> None:
+        self._method = method
+        self._sent = grpc.sent
+        self._handled = grpc.handled[method]
+        self._handling = grpc.handling[method] if grpc.handling else None
+
+    def message_sent(self) -> None:
+        self._sent[self._method] += 1
+
+    def call_ended(self, code: int, took_ns: int) -> None:
+        self._handled[code] += 1
+        if self._handling is not None:
+            self._handling.observe_ns(took_ns)
+
+
 class _Call:
     def __init__(self, path: str, head: bytes, size_bytes: int, meta: Meta, start_ns: int) -> None:
         self.path = path
@@ -87,12 +106,12 @@ class _Call:
         self.start_ns = start_ns
         self.user = ""
         self.streamed_bytes = 0
-        self.handled: list[int] | None = None
-        """The gRPC method's number of ended calls, by status code."""
+        self.counts: MethodCounts | None = None
+        """None for a v2 request."""
 
-    def count(self, code: int) -> None:
-        if self.handled is not None:
-            self.handled[code] += 1
+    def count(self, code: int, took_ns: int) -> None:
+        if self.counts is not None:
+            self.counts.call_ended(code, took_ns)
 
     def method(self) -> str:
         return self.path.rpartition("/")[2]
@@ -133,13 +152,15 @@ class Meter:
         self._users: dict[str, str] = {}
         out.subscribe(self._answered)
 
-    def request(self, call: int, path: str, message: bytes, meta: Meta, handled: list[int]) -> None:
-        """Start tracking a gRPC request. Its end is counted in `handled`, by status code."""
+    def request(
+        self, call: int, path: str, message: bytes, meta: Meta, counts: MethodCounts
+    ) -> None:
+        """Start tracking a gRPC request."""
         if len(self._calls) < OPEN_MAX:
             size = len(message)
             head = message if size < LARGE_BYTES else message[:HEAD_BYTES]
             pending = self._calls[call] = _Call(path, head, size, meta, self._state.now_ns)
-            pending.handled = handled
+            pending.counts = counts
 
     def v2_request(
         self, call: int, verb: str, key: str, size_bytes: int, meta: Meta, user: str
@@ -158,10 +179,10 @@ class Meter:
             self._streams[call] = pending
             self.stream_message(call, pending.head)
 
-    def open_stream(self, call: int, path: str, meta: Meta, handled: list[int]) -> None:
+    def open_stream(self, call: int, path: str, meta: Meta, counts: MethodCounts) -> None:
         if len(self._streams) < OPEN_MAX:
-            stream = _Call(path, b"", 0, meta, 0)
-            stream.handled = handled
+            stream = _Call(path, b"", 0, meta, self._state.now_ns)
+            stream.counts = counts
             self._user(stream)  # the stream may outlive its token
             self._streams[call] = stream
 
@@ -182,7 +203,7 @@ class Meter:
         """End a request or a stream with a status and no message."""
         stream = self._streams.pop(call, None)
         if stream is not None:
-            stream.count(code)
+            stream.count(code, self._now_ns - stream.start_ns)
         self._finish(self._calls.pop(call, None), 0, outcome, code)
 
     def _advance(self, now_ns: int) -> None:
@@ -212,24 +233,27 @@ class Meter:
 
     def sent(self, call: int, message: bytes) -> None:
         """Count a message that a stream sends."""
+        stream = self._streams.get(call)
+        sender = self._calls.get(call) if stream is None else stream
+        if sender is None:
+            return
+        if sender.counts is not None:
+            sender.counts.message_sent()
         weight = self._messages.weight(len(message))
         if not weight:
             return
         size = weight * len(message)
-        if call in self._streams:
-            self._totals(self._streams[call], message).sent_bytes += size
-        elif call in self._calls:
-            pending = self._calls[call]
-            pending.streamed_bytes += size
-            self._totals(pending, pending.head).sent_bytes += size
+        if stream is None:
+            sender.streamed_bytes += size
+        self._totals(sender, sender.head if stream is None else message).sent_bytes += size
 
     def _finish(
         self, call: _Call | None, sent_bytes: int, outcome: str, code: int = GRPC_OK
     ) -> None:
         if call is None:
             return
-        call.count(code)
         took_ns = self._now_ns - call.start_ns
+        call.count(code, took_ns)
         size = call.size_bytes + sent_bytes
         if size + call.streamed_bytes >= EXPENSIVE_BYTES:
             self._log(self._expensive_log, call, sent_bytes, outcome)
