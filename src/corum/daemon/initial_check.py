@@ -2,6 +2,7 @@
 
 The member compares its hash with the others' before it serves or votes. It refuses to start if a
 hash differs at the same revision and compact revision. Unreachable and lagging members are ignored.
+The peer port opens after the check, so members that start together do not wait for each other.
 """
 
 from __future__ import annotations

@@ -99,7 +99,11 @@ class Runtime(LifeCycle[_transport.Transport]):
         # Query the other members before listening. Any member that accepts a connection has then
         # finished its own queries, so members that start together cannot deadlock.
         first = None if self._data is not None and self._data.has_wal() else self._first_list()
-        self._listen()
+        # The corruption check is such a query too. Peers must be refused, not left waiting.
+        checks_hashes = first is None and settings.initial_corrupt_check
+        if not checks_hashes:
+            self._listen_to_peers()
+        self._listen_to_clients()
         booted = self._boot(first)
         booted.members.learners_max = settings.max_learners
         self._make_node(self._node_config(), booted, pre_vote=settings.pre_vote)
@@ -111,6 +115,8 @@ class Runtime(LifeCycle[_transport.Transport]):
             from corum.daemon import initial_check
 
             initial_check.check(self.node, self._dial_tls, self._logger, settings.local_address)
+        if checks_hashes:
+            self._listen_to_peers()
         self._serve()
         self._descriptors = descriptors.Watch(self.transport, self._logger)
 
@@ -170,9 +176,8 @@ class Runtime(LifeCycle[_transport.Transport]):
             recovers_space=recovers,
         )
 
-    def _listen(self) -> None:
-        settings = self.settings
-        peer_tls, client_tls = settings.peer_tls, settings.client_tls
+    def _listen_to_peers(self) -> None:
+        settings, peer_tls = self.settings, self.settings.peer_tls
         peers = listen_all(
             self.transport,
             settings.listen_peer_urls,
@@ -181,6 +186,11 @@ class Runtime(LifeCycle[_transport.Transport]):
             streaming=("/raft/snapshot",),
             reuse_port=settings.reuse_port,
         )
+        self.peer_listeners = frozenset(listener.id for listener in peers)
+        self._cleanup += [listener.close for listener in peers]
+
+    def _listen_to_clients(self) -> None:
+        settings, client_tls = self.settings, self.settings.client_tls
         tls = client_tls and client_tls.server()
         listen = partial(listen_all, self.transport, reuse_port=settings.reuse_port)
         clients = listen(settings.listen_client_urls, tls, limited=True)
@@ -188,10 +198,9 @@ class Runtime(LifeCycle[_transport.Transport]):
         tls = client_tls and client_tls.server(ask_clients=settings.metrics_client_cert_auth)
         measuring = listen(settings.listen_metrics_urls, tls, grpc=False)
         extra += measuring
-        self.peer_listeners = frozenset(listener.id for listener in peers)
         self._metrics_listeners = frozenset(listener.id for listener in measuring)
         self.addresses = [listener.address for listener in clients]
-        self._cleanup += [listener.close for listener in peers + clients + extra]
+        self._cleanup += [listener.close for listener in clients + extra]
 
     def _data_dir(self) -> DataDir | None:
         settings = self.settings

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
 from corum.backend import schema
@@ -11,7 +13,7 @@ from support.build import put
 from support.clusters import Cluster, call
 from support.rpc import Client, Refused
 from support.servers import Program, Server
-from support.waiting import until
+from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -66,6 +68,23 @@ def test_a_damaged_member_does_not_start(cluster: Cluster, our_program: Program)
     others[0].stop()
     others[0].start()
     assert "initial corruption checking passed; no corruption" in others[0].log()
+
+
+def test_a_member_does_not_keep_others_waiting_during_its_initial_check(
+    cluster: Cluster, our_program: Program
+) -> None:
+    gate = "--feature-gates=InitialCorruptCheck=true"
+    checking, other = (cluster.add(our_program, name, gate) for name in ("a", "b"))
+    cluster.start(["a", "b"])
+    other.kill()
+    checking.stop()
+    with socket.create_server(("127.0.0.1", other.peer_port)) as silent:
+        silent.settimeout(WAIT_S)
+        checking.spawn()
+        with silent.accept()[0], socket.socket() as probe, pytest.raises(ConnectionRefusedError):
+            probe.connect(("127.0.0.1", checking.peer_port))
+    other.start()
+    checking.wait_ready()
 
 
 @pytest.mark.parametrize("how", ["--corrupt-check-time=300ms", "--compact-hash-check-time=300ms"])
