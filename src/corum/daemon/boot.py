@@ -143,17 +143,23 @@ def _check_log(data: DataDir, last: int, applied: int, *, is_alone: bool, sync: 
     """Refuse a log that ends before the backend's last entry, unless a leader can safely refill it.
 
     A sole voter would reuse the missing indexes for new writes, and skip those as already applied.
-    In a larger cluster, a short log means that synced entries were lost, because corum applies only
-    synced entries. The member could then vote for a candidate that lacks acknowledged writes. A
-    database from Go etcd is exempt, because Go etcd may apply an entry while writing it.
+    In a larger cluster, a member that has lost entries could vote for a candidate that lacks
+    acknowledged writes.
     """
-    if applied <= last:
-        return
     text = f"the log in {data.wal} ends at entry {last}, but the database holds entry {applied}"
-    if is_alone:
+    if is_alone and applied > last:
         raise WalBehindBackend(text)
-    if sync and applied > received_databases.taken_over_index(data):
+    if sync and has_lost_entries(data, last, applied):
         raise LogLost(text)
+
+
+def has_lost_entries(data: DataDir, last: int, applied: int) -> bool:
+    """Whether a log that ends at entry `last` has lost synced entries.
+
+    corum applies only synced entries, so the backend's index `applied` proves such a loss. A
+    database from Go etcd proves nothing, because Go etcd may apply an entry while writing it.
+    """
+    return applied > last and applied > received_databases.taken_over_index(data)
 
 
 def _open_newest(

@@ -16,12 +16,13 @@ from corum.backend.bbolt_format import BboltError
 from corum.backend.lmdb_read import check_rows
 from corum.cli.etcdutl.stopped import consistent_index, open_backend, read_log
 from corum.daemon import data_loss
-from corum.daemon.received_databases import taken_over_index, whole_of
+from corum.daemon.boot import has_lost_entries
+from corum.daemon.received_databases import whole_of
 from corum.membership.bootstrap import FIRST_TERM
 from corum.membership.members import Member
-from corum.pb import etcdserver
 from corum.values import value
 from corum.wal import DataDir, SnapshotFiles, SnapshotNotFound, WalCorrupt, WalFilesMissing
+from corum.wal.codec import decode_metadata
 from corum.wal.snapshot_files import sync_directory
 
 SET_ASIDE: Final = ".damaged-"
@@ -86,8 +87,8 @@ def _read(data: DataDir) -> Examined:
             return Examined("damaged", f"{data.wal} holds no log")
         return Examined("empty")
     log = read_log(data)
-    ids = etcdserver.Metadata.FromString(log.replay.metadata or b"")
-    if not ids.NodeID:
+    member, cluster = decode_metadata(log.replay.metadata or b"")
+    if not member:
         return Examined("damaged", f"the log in {data.wal} names no member")
     applied = _read_backend(data)
     first = log.snapshot.index if log.snapshot else 0
@@ -97,13 +98,13 @@ def _read(data: DataDir) -> Examined:
     entries = log.replay.entries
     is_blank = not first and (not entries or entries[-1].term <= FIRST_TERM)
     if lost := data_loss.recorded(data):
-        return Examined("damaged" if is_blank else "doubtful", lost, ids.NodeID)
+        return Examined("damaged" if is_blank else "doubtful", lost, member)
     last = entries[-1].index if entries else first
-    # Go etcd may apply an entry while writing it, so its database proves nothing.
-    if applied > last and not data.bbolt.exists() and applied > taken_over_index(data):
+    # A database of Go etcd that is not imported yet is exempt too.
+    if not data.bbolt.exists() and has_lost_entries(data, last, applied):
         reason = f"the log ends at entry {last}, but the database holds entry {applied}"
-        return Examined("doubtful", reason, ids.NodeID, _voters(data) == [ids.NodeID])
-    return Examined("good", member_id=ids.NodeID, cluster_id=ids.ClusterID, is_blank=is_blank)
+        return Examined("doubtful", reason, member, _voters(data) == [member])
+    return Examined("good", member_id=member, cluster_id=cluster, is_blank=is_blank)
 
 
 def _read_backend(data: DataDir) -> int:
