@@ -228,10 +228,11 @@ class Peer:
     def not_dialled(self, stream: InStream, why: str) -> None:
         """Handle a failure to open an incoming stream."""
         self.failed(self._stream_channels.pop(stream.kind, None))
-        lost = not any(one.attached for one in self.incoming)
+        if self._is_receiving():
+            return
         if why:
-            self._deactivate_without_streams(why)
-        if lost and NOBODY_LISTENS in why and len(self.peer_urls) == 1:
+            self._deactivate_unless_read(why)
+        if NOBODY_LISTENS in why and len(self.peer_urls) == 1:
             self._hub.gone(self.id)
 
     def refused(self, status: int, text: str) -> None:
@@ -240,15 +241,18 @@ class Peer:
             self._hub.we_were_removed()
         elif status != 404:
             self._hub.refused_by(self.id, text)
-            self._deactivate_without_streams(text)
+            if not self._is_receiving():
+                self._deactivate_unless_read(text)
 
-    def _deactivate_without_streams(self, why: str) -> None:
-        """Mark the member as inactive after a failed dial, unless a stream is open.
+    def _is_receiving(self) -> bool:
+        return any(one.attached for one in self.incoming)
+
+    def _deactivate_unless_read(self, why: str) -> None:
+        """Mark the member as inactive after a failed dial, unless it reads one of our streams.
 
         A member that is reached only by POSTs has no stream whose end would reveal its failure.
         """
-        is_read = self.app.attached or self.message.attached
-        if not is_read and not any(one.attached for one in self.incoming):
+        if not (self.app.attached or self.message.attached):
             self.deactivate(why)
 
     def _activate(self) -> None:
