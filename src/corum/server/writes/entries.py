@@ -19,7 +19,7 @@ from corum.raft import Entry
 from corum.server import v2
 from corum.server.v2_guard import V2_ENTRY
 from corum.server.writes import operations as op
-from corum.server.writes.compatibility import is_refused_by_proposer
+from corum.server.writes.compatibility import StableGrant, is_refused_by_proposer, is_stable_grant
 
 NO_REQUEST: Final = frozenset((op.OLD_ID, op.HEADER))
 """Fields of an InternalRaftRequest that identify the caller."""
@@ -57,9 +57,13 @@ def decode(entry: Entry) -> tuple[int, int, Any]:
             return request_id, op.V2_REQUEST, v2_request
         if field.number not in NO_REQUEST:
             number: int = field.number
-            if is_refused_by_proposer(number, message, entry.data):
+            request: Any = message
+            if number == op.TXN:
+                request = plan_of(message)
+            elif is_stable_grant(number, entry.data):
+                request = StableGrant(message)
+            elif is_refused_by_proposer(number, message, entry.data):
                 number = op.REFUSED_NAME
-            request = plan_of(message) if number == op.TXN else message
             return whole.header.ID or whole.ID, number, request
     raise UnknownRequest("it holds no request that this version knows")
 
