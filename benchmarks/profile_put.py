@@ -35,10 +35,10 @@ STAGES: tuple[tuple[str, str], ...] = (  # first match wins; paths below src/cor
     (r"backend/", "backend"),
     (r"mvcc/watch", "watch"),
     (r"mvcc/", "apply: mvcc"),
-    (r"server/writes/apply|server/writes/operations|lease", "apply"),
-    (r"server/(proposals|reads|gate|request_ids|headers)", "proposals and answers"),
+    (r"server/writes/(apply|committed)|lease", "apply"),
+    (r"server/(writes/|reads/|headers|outbox)", "proposals and answers"),
     (r"server/", "server"),
-    (r"member/", "runtime: poll, answers, hand-over"),
+    (r"daemon/", "runtime: poll, answers, hand-over"),
 )
 
 

@@ -71,7 +71,7 @@ MINE, OTHERS = b"a/1", b"x/1"
 number = itertools.count(1)
 
 
-class World:
+class SecuredMember:
     """A member with users, keys, leases and elections."""
 
     def __init__(self, server: servers.Server, secure: str, authority: Authority) -> None:
@@ -111,7 +111,7 @@ class World:
 
 
 Fields = dict[str, Any]
-Maker = Callable[[World, str | None, bool], Fields]
+Maker = Callable[[SecuredMember, str | None, bool], Fields]
 """Fields of a request; `mine`: it concerns nothing that is another user's."""
 
 
@@ -119,8 +119,8 @@ def key_of(mine: bool) -> bytes:
     return MINE if mine else OTHERS
 
 
-def lease(world: World, token: str | None, mine: bool) -> Fields:
-    return {"ID": world.grant(token) if mine else world.lease_with_a_key()}
+def lease(secured: SecuredMember, token: str | None, mine: bool) -> Fields:
+    return {"ID": secured.grant(token) if mine else secured.lease_with_a_key()}
 
 
 def new_name(mine: bool) -> bytes:
@@ -178,12 +178,12 @@ ASKED: dict[str, Maker] = {
 """Requests by method. Methods that are not listed are called with an empty request."""
 
 
-def name_of(world: World, token: str | None) -> str:
-    return "bare" if token == world.tokens["user without rights"] else "u"
+def name_of(secured: SecuredMember, token: str | None) -> str:
+    return "bare" if token == secured.tokens["user without rights"] else "u"
 
 
 @pytest.fixture(scope="module")
-def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredMember]:
     program = servers.ours()
     folder = tmp_path_factory.mktemp("access")
     authority = Authority(folder, "ca")
@@ -197,7 +197,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
     )  # fmt: skip
     try:
         server.start()
-        yield World(server, secure, authority)
+        yield SecuredMember(server, secure, authority)
     finally:
         server.kill()
 
@@ -228,11 +228,11 @@ def refused(text: str) -> str:
     return text if any(each in text for each in REFUSALS) else ""
 
 
-def by_json(world: World, route: str, fields: Fields, token: str | None) -> str:
+def by_json(secured: SecuredMember, route: str, fields: Fields, token: str | None) -> str:
     """The same through the gateway."""
     body = MessageToJson(methods()[gateway.PATHS[route]].request_class()(**fields))
     headers = {} if token is None else {"Authorization": token}
-    connection = http.client.HTTPConnection(world.server.endpoint, timeout=TIMEOUT_S)
+    connection = http.client.HTTPConnection(secured.server.endpoint, timeout=TIMEOUT_S)
     connection.request("POST", route, body, headers)
     answer = connection.getresponse()
     line = answer.readline().decode()  # streams go on
@@ -240,12 +240,14 @@ def by_json(world: World, route: str, fields: Fields, token: str | None) -> str:
     return refused(line)
 
 
-def check(world: World, path: str, caller: str, ask: Callable[[Fields, str | None], str]) -> None:
+def check(
+    secured: SecuredMember, path: str, caller: str, ask: Callable[[Fields, str | None], str]
+) -> None:
     """Compare both answers with the cell of the table."""
-    name, token = short(path), world.tokens[caller]
+    name, token = short(path), secured.tokens[caller]
     make = ASKED.get(name, lambda *_: {})
     says = ALLOWED[name][caller]
-    mine, others = (not ask(make(world, token, each), token) for each in (True, False))
+    mine, others = (not ask(make(secured, token, each), token) for each in (True, False))
     expected = {"yes": (True, True), "no": (False, False)}.get(says, (True, False))
     assert (mine, others) == expected, f"{name} as {caller}: the page says {says}"
 
@@ -254,26 +256,31 @@ ORDERED = sorted(methods(), key=lambda path: "AuthDisable" in path)
 
 
 @pytest.mark.parametrize("caller", CALLERS)
-def test_access_matches_the_table(world: World, caller: str) -> None:
+def test_access_matches_the_table(secured: SecuredMember, caller: str) -> None:
     """Through gRPC and through the JSON gateway."""
     for path in ORDERED:
         if caller == "root" and path.endswith("/AuthDisable"):
             continue  # see the last test
 
-        check(world, path, caller, lambda f, t, path=path: by_grpc(world.talk._channel, path, f, t))
+        check(
+            secured,
+            path,
+            caller,
+            lambda f, t, path=path: by_grpc(secured.talk._channel, path, f, t),
+        )
     for route, path in gateway.PATHS.items():
         if caller != "root" or not path.endswith("/AuthDisable"):
-            check(world, path, caller, lambda f, t, route=route: by_json(world, route, f, t))
+            check(secured, path, caller, lambda f, t, route=route: by_json(secured, route, f, t))
 
 
-def test_a_certificate_authenticates_the_user_that_it_names(world: World) -> None:
+def test_a_certificate_authenticates_the_user_that_it_names(secured: SecuredMember) -> None:
     """This applies with --client-cert-auth, unless the request has a token."""
     for path in ORDERED:
         check(
-            world,
+            secured,
             path,
             "user with a role",
-            lambda f, _, path=path: by_grpc(world.by_certificate, path, f, None),
+            lambda f, _, path=path: by_grpc(secured.by_certificate, path, f, None),
         )
 
 
@@ -303,15 +310,15 @@ def test_every_route_is_in_the_table() -> None:
     assert listed == routes_of("peer") - {"/raft"}
 
 
-def test_open_routes_are_open_to_everybody(world: World) -> None:
+def test_open_routes_are_open_to_everybody(secured: SecuredMember) -> None:
     """The v2 API and the gateway have tests of their own."""
     asked = 0
     for names, who in rows("HTTP routes"):
         if who != "every client":
             continue
         for route in ROUTE.findall(names):
-            for token in world.tokens.values():
-                connection = http.client.HTTPConnection(world.server.endpoint, timeout=TIMEOUT_S)
+            for token in secured.tokens.values():
+                connection = http.client.HTTPConnection(secured.server.endpoint, timeout=TIMEOUT_S)
                 connection.request("GET", route, headers={"Authorization": token or ""})
                 assert connection.getresponse().status in (200, 301, 302, 307, 308), route
                 connection.close()
@@ -319,9 +326,9 @@ def test_open_routes_are_open_to_everybody(world: World) -> None:
     assert asked > len(CALLERS)
 
 
-def test_root_turns_authentication_off(world: World) -> None:
+def test_root_turns_authentication_off(secured: SecuredMember) -> None:
     """This test is the last one, because every caller may do everything afterwards."""
     path = "/etcdserverpb.Auth/AuthDisable"
     assert ALLOWED[short(path)]["root"] == "yes"
-    assert not by_grpc(world.talk._channel, path, {}, world.root)
-    assert not by_grpc(world.talk._channel, "/etcdserverpb.KV/Put", {"key": OTHERS}, None)
+    assert not by_grpc(secured.talk._channel, path, {}, secured.root)
+    assert not by_grpc(secured.talk._channel, "/etcdserverpb.KV/Put", {"key": OTHERS}, None)

@@ -19,7 +19,7 @@ COUNT = 20
 CATCH_UP = 5
 
 
-class Keeper(MemoryLog):
+class RecordingLog(MemoryLog):
     """Notes what it is asked for, and what was on the disk then."""
 
     def __init__(self) -> None:
@@ -46,16 +46,16 @@ class Keeper(MemoryLog):
 
 
 @pytest.fixture
-def keeper() -> Keeper:
-    return Keeper()
+def log() -> RecordingLog:
+    return RecordingLog()
 
 
 @pytest.fixture
-def lone(keeper: Keeper) -> Lone:
+def lone(log: RecordingLog) -> Lone:
     lone = Lone(
-        log=keeper, snapshot_count=COUNT, snapshot_catchup_entries=CATCH_UP, batch_interval_ns=0
+        log=log, snapshot_count=COUNT, snapshot_catchup_entries=CATCH_UP, batch_interval_ns=0
     )
-    keeper.backend_index = lambda: lone.disk_index()
+    log.backend_index = lambda: lone.disk_index()
     return lone
 
 
@@ -64,36 +64,36 @@ def fill(lone: Lone, until: int) -> None:
         lone.propose(op.PUT, rpc.PutRequest(key=b"k"))
 
 
-def test_a_large_tree_is_saved_less_often(lone: Lone, keeper: Keeper) -> None:
+def test_a_large_tree_is_saved_less_often(lone: Lone, log: RecordingLog) -> None:
     """The number of entries between snapshots grows with the size of the last snapshot."""
     value = "x" * (FREE_BYTES + 10 * COUNT * BYTES_PER_ENTRY)
     v2store.apply(lone.node.v2.store, v2store.Request("PUT", "/1/big", value), 0)
     fill(lone, COUNT + 1)
-    assert len(keeper.saved) == 1
-    due = (len(keeper.saved[0].data) - FREE_BYTES) // BYTES_PER_ENTRY
+    assert len(log.saved) == 1
+    due = (len(log.saved[0].data) - FREE_BYTES) // BYTES_PER_ENTRY
     assert due >= 10 * COUNT
     fill(lone, COUNT + 1 + due)
-    assert len(keeper.saved) == 1
+    assert len(log.saved) == 1
     fill(lone, COUNT + 2 + due)
-    assert len(keeper.saved) == 2
+    assert len(log.saved) == 2
 
 
-def test_a_snapshot_is_taken_after_snapshot_count_entries(lone: Lone, keeper: Keeper) -> None:
+def test_a_snapshot_is_taken_after_snapshot_count_entries(lone: Lone, log: RecordingLog) -> None:
     """More than --snapshot-count of them since the last one."""
     fill(lone, COUNT)
-    assert keeper.told == []
+    assert log.told == []
     fill(lone, COUNT + 1)
-    assert [snapshot.index for snapshot in keeper.saved] == [COUNT + 1]
+    assert [snapshot.index for snapshot in log.saved] == [COUNT + 1]
     fill(lone, 2 * COUNT + 1)
-    assert len(keeper.saved) == 1
+    assert len(log.saved) == 1
     fill(lone, 2 * COUNT + 2)
-    assert [snapshot.index for snapshot in keeper.saved] == [COUNT + 1, 2 * COUNT + 2]
+    assert [snapshot.index for snapshot in log.saved] == [COUNT + 1, 2 * COUNT + 2]
 
 
 def test_large_entries_trigger_an_earlier_snapshot() -> None:
     """The number of entries between two snapshots, and after one, also depends on their size."""
     limits = Thresholds(log_bytes_max=20_000, catch_up_bytes_max=10_000)
-    lone = Lone(log=Keeper(), thresholds=limits)
+    lone = Lone(log=RecordingLog(), thresholds=limits)
     storage, request = lone.node.raft_storage, rpc.PutRequest(key=b"k", value=b"v" * 1_000)
     most = 0
     for _ in range(200):
@@ -105,45 +105,45 @@ def test_large_entries_trigger_an_earlier_snapshot() -> None:
 
 
 def test_a_snapshot_writes_the_backend_then_its_file_then_the_log_record(
-    lone: Lone, keeper: Keeper
+    lone: Lone, log: RecordingLog
 ) -> None:
     """After a crash between any two steps, the log still has all entries needed to recover."""
     fill(lone, COUNT + 1)
     index = COUNT + 1
-    assert keeper.told == [f"save {index} behind {index}", f"record {index}"]
+    assert log.told == [f"save {index} behind {index}", f"record {index}"]
 
 
-def test_entries_stay_until_the_record_is_durable(lone: Lone, keeper: Keeper) -> None:
+def test_entries_stay_until_the_record_is_durable(lone: Lone, log: RecordingLog) -> None:
     """Afterwards only the entries in the catch-up window stay."""
-    keeper.hold = True
+    log.hold = True
     storage = lone.node.raft_storage
     fill(lone, COUNT + 1)
     assert (storage.first_index(), storage.snapshot().index) == (1, 0)
     fill(lone, 3 * COUNT)  # one snapshot at a time
-    assert len(keeper.saved) == 1
-    keeper.held.pop()()
+    assert len(log.saved) == 1
+    log.held.pop()()
     assert storage.snapshot().index == COUNT + 1
     assert storage.first_index() == COUNT + 1 - CATCH_UP + 1
 
 
-def test_a_snapshot_that_cannot_be_saved_is_tried_again(lone: Lone, keeper: Keeper) -> None:
+def test_a_snapshot_that_cannot_be_saved_is_tried_again(lone: Lone, log: RecordingLog) -> None:
     """The retry comes after a second, and no entries are dropped meanwhile."""
-    keeper.error = OSError(28, "No space left on device")
+    log.error = OSError(28, "No space left on device")
     fill(lone, COUNT + 1)
     lone.turn(500)
     assert lone.lines.count("failed to save snapshot") == 1
-    assert not any(line.startswith("record") for line in keeper.told)
+    assert not any(line.startswith("record") for line in log.told)
     assert lone.node.raft_storage.first_index() == 1
-    keeper.error = None
+    log.error = None
     lone.turn(500)
-    assert [snapshot.index for snapshot in keeper.saved] == [COUNT + 1]
+    assert [snapshot.index for snapshot in log.saved] == [COUNT + 1]
 
 
-def test_a_snapshot_holds_the_voters_and_the_v2_store(lone: Lone, keeper: Keeper) -> None:
+def test_a_snapshot_holds_the_voters_and_the_v2_store(lone: Lone, log: RecordingLog) -> None:
     """A `.snap` file has the configuration and the JSON of the v2 store, which includes the
     members."""
     fill(lone, COUNT + 1)
-    (snapshot,) = keeper.saved
+    (snapshot,) = log.saved
     assert snapshot.conf_state.voters == (lone.node.members.local,)
     root = json.loads(snapshot.data)["Root"]
     assert set(root["Children"]) >= {"0", "1"}

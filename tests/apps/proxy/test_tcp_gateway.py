@@ -19,7 +19,7 @@ WAIT_S = 20
 SECOND = 1_000_000_000
 
 
-class World:
+class GatewayRig:
     """A gateway before listeners that a test answers itself."""
 
     def __init__(self, retry_ns: int = 3_600 * SECOND) -> None:
@@ -75,13 +75,13 @@ def read_all(sock: socket.socket) -> bytes:
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def rig() -> GatewayRig:
+    return GatewayRig()
 
 
-def test_a_half_closed_connection_still_receives(world: World) -> None:
-    member = world.member()
-    with world.running() as port, dial(port) as client:
+def test_a_half_closed_connection_still_receives(rig: GatewayRig) -> None:
+    member = rig.member()
+    with rig.running() as port, dial(port) as client:
         client.sendall(b"question")
         client.shutdown(socket.SHUT_WR)
         served, _ = member.accept()
@@ -91,10 +91,10 @@ def test_a_half_closed_connection_still_receives(world: World) -> None:
         assert read_all(client) == b"answer"
 
 
-def test_a_slow_reader_blocks_the_writer(world: World) -> None:
+def test_a_slow_reader_blocks_the_writer(rig: GatewayRig) -> None:
     """All data still arrives."""
-    member = world.member()
-    with world.running() as port, dial(port) as client:
+    member = rig.member()
+    with rig.running() as port, dial(port) as client:
         served, _ = member.accept()
         with served:
             served.setblocking(False)
@@ -112,31 +112,31 @@ def test_a_slow_reader_blocks_the_writer(world: World) -> None:
 
 
 def test_a_dead_member_is_skipped_until_it_recovers() -> None:
-    world = World(retry_ns=SECOND // 20)
-    dead, living = world.member(is_up=False), world.member()
-    with world.running() as port:
+    rig = GatewayRig(retry_ns=SECOND // 20)
+    dead, living = rig.member(is_up=False), rig.member()
+    with rig.running() as port:
         for _ in range(4):
             with dial(port) as client:
                 living.accept()[0].close()
                 assert client.recv(1) == b""
-        assert world.said.count("deactivated endpoint") == 1
+        assert rig.said.count("deactivated endpoint") == 1
         dead.listen()
-        world.wait_for("activated")
+        rig.wait_for("activated")
         dead.accept()[0].close()  # the gateway's own look
         with dial(port), dial(port):  # they take turns
             dead.accept()[0].close()
             living.accept()[0].close()
 
 
-def test_clients_are_disconnected_when_no_member_is_reachable(world: World) -> None:
-    world.member(is_up=False)
-    with world.running() as port, dial(port) as client:
+def test_clients_are_disconnected_when_no_member_is_reachable(rig: GatewayRig) -> None:
+    rig.member(is_up=False)
+    with rig.running() as port, dial(port) as client:
         assert client.recv(1) == b""
 
 
-def test_many_connections_at_once(world: World) -> None:
-    member = world.member()
-    with world.running() as port, contextlib.ExitStack() as stack:
+def test_many_connections_at_once(rig: GatewayRig) -> None:
+    member = rig.member()
+    with rig.running() as port, contextlib.ExitStack() as stack:
         clients = [stack.enter_context(dial(port)) for _ in range(100)]
         served = [stack.enter_context(member.accept()[0]) for _ in clients]
         for number, client in enumerate(clients):
@@ -149,9 +149,9 @@ def test_many_connections_at_once(world: World) -> None:
         ]
 
 
-def test_a_reset_reaches_the_other_end(world: World) -> None:
-    member = world.member()
-    with world.running() as port:
+def test_a_reset_reaches_the_other_end(rig: GatewayRig) -> None:
+    member = rig.member()
+    with rig.running() as port:
         client = dial(port)
         served, _ = member.accept()
         with served:
@@ -165,8 +165,8 @@ def test_a_connect_that_fails_at_once_deactivates_the_member(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(socket.socket, "connect_ex", lambda *_: errno.ENETUNREACH)
-    world = World()
-    world.member()
-    with world.running() as port, dial(port) as client:
-        world.wait_for("deactivated endpoint")
+    rig = GatewayRig()
+    rig.member()
+    with rig.running() as port, dial(port) as client:
+        rig.wait_for("deactivated endpoint")
         assert client.recv(1) == b""

@@ -27,7 +27,7 @@ RANGES = [(b"a", b""), (b"a", b"b"), (b"a", b"\0"), (b"b", b"")]
 FEED = 1
 
 
-class World:
+class SharingRig:
     """A store, its hub as etcd, and clients behind a `Sharing`."""
 
     def __init__(self) -> None:
@@ -109,113 +109,113 @@ class World:
 
 
 @pytest.fixture
-def world() -> World:
-    world = World()
+def rig() -> SharingRig:
+    rig = SharingRig()
     for call in (10, 11, 12):
-        world.open(call)
-    return world
+        rig.open(call)
+    return rig
 
 
-def test_watchers_of_one_range_share_one_upstream_watch(world: World) -> None:
+def test_watchers_of_one_range_share_one_upstream_watch(rig: SharingRig) -> None:
     for call in (10, 11, 12):
-        world.create(call, b"a", b"b")
-        world.create(call, b"a", b"b")
-    world.write((b"a", b"1"))
-    assert world.opened == 1
-    assert all(world.events(call, n) == [(2, b"a")] for call in (10, 11, 12) for n in (0, 1))
+        rig.create(call, b"a", b"b")
+        rig.create(call, b"a", b"b")
+    rig.write((b"a", b"1"))
+    assert rig.opened == 1
+    assert all(rig.events(call, n) == [(2, b"a")] for call in (10, 11, 12) for n in (0, 1))
 
 
-def test_equal_responses_share_one_object(world: World) -> None:
+def test_equal_responses_share_one_object(rig: SharingRig) -> None:
     """The transport then copies it once."""
     for call in (10, 11, 12):
-        world.create(call, b"a")
-    changes = world.store.transact((b"a", b"1"))
-    world.hear(world.hub.notify(world.store.revision, changes))
-    assert len({id(data) for _, data in world.sharing.responses}) == 1
+        rig.create(call, b"a")
+    changes = rig.store.transact((b"a", b"1"))
+    rig.hear(rig.hub.notify(rig.store.revision, changes))
+    assert len({id(data) for _, data in rig.sharing.responses}) == 1
 
 
-def test_a_watcher_from_the_past_has_its_own_upstream_until_it_catches_up(world: World) -> None:
-    world.create(10, b"a")
+def test_a_watcher_from_the_past_has_its_own_upstream_until_it_catches_up(rig: SharingRig) -> None:
+    rig.create(10, b"a")
     for n in range(3):
-        world.write((b"a", b"%d" % n))
-    world.create(11, b"a", start_revision=3)
-    assert world.events(11) == [(3, b"a"), (4, b"a")]
-    assert (world.opened, world.sharing.broadcasts_total) == (2, 1)
-    world.write((b"a", b"x"))
-    assert world.events(11) == [(3, b"a"), (4, b"a"), (5, b"a")]
+        rig.write((b"a", b"%d" % n))
+    rig.create(11, b"a", start_revision=3)
+    assert rig.events(11) == [(3, b"a"), (4, b"a")]
+    assert (rig.opened, rig.sharing.broadcasts_total) == (2, 1)
+    rig.write((b"a", b"x"))
+    assert rig.events(11) == [(3, b"a"), (4, b"a"), (5, b"a")]
 
 
-def test_a_future_watcher_gets_no_earlier_events(world: World) -> None:
-    world.create(10, b"a")
-    world.create(11, b"a", start_revision=4)
+def test_a_future_watcher_gets_no_earlier_events(rig: SharingRig) -> None:
+    rig.create(10, b"a")
+    rig.create(11, b"a", start_revision=4)
     for n in range(4):
-        world.write((b"a", b"%d" % n))
-    assert world.opened == 1
-    assert world.events(11) == [(4, b"a"), (5, b"a")]
+        rig.write((b"a", b"%d" % n))
+    assert rig.opened == 1
+    assert rig.events(11) == [(4, b"a"), (5, b"a")]
 
 
-def test_each_watcher_gets_whole_revisions_from_its_own_start(world: World) -> None:
+def test_each_watcher_gets_whole_revisions_from_its_own_start(rig: SharingRig) -> None:
     """Messages may hold several revisions; each watcher gets its own part."""
-    world.create(10, b"a", b"c")
-    world.is_slow = True
-    world.write((b"a", b"1"), (b"ab", b"1"))
-    world.create(11, b"a", b"c")
-    world.write((b"b", b"1"))
-    world.is_slow = False
-    world.hear([])
-    world.settle()
-    assert world.events(10) == [(2, b"a"), (2, b"ab"), (3, b"b")]
-    assert world.events(11) == [(3, b"b")]
+    rig.create(10, b"a", b"c")
+    rig.is_slow = True
+    rig.write((b"a", b"1"), (b"ab", b"1"))
+    rig.create(11, b"a", b"c")
+    rig.write((b"b", b"1"))
+    rig.is_slow = False
+    rig.hear([])
+    rig.settle()
+    assert rig.events(10) == [(2, b"a"), (2, b"ab"), (3, b"b")]
+    assert rig.events(11) == [(3, b"b")]
 
 
 def test_long_history_is_split_between_revisions(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    rig: SharingRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watch_sharing, "RESPONSE_BYTES", 60)
     for _ in range(6):
-        world.write((b"a", b"1"), (b"ab", b"1"), (b"b", b"1"))
-    world.create(10, b"a", b"c", start_revision=2)
-    responses = [{event.mod for event in each.events} for each in world.got[10] if each.events]
+        rig.write((b"a", b"1"), (b"ab", b"1"), (b"b", b"1"))
+    rig.create(10, b"a", b"c", start_revision=2)
+    responses = [{event.mod for event in each.events} for each in rig.got[10] if each.events]
     assert len(responses) > 1
     assert sum(map(len, responses)) == len(set().union(*responses)) == 6
 
 
-def test_a_slow_client_is_not_buffered_and_misses_nothing(world: World) -> None:
-    world.create(10, b"a")
-    world.create(11, b"a")
-    world.sharing.blocked(11)
+def test_a_slow_client_is_not_buffered_and_misses_nothing(rig: SharingRig) -> None:
+    rig.create(10, b"a")
+    rig.create(11, b"a")
+    rig.sharing.blocked(11)
     for n in range(5):
-        world.write((b"a", b"%d" % n))
-    assert world.events(11) == []
-    world.sharing.unblocked(11)
-    world.settle()
-    assert world.events(11) == world.events(10) == [(n, b"a") for n in range(2, 7)]
+        rig.write((b"a", b"%d" % n))
+    assert rig.events(11) == []
+    rig.sharing.unblocked(11)
+    rig.settle()
+    assert rig.events(11) == rig.events(10) == [(n, b"a") for n in range(2, 7)]
 
 
-def test_compaction_cancels_only_watchers_that_need_the_history(world: World) -> None:
+def test_compaction_cancels_only_watchers_that_need_the_history(rig: SharingRig) -> None:
     for n in range(5):
-        world.write((b"a", b"%d" % n))
-    world.store.compacted = 4
-    world.create(10, b"a", start_revision=2)
-    world.create(11, b"a", start_revision=5)
-    created, ended = world.got[10]
+        rig.write((b"a", b"%d" % n))
+    rig.store.compacted = 4
+    rig.create(10, b"a", start_revision=2)
+    rig.create(11, b"a", start_revision=5)
+    created, ended = rig.got[10]
     assert created.created
     assert (ended.canceled, ended.compact_revision) == (True, 4)
-    assert world.events(11) == [(5, b"a"), (6, b"a")]
+    assert rig.events(11) == [(5, b"a"), (6, b"a")]
 
 
-def test_refusals_match_etcd(world: World) -> None:
-    world.create(10, b"b", b"a")
-    world.create(10, b"a", start_revision=-1)
-    world.create(10, b"a", watch_id=5)
-    world.create(10, b"a", watch_id=5)
-    responses = [(each.watch_id, each.cancel_reason) for each in world.got[10]]
+def test_refusals_match_etcd(rig: SharingRig) -> None:
+    rig.create(10, b"b", b"a")
+    rig.create(10, b"a", start_revision=-1)
+    rig.create(10, b"a", watch_id=5)
+    rig.create(10, b"a", watch_id=5)
+    responses = [(each.watch_id, each.cancel_reason) for each in rig.got[10]]
     assert responses == [(-1, EMPTY_RANGE), (-1, COMPACTED), (5, ""), (-1, DUPLICATE_ID)]
 
 
-def test_requests_are_answered_in_their_order(world: World) -> None:
+def test_requests_are_answered_in_their_order(rig: SharingRig) -> None:
     """The upstream response to the second creation arrives first."""
-    sharing = world.sharing
+    sharing = rig.sharing
     wanted = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=b"a"))
     first, second = sharing.request(10, wanted), sharing.request(10, wanted)
     cancel = rpc.WatchRequest(cancel_request=rpc.WatchCancelRequest(watch_id=1))
@@ -224,16 +224,16 @@ def test_requests_are_answered_in_their_order(world: World) -> None:
     assert not sharing.responses
     sharing.checked(first, b"", 0, "etcdserver: permission denied")
     assert sharing.responses[0][1].startswith(header(1))
-    world.settle()
-    responses = [(each.watch_id, each.created, each.canceled) for each in world.got[10]]
+    rig.settle()
+    responses = [(each.watch_id, each.created, each.canceled) for each in rig.got[10]]
     assert responses == [(-1, True, True), (0, True, False)]
 
 
-def test_different_callers_never_share_a_watch(world: World) -> None:
+def test_different_callers_never_share_a_watch(rig: SharingRig) -> None:
     for call, token in ((20, "one"), (21, "other"), (22, "one"), (23, None)):
-        world.open(call, token)
-        world.create(call, b"a")
-    assert [each.spec.token for each in world.broadcasts.values()] == ["one", "other", None]
+        rig.open(call, token)
+        rig.create(call, b"a")
+    assert [each.spec.token for each in rig.broadcasts.values()] == ["one", "other", None]
 
 
 class Sharers(RuleBasedStateMachine):
@@ -241,16 +241,16 @@ class Sharers(RuleBasedStateMachine):
 
     @initialize()
     def begin(self) -> None:
-        self.world = World()
+        self.rig = SharingRig()
         self.expected: dict[tuple[int, int], tuple[bytes, bytes, int]] = {}
         self.counts = dict.fromkeys((10, 11, 12), 0)
         self.blocked: set[int] = set()
         for call in self.counts:
-            self.world.open(call)
+            self.rig.open(call)
 
     @rule(writes=st.lists(st.tuples(st.sampled_from(KEYS), st.none() | st.just(b"v")), max_size=3))
     def write(self, writes: list) -> None:
-        self.world.write(*writes)
+        self.rig.write(*writes)
 
     @rule(
         call=st.sampled_from((10, 11, 12)),
@@ -258,39 +258,39 @@ class Sharers(RuleBasedStateMachine):
         start=st.integers(0, 12),
     )
     def create(self, call: int, where: tuple[bytes, bytes], start: int) -> None:
-        begins = start or self.world.store.revision + 1
-        self.world.create(call, *where, start_revision=start)
+        begins = start or self.rig.store.revision + 1
+        self.rig.create(call, *where, start_revision=start)
         self.expected[call, self.counts[call]] = (*where, begins)
         self.counts[call] += 1
 
     @rule(call=st.sampled_from((10, 11, 12)), number=st.integers(0, 5))
     def cancel(self, call: int, number: int) -> None:
-        self.world.cancel(call, number)
+        self.rig.cancel(call, number)
         self.expected.pop((call, number), None)
 
     @rule(call=st.sampled_from((10, 11, 12)))
     def toggle(self, call: int) -> None:
         if call in self.blocked:
-            self.world.sharing.unblocked(call)
+            self.rig.sharing.unblocked(call)
         else:
-            self.world.sharing.blocked(call)
+            self.rig.sharing.blocked(call)
         self.blocked ^= {call}
-        self.world.settle()
+        self.rig.settle()
 
     @rule()
     def hurry(self) -> None:
-        self.world.is_slow = not self.world.is_slow
-        self.world.hear([])
-        self.world.settle()
+        self.rig.is_slow = not self.rig.is_slow
+        self.rig.hear([])
+        self.rig.settle()
 
     @invariant()
     def all_have_seen_theirs(self) -> None:
-        if not hasattr(self, "world"):
+        if not hasattr(self, "rig"):
             return
         for (call, number), (key, end, begins) in self.expected.items():
             due = [
                 (main, changed)
-                for main, changed, _ in self.world.store.history
+                for main, changed, _ in self.rig.store.history
                 if main >= begins
                 and (
                     changed == key
@@ -298,9 +298,9 @@ class Sharers(RuleBasedStateMachine):
                     else key <= changed and (end == b"\0" or changed < end)
                 )
             ]
-            got = self.world.events(call, number)
+            got = self.rig.events(call, number)
             assert got == due[: len(got)], f"{call}/{number} from {begins}"
-            if call not in self.blocked and not self.world.is_slow:
+            if call not in self.blocked and not self.rig.is_slow:
                 assert len(got) == len(due), f"{call}/{number} from {begins} misses some"
 
 
