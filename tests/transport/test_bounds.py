@@ -378,3 +378,16 @@ def test_a_compressed_stream_keeps_its_order(server: EchoServer, address: str) -
         with pytest.raises(grpc.RpcError) as ended:
             next(stream)
         assert ended.value.code() is grpc.StatusCode.NOT_FOUND
+
+
+def test_a_stream_resumes_when_its_connection_falls_below_the_limit(connect: Connect) -> None:
+    """The stream is below the low-water mark, and was paused only because of another one."""
+    server, wire = connect(high_water_bytes=MIB // 4, low_water_bytes=MIB // 4)
+    for stream in (1, 3):
+        wire.send(HEADERS, END_HEADERS, stream, request_block(b"/test.Echo/Chat"))
+    large, small = [opened[1] for opened in server.wait_for(_transport.STREAM_OPEN, 2)]
+    server.transport.send([(large, bytes(10 * MIB))])
+    wire.next(DATA)
+    assert server.transport.send([(small, bytes(MIB // 8))]) == [small]
+    wire.send(RST_STREAM, 0, 1, struct.pack(">I", CANCEL))
+    assert server.wait_for(_transport.WRITABLE) == [(_transport.WRITABLE, small)]
