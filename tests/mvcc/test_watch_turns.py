@@ -34,3 +34,19 @@ def test_a_client_with_many_unread_streams_is_paused() -> None:
     assert not hub.has_work
     hub.unblocked(0)
     assert len(dict(hub.sync_slice())) == 9
+
+
+def test_watchers_that_fell_behind_are_paused_at_four_times_as_many_unread_streams() -> None:
+    store = FakeStore()
+    hub = WatchHub(store, header, thresholds=Thresholds(notify_bytes=1, blocked_streams_max=2))
+    for stream in range(10):
+        hub.open(stream, 0, 1, "greedy")
+        hub.create(stream, b"k")
+    changes = store.transact((b"k", b"v"))
+    assert list(dict(hub.notify(store.revision, changes))) == [0]
+    for stream in range(8):
+        assert hub.has_work
+        hub.blocked(stream)
+    assert not hub.has_work
+    hub.close(0)
+    assert sorted(dict(hub.sync_slice())) == [8, 9]

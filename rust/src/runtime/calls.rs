@@ -27,6 +27,13 @@ pub struct Marks {
     pub max: usize,
 }
 
+impl Marks {
+    /// Whether the calls of one connection together hold too much.
+    pub fn is_congested(&self, connection: &Held) -> bool {
+        connection.bytes() > self.high.saturating_mul(CONNECTION_SHARES)
+    }
+}
+
 /// How full a call's queue is after a send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Level {
@@ -50,8 +57,7 @@ impl Flow {
     /// The marks that apply now. While the connection holds too much, each of its calls may queue
     /// only one message, so those that are read go on and the others stop growing.
     fn marks(&self, usual: Marks) -> Marks {
-        let held = lock(&self.connection).as_ref().map_or(0, Held::bytes);
-        match held > usual.high.saturating_mul(CONNECTION_SHARES) {
+        match lock(&self.connection).as_ref().is_some_and(|held| usual.is_congested(held)) {
             true => Marks { high: 0, low: 0, ..usual },
             false => usual,
         }
@@ -125,7 +131,7 @@ impl Flows {
     }
 
     pub fn sub(&self, call: u64, size: usize) -> bool {
-        size > 0 && self.with(call, |flow| flow.sub(size, self.marks)).unwrap_or(false)
+        self.with(call, |flow| flow.sub(size, self.marks)).unwrap_or(false)
     }
 
     /// Whether the call has no queued bytes.

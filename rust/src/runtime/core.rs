@@ -408,7 +408,7 @@ impl Core {
         }
     }
 
-    /// Record that outbound bytes have left a call's queue.
+    /// Record that outbound bytes have left a call's queue. With 0, only check its marks again.
     pub fn sent(&self, call: u64, size: usize) {
         if call != 0 && self.shared.flows.sub(call, size) {
             self.push(|_| Event::Writable { call });

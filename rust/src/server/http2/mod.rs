@@ -144,6 +144,8 @@ pub struct Server {
     draining: bool,
     /// The output holds nothing but acknowledgements of pings, and an answer will follow.
     acks_wait: bool,
+    /// Calls may have been paused because all streams together held too much.
+    was_congested: bool,
 }
 
 impl Server {
@@ -169,6 +171,7 @@ impl Server {
             open_at_resets: 0,
             draining,
             acks_wait: false,
+            was_congested: false,
         }
     }
 
@@ -599,18 +602,26 @@ impl Protocol for Server {
 
     fn pump(&mut self, ctx: &mut Ctx<'_>) {
         self.acks_wait = false;
+        let marks = ctx.core.rules.marks;
+        self.was_congested |= marks.is_congested(&self.h2.held);
         self.h2.pump(ctx.out);
         let mut moved = std::mem::take(&mut self.h2.moved);
         for (id, size) in moved.drain(..) {
             if let Some(stream) = self.h2.streams.get_mut(&id) {
                 ctx.core.sent(stream.app.call, size);
-                if stream.app.unread > 0 && stream.queued() <= ctx.core.rules.marks.low {
+                if stream.app.unread > 0 && stream.queued() <= marks.low {
                     let unread = std::mem::take(&mut stream.app.unread);
                     self.h2.release(id, unread, ctx.out);
                 }
             }
         }
         self.h2.moved = moved;
+        if self.was_congested && !marks.is_congested(&self.h2.held) {
+            self.was_congested = false;
+            for stream in self.h2.streams.values() {
+                ctx.core.sent(stream.app.call, 0);
+            }
+        }
     }
 
     fn deadline(&mut self, ctx: &mut Ctx<'_>, id: u32, call: u64) -> Next {
