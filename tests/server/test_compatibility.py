@@ -44,6 +44,7 @@ def proposed(headers, operation, request):
         (op.AUTH_USER_ADD, rpc.AuthUserAddRequest(name="ü" * 256)),
         (op.AUTH_USER_CHANGE_PASSWORD, rpc.AuthUserChangePasswordRequest(hashedPassword="AA\nAA")),
         (op.ALARM, rpc.AlarmRequest(action=9)),
+        (op.LEASE_GRANT, rpc.LeaseGrantRequest(ID=-1, TTL=60)),
     ],
 )
 def test_newer_entries_are_refused_until_every_member_can_apply_them(asked):

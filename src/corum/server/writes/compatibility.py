@@ -5,7 +5,8 @@ level 0. Level 1 applies these entries as Go etcd does, and level 0 may not:
 
 - a transaction that is nested too deeply for protobuf's decoder;
 - a new user or role with a name of more than `LEVEL_0_NAME_BYTES_MAX`;
-- a password hash that is not plain base64, and an alarm request with an unknown action.
+- a password hash that is not plain base64, and an alarm request with an unknown action;
+- a lease with a negative id.
 
 Level 2 sorts a role's permissions as Go etcd does, and lower levels sort them stably. Grants are
 too common to refuse during an upgrade, so each entry says which sort applies: see `StableGrant`.
@@ -139,6 +140,8 @@ def _needs_level_1(operation: int, message: bytes, request: Any) -> str:
         return "a password hash that is not plain base64"
     if operation == op.ALARM and not 0 <= request.action <= rpc.AlarmRequest.DEACTIVATE:
         return "an unknown alarm action"
+    if operation == op.LEASE_GRANT and request.ID < 0:
+        return "a negative lease id"
     if len(message) > _SHALLOW_BYTES_MAX:
         try:
             raft_internal.InternalRaftRequest.FromString(bytes_field(operation, message))
