@@ -119,8 +119,9 @@ class Simulation(Phases[Workload]):
         self.member.disk.free()
 
     def leases_left(self) -> bool:
-        """See `Phases`."""
-        return not self.member.is_up or bool(len(self.member.node.lessor))
+        """See `Phases`. A member that has just started may find more leases in its log."""
+        member = self.member
+        return not (member.is_up and member.node.state.published) or bool(len(member.node.lessor))
 
     def _settle(self) -> int:
         """Wait for leases and watchers, verify a restart, and return the last revision."""
