@@ -2,6 +2,7 @@
 
 from corum.server.upkeep.auto_compaction import HOUR_NS, REVISION_INTERVAL_NS, ByRevision, Periodic
 from corum.values import NS_PER_S
+from support.lone_node import Lone
 
 MINUTE_NS = 60 * NS_PER_S
 
@@ -54,3 +55,10 @@ def test_revision_mode_does_not_repeat_a_compaction() -> None:
     policy.paused()
     assert policy.due(5 * REVISION_INTERVAL_NS, 20) == 0  # it waits its five minutes again
     assert policy.due(6 * REVISION_INTERVAL_NS, 20) == 17
+
+
+def test_a_new_member_does_not_compact_before_its_retention_has_passed() -> None:
+    member = Lone(auto_compaction=lambda: Periodic(HOUR_NS))
+    for _ in range(10):
+        member.turn(500)
+    assert member.node.store.compacted == -1

@@ -147,3 +147,15 @@ def test_a_corrupt_cluster_applies_no_write(operation: int, request_of: Any) -> 
         action = rpc.AlarmRequest.DEACTIVATE
         member.propose(op.ALARM, rpc.AlarmRequest(action=action, memberID=whose, alarm=kind))
     assert member.propose(op.PUT, put()) in member.transport.replies
+
+
+def test_the_periodic_check_hashes_the_newest_revision_after_a_compaction_to_0() -> None:
+    """Earlier releases proposed one. HashKV(0) then gives its hash, as in etcd."""
+    member = Lone(corrupt_check_ns=10**9)
+    member.propose(op.COMPACTION, rpc.CompactionRequest(revision=0))
+    member.propose(op.PUT, rpc.PutRequest(key=b"k"))
+    hashed = member.metrics.mvcc.hash_rev_duration_seconds
+    for _ in range(4):
+        member.turn(500)
+    assert sum(hashed.counts) >= 2
+    assert not member.node.alarms.corrupt

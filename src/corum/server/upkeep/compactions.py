@@ -71,7 +71,7 @@ class Compactions:
             policy.paused()
             return
         revision = policy.due(now_ns, store.revision)
-        if revision > store.compacted:
+        if revision > max(store.compacted, 0):
             self._logger("info", "starting auto compaction", revision=revision)
             request = rpc.CompactionRequest(revision=revision)
             self._proposals.add_own(COMPACTION, request.SerializeToString(), request)

@@ -222,13 +222,13 @@ class Corruption:
     # ---- check at the current revision
 
     def _check_now(self) -> None:
-        self._hash(0, lambda mine: self._ask(mine.hash_revision, lambda p: self._confirm(mine, p)))
+        self._hash(lambda mine: self._ask(mine.hash_revision, lambda p: self._confirm(mine, p)))
 
     def _confirm(self, mine: HashKv, peers: dict[int, PeerHash | None]) -> None:
         """Hash again after a read index, so that the second hash covers all committed entries."""
 
         def confirmed() -> None:
-            self._hash(0, lambda after: self._compare(mine, after, peers))
+            self._hash(lambda after: self._compare(mine, after, peers))
 
         try:
             self._reads.confirm(confirmed, self._failed)
@@ -273,7 +273,9 @@ class Corruption:
 
     # ---- steps
 
-    def _hash(self, revision: int, then: Callable[[HashKv], None]) -> None:
+    def _hash(self, then: Callable[[HashKv], None]) -> None:
+        """Hash the keys at the newest revision."""
+
         def done(result: object) -> None:
             if isinstance(result, HashKv):
                 then(result)
@@ -281,7 +283,7 @@ class Corruption:
                 self._failed(result)
 
         try:
-            self._hashing.up_to(revision, done)
+            self._hashing.afresh(0, done)
         except errors.EtcdError as error:
             done(error)
 

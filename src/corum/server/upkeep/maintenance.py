@@ -118,8 +118,11 @@ class Hashing:
     def up_to(self, revision: int, done: Callable[[Any], None]) -> None:
         """Hash the keys up to a revision (0: the newest one). A compacted revision gives the
         compaction's own hash. Raises COMPACTED, FUTURE_REV, TOO_MANY_REQUESTS."""
-        if self._compaction_hashes.when_hashed(revision, done):
-            return
+        if not self._compaction_hashes.when_hashed(revision, done):
+            self.afresh(revision, done)
+
+    def afresh(self, revision: int, done: Callable[[Any], None]) -> None:
+        """Like `up_to`, but ignores the hashes of compactions, even of one to revision 0."""
         self._check_capacity()
         run = self._store.hash_kv(revision).run
         self._start(run, done, self._revision_durations)
