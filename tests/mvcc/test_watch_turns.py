@@ -36,17 +36,20 @@ def test_a_client_with_many_unread_streams_is_paused() -> None:
     assert len(dict(hub.sync_slice())) == 9
 
 
-def test_watchers_that_fell_behind_are_paused_at_four_times_as_many_unread_streams() -> None:
+def test_streams_with_the_same_watch_share_a_response_when_they_catch_up() -> None:
+    responses = [response for stream, response in flooded_hub().sync_slice() if stream != OTHER]
+    assert len(responses) == 10
+    assert len(set(map(id, responses))) == 1
+
+
+def test_a_watcher_that_fell_behind_catches_up_beside_any_number_of_unread_streams() -> None:
     store = FakeStore()
     hub = WatchHub(store, header, thresholds=Thresholds(notify_bytes=1, blocked_streams_max=2))
-    for stream in range(10):
+    for stream in range(200):
         hub.open(stream, 0, 1, "greedy")
         hub.create(stream, b"k")
     changes = store.transact((b"k", b"v"))
-    assert list(dict(hub.notify(store.revision, changes))) == [0]
-    for stream in range(8):
-        assert hub.has_work
+    hub.notify(store.revision, changes)
+    for stream in range(199):
         hub.blocked(stream)
-    assert not hub.has_work
-    hub.close(0)
-    assert sorted(dict(hub.sync_slice())) == [8, 9]
+    assert list(dict(hub.sync_slice())) == [199]

@@ -574,7 +574,7 @@ class WatchHub:
         ranged = [(watcher, scratch.group(watcher.key, watcher.end)) for watcher in chosen]
         matched = scratch.match(changes)
         batch = self._batch(changes, self.revision)
-        encoded: dict[tuple[Group, int, int], list[wire.Body]] = {}
+        encoded: dict[tuple[Group, int, int, int], Output] = {}  # equal watchers share the bytes
         sent: dict[Stream, int] = {}
         total = 0
         for watcher, group in ranged:
@@ -589,13 +589,14 @@ class WatchHub:
                     continue
                 start = bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
                 form = watcher.bits & wire.FORM
-                bodies = encoded.get((group, start, form))
-                if bodies is None:
+                responses = encoded.get((group, start, form, watcher.id))
+                if responses is None:
+                    responses = encoded[group, start, form, watcher.id] = []
                     bodies = batch.bodies(hits[start:] if start else hits, form)
-                    encoded[group, start, form] = bodies
-                if bodies:
-                    self._deliver([watcher], batch.head, bodies, out)
-                    size = wire.size_of(bodies)
+                    self._deliver([watcher], batch.head, bodies, responses)
+                if responses:
+                    out += [(stream.id, response) for _, response in responses]
+                    size = sum(len(response) for _, response in responses)
                     sent[stream] = sent.get(stream, 0) + size
                     total += size
                     watcher.quiet = False

@@ -4,22 +4,19 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from corum.mvcc.watch_streams import UNSYNCED, RevisionQueue, Watcher
 
 Lane: TypeAlias = tuple[object, bool]
 """(client, was_synced): watchers that fell behind queue apart from those starting in the past."""
 
-SYNCED_FACTOR: Final = 4
-
 
 class CatchUpTurns:
     """The UNSYNCED watchers, in one queue for each lane.
 
     While a client has `blocked_max` blocked streams, its watchers that start in the past are
-    paused, because each further stream would fill another send buffer. Watchers that fell behind
-    are paused only at `SYNCED_FACTOR` times as many, since a compaction can then cancel them.
+    paused, because each further stream would fill another send buffer.
     """
 
     def __init__(self, blocked_max: int) -> None:
@@ -66,14 +63,12 @@ class CatchUpTurns:
         count = self._blocked.pop(client, 0) + change
         if count:
             self._blocked[client] = count
-        for was_synced in (False, True):
-            if (client, was_synced) in self._queues:
-                self._schedule((client, was_synced))
+        if (client, False) in self._queues:
+            self._schedule((client, False))
 
     def _schedule(self, lane: Lane) -> None:
         client, was_synced = lane
-        limit = self._blocked_max * SYNCED_FACTOR if was_synced else self._blocked_max
-        if self._blocked.get(client, 0) < limit:
+        if was_synced or self._blocked.get(client, 0) < self._blocked_max:
             self._order[lane] = self._queues[lane]
         else:
             self._order.pop(lane, None)
