@@ -64,6 +64,7 @@ class GatewayRig:
             for member in self.members:
                 member.close()
         assert not thread.is_alive()
+        gateway.stop()  # as if `run` had ended between the two steps of the first call
 
 
 def dial(port: int) -> socket.socket:

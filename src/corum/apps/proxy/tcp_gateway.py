@@ -17,6 +17,7 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from ipaddress import ip_address
 from typing import Final
 
@@ -348,7 +349,8 @@ class TcpGateway:
     def stop(self) -> None:
         """Close all connections and end `run`; safe from any thread."""
         self._is_stopped = True
-        self._wakeup_writer.send(b"\0")
+        with suppress(OSError):  # `run` may have seen the flag and closed the socket already
+            self._wakeup_writer.send(b"\0")
 
     def _close(self) -> None:
         for dial in self._dials:
