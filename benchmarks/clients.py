@@ -35,8 +35,7 @@ HERE = Path(__file__).resolve().parent
 PAGE = ROOT / "docs" / "benchmarks.md"
 NOTES = (
     "etcd3's generated code needs protobuf 3, which has no C code for Python 3.11.",
-    "With Python 3.10, where it has (`--etcd3-python`), etcd3's CPU per operation in a short run "
-    "was 3.7 to 4.6 times ours for puts, 1.7 times for ranges and 1.3 times for events.",
+    "It is therefore slower here than with Python 3.10, which `--etcd3-python` selects.",
 )
 PAIRS = (("corum", "etcd3"), ("corum-async", "aetcd"))
 TITLES = {"corum": "corum.Client", "corum-async": "corum.AsyncClient"}
