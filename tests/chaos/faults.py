@@ -77,6 +77,8 @@ def silent_links(cluster: Cluster, rng: Random) -> Iterator[None]:
     pairs = list(rng.choice((product(faulty, healthy), product(healthy, faulty), both)))
     cluster.note("  silent: " + " ".join(f"{a.name}>{b.name}" for a, b in pairs))
     cluster.set_links(pairs, cut=True)
+    if pairs == both:  # if a faulty member leads, `other` cannot reach its leader
+        cluster.faulty = [*faulty, other]
     yield
     cluster.set_links()
 

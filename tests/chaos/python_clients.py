@@ -123,12 +123,12 @@ class PythonClients:
             while not self._stop.is_set():
                 try:
                     events = watch.receive(PAUSE_S)
-                except TimeoutError:
-                    continue
                 except Compacted:
                     raise
                 except ClientError as error:
                     raise AssertionError("the watch did not resume") from error
+                except TimeoutError:
+                    continue
                 for event in events:
                     assert version in (0, event.kv.version - 1), f"{event} follows {version}"
                     assert self._may_repeat or event.value not in values, f"{event} repeats a write"

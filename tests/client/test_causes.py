@@ -11,6 +11,8 @@ from corum._transport import ServerTls, Transport
 from corum.client.causes import Causes, explained
 from corum.client.errors import DeadlineExceeded, Unavailable, Unreachable
 from support.certificates import Authority
+from support.servers import free_port
+from support.waiting import WAIT_S
 
 DIAL = 'connection error: desc = "transport: Error while dialing: '
 NOBODY = "127.0.0.1:1"
@@ -80,6 +82,19 @@ def test_a_watch_on_an_unreachable_cluster_reports_the_cause() -> None:
             pass
         with pytest.raises(TimeoutError, match=r"0.01 s for a change of k \(127.0.0.1:1: conn"):
             client.watch("k").receive(0.01)
+
+
+def test_a_watch_whose_first_login_times_out_can_be_read_later() -> None:
+    url = f"http://127.0.0.1:{free_port()}"
+    with Client(url, user="root", password="pw", timeout_s=1) as client:
+        with pytest.raises(DeadlineExceeded, match="connection refused"), client.watch("k"):
+            pass
+        watch = client.watch("k", revision=1)
+        with pytest.raises(DeadlineExceeded, match="connection refused"):
+            next(watch)
+        with corum.Member(client_url=url):
+            client.put("k", "v", timeout_s=WAIT_S)
+            assert watch.receive(WAIT_S)[0].value == b"v"
 
 
 def test_a_missing_file_is_reported_at_once(tmp_path: Path) -> None:

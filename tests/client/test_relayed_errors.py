@@ -1,7 +1,8 @@
-"""A gRPC proxy passes on its own connection errors, also for writes that it has forwarded."""
+"""A gRPC proxy passes on its own errors, also for calls that it has forwarded."""
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import grpc
@@ -10,11 +11,25 @@ import pytest
 import corum
 from apps.proxy.processes import Proxy
 from corum.client.errors import Unavailable
+from corum.pb import rpc
 from support.servers import Program, free_port
 from support.waiting import WAIT_S, run
 
 BROKEN = 'connection error: desc = "keepalive ping failed to receive ACK within timeout"'
 NOT_DIALED = 'connection error: desc = "transport: Error while dialing: connection refused"'
+
+
+@contextmanager
+def serving(service: str, **methods: grpc.RpcMethodHandler) -> Iterator[str]:
+    with ThreadPoolExecutor(1) as pool:
+        handler = grpc.method_handlers_generic_handler(f"etcdserverpb.{service}", methods)
+        server = grpc.server(pool, [handler])
+        port = server.add_insecure_port(f"127.0.0.1:{free_port()}")
+        server.start()
+        try:
+            yield f"127.0.0.1:{port}"
+        finally:
+            server.stop(0).wait()
 
 
 @pytest.fixture
@@ -27,15 +42,8 @@ def endpoint(failure: str) -> Iterator[str]:
             context.abort(grpc.StatusCode.UNAVAILABLE, failures.pop())
         return b""
 
-    methods = {"Put": grpc.unary_unary_rpc_method_handler(put)}
-    with ThreadPoolExecutor(1) as pool:
-        server = grpc.server(
-            pool, [grpc.method_handlers_generic_handler("etcdserverpb.KV", methods)]
-        )
-        port = server.add_insecure_port(f"127.0.0.1:{free_port()}")
-        server.start()
-        yield f"127.0.0.1:{port}"
-        server.stop(0).wait()
+    with serving("KV", Put=grpc.unary_unary_rpc_method_handler(put)) as address:
+        yield address
 
 
 @pytest.mark.parametrize("failure", [BROKEN])
@@ -74,3 +82,19 @@ def test_a_chained_corum_proxy_does_not_repeat_a_forwarded_write(
 def test_a_write_is_repeated_if_the_proxy_could_not_dial(endpoint: str) -> None:
     with corum.Client(endpoint, timeout_s=WAIT_S) as client:
         client.put("k")
+
+
+def test_a_watch_resumes_after_a_proxy_has_limited_the_time_of_its_stream() -> None:
+    def watch(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
+        revision = rpc.WatchRequest.FromString(next(requests)).create_request.start_revision
+        yield rpc.WatchResponse(created=True, header={"revision": 9}).SerializeToString()
+        event = {"kv": {"key": b"k", "mod_revision": revision}}
+        yield rpc.WatchResponse(events=[event]).SerializeToString()
+        context.abort(grpc.StatusCode.DEADLINE_EXCEEDED, "stream timeout")
+
+    with (
+        serving("Watch", Watch=grpc.stream_stream_rpc_method_handler(watch)) as address,
+        corum.Client(address, timeout_s=WAIT_S) as client,
+        client.watch("k", revision=5) as events,
+    ):
+        assert [events.receive(WAIT_S)[0].kv.mod_revision for _ in range(2)] == [5, 6]

@@ -120,12 +120,15 @@ class Watching:
     async def open(self, timeout_s: float | None = None) -> None:
         """Wait until the server creates the watch. A rejection is raised by `receive`.
 
-        Raises TimeoutError when that takes more than `timeout_s`.
+        Raises TimeoutError when that takes more than `timeout_s`, and DeadlineExceeded if the first
+        login gets no answer. The watch stays usable after both.
         """
         end_ns = _end_ns(timeout_s)
         while not (self.closed or self.state.created or self._first):
             try:
                 self._first = await self._step(end_ns)
+            except DeadlineExceeded:
+                raise
             except ClientError as failure:
                 self._failure = failure
                 return

@@ -356,7 +356,7 @@ class Session:
         decision = self._decide(error, repeatable=True, renewable=renewable)
         if decision == retry.NEW_TOKEN:
             self.expire(stream.token)
-        elif decision == retry.FAIL:
+        elif decision == retry.FAIL and error.code != DEADLINE_EXCEEDED:  # a proxy's time limit
             return from_status(error.code, error.text)
         try:
             # Load balancers end idle streams, so only a failed reconnection is worth reporting.

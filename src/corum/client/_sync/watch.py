@@ -114,6 +114,8 @@ class Watch:
         """Wait until the server creates or rejects the watch. Raises DeadlineExceeded."""
         try:
             self._watching.open(timeout_s)
+        except ClientError:
+            raise
         except TimeoutError:
             why = self._session.why()
             raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=why) from None
