@@ -11,10 +11,12 @@ from corum import errors
 from corum.auth import NOBODY, READ, WRITE, AuthStore, Identity, Permission
 from corum.backend.memory_backend import MemoryBackend
 from corum.lease import Lessor
+from corum.mvcc.requests import plan_of
 from corum.pb import raft_internal, rpc
+from corum.raft import Entry
 from corum.server.auth.authorizer import Authorizer, mark, own_mark
 from corum.server.callers import Meta
-from corum.server.writes import operations as op
+from corum.server.writes.entries import decode
 from corum.values import LeaseId
 from support.talk import delete, get, nested, put
 
@@ -64,6 +66,14 @@ class Users:
             whole.header.auth_revision = self.store.revision if revision is None else revision
         return whole.SerializeToString()
 
+    def ask(self, question: str, caller: Any, request: Any) -> bytes:
+        decoded = plan_of(request) if question == "txn" else request
+        return getattr(self.authorizer, question)(caller, decoded)
+
+    def apply(self, data: bytes) -> None:
+        _, operation, request = decode(Entry(data=data))
+        self.authorizer.check_committed(operation, data, request)
+
 
 @pytest.fixture
 def users() -> Users:
@@ -98,7 +108,6 @@ MAY_NOT = [
     ("txn", rpc.TxnRequest(failure=[put(b"x")])),
     ("txn", rpc.TxnRequest(compare=[rpc.Compare(key=b"t")])),
 ]
-OPERATIONS = {"put": op.PUT, "delete": op.DELETE_RANGE, "txn": op.TXN}
 FIELDS = {"put": "put", "delete": "delete_range", "txn": "txn"}
 
 
@@ -107,11 +116,11 @@ def test_permitted_requests_pass_admission_and_apply(
     users: Users, question: str, request_: Any
 ) -> None:
     """A user's requests within their ranges carry their name, and pass again at apply."""
-    marked = getattr(users.authorizer, question)(meta("u"), request_)
+    marked = users.ask(question, meta("u"), request_)
     header = raft_internal.RequestHeader.FromString(marked)
     assert (header.username, header.auth_revision) == ("u", users.store.revision)
     entry = users.entry(FIELDS[question], request_, "u")
-    users.authorizer.check_committed(OPERATIONS[question], entry)
+    users.apply(entry)
 
 
 @pytest.mark.parametrize(("question", "request_"), MAY_NOT)
@@ -120,10 +129,10 @@ def test_forbidden_requests_are_denied_at_admission_and_apply(
 ) -> None:
     """The check at apply catches requests that another member admitted."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        getattr(users.authorizer, question)(meta("u"), request_)
+        users.ask(question, meta("u"), request_)
     entry = users.entry(FIELDS[question], request_, "u")
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        users.authorizer.check_committed(OPERATIONS[question], entry)
+        users.apply(entry)
 
 
 @pytest.mark.parametrize(("question", "request_"), [*MAY[:-1], *MAY_NOT])
@@ -131,40 +140,40 @@ def test_root_has_all_permissions_and_anonymous_callers_none(
     users: Users, question: str, request_: Any
 ) -> None:
     """Role root needs no permissions; a call without token has none."""
-    getattr(users.authorizer, question)(meta("root"), request_)
+    users.ask(question, meta("root"), request_)
     with pytest.raises(errors.USER_EMPTY):
-        getattr(users.authorizer, question)(meta(None), request_)
+        users.ask(question, meta(None), request_)
 
 
 def test_an_entry_with_an_old_auth_revision_is_refused(users: Users) -> None:
     request = rpc.PutRequest(key=b"s")
     entry = users.entry("put", request, "u", users.store.revision - 1)
     with pytest.raises(errors.AUTH_OLD_REVISION):
-        users.authorizer.check_committed(op.PUT, entry)
+        users.apply(entry)
 
 
 def test_an_entry_without_a_user_is_anonymous(users: Users) -> None:
     """An entry that was proposed before authentication was on, and is applied afterwards, is
     refused."""
     with pytest.raises(errors.USER_EMPTY):
-        users.authorizer.check_committed(op.PUT, users.entry("put", rpc.PutRequest(key=b"s"), None))
+        users.apply(users.entry("put", rpc.PutRequest(key=b"s"), None))
 
 
 @pytest.mark.parametrize(
-    ("operation", "field", "request_"),
+    ("field", "request_"),
     [
-        (op.COMPACTION, "compaction", rpc.CompactionRequest(revision=1)),
-        (op.LEASE_GRANT, "lease_grant", rpc.LeaseGrantRequest(ID=1, TTL=1)),
-        (op.ALARM, "alarm", rpc.AlarmRequest()),
-        (op.AUTH_STATUS, "auth_status", rpc.AuthStatusRequest()),
-        (op.LEASE_REVOKE, "lease_revoke", rpc.LeaseRevokeRequest(ID=99)),
+        ("compaction", rpc.CompactionRequest(revision=1)),
+        ("lease_grant", rpc.LeaseGrantRequest(ID=1, TTL=1)),
+        ("alarm", rpc.AlarmRequest()),
+        ("auth_status", rpc.AuthStatusRequest()),
+        ("lease_revoke", rpc.LeaseRevokeRequest(ID=99)),
     ],
 )
 def test_apply_checks_no_more_permissions_than_etcd(
-    users: Users, operation: int, field: str, request_: Any
+    users: Users, field: str, request_: Any
 ) -> None:
     """Go members apply these without a check, so a member that refused them would diverge."""
-    users.authorizer.check_committed(operation, users.entry(field, request_, None))
+    users.apply(users.entry(field, request_, None))
 
 
 def test_revoking_a_lease_needs_write_permission_on_every_key(users: Users) -> None:
@@ -174,8 +183,8 @@ def test_revoking_a_lease_needs_write_permission_on_every_key(users: Users) -> N
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
         users.authorizer.lease(meta("u"), YOURS)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        users.authorizer.check_committed(op.LEASE_REVOKE, users.entry("lease_revoke", revoke, "u"))
-    users.authorizer.check_committed(op.LEASE_REVOKE, users.entry("lease_revoke", revoke, "root"))
+        users.apply(users.entry("lease_revoke", revoke, "u"))
+    users.apply(users.entry("lease_revoke", revoke, "root"))
     header = raft_internal.RequestHeader.FromString(own_mark(users.store))
     assert header.username == "root"
 
@@ -183,13 +192,13 @@ def test_revoking_a_lease_needs_write_permission_on_every_key(users: Users) -> N
 def test_only_the_owner_or_root_revokes_an_empty_lease(users: Users) -> None:
     """The owner is the user who granted it. As in etcd, apply does not check this."""
     grant, revoke = rpc.LeaseGrantRequest(ID=9, TTL=60), rpc.LeaseRevokeRequest(ID=9)
-    users.authorizer.check_committed(op.LEASE_GRANT, users.entry("lease_grant", grant, "u"))
+    users.apply(users.entry("lease_grant", grant, "u"))
     users.lessor.grant(LeaseId(9), 60, 0)
-    users.authorizer.check_committed(op.LEASE_GRANT, users.entry("lease_grant", grant, "thief"))
+    users.apply(users.entry("lease_grant", grant, "thief"))
     users.store.user_add("thief", b"", no_password=True)
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
         users.authorizer.lease(meta("thief"), 9)
-    users.authorizer.check_committed(op.LEASE_REVOKE, users.entry("lease_revoke", revoke, "thief"))
+    users.apply(users.entry("lease_revoke", revoke, "thief"))
     users.authorizer.lease(meta("u"), 9)
     users.authorizer.lease(meta("root"), 9)
     users.authorizer.forget_owners()
@@ -199,9 +208,7 @@ def test_only_the_owner_or_root_revokes_an_empty_lease(users: Users) -> None:
 def test_an_expiry_is_not_stopped_by_changed_permissions(users: Users) -> None:
     """As in etcd, an admin's auth revision may be outdated in a lease request."""
     revoke = rpc.LeaseRevokeRequest(ID=YOURS)
-    users.authorizer.check_committed(
-        op.LEASE_REVOKE, users.entry("lease_revoke", revoke, "root", 1)
-    )
+    users.apply(users.entry("lease_revoke", revoke, "root", 1))
 
 
 def test_listing_leases_needs_read_permission_on_their_keys(users: Users) -> None:
@@ -219,29 +226,29 @@ def test_listing_leases_needs_read_permission_on_their_keys(users: Users) -> Non
 
 
 @pytest.mark.parametrize(
-    ("operation", "field", "request_", "who"),
+    ("field", "request_", "who"),
     [
-        (op.AUTH_USER_ADD, "auth_user_add", rpc.AuthUserAddRequest(name="x"), "u"),
-        (op.AUTH_ENABLE, "auth_enable", rpc.AuthEnableRequest(), "u"),
-        (op.AUTH_USER_GET, "auth_user_get", rpc.AuthUserGetRequest(name="root"), "u"),
-        (op.AUTH_ROLE_GET, "auth_role_get", rpc.AuthRoleGetRequest(role="root"), "u"),
+        ("auth_user_add", rpc.AuthUserAddRequest(name="x"), "u"),
+        ("auth_enable", rpc.AuthEnableRequest(), "u"),
+        ("auth_user_get", rpc.AuthUserGetRequest(name="root"), "u"),
+        ("auth_role_get", rpc.AuthRoleGetRequest(role="root"), "u"),
     ],
 )
 def test_managing_users_and_roles_needs_an_admin(
-    users: Users, operation: int, field: str, request_: Any, who: str
+    users: Users, field: str, request_: Any, who: str
 ) -> None:
     """Changes of users and roles, and looking at those of others."""
     with pytest.raises(errors.AUTH_PERMISSION_DENIED):
-        users.authorizer.check_committed(operation, users.entry(field, request_, who))
-    users.authorizer.check_committed(operation, users.entry(field, request_, "root"))
+        users.apply(users.entry(field, request_, who))
+    users.apply(users.entry(field, request_, "root"))
 
 
 def test_users_may_read_their_own_user_and_roles(users: Users) -> None:
     """One's own user, and a role one has."""
     user = users.entry("auth_user_get", rpc.AuthUserGetRequest(name="u"), "u")
     role = users.entry("auth_role_get", rpc.AuthRoleGetRequest(role="u"), "u")
-    users.authorizer.check_committed(op.AUTH_USER_GET, user)
-    users.authorizer.check_committed(op.AUTH_ROLE_GET, role)
+    users.apply(user)
+    users.apply(role)
 
 
 def test_reads_are_authorized_when_they_are_served(users: Users) -> None:

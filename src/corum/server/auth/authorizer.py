@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias, cast
 from corum import errors
 from corum.auth import AuthStore, Identity
 from corum.lease import Lessor
-from corum.mvcc.requests import Delete, Plan, Put, Range, plan_of
+from corum.mvcc.requests import Delete, Plan, Put, Range
 from corum.pb import lenient, raft_internal, rpc
 from corum.pb.scanner import Unusual
 from corum.pb.wire import bytes_field, bytes_of, int_field
@@ -68,7 +68,7 @@ class OpenAuthorizer:
         """Require WRITE on the range, and READ if `prev_kv` is set."""
         return b""
 
-    def txn(self, meta: Meta, request: Any) -> bytes:
+    def txn(self, meta: Meta, plan: Plan) -> bytes:
         """Check the permissions for each comparison and operation."""
         return b""
 
@@ -121,21 +121,15 @@ class Authorizer:
 
     # ---- at apply
 
-    def check_committed(self, operation: int, data: bytes, request: object = None) -> None:
+    def check_committed(self, operation: int, data: bytes, request: object) -> None:
         """Raise if the user in a committed entry lacks permission for its request.
 
-        The checks match etcd's, because all members must reach the same result. Pass the entry's
-        decoded `request` to avoid parsing a write twice.
+        The checks match etcd's, because all members must reach the same result. `request` is the
+        entry's decoded request.
         """
         check = self._committed.get(operation)
-        if check is None:
-            return
-        who = _writer(data) if request is not None and operation in _KEY_WRITES else None
-        if who is None:
-            whole = lenient.internal_request(data)
-            who = Identity(whole.header.username, whole.header.auth_revision)
-            request = getattr(whole, _FIELDS[operation])
-        check(who, request)
+        if check is not None:
+            check(_proposer(data), request)
 
     # ---- when a request arrives
 
@@ -181,10 +175,10 @@ class Authorizer:
         self._may_delete(who, request)
         return mark(who)
 
-    def txn(self, meta: Meta, request: Any) -> bytes:
+    def txn(self, meta: Meta, plan: Plan) -> bytes:
         """See `OpenAuthorizer`."""
         who = self._who(meta)
-        self._may_txn(who, request)
+        self._may_txn(who, plan)
         return mark(who)
 
     def lease(self, meta: Meta, lease: int, *, write: bool = True) -> bytes:
@@ -244,9 +238,8 @@ class Authorizer:
     def _may_delete(self, who: Identity, request: Any) -> None:
         self._store.check_write(who, request.key, request.range_end, prev_kv=request.prev_kv)
 
-    def _may_txn(self, who: Identity, request: Any) -> None:
+    def _may_txn(self, who: Identity, plan: Plan) -> None:
         """Check the comparisons and both branches, including nested transactions."""
-        plan = request if isinstance(request, Plan) else plan_of(request)
         for compare in plan.compares:
             self._store.check_read(who, compare.key, compare.range_end)
         for step in plan.success + plan.failure:
@@ -303,8 +296,6 @@ class Authorizer:
 
 AnyAuthorizer: TypeAlias = Authorizer | OpenAuthorizer
 
-_KEY_WRITES: Final = (op.PUT, op.TXN, op.DELETE_RANGE)
-
 _ADMIN: Final = (
     *(op.AUTH_ENABLE, op.AUTH_DISABLE),
     *(op.AUTH_USER_ADD, op.AUTH_USER_DELETE, op.AUTH_USER_CHANGE_PASSWORD, op.AUTH_USER_LIST),
@@ -315,17 +306,13 @@ _ADMIN: Final = (
 """Operations that need role root when they are applied."""
 
 
-_FIELDS: Final[dict[int, str]] = {
-    field.number: field.name for field in raft_internal.InternalRaftRequest.DESCRIPTOR.fields
-}
-
-
-def _writer(data: bytes) -> Identity | None:
-    """Return the user of a key write's entry, or None if only protobuf can read it."""
+def _proposer(data: bytes) -> Identity:
+    """Return the user in an entry's header."""
     try:
         return _identity(user_fields(data))
     except Unusual:
-        return None
+        header = lenient.internal_request(data).header
+        return Identity(header.username, header.auth_revision)
 
 
 @lru_cache(1_024)
