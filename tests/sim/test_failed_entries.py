@@ -72,6 +72,10 @@ def poison(scene: ClusterScene) -> None:
     leader.post(lambda: leader.node.raft.propose(batch))
 
 
+def name_in(line: dict[str, Any]) -> str:
+    return line["remedy"].partition("--unsafe-skip-entry=")[2].split()[0]
+
+
 def restart(machine: Machine, *names: str) -> None:
     machine.config = replace(machine.config, skip_entries=names)
     machine.crash(power=False)
@@ -88,7 +92,7 @@ def test_skipping_a_failing_entry_restores_service(
     assert {line["member"] for line in lines} == {each.name for each in scene.cluster.machines}
     assert len({(line["index"], line["type"], line["remedy"]) for line in lines}) == 1
     assert lines[0]["type"] == "lease_grant"
-    name = lines[0]["remedy"].partition("--unsafe-skip-entry=")[2].split()[0]
+    name = name_in(lines[0])
     assert name.startswith(f"{lines[0]['index']}-")
 
     for machine in scene.cluster.machines:
@@ -106,6 +110,29 @@ def test_skipping_a_failing_entry_restores_service(
     assert scene.get(b"after") == b"kept"
     scene.converge()
     assert not lines
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_member_that_joins_later_never_receives_a_skipped_entry(
+    restarts: bool, lines: list[dict[str, Any]]
+) -> None:
+    """It has no flag, so a build without the bug would apply the entry."""
+    scene = ClusterScene(members=3)
+    poison(scene)
+    scene.wait(20)
+    for machine in scene.cluster.machines:
+        restart(machine, name_in(lines[0]))
+    scene.wait(20)
+    if restarts:
+        for machine in scene.cluster.machines:
+            restart(machine)
+        scene.wait(20)
+    lines.clear()
+    joined = scene.add(learner=False)
+    scene.wait(20)
+    assert not lines
+    assert scene.get(b"behind", at=joined) == b"kept"
+    scene.converge()
 
 
 def test_an_applied_entry_is_not_skipped() -> None:

@@ -411,6 +411,7 @@ class Node:
             self.raft_storage,
             self.v2_store,
             self.commits,
+            self.committed_entries.skipped,
             self.driver,
             ports.logger,
             ports.jobs,

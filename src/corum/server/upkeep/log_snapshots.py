@@ -3,7 +3,7 @@
 A snapshot is taken every `--snapshot-count` applied entries, or sooner if they are large, because
 they stay in memory until then. Each step is durable before the next: backend commit, `.snap` file,
 log record. Then old segments and entries before the catch-up window are dropped. A follower that
-needs an older entry is sent the whole state.
+needs an older entry is sent the whole state. A skipped entry is dropped at once (`SkippedEntries`).
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from corum.server.drive import Driver
 from corum.server.ports import Jobs, Log, NodeConfig, SnapshotStore
 from corum.server.state import NodeState
 from corum.server.writes.backend_commits import Commits
+from corum.server.writes.skipped_entries import SkippedEntries
 from corum.telemetry.logger import Logger
 from corum.values import NS_PER_S
 
@@ -45,6 +46,7 @@ class Snapshotting:
         storage: MemoryStorage,
         v2: v2store.Store,
         commits: Commits,
+        skipped: SkippedEntries,
         driver: Driver,
         logger: Logger,
         jobs: Jobs,
@@ -59,6 +61,7 @@ class Snapshotting:
         self._storage = storage
         self._v2 = v2
         self._commits = commits
+        self._skipped = skipped
         self._driver = driver
         self._logger = logger
         self._jobs = jobs
@@ -91,7 +94,11 @@ class Snapshotting:
     def _is_due(self) -> bool:
         applied = self._state.applied_index
         is_large = self._storage.appended_bytes > self._next_bytes
-        return applied >= self._next_index or (is_large and applied > self._newest.index)
+        return (
+            applied >= self._next_index
+            or (is_large and applied > self._newest.index)
+            or applied >= self._skipped.newest_index > self._newest.index
+        )
 
     def step(self) -> None:
         """Start or continue a snapshot if one is due. Called each turn, after applying entries."""
@@ -103,6 +110,9 @@ class Snapshotting:
             self._newest = newest
             appended_bytes = self._storage.appended_bytes
             self._next_index, self._next_bytes = self._next_after(newest, appended_bytes)
+        skipped = self._skipped.newest_index
+        if 0 < skipped <= newest.index:
+            self._compact(skipped)
         if self._busy or not self._is_due or state.now_ns < self._retry_at_ns:
             return
         self._busy = True
@@ -145,11 +155,13 @@ class Snapshotting:
         if snapshot.index <= storage.snapshot().index:
             return
         storage.create_snapshot(snapshot.index, snapshot.conf_state, snapshot.data)
-        keep_from = self._keep_from(snapshot.index)
-        if keep_from > storage.first_index() and not self.being_sent:
-            storage.compact(keep_from)
-            fields = {"compact-index": keep_from}
-            self._logger("info", "compacted Raft logs", **fields)
+        self._compact(self._keep_from(snapshot.index))
+
+    def _compact(self, index: int) -> None:
+        """Drop the entries up to `index` from memory, unless a snapshot is being sent."""
+        if index >= self._storage.first_index() and not self.being_sent:
+            self._storage.compact(index)
+            self._logger("info", "compacted Raft logs", **{"compact-index": index})
 
     def _keep_from(self, index: int) -> int:
         """Return the last entry that can be dropped; `index` is the snapshot's."""

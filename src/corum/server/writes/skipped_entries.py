@@ -1,8 +1,9 @@
 """Lets an operator make all members skip an entry that fails to apply.
 
 An entry is named by its index and a checksum of its data, so a typing error skips nothing. The
-names of skipped entries are kept in the backend, written together with the applied index. The page
-for operators is docs/operating/failed-entries.md.
+names of skipped entries are kept in the backend, written together with the applied index. The log
+is then compacted past them, so that a member without the flag gets a snapshot instead of the entry.
+The page for operators is docs/operating/failed-entries.md.
 """
 
 from __future__ import annotations
@@ -71,6 +72,8 @@ class SkippedEntries:
                 raise AlreadyApplied(name, "this member")
         self._names = frozenset((*known, *wanted))
         self._last = max(map(_index_in, self._names), default=0)
+        self.newest_index = max(map(_index_in, known), default=0)
+        """The index of the newest entry that this member has skipped, or 0."""
 
     @property
     def recorded(self) -> list[str]:
@@ -102,6 +105,7 @@ class SkippedEntries:
         if name not in recorded:
             names = " ".join((*recorded, name)).encode()
             self._backend.put(schema.META, schema.SKIPPED_ENTRIES, names)
+        self.newest_index = max(self.newest_index, entry.index)
         return Entry(entry.term, entry.index)
 
 
