@@ -90,8 +90,8 @@ class Running:
 def start(tmp_path: Path, server: servers.Server) -> Iterator[Callable[..., Running]]:
     started: list[Running] = []
 
-    def make(*words: str, **options: object) -> Running:
-        started.append(Running(tmp_path, server, *words, **options))
+    def make(*words: str, at: servers.Server = server, **options: object) -> Running:
+        started.append(Running(tmp_path, at, *words, **options))
         return started[-1]
 
     yield make
@@ -271,6 +271,31 @@ def test_keep_alive_until_the_lease_is_gone(start: Callable[..., Running], clien
     client.revoke(lease.lease_id)
     assert keeper.process.wait(WAIT_S) == 0
     assert keeper.out.endswith(f"lease {lease.lease_id:016x} expired or revoked.\n")
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause", "password"])
+def test_commands_end_when_they_cannot_renew_their_lease(
+    fault: str, start: Callable[..., Running], our_program: servers.Program, tmp_path: Path
+) -> None:
+    """Another client may have the lock by then."""
+    with servers.running(our_program, tmp_path / "own", "--bcrypt-cost=4") as own:
+        with Client(own.endpoint) as client:
+            client.auth.add_user("root", "pw")
+            client.auth.grant_role("root", "root")
+            client.auth.enable()
+        holder = start("--user=root:pw", "lock", "--ttl=5", "l", at=own)
+        holder.wait_for("l/")
+        lease = holder.out.split()[0].removeprefix("l/")
+        keeper = start("--user=root:pw", "lease", "keep-alive", lease, at=own)
+        keeper.wait_for("keepalived")
+        if fault == "password":
+            with Client(own.endpoint, user="root", password="pw") as root:
+                root.auth.change_password("root", "other")
+        else:
+            os.kill(own.pid, signal.SIGKILL if fault == "kill" else signal.SIGSTOP)
+        assert (holder.process.wait(60), holder.err) == (1, "Error: session expired\n")
+        assert (keeper.process.wait(60), keeper.err) == (0, "")
+        assert keeper.out.endswith("expired or revoked.\n")
 
 
 def test_make_mirror_copies_keys_and_changes(

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from time import monotonic_ns, sleep
 from typing import TYPE_CHECKING
 
 from corum.cli.command import EXIT_BAD_CONNECTION, ExitError, bad_arguments
-from corum.cli.etcdctl.context import Context, lease_id
+from corum.cli.etcdctl.context import Context, lease_id, log
 from corum.cli.etcdctl.printers import flat_header, go_json
 from corum.client import methods
 from corum.client._sync.runtime import RpcError
-from corum.client.errors import ClientError
+from corum.client.causes import NO_ANSWER
+from corum.client.errors import UNAVAILABLE, ClientError
+from corum.client.lease_clock import NS_PER_S, LeaseClock
 from corum.gotext import GoSyntaxError, parse_int
 from corum.pb import rpc
 
@@ -18,8 +21,13 @@ if TYPE_CHECKING:
 
     from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
+    from corum.client._sync.runtime import Stream
 
 EXPIRED = -1
+ANSWER_MAX_S = 5.0
+RETRY_S = 1.0
+UNKNOWN_TTL_S = 1 << 32
+"""Until the first renewal, `keep-alive` waits for a member without a limit."""
 
 
 def grant(invocation: Invocation) -> None:
@@ -149,7 +157,7 @@ def keep_alive(invocation: Invocation) -> None:
                 raise ExitError(EXIT_BAD_CONNECTION, "etcdserver: requested lease not found")
             _show_renewal(context.out, response)
             return
-        for response in renewals(context, identity):
+        for response in renewals(context, identity, LeaseClock(UNKNOWN_TTL_S, monotonic_ns())):
             _show_renewal(context.out, response)
         context.out.line(f"lease {identity:016x} expired or revoked.")
 
@@ -162,35 +170,59 @@ def _renew_once(context: Context, identity: int) -> rpc.LeaseKeepAliveResponse:
         raise context.failure(error) from None
 
 
-def renewals(context: Context, identity: int) -> Iterator[rpc.LeaseKeepAliveResponse]:
-    """Renew a lease every third of its TTL, and yield each response until the lease is gone.
+def renewals(
+    context: Context, identity: int, clock: LeaseClock
+) -> Iterator[rpc.LeaseKeepAliveResponse]:
+    """Renew a lease and yield each response, until the lease is gone or `clock` says it is lost.
 
-    Reconnects after a broken connection.
+    Reconnects after a broken connection or a failed login. Raises ExitError if renewals are
+    refused.
     """
-    from time import sleep
-
-    request = rpc.LeaseKeepAliveRequest(ID=identity).SerializeToString()
-    while True:
-        stream = context.session.stream(methods.LEASE_KEEP_ALIVE)
+    session = context.session
+    while not clock.is_lost(monotonic_ns()):
         try:
-            while True:
-                stream.send(request)
-                data = stream.receive()
-                if data is None:
-                    break
-                response = methods.LEASE_KEEP_ALIVE.decode(data)
-                context.session.works(stream.index)
-                if response.TTL <= 0:
-                    return
-                yield response
-                sleep(max(response.TTL / 3, 0.5))
+            session.login(_answer_s(clock))
+            stream = session.stream(methods.LEASE_KEEP_ALIVE)
+        except ClientError as error:
+            log("warn", "the login failed; trying again", error=str(error))
+            sleep(min(RETRY_S, _answer_s(clock)))
+            continue
+        try:
+            yield from _renewals_on(context, stream, identity, clock)
         except RpcError as error:
-            failure = context.session.stream_ended(stream, error)
-            if failure is not None:
+            if failure := session.stream_ended(stream, error):
                 raise context.failure(failure) from None
             context.report_outage()
         finally:
             stream.cancel()
+
+
+def _renewals_on(
+    context: Context, stream: Stream, identity: int, clock: LeaseClock
+) -> Iterator[rpc.LeaseKeepAliveResponse]:
+    """Renew over one stream until it ends or the lease is gone. Raises RpcError."""
+    request = rpc.LeaseKeepAliveRequest(ID=identity).SerializeToString()
+    while True:
+        sent_ns = monotonic_ns()
+        stream.send(request)
+        try:
+            data = stream.receive(_answer_s(clock))
+        except TimeoutError:
+            raise RpcError(UNAVAILABLE, NO_ANSWER) from None
+        if data is None:
+            return
+        response = methods.LEASE_KEEP_ALIVE.decode(data)
+        context.session.works(stream.index)
+        clock.renewed(response.TTL, sent_ns)
+        if response.TTL <= 0:
+            return
+        yield response
+        sleep(clock.wait_ns(monotonic_ns()) / NS_PER_S)
+
+
+def _answer_s(clock: LeaseClock) -> float:
+    """Return how long to wait for a member: never beyond the end of the lease."""
+    return min(ANSWER_MAX_S, max(clock.lost_ns - monotonic_ns(), 0) / NS_PER_S)
 
 
 def _show_renewal(out: Printer, response: rpc.LeaseKeepAliveResponse) -> None:

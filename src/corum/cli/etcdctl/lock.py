@@ -10,6 +10,7 @@ import os
 import signal
 import sys
 from threading import Event, Thread
+from time import monotonic_ns
 from typing import TYPE_CHECKING
 
 from corum.cli.command import EXIT_ERROR, ExitError, bad_arguments
@@ -20,6 +21,7 @@ from corum.cli.etcdctl.streams import responses
 from corum.client import methods
 from corum.client._sync.watching import Watching
 from corum.client.errors import ClientError, Compacted
+from corum.client.lease_clock import LeaseClock
 from corum.client.watch_state import WatchState
 from corum.pb import rpc
 
@@ -45,8 +47,10 @@ class Ownership:
     def __init__(self, context: Context, name: bytes, value: bytes, ttl_s: int) -> None:
         self._context = context
         self._prefix = name + b"/"
-        request = rpc.LeaseGrantRequest(TTL=ttl_s)
-        self.lease = context.call(methods.LEASE_GRANT, request).ID
+        sent_ns = monotonic_ns()
+        granted = context.call(methods.LEASE_GRANT, rpc.LeaseGrantRequest(TTL=ttl_s))
+        self.lease = granted.ID
+        self._clock = LeaseClock(granted.TTL, sent_ns)
         self.lost = Event()
         Thread(target=self._renew, daemon=True).start()
         self.key = self._prefix + f"{self.lease:x}".encode()
@@ -63,6 +67,8 @@ class Ownership:
         self._revoke()
 
     def _revoke(self) -> None:
+        if self._clock.is_lost(monotonic_ns()):
+            return  # waiting for an unreachable member would delay the exit
         try:
             self._context.session.call(methods.LEASE_REVOKE, rpc.LeaseRevokeRequest(ID=self.lease))
         except ClientError:
@@ -121,11 +127,12 @@ class Ownership:
 
     def _renew(self) -> None:
         try:
-            for _ in renewals(self._context, self.lease):
+            for _ in renewals(self._context, self.lease, self._clock):
                 pass
         except ExitError:
             pass
-        self.lost.set()
+        finally:
+            self.lost.set()
 
 
 def lock(invocation: Invocation) -> int:
