@@ -12,7 +12,7 @@ from corum.client.causes import Causes, explained
 from corum.client.errors import DeadlineExceeded, Unavailable, Unreachable
 from support.certificates import Authority
 from support.servers import free_port
-from support.waiting import WAIT_S
+from support.waiting import WAIT_S, until
 
 DIAL = 'connection error: desc = "transport: Error while dialing: '
 NOBODY = "127.0.0.1:1"
@@ -110,6 +110,25 @@ def test_a_missing_file_is_reported_at_once(tmp_path: Path) -> None:
         assert isinstance(told.value, DeadlineExceeded)
         with pytest.raises(Unreachable, match=r"none\.pem"):
             next(client.watch("k"))
+
+
+def test_a_watch_works_once_the_cause_of_unreachable_is_gone(tmp_path: Path) -> None:
+    authority, other = Authority(tmp_path, "ca"), Authority(tmp_path, "other")
+    cert, key = authority.issue("server", "server")
+    url = f"https://127.0.0.1:{free_port()}"
+    with Client(url, tls=Tls(ca_file=other.file), timeout_s=WAIT_S) as client:
+        watch = client.watch("k")
+        with Transport() as transport:
+            transport.listen(url, tls=ServerTls(cert_file=cert, key_file=key))
+            with pytest.raises(Unreachable, match="not trusted"):
+                watch.receive(WAIT_S)
+
+        def waits_for_the_member() -> bool:
+            with pytest.raises(TimeoutError) as told:
+                watch.receive(0.1)
+            return not isinstance(told.value, Unreachable)
+
+        until(waits_for_the_member)
 
 
 def test_a_certificate_that_is_not_trusted_is_reported_at_once(tmp_path: Path) -> None:

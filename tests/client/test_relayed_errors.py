@@ -10,7 +10,7 @@ import pytest
 
 import corum
 from apps.proxy.processes import Proxy
-from corum.client.errors import Unavailable
+from corum.client.errors import ClientError, Unavailable
 from corum.pb import rpc
 from support.servers import Program, free_port
 from support.waiting import WAIT_S, run
@@ -98,3 +98,21 @@ def test_a_watch_resumes_after_a_proxy_has_limited_the_time_of_its_stream() -> N
         client.watch("k", revision=5) as events,
     ):
         assert [events.receive(WAIT_S)[0].kv.mod_revision for _ in range(2)] == [5, 6]
+
+
+def test_a_watch_repeats_a_first_login_that_was_refused_as_too_many() -> None:
+    logins = []
+
+    def refuse(request: bytes, context: grpc.ServicerContext) -> None:
+        logins.append(request)
+        context.abort(grpc.StatusCode.UNKNOWN, "etcdserver: too many requests")
+
+    with (
+        serving("Auth", Authenticate=grpc.unary_unary_rpc_method_handler(refuse)) as address,
+        corum.Client(address, user="u", password="pw", timeout_s=WAIT_S) as client,
+    ):
+        watch = client.watch("k")
+        for _ in range(2):
+            with pytest.raises(ClientError, match="too many requests"):
+                next(watch)
+        assert len(logins) == 2

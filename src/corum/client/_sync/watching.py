@@ -18,7 +18,9 @@ from corum.client.errors import (
     ClientError,
     Compacted,
     DeadlineExceeded,
+    InvalidArgument,
     Unavailable,
+    Unreachable,
     WatchCanceled,
     compacted,
     from_status,
@@ -121,16 +123,16 @@ class Watching:
     def open(self, timeout_s: float | None = None) -> None:
         """Wait until the server creates the watch. A rejection is raised by `receive`.
 
-        Raises TimeoutError when that takes more than `timeout_s`, and DeadlineExceeded if the first
-        login gets no answer. The watch stays usable after both.
+        Raises TimeoutError when that takes more than `timeout_s`, and ClientError if the first
+        connection or login fails for a reason that may pass. The watch stays usable after both.
         """
         end_ns = _end_ns(timeout_s)
         while not (self.closed or self.state.created or self._first):
             try:
                 self._first = self._step(end_ns)
-            except DeadlineExceeded:
-                raise
             except ClientError as failure:
+                if not self._joined and not isinstance(failure, InvalidArgument):  # wrong password
+                    raise
                 self._failure = failure
                 return
 
@@ -215,6 +217,8 @@ class Watching:
         if item is None:
             self._joined, self._was_interrupted = False, True
             return None
+        if isinstance(item, Unreachable):
+            self._joined = False  # the next read tries again
         if isinstance(item, ClientError):
             raise item
         head, events, size_bytes = item
