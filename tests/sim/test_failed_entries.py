@@ -11,9 +11,10 @@ from typing import Any
 import pytest
 
 from corum.backend import schema
+from corum.backend.memory_backend import MemoryBackend
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry
-from corum.server.writes.skipped_entries import AlreadyApplied, has_applied
+from corum.server.writes.skipped_entries import AlreadyApplied, SkippedEntries, has_applied, name_of
 from corum.sim.environment.databases import SimBackend
 from corum.sim.environment.machines import Machine
 
@@ -133,6 +134,15 @@ def test_a_member_that_joins_later_never_receives_a_skipped_entry(
     assert not lines
     assert scene.get(b"behind", at=joined) == b"kept"
     scene.converge()
+
+
+def test_names_from_before_a_restore_do_not_keep_a_skipped_entry_in_the_log() -> None:
+    backend = MemoryBackend()
+    backend.put(schema.META, schema.SKIPPED_ENTRIES, b"305-00000000")
+    entry = Entry(1, 22, data=b"bad")
+    skipped = SkippedEntries(backend, [name_of(entry)], 20)
+    skipped.emptied([entry])
+    assert skipped.newest_index == 22
 
 
 def test_an_applied_entry_is_not_skipped() -> None:

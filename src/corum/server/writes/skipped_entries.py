@@ -2,7 +2,7 @@
 
 An entry is named by its index and a checksum of its data, so a typing error skips nothing. The
 names of skipped entries are kept in the backend, written together with the applied index. The log
-is then compacted past them, so that a member without the flag gets a snapshot instead of the entry.
+is then compacted past them, so that a member that joins later gets a snapshot instead of the entry.
 The page for operators is docs/operating/failed-entries.md.
 """
 
@@ -72,7 +72,9 @@ class SkippedEntries:
                 raise AlreadyApplied(name, "this member")
         self._names = frozenset((*known, *wanted))
         self._last = max(map(_index_in, self._names), default=0)
-        self.newest_index = max(map(_index_in, known), default=0)
+        # A restored backend also holds the names of the earlier cluster's log.
+        passed = [index for index in map(_index_in, known) if index <= consistent_index]
+        self.newest_index = max(passed, default=0)
         """The index of the newest entry that this member has skipped, or 0."""
 
     @property
