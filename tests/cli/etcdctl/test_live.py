@@ -298,6 +298,36 @@ def test_commands_end_when_they_cannot_renew_their_lease(
         assert keeper.out.endswith("expired or revoked.\n")
 
 
+def test_a_command_keeps_its_lock_through_an_outage_that_the_lease_survives(
+    start: Callable[..., Running], our_program: servers.Program, tmp_path: Path
+) -> None:
+    with servers.running(our_program, tmp_path / "own") as own, Client(own.endpoint) as client:
+        holder = start("lock", "--ttl=4", "l", "--", "sh", "-c", "echo in; read line", at=own)
+        holder.wait_for("in")
+        own.kill()
+        until(lambda: "the lock may be lost" in holder.err_path.read_text())
+        own.start()
+        with client.lease(10) as longer:
+            longer.release()
+            until(lambda: longer.lease_id not in client.leases())
+        assert client.range("l/", prefix=True).count == 1
+        holder.type("\n")
+        assert holder.end() == 0
+
+
+def test_a_terminated_lock_is_held_until_its_command_has_ended(
+    start: Callable[..., Running], client: Client
+) -> None:
+    script = "trap 'echo ending; read line; exit 3' TERM; echo in; while sleep 0.1; do :; done"
+    holder = start("lock", "l", "--", "sh", "-c", script)
+    holder.wait_for("in")
+    holder.process.send_signal(signal.SIGTERM)
+    holder.wait_for("ending")
+    assert client.range("l/", prefix=True).count == 1
+    assert holder.end() == 3
+    assert client.range("l/", prefix=True).count == 0
+
+
 def test_make_mirror_copies_keys_and_changes(
     start: Callable[..., Running], client: Client, go_program: servers.Program, tmp_path: Path
 ) -> None:

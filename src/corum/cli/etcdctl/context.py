@@ -112,7 +112,7 @@ class Context:
         session = Session(options)
         if user is not None:
             try:
-                session.login(options.dial_timeout_s)
+                session.login(options.dial_timeout_s * len(options.endpoints))
             except ClientError as error:
                 log_failure(error, options.endpoints)
                 raise ExitError(EXIT_BAD_CONNECTION, error.go_text()) from None

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 EXPIRED = -1
 ANSWER_MAX_S = 5.0
-RETRY_S = 1.0
+RETRY_S = 0.5
 UNKNOWN_TTL_S = 1 << 32
 """Until the first renewal, `keep-alive` waits for a member without a limit."""
 
@@ -152,17 +152,21 @@ def keep_alive(invocation: Invocation) -> None:
             raise bad_arguments("lease keep-alive command needs lease ID as argument")
         identity = lease_id(context.arguments[0])
         if context.values.boolean("once"):
-            response = _renew_once(context, identity)
+            response = renew_once(context, identity)
             if response.TTL <= 0:
                 raise ExitError(EXIT_BAD_CONNECTION, "etcdserver: requested lease not found")
             _show_renewal(context.out, response)
             return
-        for response in renewals(context, identity, LeaseClock(UNKNOWN_TTL_S, monotonic_ns())):
-            _show_renewal(context.out, response)
+        clock = LeaseClock(UNKNOWN_TTL_S, monotonic_ns())
+        for response in renewals(context, identity, clock):
+            if response is not None:
+                _show_renewal(context.out, response)
+            elif clock.is_lost(monotonic_ns()):
+                break
         context.out.line(f"lease {identity:016x} expired or revoked.")
 
 
-def _renew_once(context: Context, identity: int) -> rpc.LeaseKeepAliveResponse:
+def renew_once(context: Context, identity: int) -> rpc.LeaseKeepAliveResponse:
     request = rpc.LeaseKeepAliveRequest(ID=identity)
     try:
         return context.session.call_stream(methods.LEASE_KEEP_ALIVE, request)
@@ -172,20 +176,20 @@ def _renew_once(context: Context, identity: int) -> rpc.LeaseKeepAliveResponse:
 
 def renewals(
     context: Context, identity: int, clock: LeaseClock
-) -> Iterator[rpc.LeaseKeepAliveResponse]:
-    """Renew a lease and yield each response, until the lease is gone or `clock` says it is lost.
+) -> Iterator[rpc.LeaseKeepAliveResponse | None]:
+    """Renew a lease and update its `clock`, until a member says that the lease is gone.
 
-    Reconnects after a broken connection or a failed login. Raises ExitError if renewals are
-    refused.
+    Yields each response, and None after each failed connection or login. Raises ExitError if
+    renewals are refused.
     """
     session = context.session
-    while not clock.is_lost(monotonic_ns()):
+    while clock.ttl_s > 0:
         try:
-            session.login(_answer_s(clock))
             stream = session.stream(methods.LEASE_KEEP_ALIVE)
         except ClientError as error:
             log("warn", "the login failed; trying again", error=str(error))
-            sleep(min(RETRY_S, _answer_s(clock)))
+            yield None
+            sleep(RETRY_S)
             continue
         try:
             yield from _renewals_on(context, stream, identity, clock)
@@ -193,6 +197,7 @@ def renewals(
             if failure := session.stream_ended(stream, error):
                 raise context.failure(failure) from None
             context.report_outage()
+            yield None
         finally:
             stream.cancel()
 
@@ -206,7 +211,7 @@ def _renewals_on(
         sent_ns = monotonic_ns()
         stream.send(request)
         try:
-            data = stream.receive(_answer_s(clock))
+            data = stream.receive(min(clock.ttl_s / 3, ANSWER_MAX_S))  # leave time to fail over
         except TimeoutError:
             raise RpcError(UNAVAILABLE, NO_ANSWER) from None
         if data is None:
@@ -218,11 +223,6 @@ def _renewals_on(
             return
         yield response
         sleep(clock.wait_ns(monotonic_ns()) / NS_PER_S)
-
-
-def _answer_s(clock: LeaseClock) -> float:
-    """Return how long to wait for a member: never beyond the end of the lease."""
-    return min(ANSWER_MAX_S, max(clock.lost_ns - monotonic_ns(), 0) / NS_PER_S)
 
 
 def _show_renewal(out: Printer, response: rpc.LeaseKeepAliveResponse) -> None:

@@ -9,14 +9,15 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from threading import Event, Thread
-from time import monotonic_ns
+from threading import Thread
+from time import monotonic_ns, sleep
 from typing import TYPE_CHECKING
 
+from corum._transport import TransportError
 from corum.cli.command import EXIT_ERROR, ExitError, bad_arguments
-from corum.cli.etcdctl.context import Context, prefix_end, to_bytes
+from corum.cli.etcdctl.context import Context, log, prefix_end, to_bytes
 from corum.cli.etcdctl.kv import show_get
-from corum.cli.etcdctl.lease import renewals
+from corum.cli.etcdctl.lease import renew_once, renewals
 from corum.cli.etcdctl.streams import responses
 from corum.client import methods
 from corum.client._sync.watching import Watching
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
 
 ELECTION_TTL_S = 60
 INTERRUPTED = "context canceled"
+EXPIRED = "session expired"
+POLL_S = 0.05
 LOCK_USAGE = "lock takes a lock name argument and an optional command to execute"
 ELECT_USAGE = "elect takes one election name argument and an optional proposal argument"
 
@@ -51,8 +54,8 @@ class Ownership:
         granted = context.call(methods.LEASE_GRANT, rpc.LeaseGrantRequest(TTL=ttl_s))
         self.lease = granted.ID
         self._clock = LeaseClock(granted.TTL, sent_ns)
-        self.lost = Event()
-        Thread(target=self._renew, daemon=True).start()
+        self._renewer = Thread(target=self._renew, daemon=True)
+        self._renewer.start()
         self.key = self._prefix + f"{self.lease:x}".encode()
         try:
             self.revision, self.header_revision = self._put(value)
@@ -65,6 +68,11 @@ class Ownership:
 
     def __exit__(self, *_: object) -> None:
         self._revoke()
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the lease may have expired. Renewals go on while it may exist."""
+        return not self._renewer.is_alive() or self._clock.is_lost(monotonic_ns())
 
     def _revoke(self) -> None:
         if self._clock.is_lost(monotonic_ns()):
@@ -88,10 +96,19 @@ class Ownership:
             response = self._context.call(methods.RANGE, request)
             if not response.kvs:
                 self.header_revision = response.header.revision
+                self._confirm()
                 return
             self._wait_deleted(response.kvs[0].key, response.header.revision)
             if not self.held().kvs:
-                raise ExitError(EXIT_ERROR, "session expired")
+                raise ExitError(EXIT_ERROR, EXPIRED)
+
+    def _confirm(self) -> None:
+        """Exit unless the lease is alive. After an outage or a slow start, only a member knows."""
+        if self.is_lost:
+            sent_ns = monotonic_ns()
+            self._clock.renewed(renew_once(self._context, self.lease).TTL, sent_ns)
+        if self.is_lost:
+            raise ExitError(EXIT_ERROR, EXPIRED)
 
     def held(self) -> rpc.RangeResponse:
         return self._context.call(methods.RANGE, rpc.RangeRequest(key=self.key))
@@ -129,10 +146,8 @@ class Ownership:
         try:
             for _ in renewals(self._context, self.lease, self._clock):
                 pass
-        except ExitError:
+        except (ExitError, TransportError):  # refused, or the command has closed its session
             pass
-        finally:
-            self.lost.set()
 
 
 def lock(invocation: Invocation) -> int:
@@ -154,8 +169,6 @@ def lock(invocation: Invocation) -> int:
 
 
 def _execute(own: Ownership, command: Sequence[str]) -> int:
-    import subprocess
-
     environment = {
         **os.environ,
         "ETCD_LOCK_KEY": own.key.decode("utf-8", "surrogateescape"),
@@ -163,7 +176,7 @@ def _execute(own: Ownership, command: Sequence[str]) -> int:
     }
     sys.stdout.flush()
     try:
-        status = subprocess.run(list(command), env=environment, check=False).returncode
+        status = _run(own, command, environment)
     except OSError:
         text = f'exec: "{command[0]}": executable file not found in $PATH'
         raise ExitError(EXIT_ERROR, text) from None
@@ -172,6 +185,28 @@ def _execute(own: Ownership, command: Sequence[str]) -> int:
     if status:
         raise ExitError(status, f"exit status {status}")
     return 0
+
+
+def _run(own: Ownership, command: Sequence[str], environment: dict[str, str]) -> int:
+    """Run the command to its end, so that the lock is not released before. Return its status.
+
+    SIGTERM is passed on. SIGINT is not, because a terminal sends it to the command, too.
+    """
+    import subprocess
+
+    pending: list[int] = []
+    signal.signal(signal.SIGINT, lambda *_: None)
+    signal.signal(signal.SIGTERM, lambda number, _: pending.append(number))
+    process, was_lost = subprocess.Popen(command, env=environment), False
+    while True:
+        try:
+            return process.wait(POLL_S)
+        except subprocess.TimeoutExpired:
+            if pending:
+                process.send_signal(pending.pop())
+            if own.is_lost and not was_lost:
+                log("warn", "the lock may be lost, but the command is still running")
+                was_lost = True
 
 
 def elect(invocation: Invocation) -> int:
@@ -236,10 +271,11 @@ def _observe(context: Context, prefix: bytes) -> None:
 def _hold(own: Ownership) -> None:
     """Wait for a signal. Exits with an error if the lease is lost."""
     try:
-        own.lost.wait()
+        while not own.is_lost:
+            sleep(POLL_S)
     except _Interrupted:
         return
-    raise ExitError(EXIT_ERROR, "session expired")
+    raise ExitError(EXIT_ERROR, EXPIRED)
 
 
 def _on_signals() -> None:
