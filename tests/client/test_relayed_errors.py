@@ -1,8 +1,6 @@
 """A gRPC proxy passes on its own errors, also for calls that it has forwarded."""
 
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from pathlib import Path
 
 import grpc
@@ -12,24 +10,12 @@ import corum
 from apps.proxy.processes import Proxy
 from corum.client.errors import ClientError, Unavailable
 from corum.pb import rpc
-from support.servers import Program, free_port
+from support.fake_services import serving
+from support.servers import Program
 from support.waiting import WAIT_S, run
 
 BROKEN = 'connection error: desc = "keepalive ping failed to receive ACK within timeout"'
 NOT_DIALED = 'connection error: desc = "transport: Error while dialing: connection refused"'
-
-
-@contextmanager
-def serving(service: str, **methods: grpc.RpcMethodHandler) -> Iterator[str]:
-    with ThreadPoolExecutor(1) as pool:
-        handler = grpc.method_handlers_generic_handler(f"etcdserverpb.{service}", methods)
-        server = grpc.server(pool, [handler])
-        port = server.add_insecure_port(f"127.0.0.1:{free_port()}")
-        server.start()
-        try:
-            yield f"127.0.0.1:{port}"
-        finally:
-            server.stop(0).wait()
 
 
 @pytest.fixture
@@ -42,7 +28,7 @@ def endpoint(failure: str) -> Iterator[str]:
             context.abort(grpc.StatusCode.UNAVAILABLE, failures.pop())
         return b""
 
-    with serving("KV", Put=grpc.unary_unary_rpc_method_handler(put)) as address:
+    with serving({"KV/Put": grpc.unary_unary_rpc_method_handler(put)}) as address:
         yield address
 
 
@@ -93,7 +79,7 @@ def test_a_watch_resumes_after_a_proxy_has_limited_the_time_of_its_stream() -> N
         context.abort(grpc.StatusCode.DEADLINE_EXCEEDED, "stream timeout")
 
     with (
-        serving("Watch", Watch=grpc.stream_stream_rpc_method_handler(watch)) as address,
+        serving({"Watch/Watch": grpc.stream_stream_rpc_method_handler(watch)}) as address,
         corum.Client(address, timeout_s=WAIT_S) as client,
         client.watch("k", revision=5) as events,
     ):
@@ -108,7 +94,7 @@ def test_a_watch_repeats_a_first_login_that_was_refused_as_too_many() -> None:
         context.abort(grpc.StatusCode.UNKNOWN, "etcdserver: too many requests")
 
     with (
-        serving("Auth", Authenticate=grpc.unary_unary_rpc_method_handler(refuse)) as address,
+        serving({"Auth/Authenticate": grpc.unary_unary_rpc_method_handler(refuse)}) as address,
         corum.Client(address, user="u", password="pw", timeout_s=WAIT_S) as client,
     ):
         watch = client.watch("k")

@@ -40,7 +40,7 @@ class Balancer:
         self._failures[index] += 1
         if self._rest_until_ns[index] != RETIRED:
             self._rest_until_ns[index] = now_ns + rest_ns
-        self._leave(index)
+        self.leave(index)
 
     def prefer(self, index: int) -> None:
         """Try this endpoint first."""
@@ -59,13 +59,14 @@ class Balancer:
     def retire(self, index: int) -> None:
         """Stop using an endpoint. At least one other endpoint must remain."""
         self._rest_until_ns[index] = RETIRED
-        self._leave(index)
+        self.leave(index)
 
     def succeeded(self, index: int) -> None:
         self._failures[index] = 0
         if self._rest_until_ns[index] != RETIRED:
             self._rest_until_ns[index] = 0
 
-    def _leave(self, index: int) -> None:
+    def leave(self, index: int) -> None:
+        """Try the next endpoint first, without a backoff for this one."""
         if index == self._current:
             self._current = (index + 1) % len(self._failures)

@@ -7,6 +7,7 @@ for the whole call including retries. It defaults to the client's timeout; None 
 from __future__ import annotations
 
 from functools import partial
+from time import monotonic_ns
 from typing import TYPE_CHECKING, Any, BinaryIO, Literal, Unpack
 
 from corum.client import methods, requests, results
@@ -15,7 +16,7 @@ from corum.client._async.runtime import RpcError, enterable
 from corum.client._async.session import Session
 from corum.client._async.users import AsyncUsers
 from corum.client._async.watch import AsyncWatch
-from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, from_status
+from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, ClientError, from_status
 from corum.client.options import (
     DEFAULT,
     DEFAULT_ENDPOINT,
@@ -284,8 +285,16 @@ class AsyncClient:
     ) -> AsyncLease:
         """Grant a lease. As a context manager, the lease is kept alive until the block ends."""
         request = rpc.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
+        sent_ns = monotonic_ns()
         response = await self.session.call(methods.LEASE_GRANT, request, timeout_s=timeout_s)
-        return AsyncLease(self.session, response.ID, response.TTL)
+        lease = AsyncLease(self.session, response.ID, response.TTL)
+        lease.clock.renewed(response.TTL, sent_ns)
+        if lease.clock.wait_ns(monotonic_ns()) == 0:  # a slow call has used up much of the TTL
+            try:
+                await lease.renew(timeout_s)
+            except ClientError:
+                pass  # the grant has succeeded, and `lost` tells whether the lease has ended
+        return lease
 
     async def renew(self, lease_id: int, *, timeout_s: float | None = DEFAULT) -> int:
         """Renew a lease once, whichever client granted it. Returns the remaining seconds. Raises

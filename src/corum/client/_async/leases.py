@@ -170,7 +170,10 @@ class LeaseRenewer:
                     self._background = None
                     return
                 self._plan.new_stream()
+                lost_ns = min(lease.clock.lost_ns for lease in self._leases.values())
+            left_s = max(lost_ns - monotonic_ns(), 0) / NS_PER_S  # a loss is reported on time
             try:
+                await session.login(min(left_s, session.options.timeout_s or left_s))
                 stream = await session.stream(methods.LEASE_KEEP_ALIVE, self)
             except ClientError:  # login failed
                 self._due()

@@ -20,7 +20,6 @@ from corum.client.errors import (
     UNAVAILABLE,
     ClientError,
     DeadlineExceeded,
-    FailedPrecondition,
     Unreachable,
     from_status,
 )
@@ -42,6 +41,7 @@ if TYPE_CHECKING:
 NS_PER_S = 1_000_000_000
 ASK_LEADER_S = 1.0  # timeout per endpoint
 LOOK_AGAIN_NS = 10 * NS_PER_S  # interval between leader lookups
+LOGIN_POLL_S = 0.01
 NEVER_NS = 1 << 62
 HAS_LEADER = ("hasleader", "true")
 AUTH_DISABLED_TEXT = "etcdserver: authentication is not enabled"
@@ -361,7 +361,8 @@ class Session:
             return from_status(error.code, error.text)
         try:
             # Load balancers end idle streams, so only a failed reconnection is worth reporting.
-            self._failed(stream.index, error, Causes() if stream.was_answered else self.trouble)
+            is_routine = stream.was_answered or decision == retry.NEW_TOKEN
+            self._failed(stream.index, error, Causes() if is_routine else self.trouble)
         except Unreachable as failure:
             return failure
         return None
@@ -407,6 +408,8 @@ class Session:
         """Return the exception to raise for a failed call that will not be retried."""
         if error.code != DEADLINE_EXCEEDED:
             return from_status(error.code, error.text)
+        self._balancer.leave(index)  # the member may hang, or be cut off from the others
+        self._current = None
         causes.add(self._name(index), NO_ANSWER)
         return from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=str(causes))
 
@@ -458,18 +461,17 @@ class Session:
         """
         if not self._needs_token:
             return
+        while self._token_lock.locked():  # waiting in `with` would ignore this call's deadline
+            if monotonic_ns() >= end_ns:
+                raise DeadlineExceeded(DEADLINE_TEXT, detail=f"login: {NO_ANSWER}")
+            await sleep(LOGIN_POLL_S)
         async with self._token_lock:
-            if not self._needs_token:
-                return
-            try:
+            if self._needs_token:
                 token = await self._authenticate(end_ns)
-            except FailedPrecondition as error:
-                if error.text != AUTH_DISABLED_TEXT:
-                    raise
-                token = None
-            self._token, self._metadata, self._needs_token = token, _metadata(token), False
+                self._token, self._metadata, self._needs_token = token, _metadata(token), False
 
-    async def _authenticate(self, end_ns: int) -> str:
+    async def _authenticate(self, end_ns: int) -> str | None:
+        """Return a new token, or None if authentication is off."""
         from corum.pb import rpc
 
         request = rpc.AuthenticateRequest(
@@ -483,6 +485,8 @@ class Session:
                     self._channel(index), methods.AUTHENTICATE.path, request, (), _left_s(end_ns)
                 )
             except RpcError as error:
+                if error.text == AUTH_DISABLED_TEXT:
+                    return None
                 decision = self._decide(error, repeatable=True, renewable=False)
                 if decision != retry.ELSEWHERE:
                     raise self._failure(index, error, causes) from None

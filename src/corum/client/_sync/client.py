@@ -8,6 +8,7 @@ for the whole call including retries. It defaults to the client's timeout; None 
 from __future__ import annotations
 
 from functools import partial
+from time import monotonic_ns
 from typing import TYPE_CHECKING, Any, BinaryIO, Literal, Unpack
 
 from corum.client import methods, requests, results
@@ -16,7 +17,7 @@ from corum.client._sync.runtime import RpcError, enterable
 from corum.client._sync.session import Session
 from corum.client._sync.users import Users
 from corum.client._sync.watch import Watch
-from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, from_status
+from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, ClientError, from_status
 from corum.client.options import (
     DEFAULT,
     DEFAULT_ENDPOINT,
@@ -283,8 +284,16 @@ class Client:
     def lease(self, ttl_s: int, *, lease_id: int = 0, timeout_s: float | None = DEFAULT) -> Lease:
         """Grant a lease. As a context manager, the lease is kept alive until the block ends."""
         request = rpc.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
+        sent_ns = monotonic_ns()
         response = self.session.call(methods.LEASE_GRANT, request, timeout_s=timeout_s)
-        return Lease(self.session, response.ID, response.TTL)
+        lease = Lease(self.session, response.ID, response.TTL)
+        lease.clock.renewed(response.TTL, sent_ns)
+        if lease.clock.wait_ns(monotonic_ns()) == 0:  # a slow call has used up much of the TTL
+            try:
+                lease.renew(timeout_s)
+            except ClientError:
+                pass  # the grant has succeeded, and `lost` tells whether the lease has ended
+        return lease
 
     def renew(self, lease_id: int, *, timeout_s: float | None = DEFAULT) -> int:
         """Renew a lease once, whichever client granted it. Returns the remaining seconds. Raises

@@ -1,0 +1,87 @@
+"""Deadlines and failover while a member accepts calls but does not answer them."""
+
+import threading
+import time
+from collections.abc import Iterator
+
+import grpc
+import pytest
+
+import corum
+from corum.client.errors import DeadlineExceeded
+from corum.pb import rpc
+from support.fake_services import serving
+from support.waiting import WAIT_S, beside
+
+
+class Hang:
+    """A method that answers nothing until its call is cancelled."""
+
+    def __init__(self) -> None:
+        self.was_called = threading.Event()
+        self.handler = grpc.unary_unary_rpc_method_handler(self._wait)
+
+    def _wait(self, _: bytes, context: grpc.ServicerContext) -> bytes:
+        ended = threading.Event()
+        self.was_called.set()
+        if context.add_callback(ended.set):
+            ended.wait()
+        return b""
+
+
+@pytest.fixture
+def member() -> Iterator[corum.Member]:
+    with corum.Member() as running:
+        yield running
+
+
+@pytest.mark.parametrize("login", [{}, {"user": "u", "password": "pw"}])
+def test_the_call_after_a_timeout_goes_to_another_member(member: corum.Member, login: dict) -> None:
+    late = grpc.unary_unary_rpc_method_handler(
+        lambda _, context: context.abort(grpc.StatusCode.DEADLINE_EXCEEDED, "too late")
+    )
+    with (
+        serving({"KV/Range": late, "Auth/Authenticate": late}) as hanging,
+        corum.Client([hanging, member.endpoint], **login) as client,
+    ):
+        with pytest.raises(DeadlineExceeded):
+            client.get("k", timeout_s=WAIT_S)
+        assert client.get("k", timeout_s=WAIT_S) is None
+
+
+def test_a_call_does_not_wait_beyond_its_deadline_for_the_login_of_another() -> None:
+    login = Hang()
+    with (
+        serving({"Auth/Authenticate": login.handler}) as hanging,
+        corum.Client(hanging, user="u", password="pw", timeout_s=None) as client,
+    ):
+        beside(client.get, "k")
+        assert login.was_called.wait(WAIT_S)
+        waiting = beside(lambda: client.get("k", timeout_s=0.1))
+        assert isinstance(waiting.exception(WAIT_S), DeadlineExceeded)
+
+
+def grant(delay_s: float) -> grpc.RpcMethodHandler:
+    def answer(*_: object) -> bytes:
+        time.sleep(delay_s)
+        return rpc.LeaseGrantResponse(ID=1, TTL=1).SerializeToString()
+
+    return grpc.unary_unary_rpc_method_handler(answer)
+
+
+def test_a_lost_lease_is_reported_while_the_login_hangs() -> None:
+    methods = {"Lease/LeaseGrant": grant(0), "Auth/Authenticate": Hang().handler}
+    lost = threading.Event()
+    with (
+        serving(methods) as address,
+        corum.Client(address, user="u", password="pw", token="old", timeout_s=None) as client,
+    ):
+        lease = client.lease(1)
+        client.session.expire("old")
+        lease.keep_alive(lost.set)
+        assert lost.wait(WAIT_S)
+
+
+def test_the_ttl_counts_from_the_request_for_the_lease() -> None:
+    with serving({"Lease/LeaseGrant": grant(1)}) as address, corum.Client(address) as client:
+        assert client.lease(1, timeout_s=WAIT_S).lost
