@@ -195,7 +195,7 @@ def _run(own: Ownership, command: Sequence[str], environment: dict[str, str]) ->
     import subprocess
 
     pending: list[int] = []
-    signal.signal(signal.SIGINT, lambda *_: None)
+    signal.signal(signal.SIGINT, lambda _number, _frame: None)
     signal.signal(signal.SIGTERM, lambda number, _: pending.append(number))
     process, was_lost = subprocess.Popen(command, env=environment), False
     while True:
