@@ -265,7 +265,7 @@ def test_a_semaphore_enforces_its_limit(client: Client, name: str) -> None:
     with Session(client) as one, Session(client) as other:
         semaphore = Semaphore(one, name, 2)
         inside, most = 0, 0
-        lock = threading.Lock()
+        lock, pair = threading.Lock(), threading.Barrier(2)
 
         def work(session: Session) -> None:
             nonlocal inside, most
@@ -273,6 +273,7 @@ def test_a_semaphore_enforces_its_limit(client: Client, name: str) -> None:
                 with lock:
                     inside += 1
                     most = max(most, inside)
+                pair.wait(WAIT_S)
                 client.get(name)
                 with lock:
                     inside -= 1
