@@ -73,6 +73,7 @@ def test_not_every_answer_is_cached(replies: Replies, monkeypatch: pytest.Monkey
 
 
 def test_records_rotate_round_robin(replies: Replies) -> None:
+    replies._rng.seed(1)  # 1 in 128 seeds draws the same order for all cached variants
     asked = query("web.skydns.local")
     first = {str(told(replies, asked).answer[0][0]) for _ in range(40)}
     assert first == {"10.0.0.1", "10.0.0.2"}
