@@ -82,12 +82,14 @@ test-versions: dev native ## the quick tests on the newest Python, and with the 
 	@rm -rf .build/wheel && VIRTUAL_ENV=$(CURDIR)/.venv $(BIN)/maturin build --release -q --out .build/wheel
 	tools/test_versions.sh .build/wheel/*.whl "$(QUICK)"
 
-.build/.go: benchmarks/go/go.mod $(wildcard benchmarks/go/*/*.go)
+GO_BUILD = nice -n 5 go build -C $(1) -trimpath -o $(CURDIR)/.build/bin/
+
+.build/.go: $(wildcard tests/go/go.mod tests/go/*/*.go benchmarks/go/go.mod benchmarks/go/*/*.go)
 	@mkdir -p .build/bin
 	@for tool in server:etcd etcdctl:etcdctl etcdutl:etcdutl; do \
-	  nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/$${tool#*:} go.etcd.io/etcd/$${tool%:*}/v3 || exit 1; done
-	@nice -n 5 go build -C benchmarks/go -trimpath -o $(CURDIR)/.build/bin/ \
-	  $(if $(filter Linux,$(shell uname)),./...,./loadgen ./realload ./recipes)
+	  $(call GO_BUILD,tests/go)$${tool#*:} go.etcd.io/etcd/$${tool%:*}/v3 || exit 1; done
+	@$(call GO_BUILD,tests/go) $(if $(filter Linux,$(shell uname)),./...,./recipes)
+	@$(call GO_BUILD,benchmarks/go) ./...
 	@touch $@
 
 bench: dev native .build/.go ## Go etcd and ours side by side (needs Go); BENCH="--quick" etc.

@@ -23,7 +23,7 @@ CORES: Final = (
     *("backend/layers.py", "backend/layered.py"),
     *("recipes/balance.py", "recipes/range_state.py", "recipes/stm_sets.py"),
     *("api/http/gateway.py", "api/http/json_messages.py", "api/http/rules.py"),
-    *("browsers.py", "api/http/origins.py"),
+    *("common/browsers.py", "api/http/origins.py"),
     *("api/http/status.py", "api/http/websocket.py"),
     *("apps/confd/gotemplate", "apps/confd/functions.py", "apps/confd/keys.py"),
     *("apps/confd/resources.py", "apps/confd/schedule.py"),
@@ -35,8 +35,12 @@ CORES: Final = (
     ),
     *("apps/metadata/tree.py", "apps/metadata/views.py", "apps/metadata/edits.py"),
     "apps/metadata/formats.py",
-    *("apps/proxy/leasing.py", "apps/proxy/namespace.py", "apps/proxy/range_cache.py"),
-    *("apps/proxy/targets.py", "apps/proxy/watch_sharing.py"),
+    *(
+        "apps/proxy/grpc/leasing.py",
+        "apps/proxy/grpc/namespace.py",
+        "apps/proxy/grpc/range_cache.py",
+    ),
+    *("apps/proxy/gateway/targets.py", "apps/proxy/grpc/watch_sharing.py"),
 )
 """Paths below src/corum that must not use I/O, clocks, randomness or threads."""
 IMPURE: Final = frozenset(

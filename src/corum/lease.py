@@ -15,8 +15,8 @@ from operator import attrgetter
 from typing import Final
 
 from corum import errors
+from corum.common.values import NS_PER_S, LeaseId
 from corum.pb.wire import VARINT, fields, int_field, read_varint, to_int64
-from corum.values import NS_PER_S, LeaseId
 
 TTL_MAX_S: Final = 9_000_000_000
 REVOKES_PER_SECOND: Final = 1_000

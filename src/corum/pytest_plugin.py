@@ -35,13 +35,13 @@ class Etcd:
 
     @property
     def host(self) -> str:
-        from corum.addresses import parse
+        from corum.common.addresses import parse
 
         return parse(self.endpoint).host
 
     @property
     def port(self) -> int:
-        from corum.addresses import parse
+        from corum.common.addresses import parse
 
         return parse(self.endpoint).port
 

@@ -15,7 +15,7 @@ from cryptography.x509 import NameOID
 from corum import errors
 from corum.auth import Identity, JwtTokens, SimpleTokens, draw_prefix, index_of, parse_options
 from corum.auth.tokens import TokenOptions, TokenOptionsError
-from corum.values import NS_PER_S as S
+from corum.common.values import NS_PER_S as S
 
 
 def test_using_a_simple_token_renews_it() -> None:

@@ -9,7 +9,7 @@ import pytest
 from corum.backend import schema
 from corum.backend.bbolt_transfer import commit
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.values import GIB, MIB
+from corum.common.values import GIB, MIB
 
 pytestmark = pytest.mark.slow
 

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from corum.backend import paced_files
-from corum.values import MIB
+from corum.common.values import MIB
 
 
 def ten_mib(fd):

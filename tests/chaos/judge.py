@@ -1,4 +1,4 @@
-"""Controls the Go program in benchmarks/go/chaos, which runs clients and relays peer traffic."""
+"""Controls the Go program in tests/go/chaos, which runs clients and relays peer traffic."""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ def test_a_short_run_finds_no_violation(name: str, newest: Program, tmp_path: Pa
 @pytest.mark.timeout(900)  # Go's build cache may be empty
 def test_the_history_checker_passes_its_own_tests() -> None:
     command = [need("go"), "test", "-trimpath", "-vet=off", "./chaos"]
-    subprocess.run(command, cwd=REPOSITORY / "benchmarks/go", check=True)
+    subprocess.run(command, cwd=REPOSITORY / "tests/go", check=True)
 
 
 def test_seeds_draw_every_fault_and_operation() -> None:

@@ -10,7 +10,7 @@ from corum.cli import connection
 from corum.cli.corum import program
 from corum.cluster.commands import execute
 from corum.cluster.process import ClusterError
-from corum.versions import CORUM_VERSION
+from corum.common.versions import CORUM_VERSION
 
 
 def every_command(command=program, words=()):

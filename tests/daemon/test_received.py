@@ -10,6 +10,7 @@ from corum.backend import BackendCorrupt, schema
 from corum.backend.bbolt import BboltError, commit, image_of
 from corum.backend.copying import copy_of
 from corum.backend.lmdb_backend import LmdbBackend, LmdbView
+from corum.common.values import ClusterId, LeaseId, MemberId
 from corum.daemon.boot import join, restart
 from corum.daemon.received_databases import Received, consistent_index, take_over, whole_of
 from corum.membership.bootstrap import FirstList
@@ -17,7 +18,6 @@ from corum.mvcc.index import LAYOUT_KEY
 from corum.mvcc.rebuild import needs_index
 from corum.mvcc.store import Store
 from corum.raft import ConfState, Entry, HardState, Snapshot
-from corum.values import ClusterId, LeaseId, MemberId
 from corum.wal import DataDir, SnapshotFiles, WalSnapshot
 
 INDEX, TERM = 90, 4

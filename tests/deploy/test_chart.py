@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from corum.versions import CORUM_VERSION
+from corum.common.versions import CORUM_VERSION
 from support.pods import CHART, SECURE, helm, render
 from support.servers import REPOSITORY
 

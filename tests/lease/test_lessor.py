@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from corum import errors
+from corum.common.values import NS_PER_S as S
+from corum.common.values import LeaseId
 from corum.lease import TTL_MAX_S, Lessor, decode_lease, encode_lease
-from corum.values import NS_PER_S as S
-from corum.values import LeaseId
 
 
 def leader(min_ttl_s: int = 2) -> Lessor:

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from corum import errors
+from corum.common.values import NS_PER_S as S
+from corum.common.values import LeaseId
 from corum.lease import Lessor
-from corum.values import NS_PER_S as S
-from corum.values import LeaseId
 
 IDS = st.integers(1, 5).map(LeaseId)
 KEYS = st.sampled_from([b"a", b"b", b"c"])

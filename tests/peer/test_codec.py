@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from corum.common.values import MIB
 from corum.pb import raftpb
 from corum.peer.codec import (
     AppReader,
@@ -20,7 +21,6 @@ from corum.peer.codec import (
     encode,
 )
 from corum.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot
-from corum.values import MIB
 
 U64 = st.integers(0, 2**64 - 1)
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.peer.prober import LOG_AFTER_FAILURE_NS, LOG_NS, PROBE_NS, Prober, unix_ns
-from corum.values import NS_PER_MS, NS_PER_S
 
 NOW_UNIX_NS = 1_700_000_000_123_456_000
 MEMBER = 0xABC

@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 from corum import _transport
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.peer.codec import encode, frame
 from corum.peer.receptions import IDLE_NS, RECEIVED_MAX, Incoming
 from corum.peer.rules import Identity
 from corum.raft import ConfState, Message, MessageType, Snapshot
 from corum.server.cluster.peering import LinkStatistics, PeerDurations, SnapshotTimes
 from corum.telemetry.metrics import Metrics
-from corum.values import NS_PER_MS, NS_PER_S
 
 ME, SENDER, OTHER, CLUSTER = 1, 2, 3, 0xC1
 SNAPSHOT = Snapshot(7, 1, ConfState((ME, SENDER, OTHER)), b"")

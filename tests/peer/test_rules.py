@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from corum.common.versions import CORUM_VERSION
 from corum.peer.rules import Identity, member_id, urls
-from corum.versions import CORUM_VERSION
 
 US = Identity(local=0x1F, cluster=0xABC, server_version="3.5.1")
 

@@ -10,6 +10,7 @@ import pytest
 
 from corum import v2store
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
+from corum.common.values import NS_PER_MS
 from corum.peer.codec import encode, frame
 from corum.peer.local import CapturedState
 from corum.peer.rules import Identity
@@ -17,7 +18,6 @@ from corum.peer.snapshots import ASK_NS, FEED_NS, RETRY_NS, STALLED_MAX_NS, STAL
 from corum.raft import ConfState, Message, MessageType, Snapshot
 from corum.server.cluster.peering import LinkStatistics, PeerDurations
 from corum.telemetry.metrics import Metrics
-from corum.values import NS_PER_MS
 
 ME, MEMBER, CALL = 1, 2, 9
 

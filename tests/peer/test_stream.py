@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from corum.common.values import NS_PER_MS
 from corum.peer.stream import APP, InStream, PeerTimeouts
-from corum.values import NS_PER_MS
 
 
 class Other:

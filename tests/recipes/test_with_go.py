@@ -1,6 +1,6 @@
 """Go's recipes and corum's interoperate on the same keys.
 
-The Go side is etcdctl or `benchmarks/go/recipes`, which the Makefile builds if Go is installed.
+The Go side is etcdctl or `tests/go/recipes`, which the Makefile builds if Go is installed.
 """
 
 import json

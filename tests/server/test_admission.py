@@ -10,6 +10,7 @@ from corum import errors
 from corum.api.grpc.dispatch import BACKLOG_BYTES_MAX, Calls
 from corum.api.grpc.methods import METHODS
 from corum.auth import Identity
+from corum.common.values import MIB
 from corum.pb import rpc
 from corum.server.auth.authorizer import mark
 from corum.server.callers import http_meta
@@ -17,7 +18,6 @@ from corum.server.policies import AUTH, KV, LEASE, MAINTENANCE, POLICIES, WATCH
 from corum.server.readiness import WAITING_BYTES_MAX
 from corum.server.services.assembly import services_of
 from corum.server.writes import operations as op
-from corum.values import MIB
 from support.lone_node import Lone
 
 TIMED_OUT = (errors.UNAVAILABLE, errors.TIMEOUT.text)

@@ -3,10 +3,10 @@
 from types import SimpleNamespace
 from typing import Any
 
+from corum.common.values import NS_PER_S, ClusterId, MemberId
 from corum.membership.members import Members
 from corum.server.cluster.handover import Handover
 from corum.server.cluster.peering import NoPeers
-from corum.values import NS_PER_S, ClusterId, MemberId
 
 ME, WANTED, OTHER = 1, 2, 3
 

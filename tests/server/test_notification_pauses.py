@@ -2,12 +2,12 @@
 
 import pytest
 
+from corum.common.values import NS_PER_MS
 from corum.pb import rpc
 from corum.server.services.assembly import services_of
 from corum.server.services.calls import Rpc
 from corum.server.writes import operations as op
 from corum.server.writes.apply import MANY_MESSAGES, READER_NS
-from corum.values import NS_PER_MS
 from support.lone_node import Lone
 
 STREAM = 77

@@ -8,12 +8,12 @@ import pytest
 
 from corum import errors
 from corum.backend import schema
+from corum.common.values import MemberId
 from corum.membership.members import Member
 from corum.pb import rpc
 from corum.server.cluster.peering import NoPeers
 from corum.server.writes import operations as op
 from corum.v2store import Request
-from corum.values import MemberId
 from support.lone_node import Lone
 
 ENABLE, VALIDATE, CANCEL = (

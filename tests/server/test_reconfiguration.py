@@ -7,12 +7,12 @@ import pytest
 
 from corum import errors
 from corum.backend import schema
+from corum.common.values import NS_PER_MS, NS_PER_S, MemberId
 from corum.membership.members import Member
 from corum.pb import raftpb
 from corum.raft import MessageType
 from corum.server.cluster.peering import NoPeers
 from corum.server.cluster.reconfiguration import conf_state_json
-from corum.values import NS_PER_MS, NS_PER_S, MemberId
 from support.lone_node import PEER, Lone
 
 ADD, LEARN, REMOVE, UPDATE = (

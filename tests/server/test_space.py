@@ -7,11 +7,11 @@ import pytest
 from corum import errors
 from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend
+from corum.common.values import GIB
 from corum.pb import rpc
 from corum.server.cluster.peering import NoPeers
 from corum.server.upkeep.space import CORRUPT, NOSPACE, QUOTA_DEFAULT, Alarms, Space, alarm_bytes
 from corum.server.writes import operations as op
-from corum.values import GIB
 from support.lone_node import Lone
 
 

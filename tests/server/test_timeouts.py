@@ -3,10 +3,10 @@
 from typing import Any
 
 from corum import errors
+from corum.common.values import NS_PER_MS
 from corum.pb import rpc
 from corum.raft import Role, SoftState
 from corum.server.writes import operations as op
-from corum.values import NS_PER_MS
 from support.lone_node import Lone
 
 TIMEOUT_MS = 7_000

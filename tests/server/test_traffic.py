@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from corum.api.grpc.dispatch import Calls
+from corum.common.values import MIB
 from corum.pb import rpc
 from corum.server.callers import http_meta
 from corum.server.policies import KV, LOCK, WATCH
@@ -19,7 +20,6 @@ from corum.server.traffic.meter import MethodCounts, Sampler
 from corum.server.traffic.request_keys import key_range
 from corum.server.traffic.request_log import BURST_LINES
 from corum.server.traffic.window import ROWS_MAX, Table
-from corum.values import MIB
 from support.lone_node import Lone
 
 META = http_meta("", Mock(address="127.0.0.7:4321"))

@@ -1,10 +1,10 @@
 """v2 requests in the log as Go members write them."""
 
 from corum import v2store
+from corum.common.values import MemberId
 from corum.membership.members import Member
 from corum.server.v2 import decode, encode
 from corum.v2store import Event, Request, Store
-from corum.values import MemberId
 from support.lone_node import Lone
 
 IDENTITY = b"\x08\x05"

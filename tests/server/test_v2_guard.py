@@ -6,12 +6,12 @@ from typing import Any
 import pytest
 
 from corum import errors
+from corum.common.values import NS_PER_MS, MemberId
 from corum.membership.members import Member
 from corum.raft import Entry
 from corum.server.v2_guard import HELD_MAX, HOLD_NS
 from corum.server.writes import proposals
 from corum.v2store import Event, Request
-from corum.values import NS_PER_MS, MemberId
 from support.lone_node import Lone
 
 OTHER = MemberId(0xBEEF)

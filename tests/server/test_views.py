@@ -7,11 +7,11 @@ import pytest
 from corum import errors
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.thresholds import DEFAULT, Thresholds
+from corum.common.values import MIB, NS_PER_MS
 from corum.pb import rpc
 from corum.server.upkeep.compaction_hashes import KEPT_MAX
 from corum.server.upkeep.snapshot_stream import STALLED
 from corum.server.writes import operations as op
-from corum.values import MIB, NS_PER_MS
 from support.lone_node import Lone
 
 DOWNLOAD = 10_000

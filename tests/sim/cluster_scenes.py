@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
 from corum.sim.cluster_simulation import content_of
@@ -13,7 +14,6 @@ from corum.sim.environment.cluster import Cluster, url_of
 from corum.sim.environment.machines import Machine
 from corum.sim.environment.world import World
 from corum.sim.workloads.sessions import Client, Operation
-from corum.values import NS_PER_MS, NS_PER_S
 
 
 class ClusterScene:

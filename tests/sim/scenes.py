@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
 from corum.sim.checkers.kv import check
@@ -11,7 +12,6 @@ from corum.sim.environment.member import NO_FAULTS, Faults, SimMember
 from corum.sim.environment.world import World
 from corum.sim.workloads.sessions import Client, Operation, spawn
 from corum.sim.workloads.watchers import Auditor
-from corum.values import NS_PER_MS, NS_PER_S
 
 
 class Scene:

@@ -8,12 +8,12 @@ from statistics import median
 import pytest
 
 from corum import errors
+from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.sim.checkers.availability import Availability
 from corum.sim.environment.machines import Machine
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Operation
-from corum.values import MIB, NS_PER_MS, NS_PER_S
 
 from .cluster_scenes import ClusterScene
 

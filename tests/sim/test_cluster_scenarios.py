@@ -7,11 +7,11 @@ from collections.abc import Callable
 import pytest
 
 from corum.backend.thresholds import Thresholds
+from corum.common.values import NS_PER_MS, NS_PER_S, LeaseId
 from corum.pb import rpc
 from corum.sim.environment.machines import Machine, Mangling
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Client, Operation
-from corum.values import NS_PER_MS, NS_PER_S, LeaseId
 
 from .cluster_scenes import ClusterScene
 

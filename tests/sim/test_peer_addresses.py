@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from corum.common.values import NS_PER_S
 from corum.sim.environment.wire import SimChannel
-from corum.values import NS_PER_S
 
 from .cluster_scenes import ClusterScene
 

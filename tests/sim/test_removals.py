@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import pytest
 
+from corum.common.values import NS_PER_S
 from corum.pb import rpc
 from corum.sim.environment.machines import Machine
 from corum.sim.workloads.sessions import Client
-from corum.values import NS_PER_S
 
 from .cluster_scenes import ClusterScene
 

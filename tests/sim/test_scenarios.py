@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from corum import errors
+from corum.common.values import NS_PER_MS
 from corum.pb import rpc
 from corum.sim.environment.member import Faults
 from corum.sim.environment.world import Violation
-from corum.values import NS_PER_MS
 
 from .scenes import Scene
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from corum.backend import schema
 from corum.backend.memory_backend import MemoryBackend, MemoryDisk
+from corum.common.values import NS_PER_MS
 from corum.daemon import boot
 from corum.daemon.memory_log import MemoryLog
 from corum.mvcc.requests import plan_of
@@ -17,7 +18,6 @@ from corum.server.node import Node
 from corum.server.outbox import whole
 from corum.server.ports import NodeConfig
 from corum.telemetry.metrics import Metrics
-from corum.values import NS_PER_MS
 
 UNIX_NS = 1_700_000_000_000_000_000
 TURNS_MAX = 100

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from corum.common.system import try_lock
 from corum.raft.messages import ConfState, Entry, HardState, Snapshot
-from corum.system import try_lock
 from corum.wal import (
     SEGMENT_BYTES,
     SnapshotFiles,

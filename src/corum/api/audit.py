@@ -19,6 +19,7 @@ from corum import errors
 from corum.api.grpc.deep_txn import read_deep
 from corum.api.v2.access import BASIC
 from corum.api.v2.callers import basic
+from corum.common.values import NS_PER_S
 from corum.pb import lenient, rpc
 from corum.pb.methods import methods
 from corum.server.auth.logins import address_of
@@ -26,7 +27,6 @@ from corum.server.callers import PEER, Meta, http_meta
 from corum.server.outbox import GRPC_OK, Message, Outbox, whole
 from corum.server.services.interface import Services
 from corum.telemetry.audit_file import AuditFile
-from corum.values import NS_PER_S
 
 OPEN_MAX: Final = 400_000
 CHANGES_MAX: Final = 100

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from corum import _transport
 from corum.api.grpc.dispatch import Calls, Handler
+from corum.common.values import TransportEvent
 from corum.server.services.interface import Services
 from corum.telemetry import handshakes
-from corum.values import TransportEvent
 
 if TYPE_CHECKING:
     from corum._transport import Peer

@@ -11,10 +11,10 @@ import platform
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, unquote
 
-from corum import browsers
 from corum._transport import CANCELLED, HTTP, Settings, Transport
+from corum.common import browsers
+from corum.common.values import MIB, value
 from corum.telemetry import logs
-from corum.values import MIB, value
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -11,8 +11,8 @@ from string import ascii_lowercase, ascii_uppercase, digits
 from typing import Final
 
 from corum import errors
+from corum.common.values import value
 from corum.pb.wire import bytes_of
-from corum.values import value
 
 COST_DEFAULT: Final = 10
 COST_MIN: Final = 4

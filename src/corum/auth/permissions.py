@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from corum.auth.reversed_ranges import ReversedRanges
-from corum.values import value
+from corum.common.values import value
 
 READ: Final = 0
 WRITE: Final = 1

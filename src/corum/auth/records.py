@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from corum.auth.permissions import Permission
+from corum.common.values import value
 from corum.pb.wire import (
     BYTES,
     VARINT,
@@ -15,7 +16,6 @@ from corum.pb.wire import (
     read_varint,
     text_of,
 )
-from corum.values import value
 
 
 @value

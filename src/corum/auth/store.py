@@ -16,8 +16,8 @@ from corum.auth.passwords import CheckPassword, decoy
 from corum.auth.permissions import FROM_KEY, READWRITE, Access, Permission
 from corum.auth.records import Role, User, decode_role, decode_user
 from corum.backend import Backend, schema
+from corum.common.values import value
 from corum.pb.wire import bytes_of
-from corum.values import value
 
 ROOT: Final = "root"
 _ENABLED_KEY: Final = b"authEnabled"

@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from corum import errors
 from corum.auth.store import Identity
-from corum.values import NS_PER_S, value
-from corum.versions import numbers_of
+from corum.common.values import NS_PER_S, value
+from corum.common.versions import numbers_of
 
 PREFIX_LETTERS: Final = 16
 SIMPLE_TTL_NS: Final = 300 * NS_PER_S

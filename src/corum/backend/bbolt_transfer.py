@@ -14,7 +14,7 @@ from corum.backend.backend import Backend, View
 from corum.backend.bbolt_format import Row
 from corum.backend.bbolt_write import Image, Source
 from corum.backend.saved import Saved
-from corum.values import MIB
+from corum.common.values import MIB
 
 _BATCH_ROWS: Final = 50_000
 _BATCH_BYTES: Final = 8 * MIB

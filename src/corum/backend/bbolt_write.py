@@ -21,7 +21,6 @@ from pathlib import Path
 from struct import Struct
 from typing import Final, NamedTuple
 
-from corum import system
 from corum.backend.bbolt_format import (
     BRANCH,
     BRANCH_ELEMENT,
@@ -45,6 +44,7 @@ from corum.backend.bbolt_format import (
     is_unordered,
 )
 from corum.backend.bbolt_stream import MARK_AT, Span, mark_of
+from corum.common import system
 
 
 class Source(NamedTuple):

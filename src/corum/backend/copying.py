@@ -21,7 +21,7 @@ from corum.backend.bbolt_transfer import commit
 from corum.backend.layers import Data
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_view import CommittedFile, LmdbView
-from corum.values import GIB
+from corum.common.values import GIB
 
 MARK: Final = b"corum: a backend as it is, 1\n"
 """The start of a copy. No bbolt file matches it, because those start with page number 0."""

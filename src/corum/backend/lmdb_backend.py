@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
-from corum import system
 from corum.backend import paced_files, schema
 from corum.backend.backend import (
     Backend,
@@ -42,7 +41,8 @@ from corum.backend.lmdb_map import MAP_BYTES, check_mappable, open_mapped
 from corum.backend.lmdb_rows import CommittedRows, write_rows
 from corum.backend.lmdb_view import LmdbView
 from corum.backend.thresholds import DEFAULT, Thresholds
-from corum.values import MIB
+from corum.common import system
+from corum.common.values import MIB
 
 if TYPE_CHECKING:
     from lmdb import Environment, Transaction

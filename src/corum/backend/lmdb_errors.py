@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 import lmdb
 
 from corum.backend.backend import BackendCorrupt, BackendError, BackendFull
-from corum.values import MIB
+from corum.common.values import MIB
 
 if TYPE_CHECKING:
     from lmdb import Environment

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Final
 
 import lmdb
 
-from corum import system
 from corum.backend.backend import BackendFull
 from corum.backend.lmdb_errors import as_error
 from corum.backend.lmdb_long_keys import DATABASES
-from corum.values import GIB, MIB
+from corum.common import system
+from corum.common.values import GIB, MIB
 
 if TYPE_CHECKING:
     from lmdb import Environment

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
-from corum import system
 from corum.backend import schema
 from corum.backend.backend import BackendCorrupt, BackendError, Row
 from corum.backend.layers import Base
 from corum.backend.lmdb_long_keys import DATABASES, OF_OTHERS, LongKeys
 from corum.backend.lmdb_rows import CommittedRows
+from corum.common import system
 
 if TYPE_CHECKING:
     from lmdb import Environment

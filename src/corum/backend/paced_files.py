@@ -10,8 +10,8 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-from corum import system
-from corum.values import MIB
+from corum.common import system
+from corum.common.values import MIB
 
 SYNC_BYTES: Final = 4 * MIB
 FREE_BYTES: Final = 16 * MIB

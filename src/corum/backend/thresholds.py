@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from corum.values import MIB, NS_PER_S, value
+from corum.common.values import MIB, NS_PER_S, value
 
 
 @value

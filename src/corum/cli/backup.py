@@ -16,8 +16,8 @@ from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.settings import Settings
 from corum.cli.connection import client_arguments, cluster_options
 from corum.cli.progress import progress_bar
-from corum.gotext import parse_duration
-from corum.values import NS_PER_S
+from corum.common.gotext import parse_duration
+from corum.common.values import NS_PER_S
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from corum.versions import CORUM_VERSION
+from corum.common.versions import CORUM_VERSION
 
 if TYPE_CHECKING:
     from types import FrameType

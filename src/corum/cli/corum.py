@@ -18,7 +18,7 @@ from corum.cli.run import run
 from corum.cli.top import top
 from corum.cli.usage import usage
 from corum.cli.v2_commands import copy_v2, discovery
-from corum.versions import CORUM_VERSION
+from corum.common.versions import CORUM_VERSION
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
@@ -39,7 +39,7 @@ def version() -> None:
     from importlib.metadata import PackageNotFoundError
     from importlib.metadata import version as installed
 
-    from corum.versions import DEFAULT, EMULATED
+    from corum.common.versions import DEFAULT, EMULATED
 
     table = Table(show_header=False, box=None, pad_edge=False)
     table.add_row("corum", CORUM_VERSION)

@@ -13,7 +13,7 @@ import click
 from corum.cli.backup import REVISION, check_output, key_file_option, opened_log, timeline_option
 from corum.cli.connection import F, client_arguments, cluster_options
 from corum.cli.progress import progress_bar
-from corum.gotext import quote
+from corum.common.gotext import quote
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator

@@ -41,7 +41,7 @@ def main(
         sys.stdout.write(help_text())
         return 0
     except config.VersionWanted as wanted:
-        from corum import versions
+        from corum.common import versions
 
         sys.stdout.write(versions.version_text(versions.EMULATED[wanted.emulate_version]))
         return 0

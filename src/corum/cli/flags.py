@@ -7,7 +7,7 @@ people and scripts know them. A command declares a table of `Flag`s and gets the
 
 from __future__ import annotations
 
-from corum.gotext import (
+from corum.common.gotext import (
     GoSyntaxError,
     format_duration,
     parse_bool,

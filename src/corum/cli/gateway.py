@@ -9,15 +9,15 @@ import socket
 import sys
 from collections.abc import Sequence
 
-from corum.addresses import BadAddress, parse, split
 from corum.apps.proxy import srv
-from corum.apps.proxy.targets import Picker, Target
-from corum.apps.proxy.tcp_gateway import TcpGateway, look_up
+from corum.apps.proxy.gateway.proxy import TcpGateway, look_up
+from corum.apps.proxy.gateway.targets import Picker, Target
 from corum.cli.flags import Values
+from corum.common.addresses import BadAddress, parse, split
+from corum.common.gotext import format_duration
+from corum.common.srv import NoRecords
 from corum.daemon.descriptors import raise_limit
 from corum.daemon.process import notify
-from corum.gotext import format_duration
-from corum.srv import NoRecords
 from corum.telemetry import logs
 
 _log = logs.get()

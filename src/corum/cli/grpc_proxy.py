@@ -9,20 +9,20 @@ from pathlib import Path
 from typing import Final
 
 from corum import _transport
-from corum.addresses import split
 from corum.api.grpc.methods import METHODS
 from corum.apps.proxy import srv
-from corum.apps.proxy.grpc_parts import METADATA_KEYS
-from corum.apps.proxy.grpc_proxy import GrpcProxy, ProxySettings, make
+from corum.apps.proxy.grpc.parts import METADATA_KEYS
+from corum.apps.proxy.grpc.proxy import GrpcProxy, ProxySettings, make
 from corum.cli.flags import Values
 from corum.client.options import KEEPALIVE_MIN_S
+from corum.common.addresses import split
+from corum.common.srv import NoRecords
+from corum.common.values import NS_PER_MS
 from corum.daemon import tls
 from corum.daemon.descriptors import raise_limit
 from corum.daemon.listeners import listen_all
 from corum.daemon.process import notify
-from corum.srv import NoRecords
 from corum.telemetry import logs
-from corum.values import NS_PER_MS
 
 _log = logs.get()
 RECV_MAX_BYTES: Final = 4 << 20  # largest client request; the default of grpc-go servers

@@ -6,7 +6,7 @@ import functools
 import sys
 from typing import TYPE_CHECKING, TextIO
 
-from corum import textfiles
+from corum.common import textfiles
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

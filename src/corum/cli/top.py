@@ -12,8 +12,8 @@ from typing import Any, Final
 import click
 
 from corum.cli.connection import client_arguments, cluster_options
-from corum.gotext import human_bytes
-from corum.values import JsonObject
+from corum.common.gotext import human_bytes
+from corum.common.values import JsonObject
 
 REFRESH_S: Final = 2.0
 _COLUMNS: Final = ("user", "address", "prefix", "method", "member")

@@ -12,8 +12,8 @@ import click
 
 from corum.cli.connection import client_arguments, cluster_options
 from corum.cli.progress import progress_bar
-from corum.gotext import human_bytes
-from corum.values import JsonObject
+from corum.common.gotext import human_bytes
+from corum.common.values import JsonObject
 
 _AMOUNTS: Final = ("keys", "live_bytes", "history_bytes")
 _LINE: Final = "{:>11} {:>9} {:>9} {:>6}  {}"

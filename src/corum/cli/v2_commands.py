@@ -12,9 +12,9 @@ from urllib.parse import quote, urlencode
 
 import click
 
-from corum.addresses import parse, split
 from corum.cli.connection import client_arguments, cluster_options
 from corum.client.options import Tls
+from corum.common.addresses import parse, split
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client
@@ -80,8 +80,8 @@ def _copy(
 
     from corum import Client
     from corum.client.errors import ClientError
+    from corum.common.values import NS_PER_S
     from corum.v2store.copying import end_s
-    from corum.values import NS_PER_S
 
     granted: dict[int, int] = {}
     copied = kept = 0

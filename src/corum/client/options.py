@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from corum.addresses import Address, parse, split
+from corum.common.addresses import Address, parse, split
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

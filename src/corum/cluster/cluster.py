@@ -24,7 +24,7 @@ from corum.cluster.network import Network
 from corum.cluster.owners import can_tell
 from corum.cluster.process import ClusterError, Json, LocalMember, free_listener, own_etcd, port_of
 from corum.cluster.reaper import Reaper
-from corum.values import JsonObject
+from corum.common.values import JsonObject
 
 READY_TIMEOUT_S: Final = 60.0
 LEADER_TIMEOUT_S: Final = 30.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from corum import system
+from corum.common import system
 
 Address = tuple[str, int]
 GONE: Final = 0

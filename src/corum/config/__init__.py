@@ -13,12 +13,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from corum.common.gotext import quote
 from corum.config import commandline, rules, unknown_settings, urls, yamlfile
 from corum.config.aliases import ALIASES, GATE_ALIASES
 from corum.config.errors import ConfigError, HelpWanted, VersionWanted
 from corum.config.kinds import GATES, IDLE_GATES, BadValue, resolve_gates
 from corum.config.model import FLAGS, PEER_URL, Config
-from corum.gotext import quote
 
 __all__ = ["FLAGS", "Config", "ConfigError", "HelpWanted", "VersionWanted", "of", "parse"]
 

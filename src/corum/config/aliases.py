@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from corum.common.values import value
 from corum.config.kinds import BOOL, INT, TEXT, WORDS, Kind
 from corum.config.model import FLAGS
-from corum.values import value
 
 
 @value

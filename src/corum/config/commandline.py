@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from corum.common.gotext import quote
+from corum.common.values import value
 from corum.config.aliases import ALIASES, IGNORED
 from corum.config.errors import ConfigError, HelpWanted
 from corum.config.kinds import BOOL, TEXT, BadValue, Kind
 from corum.config.model import FLAGS
-from corum.gotext import quote
-from corum.values import value
 
 _COMMANDS: dict[str, Kind] = {"config-file": TEXT, "version": BOOL}
 

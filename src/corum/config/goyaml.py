@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 
 import yaml
 
-from corum.values import value
+from corum.common.values import value
 
 Given: TypeAlias = "str | tuple[Given, ...] | list[Entry] | None"
 """A scalar, a sequence, or a map, which is a list of its entries; None for null."""

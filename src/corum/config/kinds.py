@@ -9,9 +9,9 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
-from corum import gotext
+from corum.common import gotext
+from corum.common.values import value
 from corum.config import urls
-from corum.values import value
 
 
 class BadValue(ValueError):

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any, Final, TypeVar, dataclass_transform
 
+from corum.common.values import GIB, NS_PER_MS, NS_PER_S, value
 from corum.config.kinds import (
     BOOL,
     DURATION,
@@ -27,7 +28,6 @@ from corum.config.kinds import (
     Kind,
     choice,
 )
-from corum.values import GIB, NS_PER_MS, NS_PER_S, value
 
 T = TypeVar("T")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from corum import gotext
+from corum.common import gotext
 from corum.config import urls
 from corum.config.errors import ConfigError
 from corum.config.kinds import LEVELS

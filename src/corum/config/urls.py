@@ -7,7 +7,7 @@ from ipaddress import ip_address
 from typing import Final
 from urllib.parse import SplitResult, urlsplit
 
-from corum.addresses import split, tidied
+from corum.common.addresses import split, tidied
 
 _NO_HOST: Final = re.compile(r"[\s<>^`{}|\\]")
 """Characters that a host name cannot contain (Go's net/url)."""

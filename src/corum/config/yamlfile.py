@@ -10,11 +10,11 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from corum import gotext, textfiles
+from corum.common import gotext, textfiles
+from corum.common.textfiles import ODD_BLANK, ODD_BLANKS
 from corum.config.errors import ConfigError
 from corum.config.kinds import BOOL, DURATION, INT, TEXT, UINT, UINT32, WORDS, BadValue, Kind
 from corum.config.model import FLAGS
-from corum.textfiles import ODD_BLANK, ODD_BLANKS
 
 if TYPE_CHECKING:
     from corum.config.goyaml import Entry, Given

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from corum import _transport
-from corum.values import value
+from corum.common.values import value
 
 TIMEOUT_MS: Final = 5_000
 POLL_MS: Final = 1_000

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from corum.backend import schema
 from corum.backend.backend import Backend
+from corum.common.values import ClusterId, MemberId, value
 from corum.daemon import received_databases
 from corum.daemon.force_new_cluster import make_sole_member
 from corum.membership import bootstrap
@@ -26,7 +27,6 @@ from corum.raft import (
     Snapshot,
 )
 from corum.raft.conf_entry import encode
-from corum.values import ClusterId, MemberId, value
 from corum.wal import (
     SEGMENT_BYTES,
     DataDir,

@@ -10,10 +10,10 @@ import resource
 from typing import Final
 
 from corum._transport import Transport
-from corum.system import open_fds
+from corum.common.system import open_fds
+from corum.common.values import NS_PER_S
 from corum.telemetry.logger import Logger
 from corum.telemetry.process_metrics import fd_limit
-from corum.values import NS_PER_S
 
 RESERVED: Final = 150
 """Descriptors reserved for internal use, as in etcd."""

@@ -17,10 +17,10 @@ from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
 from corum.client.v2.connections import FAILURES, FORM, Answer, Connections, Origin
+from corum.common.values import value
 from corum.membership.bootstrap import BootstrapError, ClusterFull
 from corum.membership.members import member_id
 from corum.telemetry.logger import Logger
-from corum.values import value
 
 TIMEOUT_S: Final = 5.0
 WAIT_S: Final = 60.0

@@ -19,11 +19,11 @@ from corum.client._sync.watching import Watching
 from corum.client.errors import ClientError
 from corum.client.options import Options, Tls
 from corum.client.watch_state import WatchState
+from corum.common.values import NS_PER_S, value
 from corum.daemon.discovery import BACKOFF_EXPONENT_MAX, entry, failed, full
 from corum.membership.members import member_id
 from corum.pb import rpc
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_S, value
 
 if TYPE_CHECKING:
     from corum.config import Config

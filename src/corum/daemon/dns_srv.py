@@ -6,7 +6,7 @@ import socket
 from collections.abc import Sequence
 from urllib.parse import urlsplit
 
-from corum import srv
+from corum.common import srv
 from corum.membership.bootstrap import BootstrapError
 
 

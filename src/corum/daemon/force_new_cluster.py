@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from corum import system
+from corum.common import system
+from corum.common.values import MemberId
 from corum.membership.members import Member
 from corum.pb import etcdserver, raftpb
 from corum.raft import ConfChange, ConfChangeType, Entry, EntryType, HardState, Snapshot
 from corum.raft.conf_entry import encode
-from corum.values import MemberId
 from corum.wal import Wal
 from corum.wal.errors import naming
 from corum.wal.segments import write_all

@@ -9,15 +9,15 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from corum import versions
 from corum.api.http.routes import Rules
 from corum.auth import JwtTokens, SimpleTokens, parse_options
+from corum.common import versions
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.config import Config
 from corum.config.rules import compaction_retention
 from corum.daemon.settings import Settings
 from corum.server.ports import NodeConfig
 from corum.server.upkeep.auto_compaction import ByRevision, Periodic, Policy
-from corum.values import NS_PER_MS, NS_PER_S
 
 ALL: Final = ("*",)
 

@@ -9,7 +9,7 @@ from ipaddress import ip_address
 from typing import Final
 from urllib.parse import urlsplit
 
-from corum.addresses import bracketed
+from corum.common.addresses import bracketed
 from corum.config.urls import is_ip
 
 TIMEOUT_S: Final = 30.0

@@ -10,13 +10,13 @@ from __future__ import annotations
 from typing import Final
 
 from corum import _transport
+from corum.common.values import NS_PER_MS
 from corum.daemon.blocking_http import ask
 from corum.membership.bootstrap import BootstrapError
 from corum.mvcc.hashing import HashKv
 from corum.server.node import Node
 from corum.server.upkeep.corruption import PATH, parse, question
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_MS
 
 _REFUSALS: Final = {
     "future revision": "cannot fetch hash from slow remote peer",

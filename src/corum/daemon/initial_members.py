@@ -8,11 +8,11 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from corum.common.versions import major_minor
 from corum.config.urls import BadUrl, parse_cluster
 from corum.daemon import host_names
 from corum.membership.bootstrap import BootstrapError, FirstList, static
 from corum.telemetry.logger import Logger
-from corum.versions import major_minor
 
 if TYPE_CHECKING:
     from corum import _transport

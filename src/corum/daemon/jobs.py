@@ -8,7 +8,7 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Final, Protocol, TypeAlias
 
-from corum import system
+from corum.common import system
 
 WORKERS: Final = 3
 """One worker is reserved for commits, so they never wait behind a large read."""

@@ -7,6 +7,8 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from corum import _transport
+from corum.common.values import ClusterId, MemberId, value
+from corum.common.versions import INVALID, major_minor
 from corum.daemon.blocking_http import TIMEOUT_MS, Answer, ask_all
 from corum.membership.bootstrap import (
     AlreadyBootstrapped,
@@ -16,8 +18,6 @@ from corum.membership.bootstrap import (
     difference,
 )
 from corum.membership.members import Member
-from corum.values import ClusterId, MemberId, value
-from corum.versions import INVALID, major_minor
 
 CLUSTER_ID: Final = "x-etcd-cluster-id"
 ASK_MS: Final = 1_000

@@ -17,6 +17,7 @@ from corum.api.grpc.dispatch import Calls
 from corum.api.http.routes import HttpRouter
 from corum.api.router import Router
 from corum.backend.backend import Backend
+from corum.common.values import NS_PER_MS, NS_PER_S, TransportEvent
 from corum.daemon import failures
 from corum.daemon.boot import Booted
 from corum.daemon.initial_members import check_version
@@ -32,7 +33,6 @@ from corum.server.outbox import Answers
 from corum.server.ports import Jobs, NodeConfig
 from corum.server.services.assembly import services_of
 from corum.telemetry.metrics import Metrics
-from corum.values import NS_PER_MS, NS_PER_S, TransportEvent
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit

@@ -18,12 +18,12 @@ from typing import Final, Protocol
 from mypy_extensions import mypyc_attr
 
 from corum._transport import SyncFailed
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.raft import Entry, HardState, Snapshot
 from corum.server.ports import Jobs
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Disk
 from corum.telemetry.prometheus import Registry
-from corum.values import NS_PER_MS, NS_PER_S
 from corum.wal import Cut, Wal, WalSnapshot, Write
 
 RETRY_NS: Final = NS_PER_S

@@ -17,14 +17,14 @@ from traceback import format_exc
 from types import FrameType
 from typing import Any, Final
 
-from corum import versions
+from corum.common import versions
+from corum.common.system import lock_memory, usable_cpus
 from corum.config import Config
 from corum.daemon import data_loss, descriptors, failures, other_cluster, tls
 from corum.daemon.from_flags import settings_of
 from corum.daemon.initial_members import of_flags
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import BootstrapError, ClusterFull, WasRemoved
-from corum.system import lock_memory, usable_cpus
 from corum.telemetry import logs
 from corum.wal import DataDir
 from corum.wal.datadir import Contents
@@ -216,7 +216,7 @@ class Daemon:
 
     def _be_proxy(self, cluster: str) -> int:
         """Run as a v2 proxy instead of a member."""
-        from corum.apps.proxy.v2_proxy import ProxyRuntime
+        from corum.apps.proxy.v2.proxy import ProxyRuntime
         from corum.daemon.listeners import listen_all
 
         _log.info("starting the v2 proxy", initial_cluster=cluster)

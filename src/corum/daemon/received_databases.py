@@ -20,10 +20,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from corum import system
 from corum.backend import schema
 from corum.backend.bbolt import HEAD_BYTES, Arrival, Filling, commit, spans_of
 from corum.backend.copying import MARK, Copy
+from corum.common import system
 from corum.raft import Snapshot
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, DataDirLocked, SnapshotFiles

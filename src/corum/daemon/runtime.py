@@ -18,11 +18,13 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from corum import _transport, versions
+from corum import _transport
 from corum.api.grpc.methods import METHODS, PACED_METHODS
 from corum.api.http.routes import HttpRouter
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
+from corum.common import versions
+from corum.common.values import NS_PER_MS
 from corum.daemon import boot, descriptors
 from corum.daemon.host_names import belongs
 from corum.daemon.initial_members import first_list
@@ -37,7 +39,6 @@ from corum.membership.bootstrap import FirstList
 from corum.server.callers import METADATA_KEYS
 from corum.server.ports import NodeConfig
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_MS
 from corum.wal import DataDir, SnapshotFiles
 
 if TYPE_CHECKING:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from corum import versions
 from corum.api.http.routes import Rules
+from corum.common import versions
+from corum.common.values import value
 from corum.daemon.tls import PortTls
 from corum.server.ports import NodeConfig
-from corum.values import value
 
 
 @value

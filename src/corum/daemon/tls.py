@@ -16,9 +16,9 @@ from typing import Any, Final, Literal
 from urllib.parse import urlsplit
 
 from corum._transport import ClientTls, ServerTls, check_key_pair
+from corum.common.values import value
 from corum.config import Config
 from corum.telemetry.logger import Logger
-from corum.values import value
 
 SECURE_SCHEMES: Final = ("https", "unixs")
 KEY_MODE: Final = 0o600

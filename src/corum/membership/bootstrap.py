@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from corum.common.values import ClusterId, MemberId, value
 from corum.membership.members import Member, cluster_id, member_id
-from corum.values import ClusterId, MemberId, value
 
 Resolve = Callable[[str], str]
 """Replaces a URL's host name with its address; raises OSError."""

@@ -11,10 +11,10 @@ from itertools import chain
 
 from corum._transport import crc32c
 from corum.backend import View, schema
+from corum.common.values import value
 from corum.mvcc.index import ENDED, LAST_STORED, MOD, STORED, Row
 from corum.mvcc.reads import RangeOptions, ReadView
 from corum.mvcc.revision import MAIN, is_tombstone, key_of, stored_key
-from corum.values import value
 
 
 @value

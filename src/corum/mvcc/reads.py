@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 from corum import errors
 from corum.backend import Reader, schema
 from corum.backend.thresholds import Thresholds
+from corum.common.values import value
 from corum.mvcc.changes import LongRevision, changes_since
 from corum.mvcc.counts import KeyCounts, OverBudget
 from corum.mvcc.index import (
@@ -36,7 +37,6 @@ from corum.mvcc.revision import (
     is_tombstone,
     key_of,
 )
-from corum.values import value
 
 # RangeRequest.SortOrder
 NONE: Final = 0

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal, Protocol, TypeAlias
 
+from corum.common.values import value
 from corum.mvcc.reads import RangeOptions
-from corum.values import value
 
 # Compare.CompareResult
 EQUAL: Final = 0

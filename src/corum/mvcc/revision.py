@@ -13,8 +13,8 @@ from itertools import repeat
 from struct import Struct
 from typing import Final
 
+from corum.common.values import value
 from corum.pb.varints import VARINTS, varint
-from corum.values import value
 
 REVISION_BYTES: Final = 17
 TOMBSTONE: Final = b"t"

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from corum import errors
+from corum.common.values import value
 from corum.mvcc.counts import OverBudget
 from corum.mvcc.reads import BUDGET_KEY_BYTES, RangeResult, ReadView
 from corum.mvcc.requests import (
@@ -35,7 +36,6 @@ from corum.mvcc.requests import (
 )
 from corum.mvcc.revision import KeyValue, decode_kv
 from corum.mvcc.write import Write
-from corum.values import value
 
 ABSENT: Final = KeyValue(b"")
 """The KeyValue that compares use for a missing key."""

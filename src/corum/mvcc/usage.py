@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from heapq import heappush, heappushpop, nlargest
 from typing import Final, TypeAlias
 
+from corum.common.plain_text import printable
+from corum.common.values import JsonObject, value
 from corum.mvcc.revision import REVISION_BYTES, key_of
-from corum.plain_text import printable
-from corum.values import JsonObject, value
 
 PREFIXES_MAX: Final = 20_000
 PREFIX_BYTES_MAX: Final = 512

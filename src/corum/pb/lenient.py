@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
+from corum.common.values import value
 from corum.pb import raft_internal
 from corum.pb.wire import BYTES, VARINT, fields, read_varint, text_of, to_int64
-from corum.values import value
 
 # The values of FieldDescriptor.type that entries use. Any other type is read as uint64.
 _INT64: Final = 3

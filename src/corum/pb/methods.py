@@ -6,8 +6,8 @@ from __future__ import annotations
 from functools import cache
 from typing import Any, Final, Literal
 
+from corum.common.values import value
 from corum.pb import _build, wire
-from corum.values import value
 
 Kind = Literal["unary", "server_stream", "client_stream", "bidi"]
 

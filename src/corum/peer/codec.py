@@ -17,11 +17,11 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from corum.common.values import MIB
 from corum.pb import raftpb
 from corum.pb.scanner import Scanner, Unusual
 from corum.pb.varints import varint
 from corum.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot
-from corum.values import MIB
 
 FRAME_BYTES_MAX: Final = 512 * MIB
 """The longest message of a stream (as etcd)."""

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any, Final
 from google.protobuf.message import DecodeError
 
 from corum import errors
+from corum.common.values import LeaseId
+from corum.common.versions import CORUM_VERSION
 from corum.membership.members import Members
 from corum.pb import leasepb, rpc
 from corum.peer.local import ClusterRequests, PrimaryLeases
 from corum.server.ports import Clock
 from corum.server.writes.skipped_entries import POSITION_PATH
-from corum.values import LeaseId
-from corum.versions import CORUM_VERSION
 
 if TYPE_CHECKING:
     from corum.peer.port import Port

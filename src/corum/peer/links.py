@@ -7,13 +7,13 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, Protocol
 
+from corum.common.values import NS_PER_MS
 from corum.peer.codec import AppWriter, MessageWriter, encode
 from corum.peer.rules import Headers, Identity
 from corum.peer.stream import APP, MESSAGE, InStream, OutStream, PeerTimeouts, Wire
 from corum.peer.succession import NOBODY_LISTENS
 from corum.raft import Message, MessageType
 from corum.server.cluster.peering import Appends, LinkStatistics
-from corum.values import NS_PER_MS
 
 POSTS_MAX: Final = 4
 """Limit on concurrent POSTs to a reachable member. An unreachable one gets one at a time."""

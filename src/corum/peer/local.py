@@ -7,6 +7,7 @@ from typing import Any, Protocol
 
 from corum import errors
 from corum.backend.backend import View
+from corum.common.values import LeaseId, value
 from corum.membership.members import Members
 from corum.peer.rules import Identity
 from corum.raft import Message, RaftError, RawNode, Snapshot
@@ -16,7 +17,6 @@ from corum.server.ports import Clock, Jobs, NodeConfig
 from corum.server.state import NodeState
 from corum.telemetry.logger import Logger
 from corum.v2store.snapshot import Captured
-from corum.values import LeaseId, value
 
 
 class MemberObserver(Protocol):

@@ -13,6 +13,7 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from corum import _transport
+from corum.common.values import TransportEvent
 from corum.peer import rules
 from corum.peer.codec import CodecError, decode
 from corum.peer.endpoints import Endpoints
@@ -29,7 +30,6 @@ from corum.peer.succession import Succession
 from corum.peer.version_poll import VersionPoll
 from corum.raft import Message, MessageType
 from corum.server.cluster.peering import Appends, LinkStatistics
-from corum.values import TransportEvent
 
 STREAMS: Final = "/raft/stream/"
 REMOTES_MAX: Final = 64

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from corum.common.values import NS_PER_S, TransportEvent
 from corum.peer.codec import U64, CodecError, decode
 from corum.peer.local import SnapshotSink
 from corum.peer.rules import OTHER_MEMBER, address_of, member_id
 from corum.raft import Message, MessageType, RaftError
 from corum.server.cluster.peering import PeerDurations, SnapshotTimes
 from corum.server.ports import Jobs
-from corum.values import NS_PER_S, TransportEvent
 
 if TYPE_CHECKING:
     from corum.peer.port import Port

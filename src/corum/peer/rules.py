@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from corum.common.values import TransportEvent, value
+from corum.common.versions import CORUM_VERSION, major_minor
 from corum.server.writes.compatibility import LEVEL_HEADER
-from corum.values import TransportEvent, value
-from corum.versions import CORUM_VERSION, major_minor
 
 MIN_VERSION: Final = "3.0.0"
 """The oldest supported cluster version."""

@@ -13,8 +13,8 @@ from ipaddress import IPv6Address, ip_address
 from typing import TYPE_CHECKING, Any, Final
 
 from corum import _transport
+from corum.common.values import NS_PER_S, TransportEvent
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_S, TransportEvent
 
 if TYPE_CHECKING:
     from corum._transport import Peer

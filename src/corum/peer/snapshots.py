@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from corum.backend import schema
 from corum.backend.backend import Row, View
 from corum.backend.bbolt import Image, Source, source_of
+from corum.common.values import NS_PER_S
 from corum.peer.codec import encode, frame
 from corum.peer.local import CapturedState, SnapshotSource
 from corum.peer.receptions import RECEIVING
@@ -21,7 +22,6 @@ from corum.raft import Message, Snapshot
 from corum.server.cluster.peering import PeerDurations
 from corum.server.cluster.reconfiguration import conf_state_json
 from corum.server.ports import Jobs
-from corum.values import NS_PER_S
 
 if TYPE_CHECKING:
     from corum.backend.lmdb_view import CommittedFile, LmdbView

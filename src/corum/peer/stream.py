@@ -11,10 +11,10 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol
 
+from corum.common.values import NS_PER_MS, value
 from corum.peer.codec import AppReader, AppWriter, CodecError, MessageReader, MessageWriter
 from corum.peer.rules import Headers
 from corum.raft import Message
-from corum.values import NS_PER_MS, value
 
 QUEUE_MAX: Final = 4_096
 CONSUMED_BYTES: Final = 128 * 1024

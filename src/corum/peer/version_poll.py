@@ -9,9 +9,9 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any, Final
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.peer.local import MemberObserver
 from corum.server.state import NodeState
-from corum.values import NS_PER_MS, NS_PER_S
 
 if TYPE_CHECKING:
     from corum.peer.port import Port

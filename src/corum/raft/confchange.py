@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from corum.common.values import value
 from corum.raft.messages import (
     NO_MEMBER,
     ConfChangeRefused,
@@ -19,7 +20,6 @@ from corum.raft.messages import (
     ConfState,
     Transition,
 )
-from corum.values import value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

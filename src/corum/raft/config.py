@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Protocol
 
+from corum.common.values import MIB
 from corum.raft.messages import NO_LIMIT, NO_MEMBER
-from corum.values import MIB
 
 
 class Rng(Protocol):

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import Final
 
-from corum.values import value
+from corum.common.values import value
 
 NO_MEMBER: Final = 0
 """The member id for no known leader or no vote."""

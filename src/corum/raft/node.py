@@ -29,6 +29,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from corum.common.values import value
 from corum.raft import follower, leader
 from corum.raft.conf_entry import encode
 from corum.raft.confchange import Configuration
@@ -53,7 +54,6 @@ from corum.raft.messages import (
     StepPeerNotFound,
 )
 from corum.raft.raft import ANY_ROLE, WITHOUT_TERM, Raft, Roles
-from corum.values import value
 
 if TYPE_CHECKING:
     from corum.raft.config import Config

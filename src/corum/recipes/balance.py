@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any, Protocol
 
-from corum.values import value
+from corum.common.values import value
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corum.values import value
+from corum.common.values import value
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -14,6 +14,7 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from corum import errors
+from corum.common.values import value
 from corum.membership.members import Members
 from corum.pb import rpc
 from corum.server.auth.authenticator import Auth, EarlyToken
@@ -24,7 +25,6 @@ from corum.server.readiness import NotReady, Readiness
 from corum.server.state import NodeState
 from corum.server.upkeep.space import Alarms, Space
 from corum.server.writes.proposals import APPLY_GAP_MAX
-from corum.values import value
 
 LIGHT_BYTES: Final = 4_096
 """Messages below this size are cheap to decode, whatever they contain."""

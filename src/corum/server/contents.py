@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from corum.backend import schema
 from corum.backend.backend import Backend
+from corum.common.values import LeaseId
 from corum.lease import Lessor
 from corum.membership.members import Members
 from corum.mvcc.store import Store
 from corum.pb import rpc
 from corum.server.auth.authenticator import Auth
 from corum.server.upkeep.space import Alarms
-from corum.values import LeaseId
 
 
 class Contents:

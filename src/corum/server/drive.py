@@ -16,6 +16,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from corum.common.values import MIB, NS_PER_MS
 from corum.raft import (
     APPEND_THREAD,
     APPLY_THREAD,
@@ -36,7 +37,6 @@ from corum.server.cluster.commit_race import CommitRace
 from corum.server.ports import Log
 from corum.server.state import NodeState
 from corum.server.writes.proposals import Forwarded, Proposals
-from corum.values import MIB, NS_PER_MS
 
 LONE_ENTRIES_MAX: Final = 1
 """The largest batch, in entries, that the loop writes itself instead of using the log thread."""

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from corum import errors
+from corum.common.values import NS_PER_MS, LeaseId
 from corum.lease import Lessor
 from corum.pb import rpc
 from corum.server.cluster.leader_queries import Asker, LeaderQueries
@@ -25,7 +26,6 @@ from corum.server.reads.linearizable import Reads
 from corum.server.state import NodeState
 from corum.server.writes.operations import LEASE_CHECKPOINT, LEASE_REVOKE
 from corum.server.writes.proposals import Proposals
-from corum.values import NS_PER_MS, LeaseId
 
 CHECK_NS: Final = 500 * NS_PER_MS
 REVOKES_PER_CHECK: Final = 500

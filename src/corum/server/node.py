@@ -12,6 +12,7 @@ from functools import partial
 from corum import v2store
 from corum.auth import AuthStore
 from corum.backend.backend import Backend
+from corum.common.values import KIB
 from corum.lease import Lessor
 from corum.membership.members import Members
 from corum.mvcc.store import Store
@@ -72,7 +73,6 @@ from corum.server.writes.proposals import Proposals
 from corum.server.writes.request_ids import RequestIds
 from corum.server.writes.skipped_entries import SkippedEntries
 from corum.telemetry.metrics import Metrics
-from corum.values import KIB
 
 FRAGMENT_MARGIN_BYTES = 512 * KIB
 """A watch response may exceed the request size limit by this much before it is fragmented."""

@@ -14,10 +14,10 @@ from collections import deque
 from typing import Final
 
 from corum import errors
+from corum.common.values import MIB, NS_PER_S
 from corum.membership.members import Members
 from corum.server.callers import Again, Postponed
 from corum.server.state import NodeState
-from corum.values import MIB, NS_PER_S
 
 WAITING_MAX: Final = 10_000
 WAITING_BYTES_MAX: Final = 64 * MIB

@@ -14,6 +14,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from corum import errors
+from corum.common.values import NS_PER_MS
 from corum.raft import Message, MessageType, RaftError, RawNode
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
@@ -33,7 +34,6 @@ from corum.server.upkeep.disk_space import DiskSpace
 from corum.server.upkeep.each_turn import Upkeep
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.proposals import Proposals
-from corum.values import NS_PER_MS
 
 
 @dataclass(eq=False, repr=False, kw_only=True)

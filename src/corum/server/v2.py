@@ -10,6 +10,7 @@ import contextlib
 from typing import Any, Final
 
 from corum import errors, v2store
+from corum.common.values import NS_PER_MS
 from corum.membership.members import Members
 from corum.pb import etcdserver
 from corum.pb.varints import varint
@@ -25,7 +26,6 @@ from corum.server.writes.proposals import Answer, Proposals, nobody_waits
 from corum.server.writes.request_ids import ID_AT
 from corum.telemetry.logger import Logger
 from corum.v2store import Event, Request, V2Error
-from corum.values import NS_PER_MS
 
 SYNC_NS: Final = 500 * NS_PER_MS
 AUTH_PREFIX: Final = "/2"

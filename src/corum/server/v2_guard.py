@@ -16,6 +16,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from corum import errors
+from corum.common.values import NS_PER_S
+from corum.common.versions import major_minor
 from corum.membership.members import Members
 from corum.raft import EntryType, MemoryStorage
 from corum.server.outbox import Call, Outbox
@@ -24,8 +26,6 @@ from corum.server.state import NodeState
 from corum.server.writes.proposals import Answer
 from corum.telemetry.logger import Logger
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, Request, Store
-from corum.values import NS_PER_S
-from corum.versions import major_minor
 
 FIRST_WITHOUT_V2: Final = (3, 6)
 HOLD_NS: Final = 5 * NS_PER_S

@@ -6,9 +6,9 @@ import json
 from collections.abc import Callable
 
 from corum import v2store
+from corum.common.values import JsonObject
 from corum.membership.members import Member, Members
 from corum.v2store import Request, V2Error
-from corum.values import JsonObject
 
 
 class V2Members:

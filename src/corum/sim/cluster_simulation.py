@@ -11,6 +11,7 @@ from typing import Final
 from corum import v2store
 from corum.auth.passwords import COST_MIN
 from corum.backend import schema
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
 from corum.sim.checkers.auth import check_auth, probe
@@ -33,7 +34,6 @@ from corum.sim.workloads.kv import KEYS
 from corum.sim.workloads.minority import FAULT_NS, strike_minority
 from corum.sim.workloads.sessions import Client, Operation, Process, Steps, spawn
 from corum.sim.workloads.v2 import V2Workload
-from corum.values import NS_PER_MS, NS_PER_S
 
 PHASE_NS: Final = 900 * NS_PER_S
 """Virtual time that a phase may take."""

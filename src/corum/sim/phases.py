@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, Generic, TypeVar
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.sim.checkers.kv import check
 from corum.sim.checkers.watch import check_hashes, check_watches
@@ -12,7 +13,6 @@ from corum.sim.environment.world import Violation, World
 from corum.sim.workloads.kv import TTL_MAX_S, Workload
 from corum.sim.workloads.sessions import Operation, Process, spawn
 from corum.sim.workloads.watchers import WatchStream
-from corum.values import NS_PER_MS, NS_PER_S
 
 LEASES_GONE_NS: Final = 2 * (TTL_MAX_S + 1 + 4 + 1) * NS_PER_S
 """Time for all leases to expire: the longest TTL, an election timeout, one retried revocation and

@@ -23,11 +23,11 @@ from corum.api.grpc.methods import METHODS
 from corum.client import requests, results
 from corum.client.errors import ClientError, DeadlineExceeded, from_status
 from corum.client.watch_state import WatchState
+from corum.common.values import NS_PER_S
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.world import World
-from corum.values import NS_PER_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.server.ports import NodeConfig
 from corum.sim.environment.member import NO_FAULTS, Faults, SimMember
@@ -15,7 +16,6 @@ from corum.sim.phases import Phases
 from corum.sim.workloads.features import Features, random_features
 from corum.sim.workloads.kv import Workload
 from corum.sim.workloads.sessions import Process, spawn
-from corum.values import NS_PER_MS, NS_PER_S
 
 PHASE_NS: Final = 600 * NS_PER_S
 """Virtual time that a phase may take."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from corum.common.values import TransportEvent
 from corum.telemetry.logger import Logger
-from corum.values import TransportEvent
 
 
 def log_failure(logger: Logger, port: str, event: TransportEvent) -> None:

@@ -11,8 +11,8 @@ import socket
 import time
 from typing import Any, Final, cast
 
+from corum.common.values import MIB, value
 from corum.telemetry.sinks import Sink, write_all
-from corum.values import MIB, value
 
 _JOURNAL_SOCKET: Final = "/run/systemd/journal/socket"
 _PRIORITIES: Final = {

@@ -12,9 +12,9 @@ from collections.abc import Iterable
 from itertools import pairwise
 from typing import Final
 
-from corum.system import open_fds, read_proc, thread_count
+from corum.common.system import open_fds, read_proc, thread_count
+from corum.common.versions import go_version
 from corum.telemetry.prometheus import go_float, header
-from corum.versions import go_version
 
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from corum.common.values import value
 from corum.v2store.gojson import parse_time
 from corum.v2store.tree import Node
-from corum.values import value
 
 _NS: Final = 1_000_000_000
 

@@ -9,7 +9,7 @@ import json
 import re
 from typing import Any, Final, TypeAlias
 
-from corum.values import JsonObject
+from corum.common.values import JsonObject
 
 _BLANK: Final = re.compile(r"[ \t\n\r]*")
 _scalar: Final = json.JSONDecoder().raw_decode

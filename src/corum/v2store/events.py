@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from json.encoder import encode_basestring
 from typing import Final
 
+from corum.common.values import JsonObject
 from corum.v2store.gojson import escape_rest, format_time, parse_time
-from corum.values import JsonObject
 
 GET: Final = "get"
 CREATE: Final = "create"

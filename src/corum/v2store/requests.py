@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from corum.common.values import value
 from corum.v2store.errors import V2Error
 from corum.v2store.events import Event
 from corum.v2store.store import Store
-from corum.values import value
 
 
 @value

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from json.encoder import encode_basestring
 from typing import Final
 
+from corum.common.values import JsonObject
 from corum.v2store import deep_json
 from corum.v2store.events import Event, load_event
 from corum.v2store.gojson import escape_rest, format_time, parse_time
@@ -25,7 +26,6 @@ from corum.v2store.tree import (
     join,
     name_sort_key,
 )
-from corum.values import JsonObject
 
 CURRENT_VERSION: Final = 2
 PIECE_CHARACTERS: Final = 64 * 1024

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from corum.common.values import value
 from corum.pb.varints import PAIRS, VARINTS, varint
 from corum.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
-from corum.values import value
 
 _ENTRY_TYPES: Final = tuple(EntryType)
 U64_MAX: Final = 2**64 - 1

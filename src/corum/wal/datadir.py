@@ -15,7 +15,7 @@ from enum import Enum
 from pathlib import Path
 from typing import Final
 
-from corum.system import try_lock
+from corum.common.system import try_lock
 from corum.wal.errors import DataDirLocked
 from corum.wal.snapshot_files import sync_directory
 

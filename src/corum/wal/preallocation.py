@@ -13,8 +13,8 @@ from pathlib import Path
 from threading import Lock
 from typing import Final
 
-from corum.system import sync_data
-from corum.values import KIB, MIB
+from corum.common.system import sync_data
+from corum.common.values import KIB, MIB
 
 FIRST_BYTES: Final = 256 * KIB
 """Bytes that are zeroed when a segment is opened, for its first writes."""

@@ -11,9 +11,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from corum import system
+from corum.common import system
+from corum.common.values import value
 from corum.raft.messages import Entry, HardState, Snapshot
-from corum.values import value
 from corum.wal import records
 from corum.wal.codec import (
     WalSnapshot,

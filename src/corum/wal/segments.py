@@ -26,9 +26,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from corum import system
+from corum.common import system
+from corum.common.system import reserve
 from corum.raft.messages import Entry, HardState
-from corum.system import reserve
 from corum.wal import records
 from corum.wal.codec import WalSnapshot, encode_hard_state, encode_wal_snapshot
 from corum.wal.errors import naming

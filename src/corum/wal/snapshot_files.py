@@ -15,8 +15,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
-from corum import system
 from corum._transport import crc32c
+from corum.common import system
 from corum.pb.varints import varint
 from corum.raft.messages import Snapshot
 from corum.wal.codec import (

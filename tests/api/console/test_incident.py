@@ -15,7 +15,7 @@ import pytest
 from playwright.sync_api import Browser
 
 from corum import errors
-from corum.values import MIB
+from corum.common.values import MIB
 from support.production import LOGINS, PASSWORD, Login, Production, running
 from support.waiting import WAIT_S, until
 

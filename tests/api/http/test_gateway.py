@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 
 from corum import errors
 from corum.api.http import gateway, json_messages
+from corum.common.versions import EMULATED
 from corum.pb import kv, rpc
 from corum.pb.methods import Method, methods
-from corum.versions import EMULATED
 
 NEW, OLD = EMULATED["3.7"], EMULATED["3.5"]
 

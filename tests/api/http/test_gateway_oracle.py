@@ -14,7 +14,7 @@ import grpc
 import pytest
 
 from corum.api.http import gateway
-from corum.versions import EMULATED
+from corum.common.versions import EMULATED
 from support import servers
 
 pytestmark = [pytest.mark.compat, pytest.mark.process]

@@ -7,8 +7,8 @@ import pytest
 
 from corum.api.http import status
 from corum.api.http.rules import Answer, clean_path, cors_headers, host_refusal, hostname
+from corum.common.versions import EMULATED
 from corum.telemetry.metrics import Metrics
-from corum.versions import EMULATED
 
 WELL = status.Facts(alarms=(), has_leader=True, is_learner=False)
 

@@ -21,7 +21,7 @@ from corum.apps.backup.member import COMPACTED, RESTORED, Member
 from corum.apps.backup.restore import UNKNOWN_TTL_S
 from corum.apps.backup.stores import Directory
 from corum.client.requests import delete, put
-from corum.values import MIB, NS_PER_S
+from corum.common.values import MIB, NS_PER_S
 from support import servers
 from support.backups import QUICK, agent_thread, cluster_keys, command, restore, wait_saved
 from support.servers import Server

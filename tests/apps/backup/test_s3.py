@@ -14,7 +14,7 @@ from corum.apps.backup import points
 from corum.apps.backup.errors import StoreUnavailable
 from corum.apps.backup.log import Log, log_name
 from corum.apps.backup.stores import open_store
-from corum.values import MIB
+from corum.common.values import MIB
 from support.backups import agent_thread, cluster_keys, command, restore, wait_saved
 from support.servers import Server, free_port
 from support.tools import need

@@ -25,8 +25,8 @@ import corum
 from corum.cli.doctor import doctor
 from corum.client import methods
 from corum.client.errors import ClientError
+from corum.common.values import MIB
 from corum.pb import rpc
-from corum.values import MIB
 from support.certificates import Authority
 from support.member_run import use_member_run, wait_until_voting
 from support.production import PASSWORD, Login, Production, running

@@ -11,7 +11,7 @@ from corum.apps.doctor.pages import Page
 from corum.apps.doctor.rules import examine
 from corum.apps.doctor.samples import Samples
 from corum.client.results import Header, Member, Status
-from corum.values import GIB
+from corum.common.values import GIB
 
 QUIET = f"process_start_time_seconds {time.time() - 36_000}\n"
 

@@ -14,7 +14,7 @@ from corum.apps.edits.history import ClusterHistory
 from corum.apps.edits.plans import CHANGED, LEASE_ENDED, plan_undo
 from corum.client._sync.runtime import PENDING_BYTES_MAX
 from corum.client.requests import delete, put
-from corum.values import MIB
+from corum.common.values import MIB
 from support import servers
 from support.backups import agent_thread, cluster_keys, command, wait_saved
 from support.waiting import WAIT_S

@@ -12,7 +12,7 @@ import pytest
 from apps.proxy.processes import Secure, proxying
 from corum.apps.proxy import srv
 from corum.cli import proxies
-from corum.srv import NoRecords, Record
+from corum.common.srv import NoRecords, Record
 from support.certificates import Authority
 from support.servers import Program, etcdctl, running
 

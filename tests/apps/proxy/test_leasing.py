@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from apps.proxy.processes import proxying
-from corum.apps.proxy.leasing import RANGE, REVOKE, TXN, Leasing, Plan
-from corum.apps.proxy.range_cache import Question
+from corum.apps.proxy.grpc.leasing import RANGE, REVOKE, TXN, Leasing, Plan
+from corum.apps.proxy.grpc.range_cache import Question
 from corum.pb import kv, rpc
 from support.rpc import Client
 from support.servers import Program, running

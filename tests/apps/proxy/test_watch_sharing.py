@@ -16,8 +16,8 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from corum.apps.proxy import watch_sharing
-from corum.apps.proxy.watch_sharing import Sharing
+from corum.apps.proxy.grpc import watch_sharing
+from corum.apps.proxy.grpc.watch_sharing import Sharing
 from corum.mvcc.watch import COMPACTED, DUPLICATE_ID, EMPTY_RANGE, WatchHub
 from corum.pb import rpc
 from support.watch_fakes import FakeStore, decode, header

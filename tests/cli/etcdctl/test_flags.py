@@ -4,11 +4,11 @@ import sys
 
 import pytest
 
-from corum import gotext
 from corum.cli.command import Command, resolve, run, suggestions
 from corum.cli.etcdctl.commands import PROGRAM
 from corum.cli.etcdutl.commands import PROGRAM as ETCDUTL
 from corum.cli.flags import Flag, FlagError, boolean, duration, help_lines, integer, parse, text
+from corum.common import gotext
 
 FLAGS = (
     boolean("prefix", "p"),

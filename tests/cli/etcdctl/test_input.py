@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
-from corum import textfiles
 from corum.cli.command import ExitError
 from corum.cli.etcdctl.txn import read_request
 from corum.cli.secret import piped_secret
+from corum.common import textfiles
 from corum.pb import rpc
 
 WHOLE = 'version("limit") > "0"\n\nput limit 1000\nput "a b" "Café"\n\nget limit\n\n'

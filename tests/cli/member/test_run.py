@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from corum.common.values import ClusterId, MemberId
 from corum.daemon import boot, data_loss
 from corum.membership.bootstrap import FirstList
 from corum.raft import LogLost
-from corum.values import ClusterId, MemberId
 from corum.wal import DataDir
 from support.member_run import (
     MEMBER_RUN,

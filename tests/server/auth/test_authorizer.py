@@ -10,6 +10,7 @@ import pytest
 from corum import errors
 from corum.auth import NOBODY, READ, WRITE, AuthStore, Identity, Permission
 from corum.backend.memory_backend import MemoryBackend
+from corum.common.values import LeaseId
 from corum.lease import Lessor
 from corum.mvcc.requests import plan_of
 from corum.pb import raft_internal, rpc
@@ -17,7 +18,6 @@ from corum.raft import Entry
 from corum.server.auth.authorizer import Authorizer, mark, own_mark
 from corum.server.callers import Meta
 from corum.server.writes.entries import decode
-from corum.values import LeaseId
 from support.talk import delete, get, nested, put
 
 MINE, YOURS = LeaseId(7), LeaseId(8)

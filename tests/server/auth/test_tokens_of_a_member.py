@@ -12,6 +12,7 @@ import pytest
 from corum import errors
 from corum.auth import NOBODY, AuthStore, Identity, JwtTokens, SimpleTokens
 from corum.backend.memory_backend import MemoryBackend
+from corum.common.values import NS_PER_S
 from corum.lease import Lessor
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry, EntryType
@@ -22,7 +23,6 @@ from corum.server.state import NodeState
 from corum.server.writes import operations as op
 from corum.server.writes.proposals import Proposals
 from corum.server.writes.request_ids import RequestIds
-from corum.values import NS_PER_S
 from support.lone_node import HandJobs
 
 SECRET = b"a secret of more than thirty-two bytes"

@@ -15,8 +15,8 @@ import pytest
 
 import corum
 from corum.auth import JwtTokens, SimpleTokens
+from corum.common.values import NS_PER_S
 from corum.pb import rpc
-from corum.values import NS_PER_S
 from support.rpc import Refused
 from support.talk import PERM, Talk, with_token
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from corum.api.http.rules import NOSNIFF, Answer, Headers, moved, not_found, wrong_verb
-from corum.values import value
+from corum.common.values import value
 
 PREFIX: Final = "/console"
 INDEX: Final = "index.html"

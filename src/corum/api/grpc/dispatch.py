@@ -15,6 +15,7 @@ from corum import _transport, errors
 from corum.api.grpc.decoding import OnMessage
 from corum.api.grpc.handlers import StreamService, message_handlers, stream_services
 from corum.api.grpc.methods import METHODS
+from corum.common.values import MIB, TransportEvent
 from corum.server.admission import Admission
 from corum.server.callers import CLIENT_VERSION, HAS_LEADER, Meta, Postponed
 from corum.server.outbox import Outbox
@@ -22,7 +23,6 @@ from corum.server.policies import POLICIES, Policy
 from corum.server.services.interface import Services
 from corum.server.traffic.meter import Meter, MethodCounts
 from corum.telemetry.metrics import Metrics
-from corum.values import MIB, TransportEvent
 
 if TYPE_CHECKING:
     from corum.api.audit import Audit

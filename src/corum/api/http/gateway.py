@@ -17,12 +17,12 @@ from typing import Any, Final
 from corum import errors
 from corum.api.http import json_messages
 from corum.api.http.rules import JSON, Answer, text_answer
+from corum.common.values import NS_PER_MS, NS_PER_S
+from corum.common.versions import Emulated
 from corum.pb import lenient
 from corum.pb.methods import Method, methods
 from corum.pb.wire import without_surrogates
 from corum.server.callers import AUTHORIZATION, METADATA_KEYS
-from corum.values import NS_PER_MS, NS_PER_S
-from corum.versions import Emulated
 
 SUCCESS_HEADERS: Final = (JSON, ("grpc-metadata-content-type", "application/grpc"))
 """Headers of an answer that holds a message, or begins a stream of them."""

@@ -22,13 +22,13 @@ from corum.api.http.rules import (
 )
 from corum.api.http.websocket import is_upgrade
 from corum.api.http.websocket import refusal as websocket_refusal
+from corum.common.versions import Emulated
 from corum.pb.methods import Method
 from corum.server import policies
 from corum.server.admission import LIGHT_BYTES, Admission
 from corum.server.callers import HTTP_CONNECTION, Meta, Postponed
 from corum.server.outbox import Outbox
 from corum.server.services.interface import Services
-from corum.versions import Emulated
 
 if TYPE_CHECKING:
     from corum._transport import Peer

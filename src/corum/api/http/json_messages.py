@@ -21,7 +21,7 @@ from json.encoder import encode_basestring
 from typing import Any, Final, cast
 
 from corum import errors
-from corum.values import value
+from corum.common.values import value
 
 # google.protobuf.descriptor.FieldDescriptor's numbers of types.
 _DOUBLE, _FLOAT, _BOOL, _STRING, _MESSAGE, _BYTES, _ENUM = 1, 2, 8, 9, 11, 12, 14

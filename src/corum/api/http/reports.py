@@ -8,8 +8,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl
 
-from corum import browsers, errors
+from corum import errors
 from corum.api.http.rules import JSON, NOSNIFF, Answer, wrong_verb
+from corum.common import browsers
 from corum.mvcc.usage import Query
 from corum.server.callers import Meta, Postponed, http_meta
 from corum.server.policies import MAINTENANCE, POLICIES

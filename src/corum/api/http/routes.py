@@ -37,6 +37,8 @@ from corum.api.v2.forms import PREFIX as KEYS
 from corum.api.v2.keys import Keys
 from corum.api.v2.security import PREFIX as SECURITY
 from corum.api.v2.security import Security
+from corum.common.values import KIB, value
+from corum.common.versions import Emulated
 from corum.server import policies
 from corum.server.admission import Admission
 from corum.server.callers import Postponed, http_meta
@@ -45,8 +47,6 @@ from corum.server.services.interface import Services
 from corum.server.traffic.meter import Meter
 from corum.telemetry import process_metrics
 from corum.telemetry.metrics import Metrics
-from corum.values import KIB, value
-from corum.versions import Emulated
 
 if TYPE_CHECKING:
     from corum._transport import Peer

@@ -13,8 +13,8 @@ from html import escape
 from typing import Final
 from urllib.parse import unquote
 
-from corum.browsers import is_among
-from corum.values import value
+from corum.common.browsers import is_among
+from corum.common.values import value
 
 Headers = tuple[tuple[str, str], ...]
 

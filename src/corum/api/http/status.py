@@ -12,10 +12,10 @@ from typing import Final
 from urllib.parse import parse_qs
 
 from corum.api.http.rules import JSON, TEXT, Answer, not_found, text_answer, wrong_verb
+from corum.common.versions import Emulated
 from corum.server.services.monitoring import Facts
 from corum.telemetry.metrics import Metrics, Server
 from corum.telemetry.prometheus import CONTENT_TYPE
-from corum.versions import Emulated
 
 Done = Callable[[Answer], None]
 Read = Callable[[bool, Callable[[str | None], None]], None]

@@ -18,11 +18,11 @@ from corum._transport import Transport
 from corum.api.grpc.dispatch import Calls
 from corum.api.http import gateway, websocket
 from corum.api.http.bodies import check_json
+from corum.common.values import KIB, MIB
+from corum.common.versions import Emulated
 from corum.pb.methods import Method
 from corum.server.callers import HTTP_CONNECTION
 from corum.server.services.interface import Services
-from corum.values import KIB, MIB
-from corum.versions import Emulated
 
 MESSAGE_BYTES_MAX: Final = 8 * MIB
 """Limit on a message with all its fragments: gRPC's limit in base64, plus a margin."""

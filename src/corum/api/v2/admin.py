@@ -10,10 +10,10 @@ from typing import Final, Protocol, cast
 
 from corum import errors
 from corum.api.http.rules import JSON, TEXT, Answer, text_answer, unescaped, wrong_verb
+from corum.common.values import JsonObject, MemberId
 from corum.config import urls as urls_of_flags
 from corum.membership.members import Member
 from corum.server.services.interface import Services
-from corum.values import JsonObject, MemberId
 
 MEMBERS: Final = "/v2/members"
 STATISTICS: Final = ("/v2/stats/self", "/v2/stats/store", "/v2/stats/leader")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from base64 import b64decode
 
 from corum.api.v2.permissions import ROOT, Document
-from corum.values import value
+from corum.common.values import value
 
 
 @value

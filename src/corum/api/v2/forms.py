@@ -7,10 +7,10 @@ from binascii import a2b_qp
 from typing import Final
 from urllib.parse import unquote
 
-from corum import textfiles
 from corum.api.http.rules import BAD_ESCAPE
+from corum.common import textfiles
+from corum.common.values import NS_PER_S, value
 from corum.v2store import KEYS_PREFIX, Request, V2Error, errors
-from corum.values import NS_PER_S, value
 
 _TRUE: Final = frozenset(("1", "t", "T", "TRUE", "true", "True"))
 _FALSE: Final = frozenset(("0", "f", "F", "FALSE", "false", "False"))

@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 from typing import Any, Final, TypeAlias, cast
 
+from corum.common.values import value
 from corum.v2store.gojson import quote
-from corum.values import value
 
 ROOT: Final = "root"
 GUEST: Final = "guest"

@@ -32,9 +32,9 @@ from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import save_snapshot
 from corum.client.errors import ClientError, PermissionDenied, ResourceExhausted
 from corum.client.options import Options
+from corum.common.values import NS_PER_S
 from corum.errors import AUTH_FAILED, USER_EMPTY
 from corum.telemetry import logs
-from corum.values import NS_PER_S
 
 _SNAPSHOT_PAUSE_MAX_S: Final = 60.0
 

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from corum.apps.backup.errors import BackupError, Damaged
-from corum.values import KIB, MIB
+from corum.common.values import KIB, MIB
 
 FORMAT: Final = 1
 BLOCK_BYTES: Final = MIB

@@ -9,9 +9,9 @@ from itertools import islice
 from typing import Final
 
 from corum.backend.bbolt import Row
+from corum.common.values import MIB
 from corum.mvcc.revision import REVISION_BYTES, stored_key
 from corum.pb.kv import KeyValue
-from corum.values import MIB
 
 _PENDING_BYTES_MAX: Final = 8 * MIB
 _ROW_OVERHEAD_BYTES: Final = 300

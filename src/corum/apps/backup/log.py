@@ -20,7 +20,7 @@ from typing import Final, TypeVar
 from corum.apps.backup import frames
 from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable, Superseded
 from corum.apps.backup.stores import Store
-from corum.values import value
+from corum.common.values import value
 
 T = TypeVar("T")
 R = TypeVar("R")

@@ -17,9 +17,9 @@ from corum.client import methods
 from corum.client._sync.session import Session
 from corum.client.errors import Compacted, Unimplemented
 from corum.client.options import KEEPALIVE_MIN_S, Options
+from corum.common.values import value
 from corum.pb import kv, rpc
 from corum.pb.wire import BYTES, read_varint
-from corum.values import value
 
 COMPACTED: Final = "gap: the cluster compacted its history before it was saved"
 RESTORED: Final = "the cluster was restored, or has another history"

@@ -9,7 +9,7 @@ from typing import Final
 
 from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.log import Header, Log, Snapshot
-from corum.values import NS_PER_S, value
+from corum.common.values import NS_PER_S, value
 
 NO_LIMIT: Final = 2**63 - 1
 QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file within this time

@@ -16,9 +16,9 @@ from corum.apps.backup.records import CHANGE, INT, TIME, Batch, fingerprint
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.upkeep import Upkeep, in_thread
 from corum.client.errors import ClientError
+from corum.common.values import NS_PER_S
 from corum.mvcc.revision import stored_key, stored_tombstone
 from corum.pb import kv
-from corum.values import NS_PER_S
 
 _WAIT_S: Final = 0.05
 

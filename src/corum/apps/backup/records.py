@@ -9,7 +9,7 @@ from tempfile import SpooledTemporaryFile
 from typing import Final, TypeAlias
 
 from corum.apps.backup.frames import BLOCK_BYTES
-from corum.values import MIB
+from corum.common.values import MIB
 
 Record: TypeAlias = tuple[int, bytes, bytes]
 """Kind, key and value."""

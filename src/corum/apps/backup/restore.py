@@ -10,7 +10,6 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryFile
 from typing import IO, Final
 
-from corum import system
 from corum.apps.backup import points, records
 from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.key_table import KeyTable
@@ -21,9 +20,10 @@ from corum.apps.backup.snapshots import open_database
 from corum.apps.progress import Progress, no_progress
 from corum.backend import schema
 from corum.backend.bbolt import Database, Image, Row, Source, with_trailer
+from corum.common import system
+from corum.common.values import LeaseId
 from corum.lease import decode_lease, encode_lease
 from corum.mvcc.revision import main_of, stored_key
-from corum.values import LeaseId
 from corum.wal.snapshot_files import sync_directory
 
 UNKNOWN_TTL_S: Final = 60

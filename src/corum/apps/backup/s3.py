@@ -14,7 +14,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import S3Store
 
 from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
-from corum.values import MIB
+from corum.common.values import MIB
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from corum.values import GIB, MIB, value
+from corum.common.values import GIB, MIB, value
 
 
 @value

@@ -10,8 +10,8 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final, Protocol
 
-from corum import system
 from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
+from corum.common import system
 from corum.wal.snapshot_files import sync_directory
 
 _PART: Final = ".corum-part"

@@ -17,8 +17,8 @@ from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import save_snapshot
 from corum.client.errors import ClientError
+from corum.common.values import NS_PER_S
 from corum.telemetry import logs
-from corum.values import NS_PER_S
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 from corum.apps.credentials import ssl_context
 from corum.client.options import Options, target
-from corum.values import JsonObject
+from corum.common.values import JsonObject
 
 _TIMEOUT_S: Final = 60
 

@@ -15,9 +15,9 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from corum import system
 from corum.apps.confd.gotemplate.lexer import tokens
 from corum.apps.confd.resources import Resource
+from corum.common import system
 
 NEW_MODE: Final = 0o644
 _IN_PLACE: Final = (errno.EBUSY, errno.EXDEV, errno.EACCES)

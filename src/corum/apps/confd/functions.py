@@ -31,8 +31,8 @@ from corum.apps.confd.gotemplate.values import (
     type_name,
 )
 from corum.apps.confd.keys import KeyValue, Pairs
-from corum.gotext import GoSyntaxError, parse_bool, parse_int
-from corum.gotext import quote as go_quote
+from corum.common.gotext import GoSyntaxError, parse_bool, parse_int
+from corum.common.gotext import quote as go_quote
 
 TEXT_MAX: Final = 64 << 20
 """Limit on the bytes or numbers that one call produces, since counts may come from keys."""

@@ -9,9 +9,9 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final
 
-from corum import srv, system
 from corum.apps.confd.gotemplate.times import Time
 from corum.apps.confd.gotemplate.values import Slice, Strings, Struct, Value
+from corum.common import srv, system
 
 
 class Service(Struct):

@@ -11,12 +11,12 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
-from corum import textfiles
 from corum.apps.confd import functions, host_functions
 from corum.apps.confd.gotemplate import Template, TemplateError
 from corum.apps.confd.gotemplate.values import CallError, Value, raw, text_of
 from corum.apps.confd.keys import Keys
 from corum.apps.confd.resources import Resource
+from corum.common import textfiles
 
 if TYPE_CHECKING:
     import jinja2

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, TypeVar, cast
 
-from corum import textfiles
 from corum.apps.confd.gotemplate.paths import is_below, join
 from corum.apps.confd.tomlfile import as_kind, parse_toml, read_toml
-from corum.gotext import GoSyntaxError, parse_duration
+from corum.common import textfiles
+from corum.common.gotext import GoSyntaxError, parse_duration
 
 COMMAND_TIMEOUT_NS: Final = 600_000_000_000
 """The default timeout of check_cmd and reload_cmd."""

@@ -9,9 +9,9 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from corum.addresses import USUAL_PORT, BadAddress, parse, split
 from corum.apps.confd.resources import NAMES, Resource, ResourceError, parse_resource
 from corum.apps.confd.tomlfile import as_kind, read_toml
+from corum.common.addresses import USUAL_PORT, BadAddress, parse, split
 
 if TYPE_CHECKING:
     from corum.apps.confd.sources import Source, V2Source
@@ -246,7 +246,7 @@ def nodes_of(settings: Settings) -> list[str]:
 
 
 def _from_dns(settings: Settings) -> list[str]:
-    from corum import srv
+    from corum.common import srv
 
     domain = settings.srv_domain.rstrip(".")
     services = (settings.backend, "etcd-client-ssl", "etcd-client")

@@ -7,7 +7,7 @@ import tomllib
 import unicodedata
 from typing import Final
 
-from corum import textfiles
+from corum.common import textfiles
 
 _TOKEN: Final = re.compile(
     r'"""(?:\\.|[^\\])*?"""' r"|'''.*?'''" r'|"(?:\\.|[^"\\\n])*"' r"|'[^'\n]*'" r"|#[^\n]*"

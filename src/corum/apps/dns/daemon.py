@@ -14,9 +14,9 @@ from corum.apps.dns.upstream import Upstream
 from corum.apps.http_server import JSON, HttpPort, Reply
 from corum.apps.key_follower import RETRY_S, Follower
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
+from corum.common.values import value
 from corum.telemetry import logs, process_metrics
 from corum.telemetry.prometheus import CONTENT_TYPE, Registry
-from corum.values import value
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import dns.exception
 import dns.name
 
-from corum.values import value
+from corum.common.values import value
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -14,10 +14,10 @@ from typing import Any, Final, Literal
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
-from corum.addresses import parse
 from corum.apps.credentials import ssl_context
 from corum.client.options import DIAL_TIMEOUT_S, Tls
-from corum.values import value
+from corum.common.addresses import parse
+from corum.common.values import value
 
 DAY_S: Final = 86_400
 CHAIN_MAX: Final = 8

@@ -13,7 +13,6 @@ from functools import partial
 from typing import Any, Final
 
 from corum import Client
-from corum.addresses import parse, split
 from corum.apps.credentials import with_token
 from corum.apps.doctor import certificates, live_data
 from corum.apps.doctor.certificates import Expiry, Use
@@ -23,10 +22,11 @@ from corum.client import methods, results
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.client.options import Tls, target
 from corum.client.results import Header, Member, Status
+from corum.common.addresses import parse, split
+from corum.common.plain_text import printable
+from corum.common.values import value
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER
 from corum.pb import rpc
-from corum.plain_text import printable
-from corum.values import value
 
 ASKED_AT_ONCE: Final = 8
 QUOTA_WARNING: Final = 0.80

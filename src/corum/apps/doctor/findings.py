@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Literal
 
 from corum.apps.doctor.facts import Answer
-from corum.values import value
+from corum.common.values import value
 
 Severity = Literal["note", "warning", "critical"]
 

@@ -11,9 +11,9 @@ from corum.apps.reports import usage
 from corum.apps.reports.members import Members, ReportError
 from corum.client.errors import ClientError
 from corum.client.results import Status
-from corum.gotext import human_bytes
+from corum.common.gotext import human_bytes
+from corum.common.values import MIB, value
 from corum.mvcc.usage import Query
-from corum.values import MIB, value
 
 SCAN_S: Final = 5.0
 USAGE_TIMEOUT_S: Final = 60.0

@@ -10,11 +10,11 @@ from email.utils import parsedate_to_datetime
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Final
 
-from corum.addresses import parse
 from corum.apps.credentials import ssl_context
 from corum.apps.doctor.samples import Samples
 from corum.client.options import DIAL_TIMEOUT_S, TIMEOUT_S, Tls, target
-from corum.values import MIB, value
+from corum.common.addresses import parse
+from corum.common.values import MIB, value
 
 PAGE_BYTES_MAX: Final = 16 * MIB
 _FAILURES: Final = (OSError, HTTPException, ValueError, AttributeError)

@@ -13,8 +13,8 @@ from corum.apps.doctor.facts import COMPACTED, QUOTA, QUOTA_WARNING, STARTED, Cl
 from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.live_data import recent_revision
 from corum.client.results import Status
-from corum.gotext import human_bytes
-from corum.values import MIB
+from corum.common.gotext import human_bytes
+from corum.common.values import MIB
 
 QUOTA_CRITICAL: Final = 0.90
 HISTORY_MIN: Final = 100_000

@@ -9,8 +9,8 @@ from corum.apps.edits.plans import CHANGED, LEASE_ENDED, TXN_KEYS_MAX, Edit
 from corum.client import requests
 from corum.client._sync.client import Client
 from corum.client.errors import ResourceExhausted
+from corum.common.values import MIB
 from corum.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE, TOO_MANY_OPS
-from corum.values import MIB
 
 TXN_BYTES_MAX: Final = MIB  # servers allow 1.5 MiB by default
 

@@ -20,8 +20,8 @@ from corum.client.errors import (
 )
 from corum.client.requests import key_range
 from corum.client.results import KeyValue, key_value
+from corum.common.values import value
 from corum.pb import kv, rpc
-from corum.values import value
 
 _QUIET_S: Final = 0.5
 _QUIET_ROUNDS_MAX: Final = 240

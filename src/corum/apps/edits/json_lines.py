@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final, cast
 
-from corum import textfiles
 from corum.client.results import KeyValue
-from corum.values import JsonObject
+from corum.common import textfiles
+from corum.common.values import JsonObject
 
 _FIELDS: Final = ("key", "key_base64", "value", "value_base64", "lease")
 _BETWEEN: Final = re.compile(rf"(?:[\s,{textfiles.ODD_BLANKS}]|(?:#|//|```).*|\x1a)*+")

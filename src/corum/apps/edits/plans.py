@@ -12,8 +12,8 @@ from corum.apps.progress import Progress, no_progress
 from corum.client import requests
 from corum.client._sync.client import Client
 from corum.client.results import KeyValue, RangeResult
+from corum.common.values import value
 from corum.errors import TOO_MANY_OPS
-from corum.values import value
 
 CHANGED: Final = "changed since"
 LEASE_ENDED: Final = "its lease has ended"

@@ -11,9 +11,9 @@ from corum.apps.metadata.management import Management
 from corum.apps.metadata.state import State
 from corum.apps.metadata.tree import parts_of
 from corum.apps.metadata.views import SELF
+from corum.common.values import value
 from corum.telemetry import logs, process_metrics
 from corum.telemetry.prometheus import CONTENT_TYPE, Registry
-from corum.values import value
 
 if TYPE_CHECKING:
     from corum.apps.http_server import Request

@@ -7,9 +7,9 @@ from decimal import Decimal
 from ipaddress import ip_address
 from typing import Any, Final, NamedTuple, cast
 
-from corum import textfiles
 from corum.apps.metadata.tree import DEPTH_MAX, FORBIDDEN, READ
-from corum.values import JsonObject
+from corum.common import textfiles
+from corum.common.values import JsonObject
 
 UNSPECIFIED: Final = -1
 """A rule mode that neither allows nor forbids. Metad accepts it too."""

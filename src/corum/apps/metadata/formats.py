@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corum.apps.http_server import JSON, Reply
 from corum.apps.metadata.tree import flat
-from corum.values import JsonObject
+from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from corum.apps.http_server import Request

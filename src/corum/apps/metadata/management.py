@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from corum import browsers
 from corum.apps.metadata.edits import BadRequest, check_mapping, read_json, rules_of, subs_of
 from corum.apps.metadata.formats import READS, best_type, done, failed, page
 from corum.apps.metadata.tree import parts_of, view_of
 from corum.apps.metadata.writing import Writer
 from corum.client.errors import ClientError
-from corum.values import JsonObject
+from corum.common import browsers
+from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from corum.apps.http_server import Reply, Request

@@ -11,7 +11,7 @@ import socket
 import ssl
 from typing import Final
 
-from corum.srv import Record, members
+from corum.common.srv import Record, members
 from corum.telemetry.logger import Logger
 
 CHECK_S: Final = 5.0

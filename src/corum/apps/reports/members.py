@@ -10,12 +10,12 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any, Final
 
 from corum import errors
-from corum.addresses import parse
 from corum.apps.credentials import ssl_context, with_token
 from corum.client.errors import DeadlineExceeded, Unavailable, Unreachable
 from corum.client.options import TIMEOUT_S, Tls, target
-from corum.plain_text import printable
-from corum.values import MIB, JsonObject
+from corum.common.addresses import parse
+from corum.common.plain_text import printable
+from corum.common.values import MIB, JsonObject
 
 REPORT_BYTES_MAX: Final = 64 * MIB
 _EXPIRED: Final = (errors.INVALID_AUTH_TOKEN.text, errors.AUTH_OLD_REVISION.text)

@@ -8,13 +8,13 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 from corum import Client
-from corum.addresses import split
 from corum.apps.reports.members import Members, ReportError
 from corum.client import methods
 from corum.client.errors import ClientError
+from corum.common.addresses import split
+from corum.common.plain_text import printable
+from corum.common.values import JsonObject
 from corum.pb import rpc
-from corum.plain_text import printable
-from corum.values import JsonObject
 
 AMOUNTS: Final = ("requests", "received_bytes", "sent_bytes", "seconds", "watchers")
 ORDERS: Final[dict[str, Callable[[JsonObject], float]]] = {

@@ -11,7 +11,6 @@ from typing import IO, Any, BinaryIO, Final, cast
 from urllib.parse import urlencode
 
 from corum import Client, errors
-from corum.addresses import split
 from corum.apps.backup.snapshots import open_database
 from corum.apps.progress import Progress
 from corum.apps.reports.members import Members, ReportError
@@ -20,10 +19,11 @@ from corum.backend.backend import BackendError, Row
 from corum.backend.bbolt import BboltError, Database
 from corum.backend.saved import Saved, open_saved
 from corum.client.errors import ClientError
+from corum.common.addresses import split
+from corum.common.values import MIB, JsonObject, value
 from corum.mvcc.revision import REVISION_BYTES, encode_kv
 from corum.mvcc.usage import Query, Tally, measure
 from corum.mvcc.watch_ranges import prefix_end
-from corum.values import MIB, JsonObject, value
 
 STEP_BYTES: Final = 4 * MIB
 SILENCE_MAX_S: Final = 120.0

@@ -11,12 +11,12 @@ import sys
 from datetime import UTC
 from typing import TYPE_CHECKING, TypeVar
 
-from corum.addresses import BadAddress, split
 from corum.cli.command import EXIT_BAD_CONNECTION, EXIT_ERROR, ExitError, bad_arguments
 from corum.cli.etcdctl.printers import Printer
 from corum.client.errors import DEADLINE_TEXT, ClientError
 from corum.client.options import DEFAULT, RECV_MAX_BYTES, Options, Tls
-from corum.gotext import GoSyntaxError, parse_int, parse_uint
+from corum.common.addresses import BadAddress, split
+from corum.common.gotext import GoSyntaxError, parse_int, parse_uint
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from corum import srv
 from corum.cli.command import EXIT_ERROR, ExitError
+from corum.common import srv
 
 
 def discover(domain: str, name: str, *, accept_insecure: bool) -> tuple[str, ...]:

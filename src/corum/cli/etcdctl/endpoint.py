@@ -12,7 +12,7 @@ from corum.cli.etcdctl.member import client_urls
 from corum.cli.etcdctl.printers import go_json, message_object
 from corum.client import methods
 from corum.client.errors import ClientError
-from corum.gotext import format_duration, human_bytes
+from corum.common.gotext import format_duration, human_bytes
 from corum.pb import rpc
 
 if TYPE_CHECKING:

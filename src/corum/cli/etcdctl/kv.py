@@ -12,7 +12,7 @@ from corum.cli.command import EXIT_BAD_FEATURE, EXIT_ERROR, ExitError, bad_argum
 from corum.cli.etcdctl.context import Context, lease_id, prefix_end, to_bytes
 from corum.client import methods
 from corum.client.options import DEFAULT
-from corum.gotext import GoSyntaxError, parse_int
+from corum.common.gotext import GoSyntaxError, parse_int
 from corum.pb import rpc
 
 if TYPE_CHECKING:

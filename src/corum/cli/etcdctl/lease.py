@@ -13,7 +13,7 @@ from corum.client._sync.runtime import RpcError
 from corum.client.causes import NO_ANSWER
 from corum.client.errors import UNAVAILABLE, ClientError
 from corum.client.lease_clock import NS_PER_S, LeaseClock
-from corum.gotext import GoSyntaxError, parse_int
+from corum.common.gotext import GoSyntaxError, parse_int
 from corum.pb import rpc
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from corum.cli.etcdctl.context import Context, log_failure
 from corum.cli.etcdctl.endpoint import endpoints
 from corum.client import methods
 from corum.client.errors import ClientError
-from corum.gotext import GoSyntaxError, format_duration, parse_uint
+from corum.common.gotext import GoSyntaxError, format_duration, parse_uint
 from corum.pb import rpc
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ from corum.cli.command import EXIT_BAD_FEATURE, EXIT_ERROR, ExitError, bad_argum
 from corum.cli.etcdctl.context import Context, member_id
 from corum.cli.etcdctl.printers import go_json, message_object
 from corum.client import methods
+from corum.common.values import JsonObject
 from corum.pb import rpc
-from corum.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 from corum.cli.command import EXIT_BAD_FEATURE, ExitError
 from corum.cli.etcdctl.commands import FORMATS
-from corum.gotext import quote
-from corum.values import JsonObject
+from corum.common.gotext import quote
+from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

@@ -7,12 +7,12 @@ import sys
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from corum import system
 from corum.cli.command import EXIT_INTERRUPTED, ExitError, bad_arguments
 from corum.cli.etcdctl.context import Context, log
 from corum.cli.etcdctl.streams import messages
 from corum.client import methods
-from corum.gotext import human_bytes
+from corum.common import system
+from corum.common.gotext import human_bytes
 from corum.pb import rpc
 
 if TYPE_CHECKING:

@@ -12,14 +12,14 @@ import stat
 import sys
 from typing import TYPE_CHECKING, Any
 
-from corum import textfiles
 from corum.cli import flags as flagging
 from corum.cli.command import EXIT_INVALID_INPUT, ExitError, bad_arguments, usage_text
 from corum.cli.etcdctl import kv
 from corum.cli.etcdctl.commands import PROGRAM
 from corum.cli.etcdctl.context import Context
 from corum.client import methods
-from corum.gotext import GoSyntaxError, parse_int, unquote
+from corum.common import textfiles
+from corum.common.gotext import GoSyntaxError, parse_int, unquote
 from corum.pb import rpc
 
 if TYPE_CHECKING:

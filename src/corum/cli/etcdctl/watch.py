@@ -11,7 +11,6 @@ import sys
 from threading import Event, Lock, Thread
 from typing import TYPE_CHECKING
 
-from corum import textfiles
 from corum.cli import flags as flagging
 from corum.cli.command import (
     EXIT_ERROR,
@@ -26,7 +25,8 @@ from corum.cli.etcdctl.streams import responses
 from corum.client._sync.watching import Watching
 from corum.client.errors import ClientError, Compacted, WatchCanceled
 from corum.client.watch_state import WatchState
-from corum.gotext import quote
+from corum.common import textfiles
+from corum.common.gotext import quote
 from corum.pb import rpc
 
 if TYPE_CHECKING:

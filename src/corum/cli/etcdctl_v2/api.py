@@ -13,7 +13,6 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode, urlsplit
 
-from corum.addresses import BadAddress, parse, split
 from corum.client.v2.connections import (
     FAILURES,
     FORM,
@@ -23,7 +22,8 @@ from corum.client.v2.connections import (
     basic_auth,
     tls_context,
 )
-from corum.values import JsonObject
+from corum.common.addresses import BadAddress, parse, split
+from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -7,7 +7,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from corum.cli.etcdctl_v2.api import EXIT_MISSING_ARGUMENT, EXIT_SERVER, Answer, ApiError, error
-from corum.values import JsonObject
+from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Callable

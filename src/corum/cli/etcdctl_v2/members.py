@@ -17,7 +17,7 @@ from corum.cli.etcdctl_v2.api import (
     Unavailable,
     error,
 )
-from corum.values import JsonObject
+from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from corum.cli.etcdctl_v2.commands import Run

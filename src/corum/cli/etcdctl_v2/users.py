@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from corum.cli.etcdctl_v2.api import EXIT_BAD_ARGUMENTS, Answer, ApiError, Failure, Unavailable
 from corum.cli.secret import secret
-from corum.values import JsonObject
+from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from corum.cli.etcdctl_v2.commands import Run

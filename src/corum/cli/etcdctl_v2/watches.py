@@ -16,7 +16,7 @@ from corum.cli.etcdctl_v2.api import (
     error,
 )
 from corum.cli.etcdctl_v2.keys import keys_path, show_event
-from corum.values import JsonObject
+from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -29,6 +29,7 @@ from corum.cli.etcdutl.rewriting import (
     image_with,
 )
 from corum.cli.etcdutl.stopped import Log, consistent_index, read_log, request_of, v2_store_of
+from corum.common.values import NS_PER_S, MemberId, value
 from corum.membership.members import Member
 from corum.raft.conf_entry import encode
 from corum.raft.messages import (
@@ -41,7 +42,6 @@ from corum.raft.messages import (
     Snapshot,
 )
 from corum.v2store import MEMBERS_PREFIX, REMOVED_PREFIX, Request
-from corum.values import NS_PER_S, MemberId, value
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot, codec
 
 PLACEHOLDER: Final = "etcdctl-v2-backup"

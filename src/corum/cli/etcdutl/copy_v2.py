@@ -22,12 +22,12 @@ from corum.cli.command import Invocation
 from corum.cli.etcdutl.output import data_dir, require, told
 from corum.cli.etcdutl.rewriting import bbolt_locked, member_locked
 from corum.cli.etcdutl.stopped import Log, consistent_index, current_v2_store, read_log, request_of
+from corum.common.values import NS_PER_S, LeaseId, value
 from corum.lease import encode_lease
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.store import Store
 from corum.v2store import KEYS_PREFIX, Request
 from corum.v2store.copying import Copied, end_s, leases, of_tree
-from corum.values import NS_PER_S, LeaseId, value
 from corum.wal import DataDir
 from corum.wal.snapshot_files import sync_directory
 

@@ -22,13 +22,13 @@ from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import data_dir, require, told
 from corum.cli.etcdutl.rewriting import NOTHING, image_with, member_locked
 from corum.cli.etcdutl.stopped import Log, consistent_index, read_log, request_of, v2_store_of
+from corum.common.values import NS_PER_S
 from corum.membership.members import Member
 from corum.pb import raftpb
 from corum.raft.messages import ConfState, Entry, EntryType, Snapshot
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, REMOVED_PREFIX, Request
 from corum.v2store.errors import V2Error
 from corum.v2store.store import Store
-from corum.values import NS_PER_S
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot
 
 _VERSION: Final = f"{CLUSTER_PREFIX}/version"

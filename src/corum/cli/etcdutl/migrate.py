@@ -25,11 +25,11 @@ from corum.cli.etcdutl.rewriting import (
     rewrite_bbolt,
 )
 from corum.cli.etcdutl.stopped import Log, read_log, request_of
-from corum.gotext import GoSyntaxError, parse_int
+from corum.common.gotext import GoSyntaxError, parse_int
+from corum.common.values import NS_PER_S
+from corum.common.versions import INVALID, Version, major_minor
 from corum.telemetry import logs
 from corum.v2store import Request
-from corum.values import NS_PER_S
-from corum.versions import INVALID, Version, major_minor
 from corum.wal import DataDir
 
 OLDEST: Final = (3, 5)

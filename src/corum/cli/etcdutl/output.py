@@ -12,7 +12,7 @@ from typing import Final
 from corum.backend.backend import BackendError
 from corum.backend.bbolt_format import BboltError
 from corum.cli.command import EXIT_BAD_FEATURE, EXIT_ERROR, ExitError, Invocation
-from corum.values import value
+from corum.common.values import value
 from corum.wal import DataDir, WalError
 
 FORMATS: Final = ("simple", "json", "fields", "table")

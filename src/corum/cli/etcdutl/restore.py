@@ -20,6 +20,7 @@ from corum.backend.backend import Backend
 from corum.backend.bbolt import commit, load
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import open_saved
+from corum.common.values import MIB, value
 from corum.daemon.boot import first_entries
 from corum.daemon.host_names import resolver
 from corum.membership.bootstrap import FirstList, static
@@ -29,7 +30,6 @@ from corum.raft.messages import ConfState, HardState, Snapshot
 from corum.telemetry import logs
 from corum.v2store import snapshot as v2_snapshot
 from corum.v2store.store import Store as V2Store
-from corum.values import MIB, value
 from corum.wal import DataDir, SnapshotFiles, Wal, WalSnapshot, codec
 from corum.wal.errors import DataDirLocked
 

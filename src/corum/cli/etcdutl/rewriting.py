@@ -18,7 +18,7 @@ from corum.backend.backend import Backend, Row
 from corum.backend.bbolt import Image, Source, commit, write_database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import Saved, SavedBucket
-from corum.values import value
+from corum.common.values import value
 from corum.wal import DataDir, DataDirLocked
 from corum.wal.snapshot_files import sync_directory
 

@@ -14,11 +14,11 @@ from corum.backend.saved import Saved, open_saved
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation, bad_arguments
 from corum.cli.etcdutl.output import Shown, check_format, refused, render
 from corum.cli.etcdutl.restore import Refused, Restore
+from corum.common.gotext import human_bytes
+from corum.common.values import value
 from corum.config.urls import BadUrl, parse_cluster, parse_list
-from corum.gotext import human_bytes
 from corum.membership.bootstrap import BootstrapError
 from corum.mvcc.revision import is_tombstone, key_of, main_of
-from corum.values import value
 from corum.wal import WalError
 
 

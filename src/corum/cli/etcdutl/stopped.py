@@ -13,13 +13,13 @@ from google.protobuf.message import DecodeError
 from corum import v2store
 from corum.backend import schema
 from corum.backend.saved import Saved, open_saved, value_in
+from corum.common.values import value
 from corum.daemon.force_new_cluster import members_after
 from corum.pb.lenient import internal_request
 from corum.raft.messages import Entry, EntryType, Snapshot
 from corum.server.v2 import decode as decode_v2
 from corum.v2store import Request
 from corum.v2store.store import Store
-from corum.values import value
 from corum.wal import DataDir, Replay, SnapshotFiles, WalSnapshot, newest_snapshot
 from corum.wal.replay import replay, segments_from
 

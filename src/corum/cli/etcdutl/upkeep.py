@@ -7,7 +7,6 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from corum import versions
 from corum.backend.backend import BackendError
 from corum.backend.bbolt import BboltError, Database, load
 from corum.backend.lmdb_backend import LmdbBackend
@@ -16,12 +15,13 @@ from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl import rewriting
 from corum.cli.etcdutl.output import Shown, check_format, refused, render, require
 from corum.cli.etcdutl.rewriting import bbolt_locked, member_locked
+from corum.common import versions
+from corum.common.values import NS_PER_S
 from corum.errors import EtcdError
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.store import Store
 from corum.telemetry import logs
-from corum.values import NS_PER_S
 from corum.wal import DataDir, DataDirLocked
 
 

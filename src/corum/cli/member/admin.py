@@ -9,13 +9,13 @@ from functools import partial
 from typing import Any, Final
 
 from corum import Client
-from corum.addresses import parse, split
 from corum.apps.credentials import with_token
 from corum.apps.doctor.pages import connect_error, read_page
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.client.results import Member, Status
+from corum.common.addresses import parse, split
+from corum.common.values import value
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER
-from corum.values import value
 
 POLL_S: Final = 0.5
 CHANGE_TIMEOUT_S: Final = 10.0

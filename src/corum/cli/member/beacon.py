@@ -15,13 +15,13 @@ from contextlib import suppress
 from typing import Final, Literal
 
 from corum import _transport
+from corum.common.values import ClusterId, value
 from corum.config import Config
 from corum.daemon.blocking_http import Answer, ask_all
 from corum.daemon.joining import CLUSTER_ID, Running
 from corum.daemon.listeners import listen_all
 from corum.daemon.tls import PortTls
 from corum.membership.members import Member
-from corum.values import ClusterId, value
 
 HEADER: Final = "x-corum-waiting"
 ASK_MS: Final = 2_000

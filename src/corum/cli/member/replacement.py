@@ -20,12 +20,12 @@ from urllib.parse import urlsplit
 import click
 
 from corum import errors
-from corum.addresses import parse
 from corum.cli.member.admin import POLL_S, Admin, Blocked, View, label
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.results import Member
+from corum.common.addresses import parse
+from corum.common.values import value
 from corum.config.urls import is_ip
-from corum.values import value
 
 SETTLE_S: Final = 30.0
 """How long to retry a change. Members refuse changes until all have been connected for 5 s."""

@@ -21,7 +21,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from corum import config as configuration
-from corum.addresses import parse
 from corum.apps.doctor.pages import connect_error
 from corum.cli import etcd
 from corum.cli.member import local_data
@@ -30,6 +29,8 @@ from corum.cli.member.beacon import Beacon, State, Waiting, ask_peers
 from corum.client.errors import ClientError
 from corum.client.options import Tls
 from corum.client.results import Member
+from corum.common.addresses import parse
+from corum.common.values import ClusterId, MemberId
 from corum.config import Config, ConfigError, HelpWanted, VersionWanted
 from corum.daemon import boot, failures, host_names, tls
 from corum.daemon.from_flags import settings_of
@@ -39,7 +40,6 @@ from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS,
 from corum.membership.bootstrap import BootstrapError, FirstList, static
 from corum.membership.members import cluster_id, member_id
 from corum.telemetry import logs
-from corum.values import ClusterId, MemberId
 from corum.wal import DataDir, WalError
 from corum.wal.snapshot_files import sync_directory
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from corum.client.v2.errors import EtcdException, EtcdKeyNotFound
-from corum.values import JsonObject
+from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

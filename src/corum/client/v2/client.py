@@ -6,7 +6,6 @@ import json
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode, urlsplit, urlunsplit
 
-from corum.addresses import bracketed, tidied
 from corum.client import forks
 from corum.client.v2.connections import (
     FAILURES,
@@ -29,7 +28,8 @@ from corum.client.v2.errors import (
     from_answer,
 )
 from corum.client.v2.results import EtcdResult
-from corum.values import JsonObject
+from corum.common.addresses import bracketed, tidied
+from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

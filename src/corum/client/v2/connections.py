@@ -18,7 +18,7 @@ from corum.client import forks
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from corum.values import JsonObject
+    from corum.common.values import JsonObject
 
 Origin = tuple[str, str]
 """The scheme and the HOST:PORT of a URL."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from corum.values import JsonObject
+from corum.common.values import JsonObject
 
 
 class EtcdException(Exception):

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 from corum.client.requests import to_bytes
+from corum.common.values import value
 from corum.recipes._async.mirror import AsyncMirror
 from corum.recipes._async.presence import AsyncPresence
-from corum.values import value
 
 if TYPE_CHECKING:
     from collections.abc import Collection

@@ -6,9 +6,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 from corum.client.requests import to_bytes
+from corum.common.values import value
 from corum.recipes._sync.mirror import Mirror
 from corum.recipes._sync.presence import Presence
-from corum.values import value
 
 if TYPE_CHECKING:
     from collections.abc import Collection

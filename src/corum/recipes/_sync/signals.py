@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 from corum.client.errors import Canceled, Compacted
 from corum.client.requests import to_bytes
+from corum.common.values import value
 from corum.recipes._sync.waiting import require_real_time
 from corum.recipes.deadline import Deadline, shown
-from corum.values import value
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client

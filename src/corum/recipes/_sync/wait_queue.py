@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 from corum.client.errors import Compacted, DeadlineExceeded, Unavailable
 from corum.client.requests import create_revision, get, put
 from corum.client.results import RangeResult
+from corum.common.values import value
 from corum.errors import LEASE_NOT_FOUND
 from corum.recipes._sync.runtime import shielded
 from corum.recipes._sync.session import retrying
 from corum.recipes.errors import SessionExpired
-from corum.values import value
 
 if TYPE_CHECKING:
     from corum.client.requests import Condition

@@ -29,6 +29,7 @@ from corum.auth.password_cache import KEY_BYTES, PasswordCache
 from corum.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, check_length
 from corum.auth.tokens import names_previous_index
 from corum.backend.backend import Backend
+from corum.common.values import NS_PER_S
 from corum.lease import Lessor
 from corum.pb import raft_internal
 from corum.pb.wire import bytes_field, int_field
@@ -55,7 +56,6 @@ from corum.server.state import NodeState
 from corum.server.writes import operations as op
 from corum.server.writes.proposals import Proposals
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_S
 
 if TYPE_CHECKING:
     from corum._transport import Peer

@@ -16,6 +16,7 @@ from typing import Any, Final, TypeAlias, cast
 
 from corum import errors
 from corum.auth import AuthStore, Identity
+from corum.common.values import LeaseId
 from corum.lease import Lessor
 from corum.mvcc.requests import Delete, Plan, Put, Range
 from corum.pb import lenient, raft_internal, rpc
@@ -25,7 +26,6 @@ from corum.server.callers import Meta
 from corum.server.reads.linearizable import Read
 from corum.server.writes import operations as op
 from corum.server.writes.entries import user_fields
-from corum.values import LeaseId
 
 OWNERS_SPARE: Final = 1_024
 _USER: Final = 2

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from corum import errors
 from corum.auth import CheckPasswords
 from corum.auth.password_cache import PasswordCache
+from corum.common.values import NS_PER_MS, NS_PER_S, value
 from corum.server.ports import Jobs
 from corum.server.state import TurnClock
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_MS, NS_PER_S, value
 
 if TYPE_CHECKING:
     from corum._transport import Peer

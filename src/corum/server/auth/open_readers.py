@@ -10,9 +10,9 @@ from collections.abc import Callable
 
 from corum import errors
 from corum.auth import AuthStore, Identity
+from corum.common.values import value
 from corum.mvcc.watch import WatchHub
 from corum.server.outbox import Outbox
-from corum.values import value
 
 
 @value

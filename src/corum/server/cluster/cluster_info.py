@@ -14,12 +14,12 @@ from typing import Any, Final
 from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend
+from corum.common.versions import major_minor, without_patch
 from corum.membership.members import Member, Members, write_rows
 from corum.pb.wire import without_surrogates
 from corum.server.v2_members import V2Members
 from corum.server.writes import operations as op
 from corum.telemetry.logger import Logger
-from corum.versions import major_minor, without_patch
 
 VERSION_PATH: Final = "/0/version"
 ATTRIBUTES_PATH: Final = re.compile(r"/0/members/([0-9a-f]+)/attributes")

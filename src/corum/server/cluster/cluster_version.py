@@ -7,6 +7,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from corum import errors
+from corum.common.values import NS_PER_S
+from corum.common.versions import INVALID, major_minor, without_patch
 from corum.membership.bootstrap import FIRST_TERM
 from corum.membership.members import Members
 from corum.pb import membershippb, rpc
@@ -16,8 +18,6 @@ from corum.server.state import NodeState
 from corum.server.writes import operations as op
 from corum.server.writes.proposals import Proposals
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_S
-from corum.versions import INVALID, major_minor, without_patch
 
 RETRY_NS: Final = 2 * NS_PER_S
 VERSIONS_WAIT_NS: Final = 3 * NS_PER_S

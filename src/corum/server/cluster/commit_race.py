@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.raft import RawNode
-from corum.values import NS_PER_MS, NS_PER_S
 
 FACTOR: Final = 2
 MARGIN_NS: Final = 10 * NS_PER_MS

@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, Protocol
 
+from corum.common.values import NS_PER_S
 from corum.raft import RawNode
 from corum.server.cluster.commit_race import CommitRace
 from corum.server.cluster.handover import Handover
 from corum.server.ports import NodeConfig
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Disk
-from corum.values import NS_PER_S
 
 RECENT_WRITES: Final = 8
 """A write counts as hanging only if it takes twice as long as the slowest of this many recent

@@ -13,10 +13,10 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from corum import errors
+from corum.common.values import NS_PER_MS, LeaseId
 from corum.pb import leasepb, rpc
 from corum.server.cluster.peering import Network
 from corum.server.state import NodeState
-from corum.values import NS_PER_MS, LeaseId
 
 WAITING_MAX: Final = 100_000
 PROTOBUF: Final = ("Content-Type", "application/protobuf")

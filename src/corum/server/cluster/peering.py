@@ -6,8 +6,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from corum.common.values import NS_PER_S, value
 from corum.telemetry import metrics
-from corum.values import NS_PER_S, value
 
 Headers = list[tuple[str, str]]
 RECENT_MAX: Final = 200

@@ -9,6 +9,7 @@ from typing import Final
 from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend
+from corum.common.values import NS_PER_S
 from corum.membership.members import Member, Members, Writes, write_rows
 from corum.pb import raftpb
 from corum.raft import (
@@ -30,7 +31,6 @@ from corum.server.state import NodeState
 from corum.server.v2_members import V2Members
 from corum.server.writes.proposals import Answer, Proposals
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_S
 
 HEALTHY_NS: Final = 5 * NS_PER_S
 """A member counts as healthy after being connected for this long (etcd: `HealthInterval`)."""

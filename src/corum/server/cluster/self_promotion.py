@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from corum import errors
+from corum.common.values import NS_PER_S
 from corum.membership.members import Members
 from corum.server.cluster.reconfiguration import Reconfiguration
 from corum.server.reads.linearizable import Reads
 from corum.server.state import NodeState
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_S
 
 PAUSE_NS: Final = 2 * NS_PER_S
 """The delay between two promotion attempts."""

@@ -12,8 +12,8 @@ from operator import attrgetter
 from typing import Any, Final
 
 from corum import errors
+from corum.common.values import NS_PER_S
 from corum.server.callers import PEER, Meta
-from corum.values import NS_PER_S
 
 FULL_QUEUES_MAX: Final = 32
 """Overall limit, as a multiple of the per-client limit.

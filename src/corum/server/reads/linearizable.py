@@ -12,9 +12,9 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from corum import errors
+from corum.common.values import NS_PER_MS
 from corum.server.callers import Meta
 from corum.server.outbox import Call
-from corum.values import NS_PER_MS
 
 WAITING_MAX: Final = 200_000
 RETRY_NS: Final = 500 * NS_PER_MS

@@ -17,6 +17,7 @@ from threading import Lock
 from typing import Any, Final
 
 from corum import errors
+from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.mvcc.counts import OverBudget
 from corum.mvcc.reads import BUDGET_KEY_BYTES, RangeResult
 from corum.mvcc.requests import range_of, range_options, ranges_of
@@ -38,7 +39,6 @@ from corum.server.reads.large_answers import (
 )
 from corum.server.writes.apply import range_body, range_tail, txn_body
 from corum.telemetry.metrics import Server
-from corum.values import MIB, NS_PER_MS, NS_PER_S
 
 SMALL_KEYS: Final = 16
 SMALL_BYTES: Final = SMALL_KEYS * BUDGET_KEY_BYTES

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from corum.common.values import value
 from corum.server.callers import Meta
-from corum.values import value
 
 
 @value

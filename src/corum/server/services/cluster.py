@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from corum import errors
+from corum.common.values import NS_PER_S, MemberId
 from corum.config import urls
 from corum.membership.members import Member, Members, member_id
 from corum.pb import raftpb, rpc
@@ -20,7 +21,6 @@ from corum.server.reads.linearizable import Reads
 from corum.server.services.calls import Rpc
 from corum.server.state import NodeState
 from corum.server.writes.proposals import Answer
-from corum.values import NS_PER_S, MemberId
 
 
 @dataclass(eq=False, repr=False)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any, Final
 
+from corum.common.values import LeaseId
 from corum.lease import Lessor
 from corum.mvcc.store import Store
 from corum.pb import rpc
@@ -21,7 +22,6 @@ from corum.server.services.calls import Rpc
 from corum.server.upkeep.space import Space
 from corum.server.writes.operations import LEASE_GRANT, LEASE_REVOKE
 from corum.server.writes.proposals import Proposals
-from corum.values import LeaseId
 
 INLINE_LEASES_MAX: Final = 1_000
 """The loop encodes lists of up to this many leases itself (1 ms). A worker encodes longer ones."""

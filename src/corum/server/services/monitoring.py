@@ -6,15 +6,15 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from corum import errors
-from corum.plain_text import printable
+from corum.common.plain_text import printable
+from corum.common.values import JsonObject, value
+from corum.common.versions import Emulated
 from corum.raft import Role
 from corum.server.cluster.peering import Appends
 from corum.server.node import Node
 from corum.server.services import node_metrics
 from corum.server.upkeep.space import CORRUPT, NOSPACE
 from corum.v2store.gojson import format_time
-from corum.values import JsonObject, value
-from corum.versions import Emulated
 
 _PROBED_KEY: Final = b"\0"
 _ALARMS: Final = {NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}
@@ -130,6 +130,6 @@ def _appends(which: str, appends: Appends, now_ns: int) -> dict[str, float]:
 
 
 def _go_duration(nanoseconds: int) -> str:
-    from corum.gotext import format_duration
+    from corum.common.gotext import format_duration
 
     return format_duration(max(nanoseconds, 0))

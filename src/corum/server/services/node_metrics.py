@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from corum.common.versions import Emulated, go_version, without_patch
 from corum.server.node import Node
 from corum.server.writes.operations import DELETE_RANGE, PUT, RANGE, TXN
 from corum.telemetry.metrics import Metrics, Mvcc, Server
-from corum.versions import Emulated, go_version, without_patch
 
 _V2_READS = {"gets": "get"}
 _V2_WRITES = {

@@ -10,10 +10,10 @@ from typing import Final, TypeAlias
 from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend, Row, View
+from corum.common.values import JsonObject
 from corum.mvcc.usage import Query, measure
 from corum.server.ports import Jobs
 from corum.server.state import NodeState
-from corum.values import JsonObject
 
 WAITING_MAX: Final = 8
 

@@ -10,6 +10,7 @@ from math import log
 from random import Random
 from typing import Final
 
+from corum.common.values import JsonObject
 from corum.errors import CANCELLED
 from corum.mvcc.watch import WatchHub
 from corum.server.admission import Admission
@@ -24,7 +25,6 @@ from corum.server.traffic.request_log import RequestLog, RequestStats
 from corum.server.traffic.window import Table, Totals, Window
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Grpc
-from corum.values import JsonObject
 
 LARGE_BYTES: Final = 128 * 1024
 """Messages of at least this size are always counted, since sampling would miss or overweight

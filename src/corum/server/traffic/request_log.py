@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from corum.plain_text import printable
+from corum.common.plain_text import printable
+from corum.common.values import NS_PER_MS, NS_PER_S, value
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_MS, NS_PER_S, value
 
 BURST_LINES: Final = 10
 LINE_NS: Final = NS_PER_S

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias
 
-from corum.plain_text import printable
+from corum.common.plain_text import printable
+from corum.common.values import NS_PER_S, JsonObject
 from corum.server.traffic.request_keys import prefix_of
-from corum.values import NS_PER_S, JsonObject
 
 SLOT_NS: Final = 5 * NS_PER_S
 SLOTS: Final = 12

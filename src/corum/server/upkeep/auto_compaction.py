@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from corum.values import NS_PER_S
+from corum.common.values import NS_PER_S
 
 HOUR_NS: Final = 3_600 * NS_PER_S
 SAMPLES_PER_PERIOD: Final = 10

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from corum.backend.backend import Backend
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.mvcc.compaction import Compaction
 from corum.mvcc.store import Store
 from corum.mvcc.watch import WatchHub
@@ -18,7 +19,6 @@ from corum.server.writes.operations import COMPACTION
 from corum.server.writes.proposals import Proposals
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Mvcc
-from corum.values import NS_PER_MS, NS_PER_S
 
 
 class Compactions:

@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, cast
 
 from corum import errors
+from corum.common.values import NS_PER_MS, value
 from corum.membership.members import Members
 from corum.mvcc.hashing import HashKv
 from corum.server.cluster.peering import Network
@@ -28,7 +29,6 @@ from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.maintenance import Hashing
 from corum.server.upkeep.space import CORRUPT, Alarms
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_MS, value
 
 UNKNOWN_MEMBER: Final = 0
 """The member id of an alarm when no majority identifies the corrupt member."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from corum import v2store
+from corum.common.values import NS_PER_S
 from corum.raft import MemoryStorage, Snapshot
 from corum.server.cluster.peering import Network
 from corum.server.drive import Driver
@@ -19,7 +20,6 @@ from corum.server.state import NodeState
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.skipped_entries import SkippedEntries
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_S
 
 RETRY_NS: Final = NS_PER_S
 """Pause after a snapshot could not be saved; the log grows in the meantime."""

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from corum import errors
 from corum.backend.backend import Backend, DefragmentJob
+from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
 from corum.server.outbox import Outbox
 from corum.server.ports import Jobs
@@ -14,7 +15,6 @@ from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.snapshot_stream import SnapshotStream
 from corum.server.writes.backend_commits import Commits
 from corum.telemetry.prometheus import Histogram
-from corum.values import NS_PER_MS
 
 DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.server.ports import Clock
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_MS, NS_PER_S
 
 JUMP_NS: Final = NS_PER_S
 """Smallest change between two ticks that counts as a jump. NTP slewing stays below it."""

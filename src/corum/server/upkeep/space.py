@@ -13,11 +13,11 @@ from typing import Any, Final, cast
 from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend
+from corum.common.values import GIB
 from corum.mvcc.requests import Plan, Put, Step
 from corum.pb.varints import varint
 from corum.server.writes import operations as op
 from corum.telemetry.logger import Logger
-from corum.values import GIB
 
 QUOTA_DEFAULT: Final = 2 * GIB
 PUT_COST: Final = 256

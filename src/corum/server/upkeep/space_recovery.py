@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from corum.backend.backend import Backend
+from corum.common.values import NS_PER_S
 from corum.membership.members import Members
 from corum.server.cluster.peering import Network
 from corum.server.state import NodeState
@@ -16,7 +17,6 @@ from corum.server.upkeep.alarm_requests import AlarmRequests
 from corum.server.upkeep.space import NOSPACE, Alarms, Space
 from corum.server.writes.backend_commits import Commits
 from corum.telemetry.logger import Logger
-from corum.values import NS_PER_S
 
 WARNINGS: Final = (90, 80)
 """Percentages of the quota at which a warning is logged."""

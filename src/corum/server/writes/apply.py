@@ -12,6 +12,7 @@ from typing import Any, Final, cast
 from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend
+from corum.common.values import NS_PER_MS, LeaseId
 from corum.lease import Lessor
 from corum.mvcc.reads import RangeResult
 from corum.mvcc.requests import Delete, Plan, Put, delete_of, has_put, put_of, range_options
@@ -38,7 +39,6 @@ from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.space import Alarms, alarm_bytes
 from corum.server.writes import operations as op
 from corum.telemetry.prometheus import Histogram
-from corum.values import NS_PER_MS, LeaseId
 
 MANY_MESSAGES: Final = 200
 """A notification pass that sends at least this many messages is followed by a pause."""

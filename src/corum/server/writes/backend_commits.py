@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import Final
 
 from corum.backend.backend import Backend, BackendFull, Batch
+from corum.common.values import NS_PER_S
 from corum.server.ports import Jobs
 from corum.telemetry.prometheus import Histogram
-from corum.values import NS_PER_S
 
 BACKLOG_BATCHES: Final = 4
 """Proposals pause when more than this many batches of writes wait for a running commit."""

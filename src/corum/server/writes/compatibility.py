@@ -23,11 +23,11 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from corum import errors
+from corum.common.values import value
 from corum.membership.members import Members
 from corum.pb import raft_internal, rpc
 from corum.pb.wire import bytes_field, bytes_of
 from corum.server.writes import operations as op
-from corum.values import value
 
 LEVEL: Final = 2
 LEVEL_HEADER: Final = ("X-Corum-Entries", str(LEVEL))

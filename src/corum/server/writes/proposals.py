@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from corum import errors
+from corum.common.values import MIB, NS_PER_S
 from corum.pb import raftpb
 from corum.pb.varints import varint
 from corum.pb.wire import BYTES, tag
@@ -23,7 +24,6 @@ from corum.server.state import TurnClock
 from corum.server.writes.compatibility import Compatibility, begins_with_header
 from corum.server.writes.operations import AUTH_ROLE_GRANT_PERMISSION, PUT
 from corum.server.writes.request_ids import ID_AT, RequestIds
-from corum.values import MIB, NS_PER_S
 
 APPLY_GAP_MAX: Final = 5_000
 """Proposals are refused beyond this many committed but unapplied entries, as in etcd."""

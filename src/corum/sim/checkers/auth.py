@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any, Final, TypeAlias
 
 from corum import errors
+from corum.common.values import NS_PER_MS
 from corum.pb import rpc
 from corum.sim.checkers.auth_model import KEYS, OFF, READ, WRITE, Facts
 from corum.sim.checkers.kv import FOREVER
@@ -16,7 +17,6 @@ from corum.sim.checkers.kv_model import within
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.auth import KINDS, USERS, AuthWorkload
 from corum.sim.workloads.sessions import Client, Operation, Steps
-from corum.values import NS_PER_MS
 
 CALM_NS: Final = 500 * NS_PER_MS
 """All members are assumed to have applied a change this long after its acknowledgement."""

@@ -11,12 +11,12 @@ from functools import partial
 from itertools import combinations, permutations
 from typing import Final
 
+from corum.common.values import NS_PER_MS
 from corum.pb import rpc
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.machines import Machine
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Client, Operation
-from corum.values import NS_PER_MS
 
 PROMISED_TIMEOUTS: Final = 3
 SPLIT_VOTE_TIMEOUTS: Final = 2

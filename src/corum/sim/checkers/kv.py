@@ -12,12 +12,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from corum import errors
+from corum.common.values import NS_PER_S
 from corum.pb import rpc
 from corum.sim.checkers.kv_model import Event, History, Step
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Operation
 from corum.sim.workloads.watchers import Auditor
-from corum.values import NS_PER_S
 
 FOREVER: Final = 1 << 62
 _MODELLED: Final = ("KV/Put", "KV/DeleteRange", "KV/Txn", "KV/Range")

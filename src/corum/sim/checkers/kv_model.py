@@ -12,9 +12,9 @@ from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import Any, Final
 
+from corum.common.values import value
 from corum.pb import kv as mvccpb
 from corum.pb import rpc
-from corum.values import value
 
 Kv = Any
 """mvccpb.KeyValue."""

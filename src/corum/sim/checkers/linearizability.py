@@ -12,11 +12,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, TypeAlias
 
+from corum.common.values import value
 from corum.pb import rpc
 from corum.sim.checkers.kv_model import within
 from corum.sim.environment.world import Violation
 from corum.sim.workloads.sessions import Operation
-from corum.values import value
 
 NEVER: Final = 1 << 62
 """The end time of an operation with an unknown outcome."""

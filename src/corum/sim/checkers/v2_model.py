@@ -13,10 +13,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
 
+from corum.common.values import value
 from corum.sim.environment.world import Violation, World
 from corum.v2store import Event
 from corum.v2store.events import NodeView
-from corum.values import value
 
 if TYPE_CHECKING:
     from corum.server.node import Node

@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from corum import _transport, errors
+from corum.common.values import TransportEvent
 from corum.server.callers import PEER, Meta
 from corum.server.outbox import Message, whole
 from corum.sim.environment.world import World
-from corum.values import TransportEvent
 
 NETWORK_NS: Final = 150_000
 HIGH_WATER_BYTES: Final = 2_048

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final
 
+from corum.common.values import ClusterId, MemberId, value
 from corum.daemon import boot
 from corum.membership.bootstrap import FirstList
 from corum.membership.members import Member
@@ -19,7 +20,6 @@ from corum.sim.environment.machines import Machine
 from corum.sim.environment.member import NO_FAULTS, RESTART_NS, WAKE_NS, Faults
 from corum.sim.environment.wire import Fabric
 from corum.sim.environment.world import Violation, World
-from corum.values import ClusterId, MemberId, value
 
 TOKEN: Final = "sim"
 

@@ -16,10 +16,10 @@ from corum.backend.backend import Backend, BackendError
 from corum.backend.layers import Data, Overlay
 from corum.backend.lmdb_backend import LmdbBackend, _Batch
 from corum.backend.thresholds import Thresholds
+from corum.common.values import MIB
 from corum.daemon.received_databases import Arriving, Received, take_over
 from corum.raft import Snapshot
 from corum.sim.environment.disk import Disk
-from corum.values import MIB
 from corum.wal import DataDir, SnapshotFiles
 
 MAP_BYTES: Final = 256 * MIB

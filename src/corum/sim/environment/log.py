@@ -10,12 +10,12 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol, cast
 
 from corum._transport import LOG_SYNCED, SyncFailed
+from corum.common.values import TransportEvent
 from corum.daemon import boot
 from corum.membership.bootstrap import FirstList
 from corum.raft.messages import HardState, Snapshot
 from corum.sim.environment.disk import DIRECTORY, NO_SPACE, Disk, Segment
 from corum.sim.environment.world import World
-from corum.values import TransportEvent
 from corum.wal import records
 from corum.wal.codec import WalSnapshot, encode_metadata, encode_wal_snapshot
 from corum.wal.errors import WalCorrupt, WalTorn

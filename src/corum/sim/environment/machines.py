@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from corum._transport import POSTED
+from corum.common.values import NS_PER_MS, value
 from corum.daemon.log_files import LogFiles
 from corum.daemon.peer_port import local_member
 from corum.membership.bootstrap import FirstList, WasRemoved
@@ -22,7 +23,6 @@ from corum.sim.environment import log
 from corum.sim.environment.member import NO_FAULTS, RESTART_NS, Crash, Faults, SimMember
 from corum.sim.environment.wire import Fabric, PeerWire
 from corum.sim.environment.world import Violation, World
-from corum.values import NS_PER_MS, value
 from corum.wal import Wal
 
 LATE_NS: Final = 100 * NS_PER_MS

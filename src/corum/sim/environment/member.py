@@ -14,6 +14,8 @@ from typing import Final, cast
 from corum._transport import POSTED, Transport
 from corum.api.http.routes import HttpRouter, Rules
 from corum.backend.backend import BackendError, BackendFull
+from corum.common.values import NS_PER_MS, TransportEvent, value
+from corum.common.versions import DEFAULT, EMULATED
 from corum.daemon import boot
 from corum.daemon.life_cycle import LifeCycle
 from corum.daemon.log_files import LogFiles
@@ -31,8 +33,6 @@ from corum.sim.environment.jobs import SimJobs
 from corum.sim.environment.lmdb_databases import LmdbFiles
 from corum.sim.environment.wire import LISTENER
 from corum.sim.environment.world import Violation, World
-from corum.values import NS_PER_MS, TransportEvent, value
-from corum.versions import DEFAULT, EMULATED
 from corum.wal import Wal
 
 NAME: Final = "sim"

@@ -13,9 +13,9 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from corum import _transport, errors
+from corum.common.values import NS_PER_MS, NS_PER_S, TransportEvent
 from corum.peer.succession import NOBODY_LISTENS
 from corum.sim.environment.world import World
-from corum.values import NS_PER_MS, NS_PER_S, TransportEvent
 
 NETWORK_NS: Final = 150_000
 SLOW_NS: Final = 80 * NS_PER_MS

@@ -10,12 +10,12 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from corum import errors
+from corum.common.values import NS_PER_MS, NS_PER_S, value
 from corum.pb import authpb, rpc
 from corum.sim.checkers.auth_model import ALL, KEYS, OFF, READ, WRITE, Fact, Facts
 from corum.sim.environment.calls import META
 from corum.sim.environment.world import World
 from corum.sim.workloads.sessions import Client, Operation, Process, Steps, spawn
-from corum.values import NS_PER_MS, NS_PER_S, value
 
 USERS: Final = ("alice", "bob")
 ROLES: Final = ("s1", "s2")

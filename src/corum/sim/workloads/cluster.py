@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from corum import errors
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import authpb, rpc
 from corum.sim.checkers.v2_model import V2Record
 from corum.sim.environment.calls import Calls
@@ -17,7 +18,6 @@ from corum.sim.workloads.features import PLAIN, Features
 from corum.sim.workloads.kv import Workload
 from corum.sim.workloads.sessions import Client, Operation, Process, Steps
 from corum.sim.workloads.v2 import V2Workload
-from corum.values import NS_PER_MS, NS_PER_S
 
 MEMBERS_MAX: Final = 5
 NOT_SURELY_REFUSED: Final = frozenset((errors.NO_SPACE.text,))

@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.machines import Machine, Mangling
 from corum.sim.environment.member import NO_FAULTS
 from corum.sim.environment.wire import NETWORK_NS, Link
 from corum.sim.workloads.sessions import Later, Process, spawn
-from corum.values import NS_PER_MS, NS_PER_S
 
 HOUR_NS: Final = 3_600 * NS_PER_S
 CALM_SYNC_NS: Final = 400_000

@@ -11,7 +11,7 @@ from random import Random
 from typing import Final
 
 from corum.backend.thresholds import DEFAULT, SMALL, Thresholds
-from corum.values import value
+from corum.common.values import value
 
 QUOTAS: Final = (28, 30, 34)
 """Quotas in kiB; an empty backend has 20, and a fully compacted one 24 or 28."""

@@ -8,13 +8,13 @@ from __future__ import annotations
 from typing import Any, Final
 
 from corum import errors
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
 from corum.sim.environment.calls import Calls
 from corum.sim.environment.member import SimMember
 from corum.sim.environment.world import World
 from corum.sim.workloads.sessions import Client, Operation, Process
 from corum.sim.workloads.watchers import Auditor, WatchStream
-from corum.values import NS_PER_MS, NS_PER_S
 
 KEYS: Final = tuple(b"k%d" % n for n in range(8))
 LEASED_KEYS: Final = tuple(b"l%d" % n for n in range(4))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.machines import Machine
-from corum.values import NS_PER_MS, NS_PER_S
 
 FAULT_NS: Final = 5 * NS_PER_S
 LEADER_SHARE: Final = 0.8

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.sim.checkers.v2_model import V2Record, V2Request
 from corum.sim.environment.calls import Calls
 from corum.sim.environment.world import World
 from corum.sim.workloads.sessions import Process
 from corum.sim.workloads.v2_clients import Received, V2Client, V2Operation, V2Stream, V2Watcher
-from corum.values import NS_PER_MS, NS_PER_S
 
 PLAIN: Final = ("/a", "/b", "/c", "/d/x", "/d/y")
 MORTAL: Final = ("/t0", "/t1", "/d/x")

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from corum.common.values import NS_PER_MS, JsonObject
 from corum.sim.checkers.v2_model import V2Request
 from corum.sim.environment.calls import Call, Calls
 from corum.sim.environment.world import World
 from corum.sim.workloads.sessions import GAVE_UP, UNKNOWN, Later, Process
-from corum.values import NS_PER_MS, JsonObject
 
 PREFIX: Final = "/v2/keys"
 RAFT_INTERNAL: Final = 300

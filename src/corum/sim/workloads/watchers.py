@@ -11,12 +11,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from corum.common.values import NS_PER_MS
 from corum.pb import rpc
 from corum.sim.checkers.kv_model import Event, History
 from corum.sim.environment.calls import Call, Calls
 from corum.sim.environment.world import Violation, World
 from corum.sim.workloads.sessions import INDEX, Process
-from corum.values import NS_PER_MS
 
 WATCH: Final = INDEX["/etcdserverpb.Watch/Watch"]
 ALL: Final = rpc.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=1, watch_id=1)

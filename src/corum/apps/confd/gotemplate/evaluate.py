@@ -37,7 +37,7 @@ from corum.apps.confd.gotemplate.values import (
     is_true,
     type_name,
 )
-from corum.gotext import quote
+from corum.common.gotext import quote
 
 DEPTH_MAX: Final = 30
 """Maximum depth of template invocations. Like NESTING_MAX, it protects Python's stack."""

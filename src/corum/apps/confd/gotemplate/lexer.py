@@ -9,7 +9,7 @@ import re
 from collections.abc import Generator, Iterator
 from typing import Final, NamedTuple
 
-from corum.gotext import quote
+from corum.common.gotext import quote
 
 SPACES: Final = " \t\r\n"
 KEYWORDS: Final = frozenset(

@@ -25,7 +25,7 @@ from corum.apps.confd.gotemplate.nodes import (
     Variable,
 )
 from corum.apps.confd.gotemplate.values import text_of
-from corum.gotext import GoSyntaxError, quote, unquote
+from corum.common.gotext import GoSyntaxError, quote, unquote
 
 NESTING_MAX: Final = 50
 """Nesting limit for parentheses and blocks, because parsing and evaluation recurse."""

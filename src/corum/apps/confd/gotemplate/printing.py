@@ -21,7 +21,7 @@ from corum.apps.confd.gotemplate.values import (
     raw,
     type_name,
 )
-from corum.gotext import quote
+from corum.common.gotext import quote
 
 WIDTH_MAX: Final = 1_000_000
 """The largest width or precision that is accepted, as in Go."""

@@ -1,0 +1,1 @@
+"""`etcd gateway`: `proxy` relays TCP connections to the member that `targets` chooses."""

@@ -1,0 +1,162 @@
+"""Shared parts of the gRPC proxy: sending requests to members, and their answers to clients."""
+
+from __future__ import annotations
+
+from typing import Any, Final, Protocol
+
+from google.protobuf.message import DecodeError
+
+from corum import _transport, errors
+from corum.api.grpc.methods import METHODS
+from corum.apps.proxy.grpc.namespace import Namespace
+from corum.apps.proxy.grpc.upstream import Ended, Metadata, UnaryCall, Upstream
+from corum.common.versions import DEFAULT, EMULATED, go_version
+from corum.pb.methods import methods
+from corum.server.callers import Meta
+from corum.server.outbox import Outbox
+from corum.telemetry.logger import Logger
+from corum.telemetry.metrics import Metrics
+
+METADATA_KEYS: Final = ("token", "authorization", "hasleader", "client-api-version")
+"""Headers of clients that are passed on to members."""
+_TOKEN, _AUTHORIZATION, _HAS_LEADER = 0, 1, 2
+DEADLINE: Final = -1
+METADATA_MAX: Final = 10_000
+"""Maximum number of cached metadata sets."""
+
+
+def token_of(meta: Meta) -> str | None:
+    """Return the token of a client's call."""
+    return meta[_TOKEN] or meta[_AUTHORIZATION]
+
+
+def needs_leader(meta: Meta) -> bool:
+    """Whether the call must end when its member has no leader."""
+    return meta[_HAS_LEADER] == "true"
+
+
+class Stream(Protocol):
+    """Receives the messages of a member's stream."""
+
+    def received(self, message: bytes, /) -> None: ...
+    def ended(self, code: int, text: str, /) -> None: ...
+
+
+class Parts:
+    """State and helpers shared by the services of one proxy."""
+
+    def __init__(
+        self,
+        transport: _transport.Transport,
+        upstream: Upstream,
+        namespace: Namespace | None,
+        logger: Logger,
+        *,
+        logs_answers: bool = False,
+    ) -> None:
+        self.transport = transport
+        self.upstream = upstream
+        self.namespace = namespace
+        self.logger = logger
+        self._logs_answers = logs_answers
+        self.out = Outbox()
+        self.metrics = Metrics()
+        self.metrics.server.version.labels(EMULATED[DEFAULT].server).set(1)
+        self.metrics.server.go_version.labels(go_version()).set(1)
+        self.grpc = self.metrics.serve_grpc(METHODS)
+        self.streams: dict[int, Stream] = {}
+        """Upstream streams, by call id."""
+        self.clients: dict[int, UnaryCall] = {}
+        """Unary calls in flight, by the client's call id."""
+        self.open: dict[int, int] = {}
+        """The method of each open bidirectional client stream, by call id."""
+        self._metadata: dict[Meta, Metadata] = {}
+
+    def metadata(self, meta: Meta) -> Metadata:
+        """Return the client's headers that are forwarded to the member."""
+        known = meta[: len(METADATA_KEYS)]
+        found = self._metadata.get(known)
+        if found is None:
+            if len(self._metadata) >= METADATA_MAX:
+                self._metadata.clear()
+            pairs = zip(METADATA_KEYS, known, strict=True)
+            found = self._metadata[known] = [(key, text) for key, text in pairs if text is not None]
+        return found
+
+    def forward(
+        self,
+        call: int,
+        method: int,
+        message: bytes,
+        meta: Meta,
+        ended: Ended | None,
+        path: str = "",
+    ) -> None:
+        """Forward a unary call. Without an `ended` callback, the response is relayed unchanged.
+
+        `path` overrides the client's method.
+        """
+        ask = UnaryCall(
+            path or METHODS[method][0],
+            message,
+            self.metadata(meta),
+            client=call,
+            method=method,
+            deadline_ns=meta[DEADLINE],
+            ended=ended,
+        )
+        self.clients[call] = ask
+        self.upstream.ask(ask)
+
+    def own(
+        self,
+        path: str,
+        message: bytes,
+        timeout_ns: int,
+        ended: Ended,
+        metadata: Metadata | None = None,
+    ) -> None:
+        """Make a call that originates in the proxy. `metadata` may carry a client's token."""
+        deadline_ns = self.upstream.now_ns + timeout_ns
+        self.upstream.ask(
+            UnaryCall(path, message, metadata or [], deadline_ns=deadline_ns, ended=ended)
+        )
+
+    def answer(self, call: int, method: int, message: bytes) -> None:
+        """Complete a client's call with a response."""
+        self.grpc.handled[method][0] += 1
+        if self._logs_answers:
+            self.log_message(method, message, is_answer=True)
+        self.out.replies.append((call, message))
+
+    def refuse(self, call: int, method: int, code: int, text: str) -> None:
+        """End a client's call with a status. Code 0 ends a stream normally."""
+        self.open.pop(call, None)
+        self.grpc.handled[method][code] += 1
+        self.out.failures.append((call, code, text))
+
+    def log_message(self, method: int, message: bytes, *, is_answer: bool) -> None:
+        """Log a message for `--experimental-enable-grpc-logging`.
+
+        The content of Auth messages is omitted, because it may hold passwords or tokens.
+        """
+        from google.protobuf.json_format import MessageToDict
+
+        about = methods()[METHODS[method][0]]
+        fields: dict[str, object] = {"grpc.service": about.service, "grpc.method": about.name}
+        name = "grpc.response.content" if is_answer else "grpc.request.content"
+        if not about.service.endswith(".Auth"):
+            kind = about.response_class() if is_answer else about.request_class()
+            fields[name] = MessageToDict(decoded(kind, message))
+        what = "response" if is_answer else "request"
+        self.logger("info", f"server {what} payload logged as {name} field", **fields)
+
+
+def decoded(kind: Any, message: bytes) -> Any:
+    """Decode `message` as `kind`. Raises Internal with grpc-go's text if it is malformed."""
+    try:
+        return kind.FromString(message)
+    except DecodeError as error:
+        raise errors.EtcdError(
+            errors.INTERNAL, f"grpc: error unmarshalling request: {error}"
+        ) from None

@@ -1,0 +1,341 @@
+"""The Watch service of the gRPC proxy: the I/O around `watch_sharing`.
+
+    clients' streams ─▶ Sharing ─▶ broadcasts ─▶ feeds ─▶ etcd's Watch
+
+A *feed* is a Watch call to a member that carries broadcasts. Each client token has its own feed,
+and so do clients that require a leader. If its member fails, the feed is reopened at another one
+and its broadcasts resume, without the clients noticing.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from functools import partial
+from typing import Any, Final
+
+from corum import errors
+from corum.apps.proxy.grpc.parts import Parts, decoded, needs_leader, token_of
+from corum.apps.proxy.grpc.upstream import Ended, Metadata
+from corum.apps.proxy.grpc.watch_sharing import QUEUE_MAX, Broadcast, Request, Sharing, parts
+from corum.apps.proxy.grpc.watch_sharing import Stream as Client
+from corum.client.retry import may_need_token
+from corum.common.values import NS_PER_MS, NS_PER_S
+from corum.pb import rpc
+from corum.server.callers import Meta
+
+PATH: Final = "/etcdserverpb.Watch/Watch"
+RANGE: Final = "/etcdserverpb.KV/Range"
+CHECK_NS: Final = 10 * NS_PER_S
+REOPEN_NS: Final = 100 * NS_PER_MS
+"""Delay between two attempts to open a feed."""
+RESTORED: Final = "the cluster was restored to an earlier revision; canceling all watchers"
+FeedKey = tuple[str | None, bool]
+
+
+class Feed:
+    """One Watch call to a member.
+
+    `asked` holds the broadcasts that the member has yet to confirm.
+    """
+
+    __slots__ = ("_watches", "asked", "broadcasts", "call", "index", "key", "progress")
+
+    def __init__(self, watches: Watches, key: FeedKey) -> None:
+        self._watches = watches
+        self.key = key
+        self.call = 0  # 0 while the feed is not open
+        self.index = 0
+        self.broadcasts: dict[int, Broadcast] = {}
+        self.asked: deque[Broadcast] = deque()
+        self.progress: list[Progress] = []
+
+    @property
+    def metadata(self) -> Metadata:
+        token, leader = self.key
+        metadata = [("token", token)] if token is not None else []
+        return [*metadata, ("hasleader", "true")] if leader else metadata
+
+    def received(self, message: bytes) -> None:
+        """Handle a WatchResponse."""
+        self._watches.received(self, message)
+
+    def ended(self, code: int, text: str) -> None:
+        """Handle the end of the upstream call."""
+        self._watches.lost(self, code, text)
+
+
+class Progress:
+    """A client's progress request, sent to every feed that carries one of its watchers."""
+
+    __slots__ = ("client", "head", "revision", "waits")
+
+    def __init__(self, client: Client, waits: int) -> None:
+        self.client = client
+        self.waits = waits
+        self.revision = 0
+        self.head = b""
+
+
+class Watches:
+    """Manages clients' Watch calls and the upstream feeds."""
+
+    def __init__(self, parts: Parts, method: int) -> None:
+        """`method` is the Watch method's index, for the metrics."""
+        self._parts = parts
+        self._method = method
+        self._sharing = Sharing()
+        self._feeds: dict[FeedKey, Feed] = {}
+        self._reopen: dict[Feed, int] = {}  # time of each feed's next attempt
+        self._meta: dict[int, Meta] = {}  # metadata by client call
+        self._restores = 0
+        gauges = parts.metrics.grpc_proxy
+        sharing = self._sharing
+        gauges.watchers_coalescing_total.source = lambda: (
+            sharing.watchers_total - sharing.broadcasts_total
+        )
+        gauges.events_coalescing_total.source = lambda: sharing.events_shared
+
+    # ---- clients
+
+    def open(self, call: int, meta: Meta) -> None:
+        """Register a client's new stream."""
+        self._meta[call] = meta
+        self._sharing.open(call, token_of(meta), needs_leader=needs_leader(meta))
+
+    def message(self, call: int, message: bytes) -> None:
+        """Handle a WatchRequest. A creation first checks permission and revision with a read."""
+        sharing = self._sharing
+        stream = sharing.streams.get(call)
+        if stream is None:
+            return  # the proxy has just ended this call
+        if len(stream.queue) >= QUEUE_MAX:
+            raise errors.EtcdError(errors.RESOURCE_EXHAUSTED, "too many watch requests at once")
+        request = sharing.request(call, decoded(rpc.WatchRequest, message))
+        if request is None:
+            return
+        wanted = request.message.create_request
+        probe = self._probe(wanted.key or b"\0", wanted.range_end)
+        probe.serializable = True
+        self._read(probe, self._parts.metadata(self._meta[call]), partial(self._checked, request))
+
+    def _probe(self, key: bytes, end: bytes) -> rpc.RangeRequest:
+        key, end = self._mapped(key, end)
+        return rpc.RangeRequest(key=key, range_end=end, count_only=True, limit=1)
+
+    def _read(self, probe: rpc.RangeRequest, metadata: Metadata, then: Ended) -> None:
+        """Send a read, and use the response's revision to detect a restore of the cluster."""
+        known, restores = self._sharing.revision, self._restores
+
+        def ended(code: int, text: str, answer: bytes) -> None:
+            revision = rpc.RangeResponse.FromString(answer).header.revision
+            if not code and revision < known and restores == self._restores:
+                if probe.serializable:  # this member may only be lagging
+                    probe.serializable = False
+                    self._read(probe, metadata, then)
+                    return
+                self._restores += 1
+                self._parts.logger("warn", RESTORED, revision=revision, known_revision=known)
+                self._sharing.restored(parts(answer)[0], revision)
+            then(code, text, answer)
+
+        self._parts.own(RANGE, probe.SerializeToString(), CHECK_NS, ended, metadata)
+
+    def _checked(self, request: Request, code: int, text: str, answer: bytes) -> None:
+        if code in (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED):
+            self._end(request.stream.call, errors.UNAVAILABLE, text)  # the client tries again
+        elif code:
+            reason = f"rpc error: code = {errors.code_name(code)} desc = {text}"
+            self._sharing.checked(request, b"", 0, reason)
+        else:
+            head, _ = parts(answer)
+            revision = rpc.RangeResponse.FromString(answer).header.revision
+            self._sharing.checked(request, head, revision)
+
+    def _end(self, call: int, code: int, text: str) -> None:
+        """End a client's stream with an error."""
+        if call in self._sharing.streams:
+            self.close(call)
+            self._parts.refuse(call, self._method, code, text)
+
+    def close(self, call: int) -> None:
+        """Forget a client's stream that has ended."""
+        self._meta.pop(call, None)
+        self._sharing.close(call)
+
+    def writable(self, call: int) -> None:
+        """Resume a client that has caught up."""
+        self._sharing.unblocked(call)
+
+    def blocked(self, call: int) -> None:
+        """Suspend delivery to a client that reads too slowly."""
+        self._sharing.blocked(call)
+
+    # ---- members
+
+    def received(self, feed: Feed, message: bytes) -> None:
+        """Handle a member's WatchResponse."""
+        response = rpc.WatchResponse.FromString(message)
+        self._parts.upstream.served(feed.index)
+        if response.created:
+            broadcast = feed.asked.popleft()
+        elif response.watch_id == -1:
+            self._progressed(feed, response.header.revision, message)
+            return
+        else:
+            found = feed.broadcasts.get(response.watch_id)
+            if found is None:
+                return  # it was cancelled a moment ago
+            broadcast = found
+        if self._parts.namespace is not None and response.events:
+            self._parts.namespace.strip_events(response.events)
+            message = response.SerializeToString()
+        if response.canceled:
+            feed.broadcasts.pop(broadcast.id, None)
+            # Cancel it, or it would block the feed's progress reports.
+            if response.compact_revision:
+                self._cancel(feed, broadcast)
+            if response.created and may_need_token(response.cancel_reason):
+                self._disconnect(broadcast, errors.UNAVAILABLE, response.cancel_reason)
+                return
+        elif response.created and response.header.revision < min(
+            broadcast.next - 1, self._sharing.revision
+        ):
+            probe = self._probe(broadcast.spec.key, b"")
+            self._read(probe, feed.metadata, partial(self._disconnect, broadcast))
+        self._sharing.received(broadcast, response, message)
+
+    def _disconnect(self, broadcast: Broadcast, code: int, text: str, _: bytes = b"") -> None:
+        """Disconnect a broadcast's clients after an error, because only they can log in again."""
+        if code:
+            for watcher in broadcast.watchers:
+                self._end(watcher.stream.call, errors.UNAVAILABLE, text)
+
+    def lost(self, feed: Feed, code: int, text: str) -> None:
+        """Schedule a lost feed to reopen. "No leader" is passed on to clients that require one."""
+        upstream = self._parts.upstream
+        upstream.failed(feed.index)
+        feed.call = 0
+        feed.asked.clear()
+        for progress in feed.progress:  # its clients ask again
+            progress.waits = -1
+        feed.progress.clear()
+        if feed.key[1] and text == errors.NO_LEADER().text:
+            clients = {
+                each.stream.call
+                for broadcast in feed.broadcasts.values()
+                for each in broadcast.watchers
+            }
+            for call in sorted(clients):
+                self._end(call, code, text)
+        self._reopen[feed] = upstream.now_ns + REOPEN_NS
+
+    # ---- once a turn
+
+    def flush(self) -> None:
+        """Send the messages that `Sharing` has queued."""
+        sharing = self._sharing
+        while sharing.wanted or sharing.unwanted:
+            wanted, sharing.wanted = sharing.wanted, []
+            for broadcast in wanted:
+                self._feed_of(broadcast).broadcasts[broadcast.id] = broadcast
+                self._ask(self._feed_of(broadcast), broadcast)
+            unwanted, sharing.unwanted = sharing.unwanted, []
+            for broadcast in unwanted:
+                self._leave(broadcast)
+        if sharing.progress_asked:
+            asked, sharing.progress_asked = sharing.progress_asked, []
+            for client in asked:
+                self._ask_progress(client)
+        if sharing.responses:
+            self._parts.out.messages += sharing.responses
+            self._parts.grpc.sent[self._method] += len(sharing.responses)
+            sharing.responses = []
+
+    @property
+    def due_ns(self) -> int | None:
+        """The time at which `tick` is next due, or None."""
+        return min(self._reopen.values(), default=None)
+
+    def tick(self) -> None:
+        """Reopen the feeds whose retry delay has passed."""
+        now_ns = self._parts.upstream.now_ns
+        for feed in [feed for feed, due_ns in self._reopen.items() if due_ns <= now_ns]:
+            del self._reopen[feed]
+            for broadcast in feed.broadcasts.values():
+                self._ask(feed, broadcast)
+
+    # ---- internals
+
+    def _feed_of(self, broadcast: Broadcast) -> Feed:
+        key = (broadcast.spec.token, broadcast.spec.needs_leader)
+        found = self._feeds.get(key)
+        if found is None:
+            found = self._feeds[key] = Feed(self, key)
+        return found
+
+    def _ask(self, feed: Feed, broadcast: Broadcast) -> None:
+        """Create the upstream watch at the broadcast's next revision."""
+        if feed in self._reopen:
+            return  # it is created when the feed reopens
+        upstream = self._parts.upstream
+        if not feed.call:
+            feed.call, feed.index = upstream.open(PATH, feed.metadata)
+            self._parts.streams[feed.call] = feed
+        feed.asked.append(broadcast)
+        spec = broadcast.spec
+        key, end = self._mapped(spec.key, spec.end)
+        wanted = rpc.WatchCreateRequest.FromString(spec.options)
+        wanted.key, wanted.range_end = key, end
+        wanted.start_revision, wanted.watch_id = broadcast.next, broadcast.id
+        wanted.progress_notify = True
+        self._send(feed, rpc.WatchRequest(create_request=wanted))
+
+    def _leave(self, broadcast: Broadcast) -> None:
+        """Cancel the upstream watch unless etcd already has. Closes the feed if it is empty."""
+        feed = self._feed_of(broadcast)
+        is_there = feed.broadcasts.pop(broadcast.id, None) is not None
+        if not feed.broadcasts:
+            del self._feeds[feed.key]
+            self._reopen.pop(feed, None)
+            if feed.call:
+                self._parts.streams.pop(feed.call, None)
+                self._parts.transport.cancel(feed.call)
+        elif feed.call and is_there:
+            self._cancel(feed, broadcast)
+
+    def _cancel(self, feed: Feed, broadcast: Broadcast) -> None:
+        cancel = rpc.WatchCancelRequest(watch_id=broadcast.id)
+        self._send(feed, rpc.WatchRequest(cancel_request=cancel))
+
+    def _send(self, feed: Feed, request: Any) -> None:
+        self._parts.transport.stream_send(feed.call, request.SerializeToString())
+
+    def _mapped(self, key: bytes, end: bytes) -> tuple[bytes, bytes]:
+        namespace = self._parts.namespace
+        return (key, end) if namespace is None else namespace.interval(key, end)
+
+    def _ask_progress(self, client: Client) -> None:
+        """Request progress for a client, unless a watcher is parked or a feed is down."""
+        broadcasts = [watcher.broadcast for watcher in client.watchers.values()]
+        feeds = dict.fromkeys(
+            self._feed_of(broadcast) for broadcast in broadcasts if broadcast is not None
+        )
+        if None in broadcasts or any(not feed.call for feed in feeds):
+            return  # clients ask again
+        progress = Progress(client, len(feeds))
+        for feed in feeds:
+            feed.progress.append(progress)
+            self._send(feed, rpc.WatchRequest(progress_request=rpc.WatchProgressRequest()))
+
+    def _progressed(self, feed: Feed, revision: int, message: bytes) -> None:
+        """Handle a feed's progress notification.
+
+        A client gets the lowest revision once all of its feeds have reported.
+        """
+        asked, feed.progress = feed.progress, []
+        for progress in asked:
+            if not progress.revision or revision < progress.revision:
+                progress.revision, progress.head = revision, message
+            progress.waits -= 1
+            if progress.waits == 0 and progress.client.call in self._sharing.streams:
+                self._sharing.responses.append((progress.client.call, progress.head))

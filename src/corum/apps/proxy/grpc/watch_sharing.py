@@ -1,0 +1,441 @@
+"""Maps the watchers of many clients to few watches of etcd. Pure.
+
+A *stream* is a client's Watch call, with *watchers*. A *broadcast* is one watch at etcd; watchers
+of the same `Spec` share it. Each spec has one *main* broadcast, which is up to date, and may have
+*late* broadcasts, which read history for watchers that start in the past. A late broadcast that has
+caught up is merged into the main broadcast.
+
+    create ──(permission and revision known: `checked`)──▶ on a broadcast ◀──────┐
+                                                            │ (stream blocked)   │
+                                                            ▼                    │
+                                                          parked ──(unblocked)───┘
+
+A watcher knows the next revision it needs. One that is ahead of its broadcast skips the earlier
+events. The other watchers get etcd's bytes unchanged, except for the watch id. Nothing is queued
+for a slow client: its watchers leave their broadcasts and later resume where they stopped.
+
+Effects accumulate in `responses`, `wanted` and `unwanted`; `watch` takes them after each
+batch.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from typing import Any, Final
+
+from corum.backend.thresholds import DEFAULT
+from corum.common.values import value
+from corum.mvcc.watch import COMPACTED, DUPLICATE_ID, EMPTY_RANGE
+from corum.mvcc.watch_wire import (
+    INVALID_ID,
+    canceled_body,
+    created_body,
+    id_field,
+)
+from corum.pb import wire
+
+RESPONSE_BYTES: Final = DEFAULT.response_bytes
+QUEUE_MAX: Final = 10_000
+"""Maximum requests per stream queued behind a pending permission check."""
+
+
+@value
+class Spec:
+    """A watch's parameters, without its start revision. Watchers with equal specs share a watch.
+
+    `end` is b"" for a single key. `options` holds the encoded request fields that affect the
+    events. With `needs_leader`, the watch ends when its member has no leader. `token` identifies
+    the caller: different callers never share, so that the member checks the permissions of each.
+    """
+
+    key: bytes
+    end: bytes
+    options: bytes
+    needs_leader: bool
+    token: str | None
+
+
+class Broadcast:
+    """One upstream watch. `next` is the next revision that it delivers."""
+
+    __slots__ = ("ahead", "id", "level", "next", "spec", "target")
+
+    def __init__(self, number: int, spec: Spec, start: int, target: int) -> None:
+        self.id = number
+        self.spec = spec
+        self.next = start
+        self.target = (
+            # The upstream revision at the broadcast's start. Past it, the broadcast is up to date.
+            target
+        )
+        self.level: dict[Watcher, None] = {}  # watchers that need every event
+        self.ahead: dict[Watcher, None] = {}  # watchers that start at a later revision
+
+    @property
+    def watchers(self) -> list[Watcher]:
+        return [*self.level, *self.ahead]
+
+
+class Group:
+    """The broadcasts of one spec."""
+
+    __slots__ = ("late", "main")
+
+    def __init__(self) -> None:
+        self.main: Broadcast | None = None
+        self.late: list[Broadcast] = []
+
+
+class Stream:
+    """A client's Watch call."""
+
+    __slots__ = ("call", "is_blocked", "needs_leader", "next_id", "queue", "token", "watchers")
+
+    def __init__(self, call: int, token: str | None, needs_leader: bool) -> None:
+        self.call = call
+        self.token = token
+        self.needs_leader = needs_leader
+        self.watchers: dict[int, Watcher] = {}
+        self.next_id = 0
+        self.queue: deque[Request] = deque()
+        self.is_blocked = False
+
+
+class Watcher:
+    """One watcher of a client's stream. `broadcast` is None while it is parked."""
+
+    __slots__ = ("broadcast", "field", "id", "next", "spec", "stream", "wants_progress")
+
+    def __init__(self, stream: Stream, number: int, spec: Spec, wants_progress: bool) -> None:
+        self.stream = stream
+        self.id = number
+        self.field = id_field(number)
+        self.spec = spec
+        self.wants_progress = wants_progress
+        self.next = 0
+        self.broadcast: Broadcast | None = None
+
+
+class Request:
+    """A queued request. The requests of one stream are processed in order.
+
+    `message` is a WatchRequest. Creations wait for `Sharing.checked`.
+    """
+
+    __slots__ = ("error", "is_ready", "message", "stream")
+
+    def __init__(self, stream: Stream, message: Any, *, is_ready: bool) -> None:
+        self.stream = stream
+        self.message = message
+        self.is_ready = is_ready
+        self.error = ""
+
+
+class Sharing:
+    """All watches of one proxy."""
+
+    def __init__(self) -> None:
+        self.streams: dict[int, Stream] = {}
+        self.responses: list[tuple[int, bytes]] = []
+        """(call, WatchResponse) for clients, in order."""
+        self.wanted: list[Broadcast] = []
+        """Broadcasts to open at etcd."""
+        self.unwanted: list[Broadcast] = []
+        """Broadcasts that have no clients left."""
+        self.progress_asked: list[Stream] = []
+        """Clients that want to know the revision that all of their watchers have reached."""
+        self.broadcasts_total = 0  # open broadcasts
+        self.watchers_total = 0  # watchers attached to a broadcast
+        self.events_shared = 0
+        self._groups: dict[Spec, Group] = {}
+        self.revision = 0  # the newest revision seen in any response
+        self._head = b"\x0a\x00"  # the header of that response; Go's client requires one
+        self._numbers = 0
+        self._blocked = 0
+
+    # ---- clients
+
+    def open(self, call: int, token: str | None, *, needs_leader: bool) -> None:
+        """Register a client's new Watch call."""
+        self.streams[call] = Stream(call, token, needs_leader)
+
+    def close(self, call: int) -> None:
+        """Forget a call that has ended."""
+        stream = self.streams.pop(call, None)
+        if stream is None:
+            return
+        self._blocked -= stream.is_blocked
+        stream.queue.clear()
+        for watcher in stream.watchers.values():
+            self._leave(watcher)
+
+    def request(self, call: int, message: Any) -> Request | None:
+        """Queue a WatchRequest. A create request is returned, and waits for a call of `checked`."""
+        stream = self.streams[call]
+        is_creation = message.HasField("create_request")
+        request = Request(stream, message, is_ready=not is_creation)
+        stream.queue.append(request)
+        if is_creation:
+            return request
+        self._take_turns(stream)
+        return None
+
+    def checked(self, request: Request, head: bytes, revision: int, error: str = "") -> None:
+        """Record the check of a creation: the member's `revision`, or the `error` refusing it."""
+        if revision >= self.revision:
+            self.revision, self._head = revision, head
+        request.error = error
+        request.is_ready = True
+        self._take_turns(request.stream)
+
+    def blocked(self, call: int) -> None:
+        """Mark a slow client as blocked. Its watchers are parked at their next event."""
+        stream = self.streams.get(call)
+        if stream is not None and not stream.is_blocked:
+            stream.is_blocked = True
+            self._blocked += 1
+
+    def unblocked(self, call: int) -> None:
+        """Resume the parked watchers of a client that has caught up."""
+        stream = self.streams.get(call)
+        if stream is None or not stream.is_blocked:
+            return
+        stream.is_blocked = False
+        self._blocked -= 1
+        for watcher in stream.watchers.values():
+            if watcher.broadcast is None:
+                self._place(watcher)
+
+    # ---- etcd
+
+    def received(self, broadcast: Broadcast, response: Any, data: bytes) -> None:
+        """Distribute a WatchResponse to a broadcast's watchers. `data` is its encoded form."""
+        head, body = parts(data)
+        if response.header.revision >= self.revision:
+            self.revision, self._head = response.header.revision, head
+        if response.canceled:
+            self._ended(broadcast, head, body, response.compact_revision)
+        elif response.events:
+            if self._blocked:
+                self._shed(broadcast)
+            self._send_events(broadcast, response, head, body)
+            self._arrive(broadcast)
+        elif not response.created:
+            broadcast.next = max(response.header.revision + 1, broadcast.next)
+            for watcher in broadcast.level:
+                if watcher.wants_progress and not watcher.stream.is_blocked:
+                    self.responses.append((watcher.stream.call, head + watcher.field))
+            self._arrive(broadcast)
+
+    def restored(self, head: bytes, revision: int) -> None:
+        """Handle a restore of the cluster to the earlier `revision`.
+
+        All watchers are cancelled as compacted, which makes their clients read the keys again.
+        """
+        self.revision, self._head = revision, head
+        body = canceled_body(revision)
+        for stream in self.streams.values():
+            for watcher in stream.watchers.values():
+                self._leave(watcher)
+                self.responses.append((stream.call, head + watcher.field + body))
+            stream.watchers.clear()
+
+    # ---- processing queued requests
+
+    def _take_turns(self, stream: Stream) -> None:
+        queue = stream.queue
+        while queue and queue[0].is_ready:
+            request = queue.popleft()
+            message = request.message
+            if message.HasField("create_request"):
+                self._create(request, message.create_request)
+            elif message.HasField("cancel_request"):
+                self._cancel(stream, message.cancel_request.watch_id)
+            elif message.HasField("progress_request") and stream.watchers:
+                self.progress_asked.append(stream)
+
+    def _create(self, request: Request, wanted: Any) -> None:
+        """Create a watcher as etcd does, errors included (`mvcc.watch.WatchHub.create`)."""
+        stream = request.stream
+        key, end = wanted.key or b"\0", wanted.range_end
+        number = wanted.watch_id
+        error = request.error
+        if not error and wanted.start_revision < 0:
+            error = COMPACTED
+        elif not error and end and end != b"\0" and key >= end:
+            error = EMPTY_RANGE
+        elif not error and number in stream.watchers and number:
+            error = DUPLICATE_ID
+        if error:
+            refusal = self._head + id_field(INVALID_ID) + created_body(error)
+            self.responses.append((stream.call, refusal))
+            return
+        if not number:
+            while stream.next_id in stream.watchers:
+                stream.next_id += 1
+            number = stream.next_id
+            stream.next_id += 1
+        spec = Spec(key, end, options_of(wanted), stream.needs_leader, stream.token)
+        watcher = Watcher(stream, number, spec, wanted.progress_notify)
+        stream.watchers[number] = watcher
+        watcher.next = wanted.start_revision or self.revision + 1
+        self.responses.append((stream.call, self._head + watcher.field + created_body()))
+        if not stream.is_blocked:
+            self._place(watcher)
+
+    def _cancel(self, stream: Stream, number: int) -> None:
+        watcher = stream.watchers.pop(number, None)
+        if watcher is not None:
+            self._leave(watcher)
+            self.responses.append((stream.call, self._head + watcher.field + canceled_body()))
+
+    # ---- broadcasts
+
+    def _place(self, watcher: Watcher) -> None:
+        """Attach a watcher to a broadcast that has not passed its revision, or to a new one."""
+        group = self._groups.setdefault(watcher.spec, Group())
+        broadcast = group.main
+        if broadcast is None or broadcast.next > watcher.next:
+            fits = (late for late in group.late if late.next <= watcher.next)
+            broadcast = next(fits, None) if watcher.next <= self.revision else None
+        if broadcast is None:
+            self._numbers += 1
+            broadcast = Broadcast(self._numbers, watcher.spec, watcher.next, self.revision)
+            if watcher.next == self.revision + 1 and group.main is None:
+                group.main = broadcast
+            else:
+                group.late.append(broadcast)
+            self.broadcasts_total += 1
+            self.wanted.append(broadcast)
+        self._join(watcher, broadcast)
+
+    def _join(self, watcher: Watcher, broadcast: Broadcast) -> None:
+        assert broadcast.next <= watcher.next, (
+            f"broadcast at {broadcast.next}, watcher at {watcher.next}"
+        )
+        watcher.broadcast = broadcast
+        self.watchers_total += 1
+        (broadcast.level if broadcast.next == watcher.next else broadcast.ahead)[watcher] = None
+
+    def _leave(self, watcher: Watcher) -> None:
+        """Detach a watcher, and end its broadcast if it was the last."""
+        broadcast = watcher.broadcast
+        if broadcast is None:
+            return
+        watcher.broadcast = None
+        self.watchers_total -= 1
+        if watcher in broadcast.level:
+            watcher.next = broadcast.next
+            del broadcast.level[watcher]
+        else:
+            del broadcast.ahead[watcher]
+        if not broadcast.level and not broadcast.ahead:
+            self._drop(broadcast)
+            self.unwanted.append(broadcast)
+
+    def _drop(self, broadcast: Broadcast) -> None:
+        self.broadcasts_total -= 1
+        group = self._groups[broadcast.spec]
+        if group.main is broadcast:
+            group.main = None
+        else:
+            group.late.remove(broadcast)
+        if group.main is None and not group.late:
+            del self._groups[broadcast.spec]
+
+    def _shed(self, broadcast: Broadcast) -> None:
+        """Park the watchers of clients that do not keep up."""
+        for watcher in [each for each in broadcast.watchers if each.stream.is_blocked]:
+            self._leave(watcher)
+
+    def _arrive(self, broadcast: Broadcast) -> None:
+        """Merge a late broadcast that has caught up into the main one, or make it the main one."""
+        group = self._groups.get(broadcast.spec)
+        if group is None or broadcast not in group.late or broadcast.next <= broadcast.target:
+            return
+        main = group.main
+        if main is None:
+            group.late.remove(broadcast)
+            group.main = broadcast
+        elif main.next <= broadcast.next:
+            for watcher in broadcast.watchers:
+                self._leave(watcher)
+                self._join(watcher, main)
+
+    # ---- sending
+
+    def _send_events(self, broadcast: Broadcast, response: Any, head: bytes, body: bytes) -> None:
+        """Send events to all watchers on the broadcast. Watchers with equal ids share the whole
+        response."""
+        last = response.events[-1].kv.mod_revision
+        append = self.responses.append
+        for part in (body,) if len(body) <= RESPONSE_BYTES else _cut(response.events):
+            made: dict[bytes, bytes] = {}
+            for watcher in broadcast.level:
+                field = watcher.field
+                whole = made.get(field)
+                if whole is None:
+                    whole = made[field] = head + field + part
+                append((watcher.stream.call, whole))
+        self.events_shared += max(0, len(broadcast.level) - 1)
+        broadcast.next = max(last + 1, broadcast.next)
+        for watcher in list(broadcast.ahead):
+            if watcher.next <= last:
+                events = [each for each in response.events if each.kv.mod_revision >= watcher.next]
+                for part in _cut(events):
+                    append((watcher.stream.call, head + watcher.field + part))
+            if watcher.next <= broadcast.next:
+                del broadcast.ahead[watcher]
+                broadcast.level[watcher] = None
+
+    def _ended(self, broadcast: Broadcast, head: bytes, body: bytes, compacted: int) -> None:
+        """Handle a watch that etcd ended: end the clients that cannot move to another broadcast."""
+        if not broadcast.level and not broadcast.ahead:
+            return  # etcd is confirming the proxy's own cancellation
+        for watcher in broadcast.watchers:
+            self._leave(watcher)
+            if compacted and watcher.next >= compacted:
+                self._place(watcher)
+                continue
+            del watcher.stream.watchers[watcher.id]
+            self.responses.append((watcher.stream.call, head + watcher.field + body))
+
+
+def _cut(events: Iterable[Any]) -> list[bytes]:
+    """Encode events in pieces that fit a client's message limit, never splitting a revision.
+
+    A member sends a lagging watcher up to 1,000 revisions in one message.
+    """
+    pieces: list[bytes] = []
+    piece: list[bytes] = []
+    size = revision = 0
+    for event in events:
+        if size >= RESPONSE_BYTES and event.kv.mod_revision != revision:
+            pieces.append(b"".join(piece))
+            piece, size = [], 0
+        revision = event.kv.mod_revision
+        piece.append(wire.bytes_field(11, event.SerializeToString()))
+        size += len(piece[-1])
+    return [*pieces, b"".join(piece)]
+
+
+def options_of(wanted: Any) -> bytes:
+    """Encode the fields of a WatchCreateRequest that affect events: filters and prev_kv."""
+    filters = b"".join(b"\x28" + wire.varint(kind) for kind in sorted(set(wanted.filters)))
+    return filters + (b"\x30\x01" if wanted.prev_kv else b"")
+
+
+def parts(data: bytes) -> tuple[bytes, bytes]:
+    """Split a response into its header field and the bytes after the watch id.
+
+    Assumes that fields are encoded in the order of their numbers.
+    """
+    at = 0
+    if data[:1] == b"\x0a":
+        size, at = wire.read_varint(data, 1)
+        at += size
+    head = data[:at]
+    if data[at : at + 1] == b"\x10":
+        _, at = wire.read_varint(data, at + 1)
+    return head, data[at:]

@@ -1,0 +1,6 @@
+"""Small internal modules that every layer may use.
+
+`values` makes record classes and `system` holds the calls that depend on the operating system.
+`versions`, `addresses`, `srv` and `browsers` know etcd's versions, URLs, SRV records and origins.
+`gotext`, `plain_text` and `textfiles` read and print text.
+"""

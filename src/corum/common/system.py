@@ -1,0 +1,185 @@
+"""Calls that differ between operating systems, each with a Linux branch and a portable one.
+
+No other module uses a call that macOS lacks. tests/common/test_system.py checks that, and runs the
+portable branches on Linux.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import signal
+import struct
+import sys
+import threading
+from contextlib import suppress
+from typing import Final
+
+is_linux = sys.platform == "linux"
+
+_FLOCK: Final = struct.Struct("hhqqi4x")  # type, whence, start, length (0: all), pid
+_UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
+_MCL_CURRENT: Final = 1
+_MCL_FUTURE: Final = 2
+_MCL_ONFAULT: Final = 4
+_NETLINK_DIAG: Final = 4
+_DIAG_BY_FAMILY: Final = 20
+_DIAG_INODE_AT: Final = 84  # offset of idiag_inode, after the netlink header
+_SIOCGIFADDR: Final = 0x8915 if is_linux else 0xC0206921
+
+
+def sync(fd: int) -> None:
+    """Make a file or directory durable. On macOS, fsync leaves the data in the drive's cache."""
+    full_sync: int | None = getattr(fcntl, "F_FULLFSYNC", None)
+    if full_sync is not None:
+        try:
+            fcntl.fcntl(fd, full_sync)
+            return
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+    os.fsync(fd)
+
+
+def sync_data(fd: int) -> None:
+    """Make a file's contents and length durable."""
+    if is_linux:
+        os.fdatasync(fd)
+    else:
+        sync(fd)
+
+
+def reserve(fd: int, size: int) -> None:
+    """Extend the file to `size` bytes, and allocate its blocks if the file system supports it."""
+    if is_linux:
+        try:
+            os.posix_fallocate(fd, 0, size)
+            return
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+    if os.fstat(fd).st_size < size:
+        os.ftruncate(fd, size)
+
+
+def try_lock(fd: int) -> bool:
+    """Lock a file that is open for writing until it is closed; return False if it is locked.
+
+    Go's etcd takes open file description locks on Linux and flock elsewhere. The two kinds do not
+    exclude each other, so corum makes the same choice. Both also work within one process.
+    """
+    try:
+        if is_linux:
+            fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
+        else:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except (BlockingIOError, PermissionError):
+        return False
+    return True
+
+
+def is_only_opener(fd: int) -> bool:
+    """Whether no other descriptor or map refers to the file; False if the system cannot tell."""
+    if is_linux:
+        with suppress(OSError):  # Linux grants a write lease only to a file's sole opener
+            fcntl.fcntl(fd, fcntl.F_SETSIG, signal.SIGURG)  # the default, SIGIO, would be fatal
+            fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+            fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+            return True
+    return False
+
+
+def usable_cpus() -> int:
+    return len(os.sched_getaffinity(0)) if is_linux else os.cpu_count() or 1
+
+
+def lower_thread_priority(niceness: int) -> None:
+    """Lower the calling thread's priority. Only Linux has a niceness for each thread."""
+    if is_linux:
+        with suppress(OSError):
+            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), niceness)
+
+
+def lock_memory() -> None:
+    """Keep the process out of swap. Raises OSError if the system or `ulimit -l` forbids it."""
+    import ctypes
+
+    if not is_linux:
+        raise OSError("this system cannot lock a process's memory")
+    # Pages are locked at their first use, because the database's map is larger than its data.
+    if ctypes.CDLL(None, use_errno=True).mlockall(_MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT):
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+
+
+def read_proc(name: str) -> str:
+    """Return the text of a file below /proc, or "" if the system has no such file."""
+    if is_linux:
+        with suppress(OSError), open(f"/proc/{name}", encoding="ascii", errors="replace") as file:
+            return file.read()
+    return ""
+
+
+def thread_count() -> int:
+    """Count this process's threads. Without /proc, only Python's threads are counted."""
+    return (is_linux and len(_listing("/proc/self/task"))) or threading.active_count()
+
+
+def open_fds() -> int:
+    """Count this process's open file descriptors; 0 if the system does not list them."""
+    if is_linux:
+        with suppress(OSError):  # the folder has a size from Linux 6.2 on
+            return os.stat("/proc/self/fd").st_size or len(_listing("/proc/self/fd"))
+    return len(_listing("/dev/fd"))
+
+
+def tcp_inode(near: tuple[str, int], far: tuple[str, int]) -> int | None:
+    """Return the inode of a connected IPv4 socket: 0 if it is closed, None without /proc."""
+    import socket
+
+    if not is_linux:
+        return None
+    ends = [(socket.inet_aton(host), port) for host, port in (near, far)]
+    # sock_diag(7) looks one socket up. Reading the whole table takes seconds on a busy machine.
+    query = struct.pack("=BBxxi", socket.AF_INET, socket.IPPROTO_TCP, -1)  # in any state
+    query += struct.pack("!HH16s16s4xq", near[1], far[1], ends[0][0], ends[1][0], -1)  # any cookie
+    with (
+        suppress(OSError),
+        socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_DIAG) as link,
+    ):
+        link.send(struct.pack("=IHH8x", 16 + len(query), _DIAG_BY_FAMILY, 1) + query)
+        answer = link.recv(4_096)
+        if struct.unpack_from("=H", answer, 4)[0] == _DIAG_BY_FAMILY:
+            return struct.unpack_from("=I", answer, _DIAG_INODE_AT)[0]
+    # The kernel gives the same error for a closed socket and for a missing tcp_diag module.
+    row = " ".join(f"{int.from_bytes(host, sys.byteorder):08X}:{port:04X}" for host, port in ends)
+    with suppress(OSError), open("/proc/net/tcp", encoding="ascii") as table:
+        return next((int(line.split()[9]) for line in table if row in line), 0)
+    return None
+
+
+def holds_socket(pid: int, inode: int) -> bool:
+    """Whether the process has this socket open. Always False without /proc."""
+    for fd in _listing(f"/proc/{pid}/fd") if is_linux else ():
+        with suppress(OSError):  # closed since the listing
+            if os.readlink(f"/proc/{pid}/fd/{fd}") == f"socket:[{inode}]":
+                return True
+    return False
+
+
+def interface_ipv4(name: str) -> str:
+    """Return the IPv4 address of a network interface, or ""."""
+    import socket
+
+    request = struct.pack("256s", name.encode()[:15])
+    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        return socket.inet_ntoa(fcntl.ioctl(sock, _SIOCGIFADDR, request)[20:24])
+    return ""
+
+
+def _listing(folder: str) -> list[str]:
+    try:
+        return os.listdir(folder)
+    except OSError:
+        return []

@@ -1,0 +1,92 @@
+"""The etcd version that corum reports, and the behaviour that depends on it.
+
+`--emulate-version 3.4|3.5|3.6|3.7` changes reported versions and JSON shapes for old clients. Every
+RPC, flag and endpoint stays available.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import re
+import sys
+from typing import Final, TypeAlias
+
+from corum import native
+from corum.common.values import value
+
+CORUM_VERSION: Final = "0.1.0"
+
+
+@value
+class Emulated:
+    """The client-visible behaviour of one minor version of etcd."""
+
+    minor: str  # "3.7"
+    server: str  # the full version in /version, Status and X-Server-Version
+    old_gateway: bool  # error bodies with "error", 408 for Canceled, plain 404/405 (up to 3.5)
+    health_reason: bool  # whether /health includes a reason (since 3.5)
+    storage_version: bool  # /version and Status name the storage version (since 3.6)
+    range_stream: bool  # KV/RangeStream exists (since 3.7)
+
+    @property
+    def cluster(self) -> str:
+        """The cluster version that a cluster of such members settles on."""
+        return f"{self.minor}.0"
+
+
+DEFAULT: Final = "3.7"
+EMULATED: Final[dict[str, Emulated]] = {
+    "3.4": Emulated("3.4", "3.4.45", True, False, False, False),
+    "3.5": Emulated("3.5", "3.5.35", True, True, False, False),
+    "3.6": Emulated("3.6", "3.6.16", False, True, True, False),
+    "3.7": Emulated("3.7", "3.7.3", False, True, True, True),
+}
+
+GIT_SHA: Final = f"corum-{CORUM_VERSION}"
+"""Printed in place of etcd's commit hash."""
+
+Version: TypeAlias = tuple[int, int]
+"""Major and minor."""
+INVALID: Final[Version] = (0, 0)
+_NUMBERS: Final = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})(?:\.([0-9]{0,18})|$)")
+
+
+def numbers_of(version: str) -> tuple[int, int, int]:
+    """Parse a version such as "3.6", "3.6.1" or "3.7.0-rc.1". Returns zeros if it is invalid."""
+    found = _NUMBERS.match(version)
+    return (int(found[1]), int(found[2]), int(found[3] or 0)) if found else (0, 0, 0)
+
+
+def major_minor(version: str) -> Version:
+    """Parse a version without its patch number. Returns `INVALID` if it is invalid."""
+    return numbers_of(version)[:2]
+
+
+def without_patch(version: str) -> str:
+    """Strip the patch number: "3.7.0" becomes "3.7"."""
+    return ".".join(version.split(".")[:2])
+
+
+def go_version() -> str:
+    """Name the Python runtime, in place of etcd's Go version."""
+    form = "compiled" if native.is_used() else "interpreted"
+    return f"{sys.implementation.name}{platform.python_version()}-{form}"
+
+
+def os_arch() -> tuple[str, str]:
+    """Return the operating system and machine under Go's names ("linux", "amd64")."""
+    machine = os.uname().machine
+    names = {"x86_64": "amd64", "aarch64": "arm64", "i686": "386", "armv7l": "arm"}
+    return sys.platform, names.get(machine, machine)
+
+
+def version_text(emulated: Emulated) -> str:
+    """Return the output of `etcd --version`."""
+    system, machine = os_arch()
+    return (
+        f"etcd Version: {emulated.server}\n"
+        f"Git SHA: {GIT_SHA}\n"
+        f"Go Version: {go_version()}\n"
+        f"Go OS/Arch: {system}/{machine}\n"
+    )

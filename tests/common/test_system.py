@@ -1,0 +1,93 @@
+"""The portable branches of `corum.common.system`, run on Linux."""
+
+import errno
+import fcntl
+import os
+import re
+import socket
+import subprocess
+import sys
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from corum.common import system
+from support.servers import REPOSITORY
+
+LINUX_ONLY = {
+    "os": "fdatasync posix_fallocate posix_fadvise sched_getaffinity pipe2 eventfd O_TMPFILE",
+    "signal": "sigtimedwait sigwaitinfo",
+    "socket": "SOCK_CLOEXEC SOCK_NONBLOCK TCP_USER_TIMEOUT SO_PEERCRED",
+    "fcntl": "F_OFD_SETLK",
+    "select": "epoll",
+}
+WITHOUT_LINUX = f"""
+import sys, urllib.request
+for module, names in {LINUX_ONLY}.items():
+    for name in names.split():
+        vars(__import__(module)).pop(name, None)
+import corum, corum.common.system
+corum.common.system.is_linux = False
+for start in (1, 2):
+    with corum.Member(sys.argv[1]) as member, corum.Client(member.endpoint, timeout_s=60) as client:
+        client.put("k", "v")
+        client.defragment()
+        assert client.get("k").version == start
+        url = "http://" + member.endpoint.removeprefix("http://") + "/metrics"
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({{}}))
+        assert b"process_open_fds" in opener.open(url).read()
+"""
+
+
+def test_no_other_module_uses_a_call_that_macos_lacks() -> None:
+    calls = [rf"{module}\.{name}" for module, names in LINUX_ONLY.items() for name in names.split()]
+    pattern = re.compile("|".join([*calls, r"os\.fsync", '"/proc/']))
+    sources = (REPOSITORY / "src").rglob("*.py")
+    assert [path.name for path in sources if pattern.search(path.read_text())] == ["system.py"]
+
+
+@pytest.mark.process
+def test_a_member_restarts_without_the_calls_of_linux(tmp_path: Path) -> None:
+    subprocess.run([sys.executable, "-c", WITHOUT_LINUX, tmp_path / "data"], check=True)
+
+
+@pytest.mark.parametrize("is_linux", sorted({False, system.is_linux}))
+def test_linux_and_portable_branches_give_the_same_results(
+    is_linux: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(system, "is_linux", is_linux)
+    path = tmp_path / "file"
+    with path.open("wb") as first, path.open("wb") as second:
+        assert system.try_lock(first.fileno())
+        assert not system.try_lock(second.fileno())
+        system.reserve(first.fileno(), 5_000)
+        assert path.stat().st_size == 5_000
+        assert system.open_fds() >= 5
+    assert system.usable_cpus() >= 1
+    assert system.thread_count() >= 1
+    assert bool(system.read_proc("self/stat")) == is_linux
+
+
+def test_a_full_sync_falls_back_only_where_it_is_unsupported(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    full = Mock(side_effect=[0, OSError(errno.EIO, "I/O error"), OSError(errno.ENOTSUP, "")])
+    plain = Mock()
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", full)
+    monkeypatch.setattr(os, "fsync", plain)
+    system.sync(7)
+    with pytest.raises(OSError, match="I/O error"):
+        system.sync(7)
+    plain.assert_not_called()
+    system.sync(7)
+    plain.assert_called_once_with(7)
+
+
+def test_a_socket_is_found_by_its_two_addresses() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        with socket.create_connection(server.getsockname()) as client:
+            ends = client.getsockname(), client.getpeername()
+            assert system.tcp_inode(*ends) == os.fstat(client.fileno()).st_ino
+        assert system.tcp_inode(*ends) == 0
