@@ -18,3 +18,16 @@ loads another package's etcd messages (etcd3, aetcd, ...) sees no conflict. `too
 `wire` splices and reads messages by hand, and `scanner` reads the busiest ones. A field's own
 docstring is etcd's rpc reference.
 """
+
+import sys
+from types import ModuleType
+
+
+def skip_well_known_types() -> None:
+    """Keep protobuf from importing its helpers for `Timestamp`, `Any` and others, to save 6 ms.
+
+    etcd's messages use none of them. The effect lasts, so only corum's own programs may call this.
+    """
+    stub = ModuleType("google.protobuf.internal.well_known_types")
+    vars(stub)["WKTBASES"] = {}
+    sys.modules.setdefault(stub.__name__, stub)

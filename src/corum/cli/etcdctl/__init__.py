@@ -14,6 +14,8 @@ import os
 import sys
 from typing import NoReturn
 
+from corum.pb import skip_well_known_types
+
 GARBAGE_MAX = 50_000  # allocations between collections; most commands never reach this
 
 
@@ -24,6 +26,7 @@ def main() -> NoReturn:
     fifth of that, so both are avoided.
     """
     gc.set_threshold(GARBAGE_MAX)
+    skip_well_known_types()
     try:
         status = command_line()
     except BaseException as error:

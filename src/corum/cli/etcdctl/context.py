@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import sys
-from datetime import UTC
 from typing import TYPE_CHECKING, TypeVar
 
 from corum.cli.command import EXIT_BAD_CONNECTION, EXIT_ERROR, ExitError, bad_arguments
@@ -260,7 +259,7 @@ def apply_environment(invocation: Invocation) -> None:
 def log(level: str, message: str, **fields: object) -> None:
     """Write a line to stderr in etcd's log format."""
     import json
-    from datetime import datetime
+    from datetime import UTC, datetime
 
     now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
     line = {

@@ -7,7 +7,7 @@ message itself. Output is bytes: keys and values are printed as they are.
 from __future__ import annotations
 
 import sys
-from base64 import b64encode
+from binascii import b2a_base64
 from typing import TYPE_CHECKING, Any
 
 from corum.cli.command import EXIT_BAD_FEATURE, ExitError
@@ -178,7 +178,7 @@ def _repeated(field: Any) -> bool:
 
 def _plain(value: object) -> Any:
     if isinstance(value, bytes):
-        return b64encode(value).decode()
+        return b2a_base64(value, newline=False).decode()
     return value if isinstance(value, str | int | bool) else message_object(value)
 
 
