@@ -21,6 +21,8 @@ from corum.pb import wire
 _NAME = 1
 _DEPENDENCY = 3
 
+_EXTENSION = "google._upb._message"
+
 _built: set[str] = set()
 _classes: dict[str, Any] = {}
 
@@ -65,10 +67,12 @@ def _without_descriptor_pb2() -> Generator[None]:
     """Temporarily stub out `descriptor_pb2`, which saves 18 ms at startup.
 
     protobuf 7.37 imports it with every file, although it also loads it on demand. The stub is used
-    only while the process has one thread, so that no other code can see it.
+    only while the process has one thread, so that no other code can see it, and only with
+    protobuf's C extension: the pure-Python runtime parses descriptors with that module.
     """
     name = "google.protobuf.descriptor_pb2"
-    if name in sys.modules or len(sys._current_frames()) > 1:
+    is_extension = type(pool()).__module__ == _EXTENSION
+    if name in sys.modules or len(sys._current_frames()) > 1 or not is_extension:
         yield
         return
     sys.modules[name] = ModuleType(name)
@@ -117,7 +121,7 @@ def fresh_runtime() -> tuple[Any, Callable[[Any], Any]]:
     try:
         from google.protobuf.message import Message
 
-        upb: Any = import_module("google._upb._message")
+        upb: Any = import_module(_EXTENSION)
         meta, new_pool = upb.MessageMeta, upb.DescriptorPool()
     except (ImportError, AttributeError):
         return _public_runtime()
