@@ -17,6 +17,7 @@ from maturin import (
     prepare_metadata_for_build_wheel,
 )
 
+from record_commit import record_commit
 from requirements import requirements
 
 __all__ = [
@@ -30,6 +31,7 @@ __all__ = [
 ]
 
 os.environ["MATURIN_NO_MISSING_BUILD_BACKEND_WARNING"] = "1"
+record_commit()
 
 
 def get_requires_for_build_wheel(config_settings: dict[str, Any] | None = None) -> list[str]:

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Final
 
 import debian_package
+from record_commit import record_commit
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 COMPILED: Final = ROOT / "src/corum/_compiled"
@@ -140,6 +141,7 @@ def main(words: Sequence[str] | None = None) -> int:
         print("\n".join(missing), file=sys.stderr)
         return 1
     given.out.mkdir(parents=True, exist_ok=True)
+    record_commit()
     print("sdist", flush=True)
     build_sdist(given.out)
     for target in targets:

@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from corum.cluster.cluster import LocalCluster
     from corum.daemon.embed import Member
 
+    __version__: str
+
 native.install()
 
 __all__ = ["AsyncClient", "Client", "LocalCluster", "Member", "Tls", "recipes", "v2"]
@@ -33,6 +35,8 @@ def __getattr__(name: str) -> Any:
 
     if name in ("recipes", "v2"):
         return import_module(f"corum.{name}")
+    if name == "__version__":
+        return import_module("corum.common.versions").BUILD_VERSION
     if name in _WHERE:
         return getattr(import_module(_WHERE[name]), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

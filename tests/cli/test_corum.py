@@ -10,7 +10,7 @@ from corum.cli import connection
 from corum.cli.corum import program
 from corum.cluster.commands import execute
 from corum.cluster.process import ClusterError
-from corum.common.versions import CORUM_VERSION
+from corum.common.versions import BUILD_VERSION
 
 
 def every_command(command=program, words=()):
@@ -29,7 +29,7 @@ WAY_TO_A_CLUSTER = (
 def test_every_command_reports_its_version():
     for words, _ in every_command():
         ran = CliRunner().invoke(program, [*words, "--version"])
-        assert (ran.exit_code, ran.output.split()[-1]) == (0, CORUM_VERSION), words
+        assert (ran.exit_code, ran.output.split()[-1]) == (0, BUILD_VERSION), words
 
 
 def test_every_command_that_talks_to_a_cluster_takes_the_flags_of_etcdctl():

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from corum.common.versions import CORUM_VERSION
+from corum.common.versions import BUILD_VERSION
 
 if TYPE_CHECKING:
     from types import FrameType
@@ -111,7 +111,7 @@ def _switch(name: str, help: str, *others: str) -> Any:
     "--srv-record", help="find the members by this SRV record, like _etcd-client._tcp.example.com"
 )
 @click.option("--scheme", help="http (default) or https, for members found by SRV records")
-@click.version_option(CORUM_VERSION, prog_name="corum confd")
+@click.version_option(BUILD_VERSION, prog_name="corum confd")
 def confd(
     config_file: str | None,
     onetime: bool,

@@ -18,7 +18,7 @@ from corum.cli.run import run
 from corum.cli.top import top
 from corum.cli.usage import usage
 from corum.cli.v2_commands import copy_v2, discovery
-from corum.common.versions import CORUM_VERSION
+from corum.common.versions import BUILD_VERSION
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
@@ -42,7 +42,7 @@ def version() -> None:
     from corum.common.versions import DEFAULT, EMULATED
 
     table = Table(show_header=False, box=None, pad_edge=False)
-    table.add_row("corum", CORUM_VERSION)
+    table.add_row("corum", BUILD_VERSION)
     table.add_row("etcd", EMULATED[DEFAULT].server)
     table.add_row("Python", platform.python_version())
     for package in ("lmdb", "protobuf"):
@@ -56,7 +56,7 @@ def version() -> None:
 def _take_version(command: click.Command, name: str) -> None:
     """Add --version to `command` and all its subcommands."""
     if not any("--version" in parameter.opts for parameter in command.params):
-        click.version_option(CORUM_VERSION, prog_name=name)(command)
+        click.version_option(BUILD_VERSION, prog_name=name)(command)
     if isinstance(command, click.Group):
         for below in command.commands.values():
             _take_version(below, f"{name} {below.name}")

@@ -1,4 +1,4 @@
-"""The etcd version that corum reports, and the behaviour that depends on it.
+"""Corum's version, the etcd version that it reports, and the behaviour that depends on that.
 
 `--emulate-version 3.4|3.5|3.6|3.7` changes reported versions and JSON shapes for old clients. Every
 RPC, flag and endpoint stays available.
@@ -7,7 +7,6 @@ RPC, flag and endpoint stays available.
 from __future__ import annotations
 
 import os
-import platform
 import re
 import sys
 from typing import Final, TypeAlias
@@ -15,7 +14,20 @@ from typing import Final, TypeAlias
 from corum import native
 from corum.common.values import value
 
-CORUM_VERSION: Final = "0.1.0"
+CORUM_VERSION: Final = "0.4.0"
+
+
+def _build_version() -> str:
+    try:
+        with open(os.path.join(native.PACKAGE, "_commit.txt")) as file:
+            commit = file.read().strip()
+    except OSError:
+        commit = ""
+    return f"{CORUM_VERSION}+{commit}" if commit else CORUM_VERSION
+
+
+BUILD_VERSION: Final = _build_version()
+"""The release and its commit, which `tools/record_commit.py` records: "0.4.0+1a2b3c4d"."""
 
 
 @value
@@ -43,7 +55,7 @@ EMULATED: Final[dict[str, Emulated]] = {
     "3.7": Emulated("3.7", "3.7.3", False, True, True, True),
 }
 
-GIT_SHA: Final = f"corum-{CORUM_VERSION}"
+GIT_SHA: Final = f"corum-{BUILD_VERSION}"
 """Printed in place of etcd's commit hash."""
 
 Version: TypeAlias = tuple[int, int]
@@ -71,7 +83,7 @@ def without_patch(version: str) -> str:
 def go_version() -> str:
     """Name the Python runtime, in place of etcd's Go version."""
     form = "compiled" if native.is_used() else "interpreted"
-    return f"{sys.implementation.name}{platform.python_version()}-{form}"
+    return f"{sys.implementation.name}{sys.version.split()[0]}-{form}"
 
 
 def os_arch() -> tuple[str, str]:

@@ -1,0 +1,5 @@
+"""`python -m corum` is the command `corum`."""
+
+from corum.cli.corum import main
+
+raise SystemExit(main())
