@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable, Sequence
 
 from corum import config
+from corum.common.system import rename_process
 from corum.config import Config, ConfigError
 from corum.telemetry import logs
 
@@ -29,6 +30,9 @@ def main(
     if not __debug__:
         print("etcd does not run without its assertions: leave out -O", file=sys.stderr)
         return 1
+    if argv is None:  # scripts find a member with `pidof etcd`
+        is_script = os.path.basename(sys.argv[0]) == "etcd"
+        rename_process([sys.argv[0] if is_script else "etcd", *words])
     if words[:1] in (["gateway"], ["grpc-proxy"]):
         from corum.cli import proxies
 

@@ -13,6 +13,7 @@ import signal
 import struct
 import sys
 import threading
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -119,6 +120,20 @@ def read_proc(name: str) -> str:
         with suppress(OSError), open(f"/proc/{name}", encoding="ascii", errors="replace") as file:
             return file.read()
     return ""
+
+
+def rename_process(argv: Sequence[str]) -> None:
+    """Show `argv` in `ps` and `pidof`, without the interpreter. Does nothing without /proc."""
+    # proc(5): fields 48 and 49 are the addresses of the arguments. Field 3 follows the name.
+    addresses = read_proc("self/stat").rpartition(")")[2].split()[45:47]
+    if len(addresses) == 2:
+        start, end = map(int, addresses)
+        line = b"\0".join(map(os.fsencode, argv))
+        if len(line) < end - start:
+            with suppress(OSError), open("/proc/self/mem", "r+b", buffering=0) as memory:
+                os.pwrite(memory.fileno(), line.ljust(end - start, b"\0"), start)
+        with suppress(OSError), open("/proc/self/comm", "wb", buffering=0) as name:
+            name.write(os.fsencode(os.path.basename(argv[0])))
 
 
 def thread_count() -> int:

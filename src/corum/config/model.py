@@ -234,7 +234,7 @@ class Config:
     tls_min_version: str = _security("TLS1.2", TEXT, "Oldest TLS version: TLS1.2 or TLS1.3.")
     tls_max_version: str = _security("", TEXT, "Newest TLS version: TLS1.2 or TLS1.3; empty: any.")
 
-    auth_token: str = _auth("simple", TEXT, "Type of authentication tokens: simple, or jwt with its options.")
+    auth_token: str = _auth("simple", TEXT, "Type of authentication tokens: simple, or jwt with its options; empty: none, so that only certificates log in.")
     bcrypt_cost: int = _auth(10, UINT, "Cost of hashing a password with bcrypt, 4 to 31.")
     auth_token_ttl: int = _auth(300, UINT, "Lifetime of a simple token in seconds.")
 

@@ -94,6 +94,7 @@ def node_config_of(config: Config) -> NodeConfig:
         hurries=config.initial_election_tick_advance,
         auto_compaction=auto_compaction_of(config),
         tokens=lambda: tokens_of(config),
+        issues_tokens=config.auth_token != "",
         password_cache_ns=config.password_cache_ttl,
         bcrypt_cost=config.bcrypt_cost,
         client_cert_auth=config.client_cert_auth,
@@ -131,7 +132,7 @@ def tokens_of(config: Config) -> SimpleTokens | JwtTokens:
 
     Raises TokenOptionsError for invalid options, and OSError for unreadable key files.
     """
-    options = parse_options(config.auth_token)
+    options = parse_options(config.auth_token or "simple")
     if options.kind == "simple":
         return SimpleTokens(config.auth_token_ttl * NS_PER_S)
     public = Path(options.public_key_path).read_bytes() if options.public_key_path else b""

@@ -289,7 +289,11 @@ class Peers:
         if self._logged.get(member) != text:
             self._logged[member] = text
             message = rules.REFUSED.get(text.strip(), "request to remote peer refused")
-            self._log("warn", message, error=text.strip(), **{"remote-peer-id": f"{member:x}"})
+            self.note(message, member, "warn", error=text.strip())
+            if text.strip() == rules.OTHER_CLUSTER:  # programs that run etcd look for this line
+                ours = {"local-member-cluster-id": f"{self._members.cluster:x}"}
+                text = "request sent was ignored due to cluster ID mismatch"
+                self.note(text, member, "error", **ours)
 
     def note(self, text: str, member: int, level: str = "info", **fields: object) -> None:
         """Log a message about a peer."""

@@ -349,7 +349,7 @@ class Node:
 
     def _make_copies(self) -> None:
         """Create the parts that rewrite, hash, send and replace the whole backend."""
-        config, ports, disk = self.config, self.ports, self.metrics.disk
+        ports, disk = self.ports, self.metrics.disk
         store, backend, jobs, clock_ns = self.store, self.backend, ports.jobs, ports.clock_ns
         mvcc = self.metrics.mvcc
         self.defragmentation = Defragmentation(
@@ -364,12 +364,7 @@ class Node:
             mvcc.hash_rev_duration_seconds,
         )
         self.downloads = Downloads(
-            backend,
-            config.cluster_version if config.reports_storage else "",
-            self.out,
-            jobs,
-            clock_ns,
-            disk.backend_snapshot_duration_seconds,
+            backend, self.out, jobs, clock_ns, disk.backend_snapshot_duration_seconds
         )
         self.streams = Streams(self.watch, self.downloads, self.ranges)
         contents = Contents(backend, self.members, store, self.lessor, self.alarms, self.auth)

@@ -70,6 +70,7 @@ class NodeConfig:
     auto_compaction: Callable[[], Policy] | None = None
     """Creates the compaction policy. None disables automatic compaction."""
     tokens: Callable[[], Tokens] = SimpleTokens
+    issues_tokens: bool = True
     bcrypt_cost: int = COST_DEFAULT
     password_cache_ns: int = 60_000 * NS_PER_MS
     """How long a successful password check is remembered; 0: not at all."""

@@ -212,10 +212,10 @@ class Mvcc:
 
     def __init__(self, r: Registry) -> None:
         p = "etcd_mvcc_"
-        self.range_total = r.counter(p + "range_total", "Range operations served.")
-        self.put_total = r.counter(p + "put_total", "Put operations applied.")
-        self.delete_total = r.counter(p + "delete_total", "Delete operations applied.")
-        self.txn_total = r.counter(p + "txn_total", "Transactions.")
+        self.range_total = r.counter(p + "range_total", "Ranges and comparisons.")
+        self.put_total = r.counter(p + "put_total", "Puts, also in transactions.")
+        self.delete_total = r.counter(p + "delete_total", "Deletions, also in transactions.")
+        self.txn_total = r.counter(p + "txn_total", "Transactions with several operations.")
         self.db_total_size_in_bytes = r.gauge(p + "db_total_size_in_bytes", "Database size.")
         self.db_total_size_in_use_in_bytes = r.gauge(
             p + "db_total_size_in_use_in_bytes", "Part of the database that is in use."
@@ -237,8 +237,9 @@ class Mvcc:
         self.keys_total = r.gauge(p + "keys_total", "Number of keys.")
         self.current_revision = r.gauge(p + "current_revision", "Current revision.")
         self.compact_revision = r.gauge(p + "compact_revision", "Compacted revision.")
-        why = "puts are not added up. See etcd_network_client_grpc_received_bytes_total."
-        unmeasured(r, [p + "total_put_size_in_bytes"], why)
+        self.total_put_size_in_bytes = r.gauge(
+            p + "total_put_size_in_bytes", "Bytes of all keys and values put."
+        )
         self.watch_stream_total = r.gauge(p + "watch_stream_total", "Open watch streams.")
         self.watcher_total = r.gauge(p + "watcher_total", "Number of active watchers.")
         self.slow_watcher_total = r.gauge(p + "slow_watcher_total", "Watchers catching up.")

@@ -1,5 +1,6 @@
 """Probes and pages of the client port."""
 
+import gzip
 import json
 from collections.abc import Callable
 
@@ -140,6 +141,18 @@ def test_the_version_page_matches_etcd() -> None:
     old = json.loads(status.version("GET", EMULATED["3.5"], None, None).body)
     assert old == {"etcdserver": "3.5.35", "etcdcluster": "not_decided"}
     assert status.version("POST", EMULATED["3.5"], None, None).status == 405
+
+
+@pytest.mark.parametrize("header", ["gzip", "zstd, GZIP;q=0.5", "identity;q=0, gzip; q=1.0"])
+def test_metrics_are_compressed_for_a_client_that_accepts_gzip(header: str) -> None:
+    page = status.metrics_page(Metrics(), list, header)
+    assert dict(page.headers)["content-encoding"] == "gzip"
+    assert gzip.decompress(page.body) == status.metrics_page(Metrics(), list).body
+
+
+@pytest.mark.parametrize("header", ["identity", "br", "gzip;q=0", "gzip; q=0.000"])
+def test_metrics_are_plain_for_other_clients(header: str) -> None:
+    assert status.metrics_page(Metrics(), list, header) == status.metrics_page(Metrics(), list)
 
 
 def test_metrics_and_debug_vars_are_served() -> None:

@@ -193,7 +193,7 @@ class HttpRouter:
         elif path in reports.PATHS:
             self._reports.request(call, verb, path, query, dict(headers), peer)
         else:
-            self._status(call, verb, path, query)
+            self._status(call, verb, path, query, headers)
 
     def _console(self, call: int, verb: str, path: str, headers: dict[str, str]) -> None:
         from corum.api.console import app
@@ -308,7 +308,7 @@ class HttpRouter:
             return self._cors
         return canonical(cors_headers(self._rules.cors, self._origins.pop(call, None)))
 
-    def _status(self, call: int, verb: str, path: str, query: str) -> None:
+    def _status(self, call: int, verb: str, path: str, query: str, headers: Headers) -> None:
         emulated = self._emulated
         if status.probe_named(path) is not None:
             status.probe(
@@ -328,8 +328,8 @@ class HttpRouter:
             self.answer(call, status.version(verb, emulated, found, found))
         elif path == "/metrics":
             self._monitoring.refresh(self._calls.versions, self._transport.stats())
-            page = status.metrics_page(self._metrics, process_metrics.lines)
-            self.answer(call, page)
+            accepted = dict(headers).get("accept-encoding", "")
+            self.answer(call, status.metrics_page(self._metrics, process_metrics.lines, accepted))
         elif path == "/debug/vars":
             self.answer(
                 call, status.debug_vars(sys.argv, {"raft.status": self._monitoring.raft_status()})

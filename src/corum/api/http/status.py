@@ -7,6 +7,7 @@ cluster, so probes answer through the `done` callback and never block.
 from __future__ import annotations
 
 import json
+import zlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 from urllib.parse import parse_qs
@@ -26,6 +27,7 @@ _CHECKS: Final[dict[str, tuple[str, ...]]] = {
     "livez": ("serializable_read",),
     "readyz": ("data_corruption", "serializable_read", "linearizable_read", "non_learner"),
 }
+_GZIP_WBITS: Final = 31
 _READS: Final = {"serializable_read": True, "linearizable_read": False}
 
 
@@ -159,10 +161,28 @@ def version(verb: str, emulated: Emulated, cluster: str | None, storage: str | N
     return Answer(200, (JSON,), json.dumps(body, separators=(",", ":")).encode())
 
 
-def metrics_page(metrics: Metrics, process: Callable[[], Iterable[str]]) -> Answer:
+def metrics_page(
+    metrics: Metrics, process: Callable[[], Iterable[str]], accept_encoding: str = ""
+) -> Answer:
     """Render /metrics; `process` is `process_metrics.lines` or the simulator's replacement."""
-    text = metrics.text() + "\n".join(process()) + "\n"
-    return Answer(200, (("content-type", CONTENT_TYPE),), text.encode())
+    body = (metrics.text() + "\n".join(process()) + "\n").encode()
+    headers = (("content-type", CONTENT_TYPE),)
+    if not _accepts_gzip(accept_encoding):
+        return Answer(200, headers, body)
+    # The lowest level, because the loop waits for it.
+    packed = zlib.compress(body, level=1, wbits=_GZIP_WBITS)
+    return Answer(200, (*headers, ("content-encoding", "gzip")), packed)
+
+
+def _accepts_gzip(accept_encoding: str) -> bool:
+    """Whether the header names gzip with a weight above zero (RFC 9110 §12.5.3)."""
+    codings = (
+        item.partition(";q=") for item in accept_encoding.lower().replace(" ", "").split(",")
+    )
+    return any(
+        name == "gzip" and (not given or bool(weight.strip("0.")))
+        for name, given, weight in codings
+    )
 
 
 def debug_vars(argv: Sequence[str], more: Mapping[str, object]) -> Answer:

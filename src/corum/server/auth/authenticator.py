@@ -304,7 +304,7 @@ class Auth:
         job = self.store.password_check(request.name, request.password)
 
         def checked(matches: object) -> None:
-            if not matches or isinstance(matches, BaseException):
+            if not matches or isinstance(matches, BaseException) or not self._config.issues_tokens:
                 raise errors.AUTH_FAILED()
             is_simple = isinstance(self.tokens, SimpleTokens)
             prefix = draw_prefix(self._secrets) if is_simple else ""

@@ -98,6 +98,10 @@ class ClusterInfo:
         ids = {"cluster-id": f"{members.cluster:x}", "local-member-id": f"{members.local:x}"}
         text = "set initial cluster version" if first else "updated cluster version"
         self._logger("info", text, **ids, **{"cluster-version": without_patch(request.ver)})
+        if request.ver == members.downgrade_target:  # etcd's downgrade guide waits for this line
+            self._logger(
+                "info", "The server is ready to downgrade", **{"target-version": request.ver}
+            )
         return b""
 
     def _apply_downgrade(self, request: Any) -> bytes | errors.EtcdError:

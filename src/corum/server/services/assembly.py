@@ -25,7 +25,15 @@ def services_of(node: Node) -> Services:
     steps = _step_context(node)
     return Services(
         admission=admission,
-        kv=KvService(auth, node.key_writes, reads, node.ranges, proposals, node.compactions),
+        kv=KvService(
+            auth,
+            node.key_writes,
+            reads,
+            node.ranges,
+            proposals,
+            node.compactions,
+            node.applier.counted,
+        ),
         watch=WatchService(
             config, state, node.watch, node.applier, auth, node.open_readers, out, ports.rng
         ),

@@ -18,6 +18,7 @@ from corum.server.reads.ranges import Ranges
 from corum.server.services.calls import Rpc
 from corum.server.upkeep.compactions import Compactions
 from corum.server.writes import operations as op
+from corum.server.writes.durations import KeyOperations
 from corum.server.writes.key_writes import KeyWrites
 from corum.server.writes.proposals import Proposals
 
@@ -32,6 +33,7 @@ class KvService:
     _ranges: Ranges
     _proposals: Proposals
     _compactions: Compactions
+    _counted: KeyOperations
 
     def get(self, call: int, key: bytes, meta: Meta, serializable: bool) -> None:
         """Read one key without options."""
@@ -59,6 +61,7 @@ class KvService:
 
     def read_txn(self, call: int, plan: Plan, meta: Meta) -> None:
         """Serve a transaction without writes as a read."""
+        self._counted.read_txn(plan)
         if all(request.serializable for request in ranges_of(plan)):
             self._auth.authorizer.txn(meta, plan)
             self._ranges.read_txn(call, plan, meta)

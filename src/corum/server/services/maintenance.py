@@ -7,6 +7,7 @@ from typing import Any
 
 from corum import errors
 from corum.backend.backend import Backend
+from corum.common.versions import major_minor
 from corum.membership.members import Members
 from corum.mvcc.store import Store
 from corum.pb import rpc
@@ -66,7 +67,7 @@ class MaintenanceService:
             errors=self._errors(),
         )
         if self._config.reports_storage:
-            response.storageVersion = self._config.cluster_version
+            response.storageVersion = self._storage_version()
             response.dbSizeQuota = self._space.quota_bytes
             target = self._members.downgrade_target
             response.downgradeInfo.SetInParent()
@@ -74,6 +75,13 @@ class MaintenanceService:
                 response.downgradeInfo.enabled = True
                 response.downgradeInfo.targetVersion = target
         self._reply(call.id, response)
+
+    def _storage_version(self) -> str:
+        """Return the storage version, which follows the cluster's. etcd knows none below 3.5."""
+        if not self._config.reports_storage:
+            return ""
+        cluster = self._members.version or ""
+        return cluster if major_minor(cluster) >= (3, 5) else self._config.cluster_version
 
     def _errors(self) -> list[str]:
         found = [] if self._state.leader else [errors.NO_LEADER.text]
@@ -125,7 +133,7 @@ class MaintenanceService:
 
     def snapshot(self, call: Rpc) -> None:
         """Stream the backend as a bbolt file, followed by its SHA-256."""
-        self._downloads.send_to_client(call.id)
+        self._downloads.send_to_client(call.id, self._storage_version())
 
     def move_leader(self, call: Rpc) -> None:
         """Hand leadership to another voter; only the leader can."""

@@ -9,7 +9,6 @@ from collections.abc import Mapping
 
 from corum.common.versions import Emulated, go_version, without_patch
 from corum.server.node import Node
-from corum.server.writes.operations import DELETE_RANGE, PUT, RANGE, TXN
 from corum.telemetry.metrics import Metrics, Mvcc, Server
 
 _V2_READS = {"gets": "get"}
@@ -64,11 +63,12 @@ def _server(server: Server, node: Node) -> None:
 
 
 def _mvcc(mvcc: Mvcc, node: Node) -> None:
-    counts, store, watch = node.apply_durations.counts, node.store, node.watch
-    mvcc.range_total.value = node.ranges.ranges_total + counts[RANGE]
-    mvcc.put_total.value = counts[PUT]
-    mvcc.delete_total.value = counts[DELETE_RANGE]
-    mvcc.txn_total.value = counts[TXN]
+    counted, store, watch = node.applier.counted, node.store, node.watch
+    mvcc.range_total.value = node.ranges.ranges_total + counted.ranges
+    mvcc.put_total.value = counted.puts
+    mvcc.total_put_size_in_bytes.set(counted.put_bytes)
+    mvcc.delete_total.value = counted.deletes
+    mvcc.txn_total.value = counted.txns
     mvcc.db_total_size_in_bytes.set(node.backend.size)
     mvcc.db_total_size_in_use_in_bytes.set(node.backend.size_in_use)
     mvcc.db_open_read_transactions.set(node.backend.open_views)

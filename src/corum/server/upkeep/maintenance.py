@@ -160,30 +160,27 @@ class Downloads:
     def __init__(
         self,
         backend: Backend,
-        version: str,
         out: Outbox,
         jobs: Jobs,
         clock_ns: Callable[[], int],
         durations: Histogram,
     ) -> None:
-        """`version` is the storage version reported to clients, or an empty string."""
         self._backend = backend
-        self._version = version
         self._out = out
         self._jobs = jobs
         self._clock_ns = clock_ns
         self._durations = durations
         self._streams: dict[int, SnapshotStream] = {}
 
-    def send_to_client(self, call: int) -> None:
-        """Begin to send the backend as it is now."""
+    def send_to_client(self, call: int, version: str) -> None:
+        """Begin to send the backend as it is now, with its storage `version` or an empty one."""
         if len(self._streams) >= DOWNLOADS_MAX:
             raise errors.TOO_MANY_REQUESTS()
         view, began_ns = self._backend.view(), self._clock_ns()
         stream = SnapshotStream(
             call,
             view,
-            self._version,
+            version,
             self._out,
             self._jobs,
             lambda done: self._finished(done, began_ns),

@@ -38,6 +38,7 @@ from corum.server.state import TurnClock
 from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.space import Alarms, alarm_bytes
 from corum.server.writes import operations as op
+from corum.server.writes.durations import KeyOperations
 from corum.telemetry.prometheus import Histogram
 
 MANY_MESSAGES: Final = 200
@@ -102,6 +103,7 @@ class Applier:
         """The earliest time of the next notification."""
         self.granted_total = 0
         self.revoked_total = 0
+        self.counted = KeyOperations()
 
     # ---- keys
 
@@ -126,12 +128,14 @@ class Applier:
         except errors.EtcdError as error:
             return error
         self._finish(write)
+        self.counted.request(put)
         header = self.headers.at(self.store.revision)
         return header if result.prev is None else header + bytes_field(2, result.prev)
 
     def _put_alone(self, key: bytes, value: bytes) -> int:
         """Apply a put without options and return its revision."""
         change, lease = put_alone(self.store, key, value)
+        self.counted.put(key, value)
         if lease:
             self.lessor.detach(key)
         if self._watched:
@@ -146,6 +150,7 @@ class Applier:
         deletion = request if isinstance(request, Delete) else delete_of(request)
         result = execute_delete(write, deletion)
         self._finish(write)
+        self.counted.request(deletion)
         return self.headers.at(self.store.revision) + delete_body(result)
 
     def txn(self, plan: Plan) -> Result:
@@ -158,6 +163,7 @@ class Applier:
         except errors.EtcdError as error:
             return error
         self._finish(write)
+        self.counted.txn(plan, result)
         return self.headers.at(self.store.revision) + txn_body(result)
 
     def _lease_exists(self, lease: int) -> bool:
@@ -278,6 +284,7 @@ class Applier:
             write = self._begin()
             write.delete_keys(keys)
             self._finish(write)
+            self.counted.revocation(len(keys))
         return self.headers.at(self.store.revision)
 
     def lease_checkpoint(self, request: Any) -> Result:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from corum.mvcc.requests import Delete, Plan, Put, Range
+from corum.mvcc.txn import TxnResult
 from corum.server.writes.operations import NAMES
 from corum.telemetry import metrics
 
@@ -32,3 +34,67 @@ class ApplyDurations:
                 if waited_ns:
                     served = self._requests.labels(name, "true")
                     served.observe_ns(waited_ns + each_ns * times, times)
+
+
+class KeyOperations:
+    """Counts operations on keys as etcd's storage layer does, whichever request they are part of.
+
+    A comparison and a look at a previous value count as ranges. A transaction counts in `txns` if
+    it has several comparisons, and again if it executes several operations.
+    """
+
+    def __init__(self) -> None:
+        self.ranges = 0
+        self.puts = 0
+        self.put_bytes = 0
+        self.deletes = 0
+        self.txns = 0
+
+    def put(self, key: bytes, value: bytes) -> None:
+        self.puts += 1
+        self.put_bytes += len(key) + len(value)
+
+    def request(self, step: Put | Delete) -> None:
+        """Count a put or a deletion outside a transaction."""
+        self.txns += self._step(step) > 1
+
+    def revocation(self, keys: int) -> None:
+        self.deletes += keys
+        self.txns += keys > 1
+
+    def read_txn(self, plan: Plan) -> None:
+        """Count a read-only transaction on its arrival, as if its comparisons held."""
+        self.ranges += len(plan.compares) + len(plan.success)
+        self.txns += len(plan.compares) + len(plan.success) > 1
+
+    def txn(self, plan: Plan, result: TxnResult) -> None:
+        before = self.ranges + self.puts + self.deletes
+        executed = self._branch(plan, result)
+        compared = self.ranges + self.puts + self.deletes - before - executed
+        self.txns += int(compared > 1) + int(executed > 1)
+
+    def _branch(self, plan: Plan, result: TxnResult) -> int:
+        """Count the comparisons and the chosen branch; return the number of the latter."""
+        self.ranges += len(plan.compares)
+        executed = 0
+        for number, step in enumerate(plan.success if result.succeeded else plan.failure):
+            nested = result.responses[number]
+            if isinstance(step, Plan):
+                assert isinstance(nested, TxnResult)
+                executed += self._branch(step, nested)
+            elif step is not None:
+                executed += self._step(step)
+        return executed
+
+    def _step(self, step: Range | Put | Delete) -> int:
+        if isinstance(step, Range):
+            self.ranges += 1
+            return 1
+        if isinstance(step, Put):
+            self.put(step.key, step.value)
+            reads = step.prev_kv or step.ignore_value or step.ignore_lease
+        else:
+            self.deletes += 1
+            reads = step.prev_kv
+        self.ranges += reads
+        return 1 + reads
