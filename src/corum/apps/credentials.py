@@ -10,16 +10,14 @@ from typing import Any
 from corum import Client
 from corum.client import methods
 from corum.client.options import Tls
-from corum.client.v2.connections import tls_context
+from corum.client.sockets import tls_context
 from corum.errors import AUTH_NOT_ENABLED
 from corum.pb import rpc
 
 
 def ssl_context(tls: Tls) -> ssl.SSLContext:
     """Return an SSL context that verifies servers as the client does. Raises OSError."""
-    context = tls_context(tls.ca_file, tls.cert_file, tls.key_file, skip_verify=tls.skip_verify)
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    return context
+    return tls_context(tls)
 
 
 def with_token(arguments: dict[str, Any]) -> dict[str, Any]:

@@ -6,13 +6,16 @@ import asyncio
 import contextlib
 import signal
 import sys
+from functools import wraps
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 from urllib.parse import urlsplit
 
 import click
 
 from corum.cli.secret import secret
-from corum.client.options import DEFAULT_ENDPOINT, Tls
+from corum.client.options import DEFAULT_ENDPOINT, FLAGS, Options
+from corum.common.addresses import BadAddress
+from corum.errors import USER_EMPTY
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -20,14 +23,17 @@ if TYPE_CHECKING:
     from corum import AsyncClient
 
 F = TypeVar("F", bound="Callable[..., Any]")
+LOGIN_ADVICE = "Log in with --user NAME:PASSWORD, or with --cert and --key"
 _file = click.Path(exists=True, dir_okay=False)
 
 
 def cluster_options(command: F) -> F:
     """Add options for endpoints, user and TLS, each with an environment variable.
 
-    `client_arguments` turns their values into arguments of a client.
+    `connection_of` turns their values into `Options`. If the command fails for lack of a login, the
+    error names the flags.
     """
+    command = _with_login_advice(command)
     for option in reversed(
         (
             click.option(
@@ -66,23 +72,47 @@ def cluster_options(command: F) -> F:
     return command
 
 
-def client_arguments(options: dict[str, Any]) -> dict[str, Any]:
-    """Pop the `cluster_options` values from `options` and return arguments for `corum.Client`."""
-    endpoints, user = options.pop("endpoints"), options.pop("user") or ""
-    password = options.pop("password") or None
-    files = [options.pop(name) for name in ("cacert", "cert", "key")]
-    skip = options.pop("insecure_skip_tls_verify")
-    if password is None:
-        user, colon, password = user.partition(":")
-        if user and not colon and sys.stdin and sys.stdin.isatty():
-            password = secret("Password: ")
-    tls = None
-    if any(files) or skip or "https://" in endpoints.lower():
+def _with_login_advice(command: F) -> F:
+    @wraps(command)
+    def advised(*arguments: object, **options: object) -> object:
         try:
-            tls = Tls(ca_file=files[0], cert_file=files[1], key_file=files[2], skip_verify=skip)
-        except ValueError as error:
-            raise click.UsageError(f"--cert, --key: {error}") from None
-    return {"endpoints": endpoints, "user": user or None, "password": password or None, "tls": tls}
+            return command(*arguments, **options)
+        except click.ClickException as error:
+            if USER_EMPTY.text in error.message and "--user" not in error.message:
+                error.message += f"\n{LOGIN_ADVICE}"
+            raise
+
+    return cast("F", advised)
+
+
+def connection_of(options: dict[str, Any]) -> Options:
+    """Pop the `cluster_options` values from `options`. A terminal is asked for a password."""
+    flags = {name: str(options.pop(name) or "") for name in FLAGS if name in options}
+    if not flags["endpoints"]:
+        raise click.UsageError("--endpoints is empty: give HOST:PORT of at least one member")
+    is_name_only = flags["user"] and ":" not in flags["user"] and not flags["password"]
+    if is_name_only and sys.stdin and sys.stdin.isatty():
+        flags["password"] = secret("Password: ")
+    try:
+        return Options.from_flags(flags)
+    except BadAddress as error:
+        raise click.ClickException(str(error)) from None
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+
+def client_arguments(options: dict[str, Any]) -> dict[str, Any]:
+    """Like `connection_of`, as arguments for `corum.Client`."""
+    endpoints, options["endpoints"] = options["endpoints"], DEFAULT_ENDPOINT
+    is_secure = "https://" in endpoints.lower()
+    options["insecure_transport"] = "false" if is_secure else ""
+    found = connection_of(options)
+    return {
+        "endpoints": endpoints,
+        "user": found.user,
+        "password": found.password,
+        "tls": found.tls,
+    }
 
 
 class Daemon(Protocol):

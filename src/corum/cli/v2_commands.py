@@ -8,16 +8,15 @@ from __future__ import annotations
 
 import uuid
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
 import click
 
-from corum.cli.connection import client_arguments, cluster_options
-from corum.client.options import Tls
-from corum.common.addresses import parse, split
+from corum.cli.connection import cluster_options, connection_of
 
 if TYPE_CHECKING:
-    from corum.client._sync.client import Client
+    from corum import Client
+    from corum.client.options import Options
 
 REGISTRY: Final = "/v2/keys/_etcd/registry"
 TXN_KEYS: Final = 64  # puts per transaction; servers allow 128 operations by default
@@ -42,7 +41,7 @@ def new(size: int, **options: object) -> None:
     """Create a token and print its URL, for `etcd --discovery URL` on every new member."""
     path = f"{REGISTRY}/{uuid.uuid4().hex}"
     form = {"value": str(size), "prevExist": "false"}
-    member, _ = _request("PUT", f"{path}/_config/size", client_arguments(options), form)
+    member, _ = _request("PUT", f"{path}/_config/size", connection_of(options), form)
     click.echo(member + path)
 
 
@@ -61,16 +60,16 @@ def copy_v2(below: str, prefix: str, overwrite: bool, **options: object) -> None
     """
     from corum.v2store.copying import of_json
 
-    arguments = client_arguments(options)
+    connection = connection_of(options)
     path = quote("/" + below.strip("/"))
-    _, found = _request("GET", f"/v2/keys{path}?recursive=true&quorum=true", arguments)
-    copied, leases, kept = _copy(arguments, of_json(found["node"]), prefix, overwrite)
+    _, found = _request("GET", f"/v2/keys{path}?recursive=true&quorum=true", connection)
+    copied, leases, kept = _copy(connection, of_json(found["node"]), prefix, overwrite)
     click.echo(f"copied {copied} keys, {leases} leases", nl=False)
     click.echo(f"; {kept} keys already existed" if kept else "")
 
 
 def _copy(
-    arguments: dict[str, Any], keys: list[Any], prefix: str, overwrite: bool
+    connection: Options, keys: list[Any], prefix: str, overwrite: bool
 ) -> tuple[int, int, int]:
     """Copy the keys, and count (keys written, leases granted, keys that already existed).
 
@@ -86,7 +85,7 @@ def _copy(
     granted: dict[int, int] = {}
     copied = kept = 0
     try:
-        with Client(**arguments) as client:
+        with Client.from_options(connection) as client:
             for at in range(0, len(keys), TXN_KEYS):
                 named = {
                     (prefix + key.path).encode("utf-8", "replace"): key
@@ -135,40 +134,18 @@ def _put(client: Any, batch: list[tuple[bytes, str, int]], overwrite: bool) -> i
 
 
 def _request(
-    verb: str, target: str, arguments: dict[str, Any], form: dict[str, str] | None = None
+    verb: str, path: str, connection: Options, form: dict[str, str] | None = None
 ) -> tuple[str, dict[str, Any]]:
-    """Send a v2 request to the first reachable member; return the member's URL and the answer.
+    """Send a v2 request; return the member's URL and the answer. Raises ClickException."""
+    from corum.client.errors import ClientError
+    from corum.client.http import Http
 
-    Raises ClickException with the server's error, or with the reasons why no member is reachable.
-    """
-    from corum.client.v2.connections import (
-        FAILURES,
-        FORM,
-        Connections,
-        NeverSent,
-        basic_auth,
-        tls_context,
-    )
-
-    tls: Tls = arguments["tls"] or Tls()
-    files = (tls.ca_file, tls.cert_file, tls.key_file)
-    connections = Connections(lambda: tls_context(*files, skip_verify=tls.skip_verify))
-    body, headers = (urlencode(form), FORM) if form else (None, {})
-    if arguments["user"]:
-        headers = headers | basic_auth(arguments["user"], arguments["password"] or "")
-    failures: list[str] = []
+    http = Http(connection)
     try:
-        for endpoint in split(arguments["endpoints"]):
-            member = parse(endpoint).url("https" if arguments["tls"] else "http")
-            try:
-                answer = connections.request(verb, member + target, body, headers, TIMEOUT_S)
-            except NeverSent as error:
-                failures.append(f"{member}: {error}")
-                continue
-            if answer.status >= 300:
-                text = answer.body.decode("utf-8", "replace").strip()
-                raise click.ClickException(f"{member}{target}: {answer.status} {text}")
-            return member, answer.json()
-    except (*FAILURES, ValueError) as error:
+        answer = http.request(verb, path, form, timeout_s=TIMEOUT_S)
+        if answer.status >= 300:
+            text = answer.body.decode("utf-8", "replace").strip()
+            raise click.ClickException(f"{http.endpoint}{path}: {answer.status} {text}")
+        return http.endpoint, answer.json()
+    except (ClientError, ValueError) as error:
         raise click.ClickException(str(error)) from None
-    raise click.ClickException("; ".join(failures) or "--endpoints is empty")

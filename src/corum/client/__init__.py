@@ -1,9 +1,44 @@
-"""The Python client of etcd.
+"""The Python client of etcd, and the only code with which commands and apps dial a member.
 
 Methods take keys, values and conditions as Python values. They return typed results or iterators of
 events, and raise the exceptions in `errors`. `Client` is synchronous and may be shared by threads;
 `AsyncClient` is for asyncio. `tools/unasync.py` generates `_sync` from `_async`.
 
-Reading order: `methods` (what can be called), `balancer` and `retry` (the decisions), `options`,
-`_async.session` (calls), then `_async.client` and the pure `watch_state` and `lease_clock`.
+Reading order: `options` (how to connect), `methods` (what can be called), `balancer` and `retry`
+(the decisions), `_async.session` (calls), then `_async.client` and the pure `watch_state` and
+`lease_clock`. HTTP has its own stack: `sockets`, `http_pool`, `http`, and `v2` on top.
+
+Other packages import the names below from here. Each is loaded at its first use.
 """
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from corum.client._async.leases import AsyncLease as AsyncLease
+    from corum.client._async.watch import AsyncWatch as AsyncWatch
+    from corum.client._sync.downloads import Download as Download
+    from corum.client._sync.downloads import pages as pages
+    from corum.client._sync.leases import Lease as Lease
+    from corum.client._sync.runtime import are_greenlets as are_greenlets
+    from corum.client._sync.session import Session as Session
+    from corum.client._sync.session import with_token as with_token
+    from corum.client._sync.watch import Watch as Watch
+    from corum.client._sync.watching import Watching as Watching
+else:
+    _WHERE = {
+        "AsyncLease": "_async.leases",
+        "AsyncWatch": "_async.watch",
+        "Download": "_sync.downloads",
+        "pages": "_sync.downloads",
+        "Lease": "_sync.leases",
+        "are_greenlets": "_sync.runtime",
+        "Session": "_sync.session",
+        "with_token": "_sync.session",
+        "Watch": "_sync.watch",
+        "Watching": "_sync.watching",
+    }
+
+    def __getattr__(name):
+        if name not in _WHERE:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(__import__(f"{__name__}.{_WHERE[name]}", fromlist=[name]), name)

@@ -1,12 +1,33 @@
-"""Client options: endpoints, TLS, credentials and timeouts."""
+"""How to connect: endpoints, TLS, credentials and timeouts, from arguments, flags or variables."""
 
 from __future__ import annotations
+
+import os
 
 from corum.common.addresses import Address, parse, split
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
+    from typing import TypedDict, Unpack
+
+    Path = str | os.PathLike[str]
+
+    class Changes(TypedDict, total=False):
+        """The arguments of `Options`."""
+
+        endpoints: str | Sequence[str]
+        user: str | None
+        password: str | None
+        token: str | None
+        tls: Tls | None
+        timeout_s: float | None
+        dial_timeout_s: float
+        keepalive_s: float
+        keepalive_timeout_s: float
+        recv_max_bytes: int
+        prefer_leader: bool
+
 
 DEFAULT_ENDPOINT = "127.0.0.1:2379"
 TIMEOUT_S = 5.0
@@ -15,6 +36,11 @@ DEFAULT = -1.0  # selects the session's timeout, since None means no timeout
 KEEPALIVE_MIN_S = 10
 """Minimum ping interval, as in grpc-go: etcd closes connections that ping more often."""
 RECV_MAX_BYTES = 2**31 - 1
+FLAGS = (
+    "endpoints", "user", "password", "auth_jwt_token", "cacert", "cert", "key",
+    "insecure_skip_tls_verify", "insecure_transport", "command_timeout", "dial_timeout",
+)  # fmt: skip
+"""The flags of etcdctl that `Options.from_flags` understands."""
 
 
 class Tls:
@@ -28,24 +54,24 @@ class Tls:
     def __init__(
         self,
         *,
-        ca_file: str | None = None,
-        cert_file: str | None = None,
-        key_file: str | None = None,
+        ca_file: Path | None = None,
+        cert_file: Path | None = None,
+        key_file: Path | None = None,
         server_name: str | None = None,
         skip_verify: bool = False,
     ) -> None:
         if bool(cert_file) != bool(key_file):
             there, missing = ("certificate", "key") if cert_file else ("key", "certificate")
             raise ValueError(f"a client {there} is given without its {missing}: name both files")
-        self.ca_file = ca_file
-        self.cert_file = cert_file
-        self.key_file = key_file
+        self.ca_file = os.fspath(ca_file) if ca_file else None
+        self.cert_file = os.fspath(cert_file) if cert_file else None
+        self.key_file = os.fspath(key_file) if key_file else None
         self.server_name = server_name
         self.skip_verify = skip_verify
 
 
 class Options:
-    """The settings of a session. Times are in seconds. Raises ValueError for an invalid endpoint.
+    """How to connect to a cluster. Times are in seconds. Raises ValueError for an invalid endpoint.
 
     timeout_s: the time limit of a call including its retries; None means no limit.
 
@@ -91,6 +117,52 @@ class Options:
         self.keepalive_timeout_s = keepalive_timeout_s
         self.recv_max_bytes = recv_max_bytes
         self.prefer_leader = prefer_leader
+
+    @classmethod
+    def from_flags(cls, flags: Mapping[str, str | None]) -> Options:
+        """Read the texts of `FLAGS`. Missing and empty ones get defaults. Raises ValueError."""
+        from corum.common.gotext import parse_bool, parse_duration
+
+        def seconds(name: str, default: float) -> float:
+            return parse_duration(text) / 1e9 if (text := flags.get(name)) else default
+
+        user, password = flags.get("user") or "", flags.get("password")
+        if not password:
+            user, _, password = user.partition(":")
+        ca, cert, key = flags.get("cacert"), flags.get("cert"), flags.get("key")
+        skip = parse_bool(flags.get("insecure_skip_tls_verify") or "false")
+        endpoints = flags.get("endpoints") or DEFAULT_ENDPOINT
+        is_plain = parse_bool(flags.get("insecure_transport") or "true")
+        tls = None
+        if ca or cert or key or skip or not is_plain or "https://" in endpoints.lower():
+            tls = Tls(ca_file=ca, cert_file=cert, key_file=key, skip_verify=skip)
+        return cls(
+            endpoints,
+            user=user or None,
+            password=password or None,
+            token=flags.get("auth_jwt_token") or None,
+            tls=tls,
+            timeout_s=seconds("command_timeout", TIMEOUT_S),
+            dial_timeout_s=seconds("dial_timeout", DIAL_TIMEOUT_S),
+            keepalive_s=KEEPALIVE_MIN_S,
+        )
+
+    @classmethod
+    def from_environment(cls) -> Options:
+        """Read the variables `ETCDCTL_<FLAG>`. Raises ValueError."""
+        return cls.from_flags({name: os.environ.get(f"ETCDCTL_{name.upper()}") for name in FLAGS})
+
+    def arguments(self) -> Changes:
+        """Return the arguments that make a copy."""
+        return {name: getattr(self, name) for name in Options.__slots__}  # type: ignore[return-value]
+
+    def replace(self, **changes: Unpack[Changes]) -> Options:
+        """Return a copy with some settings changed."""
+        return Options(**(self.arguments() | changes))
+
+    def anonymous(self) -> Options:
+        """Return a copy without password and token. A client certificate stays."""
+        return self.replace(user=None, password=None, token=None)
 
 
 def target(endpoint: str, *, tls: bool) -> str:

@@ -11,12 +11,11 @@ because the others may rely on its data.
 from __future__ import annotations
 
 import time
-import urllib.request
 from collections.abc import Sequence
 from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
-from corum.client.v2.connections import FAILURES, FORM, Answer, Connections, Origin
+from corum.client.http_pool import FAILURES, FORM, Answer, Connections, system_proxy
 from corum.common.values import value
 from corum.membership.bootstrap import BootstrapError, ClusterFull
 from corum.membership.members import member_id
@@ -56,10 +55,10 @@ class Discovery:
         self._logger = logger
         path = parts.path.rstrip("/")
         # The URL may contain /v2/keys already. Other URLs name the path below it.
-        keys = path if path.startswith("/v2/keys") else f"/v2/keys{path}"
-        self._base = f"{parts.scheme}://{parts.netloc}{keys}"
+        self._keys = path if path.startswith("/v2/keys") else f"/v2/keys{path}"
+        self._service = f"{parts.scheme}://{parts.netloc}"
         # A proxy given by the flag is used even if $NO_PROXY excludes the service.
-        self._connections = Connections(proxy_for=lambda origin: proxy or _system_proxy(origin))
+        self._connections = Connections(proxy_for=lambda service: proxy or system_proxy(service))
 
     def size(self) -> int:
         """Return the expected cluster size. Raises BootstrapError."""
@@ -131,12 +130,8 @@ class Discovery:
 
     def _once(self, verb: str, path: str, body: str, timeout_s: float) -> Answer:
         headers = FORM if body else {}
-        return self._connections.request(verb, self._base + path, body or None, headers, timeout_s)
-
-
-def _system_proxy(origin: Origin) -> str:
-    scheme, host = origin
-    return "" if urllib.request.proxy_bypass(host) else urllib.request.getproxies().get(scheme, "")
+        request = verb, self._service, self._keys + path, body or None, headers
+        return self._connections.request(*request, timeout_s).whole()
 
 
 def join(url: str, name: str, peer_urls: Sequence[str], proxy: str, logger: Logger) -> str:

@@ -10,12 +10,10 @@ import re
 from collections.abc import Generator, Iterator, Mapping
 from typing import Any, Final
 
-from corum._transport import RpcError
 from corum.apps.backup.errors import HistoryBroken, MemberFailed
 from corum.apps.backup.log import Header
-from corum.client import methods
-from corum.client._sync.session import Session
-from corum.client.errors import Compacted, Unimplemented
+from corum.client import Download, Session, methods
+from corum.client.errors import ClientError, Compacted, Unimplemented
 from corum.client.options import KEEPALIVE_MIN_S, Options
 from corum.common.values import value
 from corum.pb import kv, rpc
@@ -108,16 +106,8 @@ class Member:
         return self.session.call(methods.LEASE_TIME_TO_LIVE, request).grantedTTL
 
     def snapshot(self) -> Generator[bytes]:
-        stream = self.session.download(methods.SNAPSHOT, rpc.SnapshotRequest())
-        try:
-            while (message := stream.receive(_SNAPSHOT_SILENCE_MAX_S)) is not None:
-                yield methods.SNAPSHOT.decode(message).blob
-        except RpcError as error:
-            raise self.session.download_failure(stream, error) from None
-        except TimeoutError:
-            raise MemberFailed("the member has stopped sending its snapshot") from None
-        finally:
-            self.session.end_download(stream)
+        with Download(self.session, methods.SNAPSHOT, rpc.SnapshotRequest()) as download:
+            yield from (message.blob for message in download.messages(_SNAPSHOT_SILENCE_MAX_S))
 
 
 class ChangeStream:
@@ -127,20 +117,18 @@ class ChangeStream:
         create = rpc.WatchCreateRequest(
             key=b"\0", range_end=b"\0", start_revision=revision, fragment=fragments
         )
-        self._session = member.session
-        self._stream = self._session.download(
-            methods.WATCH, rpc.WatchRequest(create_request=create)
-        )
+        request = rpc.WatchRequest(create_request=create)
+        self._download = Download(member.session, methods.WATCH, request)
         self.is_between_revisions = True
 
     def receive(self, timeout_s: float) -> bytes | None:
         """Return the next message, or None after the timeout."""
         try:
-            message = self._stream.receive(timeout_s)
+            message = self._download.receive(timeout_s)
+        except ClientError:
+            raise
         except TimeoutError:
             return None
-        except RpcError as error:
-            raise self._session.download_failure(self._stream, error) from None
         if message is None:
             raise MemberFailed("the member has ended the watch")
         return message

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
-from corum.client._sync.runtime import RpcError
-from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, ClientError, from_status
+from corum.client import Download
+from corum.client.errors import ClientError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from corum.cli.etcdctl.context import Context
-    from corum.client._sync.watching import Watching
+    from corum.client import Watching
     from corum.client.methods import Method
     from corum.client.watch_state import Response
 
@@ -44,15 +44,8 @@ def messages(context: Context, method: Method[T], request: Message) -> Iterator[
     An explicit --command-timeout limits the wait for each message.
     """
     silence_s = context.timeout_s if "command-timeout" in context.values.changed else SILENCE_MAX_S
-    stream = context.session.download(method, request)
     try:
-        while True:
-            data = stream.receive(silence_s)
-            if data is None:
-                return
-            yield method.decode(data)
-    except RpcError as error:
-        raise context.failure(context.session.download_failure(stream, error)) from None
-    except TimeoutError:
-        why = f"the member sent nothing for {silence_s:g} s"
-        raise context.failure(from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=why)) from None
+        with Download(context.session, method, request) as download:
+            yield from download.messages(silence_s)
+    except ClientError as error:
+        raise context.failure(error) from None

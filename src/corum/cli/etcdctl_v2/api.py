@@ -8,22 +8,16 @@ from __future__ import annotations
 import json
 import os
 import sys
-from http.client import responses
+from http import HTTPStatus
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode, urlsplit
 
-from corum.client.v2.connections import (
-    FAILURES,
-    FORM,
-    Answer,
-    Connections,
-    NeverSent,
-    basic_auth,
-    tls_context,
-)
+from corum.client.http import Failover, NoAnswer
+from corum.client.http_pool import FAILURES, FORM, Answer, Connections, NeverSent, basic_auth
+from corum.client.options import Tls
 from corum.common.addresses import BadAddress, parse, split
-from corum.common.values import JsonObject
+from corum.common.values import NS_PER_S, JsonObject
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -36,7 +30,6 @@ EXIT_SERVER = 4
 EXIT_UNHEALTHY = 5
 EXIT_MISSING_ARGUMENT = 128
 
-NS_PER_S = 1_000_000_000
 DEFAULT_ENDPOINTS = "http://127.0.0.1:2379,http://127.0.0.1:4001"
 
 
@@ -109,6 +102,10 @@ class Expired(Unavailable):
         return error(code, str(self))
 
 
+class _ServerError(ConnectionError):
+    """A member answered with a status of 500 or more. The next one is tried."""
+
+
 class Api:
     """A v2 API client configured by the global flags."""
 
@@ -118,11 +115,13 @@ class Api:
         self._total_s = values.integer("total-timeout") / NS_PER_S
         self._end = monotonic() + self._total_s
         self._authorization = _authorization(values.string("username"))
-        tls_files = tuple(
+        ca, cert, key = (
             values.string(name) or os.environ.get(f"ETCDCTL_{name.upper().replace('-', '_')}", "")
             for name in ("ca-file", "cert-file", "key-file")
         )
-        self._connections = Connections(lambda: tls_context(*tls_files))
+        self._connections = Connections(
+            Tls(ca_file=ca, cert_file=cert, key_file=cert and (key or cert))
+        )
         self.endpoints: list[str] = _endpoints(values)
         if not values.boolean("no-sync"):
             self._sync()
@@ -156,35 +155,31 @@ class Api:
         )
         body, headers = _body(form, document)
         headers = headers | self._authorization
-        problems: list[str] = []
-        served = False
-        for endpoint in endpoints or self.endpoints:
+
+        def send(endpoint: str) -> Answer:
             self._show(verb, endpoint + target, form)
-            sent = True
             timeout_s = None if wait else min(self._timeout_s, max(self._end - monotonic(), 0.001))
             try:
-                answer = self._connections.request(
-                    verb, endpoint + target, body, headers, timeout_s
-                )
-            except FAILURES as raised:
-                sent = not isinstance(raised, NeverSent)
-                failed = raised if sent else raised.__cause__
-                problem = _dial_text(endpoint, failed)
-                if isinstance(failed, TimeoutError) and not wait:  # otherwise it is a TCP timeout
-                    if monotonic() >= self._end:
-                        raise Expired from None
-                    problem = f"client: endpoint {endpoint} exceeded header timeout"
-            else:
-                if answer.status < 300:
-                    return answer
-                if answer.status < 500:
-                    raise ApiError(answer.status, _refusal(answer))
-                served = True
-                problem = f"client: etcd member {endpoint} {_trouble(answer)}"
-            if once and sent:
-                raise error(EXIT_SERVER, problem)
-            problems.append(problem)
-        raise Unavailable(problems, served=served)
+                request = verb, endpoint, target, body, headers
+                answer = self._connections.request(*request, timeout_s).whole()
+            except FAILURES as failure:
+                if _is_timeout(failure) and not wait and monotonic() >= self._end:
+                    raise Expired from None
+                raise
+            if answer.status >= 500:
+                raise _ServerError(f"client: etcd member {endpoint} {_trouble(answer)}")
+            if answer.status >= 300:
+                raise ApiError(answer.status, _refusal(answer))
+            return answer
+
+        try:
+            return Failover(endpoints or self.endpoints).run(send, is_repeatable=not once)
+        except NoAnswer as no_answer:
+            failures = no_answer.failures
+        problems = [_problem(endpoint, failure, wait=wait) for endpoint, failure in failures]
+        if once and not isinstance(failures[-1][1], NeverSent):
+            raise error(EXIT_SERVER, problems[-1])
+        raise Unavailable(problems, served=any(type(f) is _ServerError for _, f in failures))
 
     def _sync(self) -> None:
         """Switch to the client URLs that the members publish, if there are any."""
@@ -232,13 +227,20 @@ def _refusal(answer: Answer) -> JsonObject:
 def _trouble(answer: Answer) -> str:
     if answer.status in (500, 503):
         return "has no leader"
-    return f"returns server error [{responses.get(answer.status, '')}]"
+    phrase = next((status.phrase for status in HTTPStatus if status == answer.status), "")
+    return f"returns server error [{phrase}]"
 
 
-def _dial_text(endpoint: str, problem: BaseException | None) -> str:
-    if isinstance(problem, ConnectionRefusedError):
+def _is_timeout(failure: Exception) -> bool:
+    return isinstance(failure, TimeoutError) or isinstance(failure.__cause__, TimeoutError)
+
+
+def _problem(endpoint: str, failure: Exception, *, wait: bool) -> str:
+    if isinstance(failure.__cause__, ConnectionRefusedError):
         return f"dial tcp {urlsplit(endpoint).netloc}: connect: connection refused"
-    return str(problem)
+    if _is_timeout(failure) and not wait:  # otherwise it is a TCP timeout
+        return f"client: endpoint {endpoint} exceeded header timeout"
+    return str(failure)
 
 
 def _authorization(user: str) -> dict[str, str]:

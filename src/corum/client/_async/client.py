@@ -6,21 +6,22 @@ for the whole call including retries. It defaults to the client's timeout; None 
 
 from __future__ import annotations
 
-from functools import partial
 from time import monotonic_ns
-from typing import TYPE_CHECKING, Any, BinaryIO, Literal, Unpack
+from typing import TYPE_CHECKING, Any, BinaryIO, Literal, Self, Unpack
 
 from corum.client import methods, requests, results
+from corum.client._async.downloads import PAGE_KEYS, Download, pages
 from corum.client._async.leases import AsyncLease
-from corum.client._async.runtime import RpcError, enterable
+from corum.client._async.runtime import enterable
 from corum.client._async.session import Session
 from corum.client._async.users import AsyncUsers
 from corum.client._async.watch import AsyncWatch
-from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, ClientError, from_status
+from corum.client.errors import ClientError
 from corum.client.options import (
     DEFAULT,
     DEFAULT_ENDPOINT,
     DIAL_TIMEOUT_S,
+    RECV_MAX_BYTES,
     TIMEOUT_S,
     Options,
     Tls,
@@ -32,6 +33,7 @@ from corum.pb import rpc
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence
 
+    from corum.client.options import Changes
     from corum.client.requests import Bytes, Condition, Operation, RangeOptions
     from corum.client.results import (
         DeleteResult,
@@ -44,7 +46,6 @@ if TYPE_CHECKING:
         TxnResult,
     )
 
-SCAN_KEYS = 1_000  # keys per page
 KEEPALIVE_S = 10.0  # a dead connection is detected within this plus six seconds
 
 
@@ -58,7 +59,7 @@ class AsyncClient:
     endpoints: "host:port" or URLs, as a list or separated by commas; when one fails, the next one
     is used. user, password: used to fetch a token, which is replaced when the server rejects it.
     token: a JWT that was issued elsewhere. tls: applies to endpoints with "https://" or without a
-    scheme. keepalive_s, prefer_leader: see `Options`.
+    scheme. For the other arguments see `Options`.
 
     A failed call is retried only if it cannot take effect twice: reads, and writes that were
     certainly not sent. Any other write raises `Unavailable` or `DeadlineExceeded`; it may or may
@@ -76,6 +77,8 @@ class AsyncClient:
         timeout_s: float | None = TIMEOUT_S,
         dial_timeout_s: float = DIAL_TIMEOUT_S,
         keepalive_s: float = KEEPALIVE_S,
+        keepalive_timeout_s: float = 6,
+        recv_max_bytes: int = RECV_MAX_BYTES,
         prefer_leader: bool = False,
     ) -> None:
         self._options = Options(
@@ -87,27 +90,25 @@ class AsyncClient:
             timeout_s=timeout_s,
             dial_timeout_s=dial_timeout_s,
             keepalive_s=keepalive_s,
+            keepalive_timeout_s=keepalive_timeout_s,
+            recv_max_bytes=recv_max_bytes,
             prefer_leader=prefer_leader,
         )
         self.session = Session(self._options)
         self.auth = AsyncUsers(self.session)
 
+    @classmethod
+    def from_options(cls, options: Options) -> Self:
+        return cls(**options.arguments())
+
+    @classmethod
+    def from_environment(cls, **changes: Unpack[Changes]) -> Self:
+        """Connect as etcdctl would with the `ETCDCTL_*` variables. Arguments take precedence."""
+        return cls.from_options(Options.from_environment().replace(**changes))
+
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the options only, so that a `multiprocessing` child gets its own client."""
-        given = self._options
-        again = partial(
-            type(self),
-            given.endpoints,
-            user=given.user,
-            password=given.password,
-            token=given.token,
-            tls=given.tls,
-            timeout_s=given.timeout_s,
-            dial_timeout_s=given.dial_timeout_s,
-            keepalive_s=given.keepalive_s,
-            prefer_leader=given.prefer_leader,
-        )
-        return again, ()
+        return type(self).from_options, (self._options,)
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -162,7 +163,7 @@ class AsyncClient:
         key: Bytes,
         end: Bytes | None = None,
         *,
-        page: int = SCAN_KEYS,
+        page: int = PAGE_KEYS,
         timeout_s: float | None = DEFAULT,
         **options: Unpack[RangeOptions],
     ) -> AsyncIterator[KeyValue]:
@@ -174,19 +175,9 @@ class AsyncClient:
         if options.get("sort_by", "key") != "key" or options.get("order") == "descend":
             raise ValueError("a scan goes by keys, upwards")
         request = requests.range_request(key, end, **options)
-        left = request.limit or 1 << 62
-        while left > 0:
-            request.limit = min(page, left)
-            asked = request.SerializeToString()
-            found = await self.session.call_bytes(methods.RANGE, asked, timeout_s)
-            response = results.decoded_range(found)
-            request.revision = request.revision or response.header.revision
-            for pair in response.kvs:
+        async for found in pages(self.session, request, page, timeout_s):
+            for pair in found:
                 yield pair
-            if not response.more:
-                return
-            left -= len(response.kvs)
-            request.key = response.kvs[-1].key + b"\0"
 
     async def put(
         self,
@@ -439,18 +430,8 @@ class AsyncClient:
 
         The last 32 bytes are its SHA-256. timeout_s: the longest wait for the next piece.
         """
-        if self._options.user is not None:
-            await self.session.renew()  # the token may have expired, and downloads are not repeated
-        stream = await self.session.download(methods.SNAPSHOT, rpc.SnapshotRequest())
         size = 0
-        try:
-            while (data := await stream.receive(timeout_s)) is not None:
-                size += out.write(methods.SNAPSHOT.decode(data).blob)
-        except RpcError as error:
-            raise self.session.download_failure(stream, error) from None
-        except TimeoutError:
-            message = f"no more of the snapshot came within {timeout_s:g} s"
-            raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=message) from None
-        finally:
-            await self.session.end_download(stream)
+        async with Download(self.session, methods.SNAPSHOT, rpc.SnapshotRequest()) as download:
+            async for message in download.messages(timeout_s):
+                size += out.write(message.blob)
         return size

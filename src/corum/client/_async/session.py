@@ -227,11 +227,9 @@ class Session:
         """Fetch a token ahead of the first call. Does nothing without credentials."""
         await self._login(_end_ns(self._or_default(timeout_s)))
 
-    async def renew(self) -> bool:
-        """Replace the current token. Returns False if the session has no credentials."""
-        self.expire(self._token)
-        await self.login()
-        return self.options.user is not None
+    @property
+    def token(self) -> str | None:
+        return self._token
 
     def expire(self, token: str | None) -> bool:
         """Mark a rejected token for replacement before the next attempt.
@@ -303,28 +301,17 @@ class Session:
         return False
 
     async def download(self, method: Method[T], request: Message) -> Stream:
-        """Open a stream on a separate transport, for large responses that are read slowly.
-
-        The sender waits for the reader. `end_download` or `aclose` of the session ends it.
-        """
+        """Open the stream of a `Download`. `end_download` or `aclose` of the session ends it."""
         await self.login()
         network = Network(self.options, patient=True)
         index, _ = self._balancer.pick(monotonic_ns())
-        channel = network.channel(self._address(index))
-        stream = await network.stream(channel, method.path, self._metadata)
-        stream.index = index
+        channel, token = network.channel(self._address(index)), self._token
+        stream = await network.stream(channel, method.path, _metadata(token))
+        stream.index, stream.token = index, token
         self._downloads[stream] = network
         await stream.send(request.SerializeToString())
         await stream.half_close()
         return stream
-
-    def download_failure(self, stream: Stream, error: RpcError) -> ClientError:
-        """Return the exception for a failed `download`. Downloads are not retried."""
-        if not retry.never_sent(error.code, error.text):
-            return from_status(error.code, error.text)
-        causes = Causes()
-        causes.add(self._name(stream.index), error.text)
-        return from_status(error.code, f"the member cannot be reached: {causes}")
 
     async def end_download(self, stream: Stream) -> None:
         """Close a stream that `download` opened, along with its connection."""
@@ -371,6 +358,14 @@ class Session:
         """Return the reason why streams are failing."""
         return str(self.trouble) or f"{', '.join(self.endpoints)}: {NO_ANSWER}"
 
+    def avoid(self, index: int) -> str:
+        """Back off from the endpoint at `index`, and return its name."""
+        self._balancer.failed(index, monotonic_ns())
+        self._current = None
+        if self.options.prefer_leader:
+            self._look_ns = 0
+        return self._name(index)
+
     def works(self, index: int) -> None:
         """Record that the endpoint at `index` has responded."""
         self._balancer.succeeded(index)
@@ -396,11 +391,7 @@ class Session:
         Once the cluster has been reached, no failure counts as permanent: names and certificates
         may be gone while its members are replaced.
         """
-        self._balancer.failed(index, monotonic_ns())
-        self._current = None
-        if self.options.prefer_leader:
-            self._look_ns = 0
-        causes.add(self._name(index), error.text)
+        causes.add(self.avoid(index), error.text)
         if not self.was_reached and causes.are_lasting(self.endpoints):
             raise Unreachable(f"no member can be reached: {causes}") from None
 
@@ -496,6 +487,18 @@ class Session:
 
     def _or_default(self, timeout_s: float | None) -> float | None:
         return self.options.timeout_s if timeout_s == DEFAULT else timeout_s
+
+
+async def with_token(options: Options) -> Options:
+    """Log in, and return options with a token in place of the password. Raises ClientError.
+
+    A learner accepts tokens, but cannot issue them.
+    """
+    if options.user is None:
+        return options
+    async with Session(options.replace(token=None)) as session:
+        await session.login()
+        return options.replace(user=None, password=None, token=session.token)
 
 
 def _end_ns(timeout_s: float | None) -> int:

@@ -6,18 +6,9 @@ import json
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode, urlsplit, urlunsplit
 
-from corum.client import forks
-from corum.client.v2.connections import (
-    FAILURES,
-    FORM,
-    REDIRECTS,
-    REDIRECTS_MAX,
-    Answer,
-    Connections,
-    NeverSent,
-    basic_auth,
-    tls_context,
-)
+from corum.client.http import Failover, NoAnswer
+from corum.client.http_pool import FORM, REDIRECTS, REDIRECTS_MAX, Answer, Connections, basic_auth
+from corum.client.options import Tls
 from corum.client.v2.errors import (
     EtcdClusterIdChanged,
     EtcdConnectionFailed,
@@ -37,7 +28,6 @@ if TYPE_CHECKING:
     Value = str | int | bytes
     Param = str | int | bytes | bool | None
 
-Address = tuple[str, int]
 CLUSTER_ID: Final = "x-etcd-cluster-id"
 DEFAULT: Final = -1.0  # selects the client's own timeout
 _REFUSALS: Final[dict[int, type[EtcdException]]] = {
@@ -76,7 +66,7 @@ class Client:
         lock_prefix: str = "/_locks",
     ) -> None:
         pairs = [(host, port)] if isinstance(host, str) else host
-        given = [(tidied(name).strip("[]"), int(number)) for name, number in pairs]
+        given = [_url(protocol, tidied(name).strip("[]"), int(number)) for name, number in pairs]
         if not given:
             raise ValueError("no hosts")
         self.protocol = protocol
@@ -86,16 +76,15 @@ class Client:
         self.allow_reconnect = allow_reconnect
         self.expected_cluster_id = expected_cluster_id
         self.lock_prefix = lock_prefix
-        self._addresses: list[Address] = given
-        self._current = given[0]
-        self._lock = forks.Lock()  # protects the two fields above
-        files = (cert, None) if cert is None or isinstance(cert, str) else cert
-        tls = tls_context(ca_cert, *files) if protocol == "https" else None
+        self._failover = Failover(given)
+        # A single file holds both the certificate and its key.
+        files = (cert, cert) if cert is None or isinstance(cert, str) else cert
+        tls = Tls(ca_file=ca_cert, cert_file=files[0], key_file=files[1] or files[0])
         self._connections = Connections(
-            lambda: tls or tls_context(),
-            idle_max=per_host_pool_size,
-            connect_timeout_s=read_timeout,
+            tls, idle_max=per_host_pool_size, connect_timeout_s=read_timeout
         )
+        if protocol == "https":
+            self._connections.tls_context()  # report unreadable files at once
         self._headers: dict[str, str] = {}
         if username and password is not None:
             self._headers = basic_auth(username, password)
@@ -113,15 +102,15 @@ class Client:
 
     @property
     def host(self) -> str:
-        return self._current[0]
+        return self.base_uri.partition("://")[2].rpartition(":")[0].strip("[]")
 
     @property
     def port(self) -> int:
-        return self._current[1]
+        return int(self.base_uri.rpartition(":")[2])
 
     @property
     def base_uri(self) -> str:
-        return f"{self.protocol}://{_netloc(self._current)}"
+        return self._failover.current
 
     @property
     def key_endpoint(self) -> str:
@@ -393,7 +382,9 @@ class Client:
             if answer.status not in REDIRECTS:
                 break
             location = urlsplit(answer.headers.get("location", ""))
-            self._go_to((location.hostname or self.host, location.port or self.port))
+            url = _url(self.protocol, location.hostname or self.host, location.port or self.port)
+            self._failover.add(url)
+            self._failover.current = url
             target = urlunsplit(("", "", location.path, location.query, "")) or target
             answer = self._send_with_failover(verb, target, body, headers, timeout, waits)
         self._check_cluster(answer)
@@ -411,41 +402,22 @@ class Client:
         waits: bool,
     ) -> Answer:
         """Try the present member, and with `allow_reconnect` the others."""
-        cause: Exception
-        tries = len(self._addresses) if self.allow_reconnect else 1
-        address = self._current
-        while True:
+
+        def send(url: str) -> Answer:
             try:
-                url = f"{self.protocol}://{_netloc(address)}{target}"
-                return self._connections.call(verb, url, body, headers, timeout)
+                return self._connections.send(verb, url, target, body, headers, timeout).whole()
             except TimeoutError as error:
                 if waits:
                     raise EtcdWatchTimedOut(f"nothing within {timeout} s", cause=error) from None
-                cause, again = error, verb == "GET"
-            except NeverSent as error:
-                cause, again = error, True
-            except FAILURES as error:
-                cause, again = error, verb == "GET"
-            tries -= 1
-            if not again or tries <= 0:
-                raise EtcdConnectionFailed(
-                    f"no answer from {_netloc(address)}: {cause}", cause=cause
-                ) from cause
-            address = self._next(address)
+                raise
 
-    def _next(self, failed: Address) -> Address:
-        """Switch to the next member, unless another thread already has, and return it."""
-        with self._lock:
-            if self._current == failed:
-                at = self._addresses.index(failed) if failed in self._addresses else -1
-                self._current = self._addresses[(at + 1) % len(self._addresses)]
-            return self._current
-
-    def _go_to(self, address: Address) -> None:
-        with self._lock:
-            if address not in self._addresses:
-                self._addresses.append(address)
-            self._current = address
+        failover = self._failover if self.allow_reconnect else Failover([self.base_uri])
+        try:
+            return failover.run(send, is_repeatable=verb == "GET")
+        except NoAnswer as failure:
+            url, cause = failure.failures[-1]
+            text = f"no answer from {url.partition('://')[2]}: {cause}"
+            raise EtcdConnectionFailed(text, cause=cause) from cause
 
     def _learn_machines(self) -> None:
         """Ask the cluster for more addresses; keep the given ones if it does not answer."""
@@ -453,12 +425,9 @@ class Client:
             machines = self.machines
         except EtcdException:
             return
-        with self._lock:
-            for url in machines:
-                parts = urlsplit(url)
-                address = (parts.hostname or "", parts.port or 2379)
-                if address[0] and address not in self._addresses:
-                    self._addresses.append(address)
+        for parts in map(urlsplit, machines):
+            if parts.hostname:
+                self._failover.add(_url(self.protocol, parts.hostname, parts.port or 2379))
 
     def _check_cluster(self, answer: Answer) -> None:
         found = answer.headers.get(CLUSTER_ID)
@@ -495,5 +464,5 @@ def _word(value: Param) -> str | bytes:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _netloc(address: Address) -> str:
-    return f"{bracketed(address[0])}:{address[1]}"
+def _url(protocol: str, host: str, port: int) -> str:
+    return f"{protocol}://{bracketed(host)}:{port}"

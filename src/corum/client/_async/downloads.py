@@ -1,0 +1,120 @@
+"""Reads more than fits into one response: ranges page by page, and streams such as snapshots."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+from corum.client import methods, results, retry
+from corum.client._async.runtime import RpcError
+from corum.client.causes import Causes
+from corum.client.errors import (
+    DEADLINE_EXCEEDED,
+    DEADLINE_TEXT,
+    ClientError,
+    from_status,
+)
+from corum.client.options import DEFAULT
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from google.protobuf.message import Message
+
+    from corum.client._async.runtime import Stream
+    from corum.client._async.session import Session
+    from corum.client.methods import Method
+    from corum.client.results import RangeResult
+    from corum.pb import rpc
+
+T = TypeVar("T", bound="Message")
+PAGE_KEYS = 1_000
+
+
+async def pages(
+    session: Session,
+    request: rpc.RangeRequest,
+    page_keys: int = PAGE_KEYS,
+    timeout_s: float | None = DEFAULT,
+) -> AsyncIterator[RangeResult]:
+    """Yield a range in pages from a single revision; at least one page. Raises ClientError.
+
+    The request's limit applies to all pages together. Afterwards its `revision` is the one read.
+    """
+    left = request.limit or 1 << 62
+    while left > 0:
+        request.limit = min(page_keys, left)
+        answer = await session.call_bytes(methods.RANGE, request.SerializeToString(), timeout_s)
+        page = results.decoded_range(answer)
+        request.revision = request.revision or page.header.revision
+        yield page
+        if not page.more:
+            return
+        left -= len(page)
+        request.key = page.kvs[-1].key + b"\0"
+
+
+class Download(Generic[T]):
+    """A stream on a connection of its own, whose sender waits for a slow reader. Close it.
+
+    Until the first message arrives, it fails over to other endpoints and replaces an expired token.
+    After that it ends with its connection.
+    """
+
+    def __init__(self, session: Session, method: Method[T], request: Message) -> None:
+        self._session = session
+        self._method = method
+        self._request = request
+        self._stream: Stream | None = None
+        self._causes = Causes()
+        self._endpoints_left = len(session.endpoints)
+        self._may_log_in = session.options.user is not None
+
+    async def __aenter__(self) -> Download[T]:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def aclose(self) -> None:
+        if self._stream is not None:
+            await self._session.end_download(self._stream)
+
+    async def receive(self, timeout_s: float | None = None) -> bytes | None:
+        """Return the next encoded message, or None at the end. The first call sends the request.
+
+        Raises ClientError, or a plain TimeoutError, after which the download continues.
+        """
+        while True:
+            if self._stream is None:
+                self._stream = await self._session.download(self._method, self._request)
+            try:
+                return await self._stream.receive(timeout_s)
+            except RpcError as error:
+                self._check_retry(self._stream, error)
+            await self.aclose()
+            self._stream = None
+
+    async def messages(self, silence_s: float | None) -> AsyncIterator[T]:
+        """Yield all messages. Raises ClientError, also if none comes for `silence_s` seconds."""
+        try:
+            while (data := await self.receive(silence_s)) is not None:
+                yield self._method.decode(data)
+        except ClientError:
+            raise
+        except TimeoutError:
+            why = f"the member sent nothing for {silence_s:g} s"
+            raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=why) from None
+
+    def _check_retry(self, stream: Stream, error: RpcError) -> None:
+        """Raise ClientError unless another attempt can help."""
+        if not stream.was_answered and self._may_log_in and retry.is_token_error(error.text):
+            self._may_log_in = False
+            self._session.expire(stream.token)
+        elif not stream.was_answered and retry.never_sent(error.code, error.text):
+            self._causes.add(self._session.avoid(stream.index), error.text)
+            self._endpoints_left -= 1
+            if self._endpoints_left <= 0:
+                text = f"the member cannot be reached: {self._causes}"
+                raise from_status(error.code, text) from None
+        else:
+            raise from_status(error.code, error.text) from None

@@ -1,0 +1,71 @@
+"""Blocking sockets to a member, for HTTP and for looking at certificates.
+
+This is the only TLS set-up in Python. It accepts the servers that the transport accepts for gRPC.
+"""
+
+from __future__ import annotations
+
+import socket
+import ssl
+
+from corum.client.options import DIAL_TIMEOUT_S, Tls, target
+from corum.common.addresses import parse
+
+
+def tls_context(tls: Tls | None) -> ssl.SSLContext:
+    """Load the PEM files. Raises OSError."""
+    tls = tls or Tls()
+    context = ssl.create_default_context(cafile=tls.ca_file or None)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 would refuse CAs that Go accepts
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the CA file may hold an intermediate
+    if tls.skip_verify:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    if tls.cert_file:
+        context.load_cert_chain(tls.cert_file, tls.key_file)
+    return context
+
+
+def connect(scheme: str, host: str, port: int, timeout_s: float | None) -> socket.socket:
+    """Connect by TCP, or to the Unix socket at the path `host`, without TLS. Raises OSError."""
+    if not scheme.startswith("unix"):
+        made = socket.create_connection((host or "localhost", port), timeout_s)
+        made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return made
+    made = socket.socket(socket.AF_UNIX)
+    try:
+        made.settimeout(timeout_s)
+        made.connect(host)
+    except BaseException:
+        made.close()
+        raise
+    return made
+
+
+def handshake(endpoint: str, tls: Tls | None, timeout_s: float = DIAL_TIMEOUT_S) -> ssl.SSLSocket:
+    """Connect with TLS and return the socket, which the caller closes. Raises OSError."""
+    address = parse(target(endpoint, tls=True))
+    name = (tls and tls.server_name) or ("localhost" if address.is_unix else address.host)
+    context = tls_context(tls)
+    with connect(*address, timeout_s) as plain:
+        return context.wrap_socket(plain, server_hostname=name)
+
+
+def connect_error(endpoint: str) -> str:
+    """Try to connect once, and return the error or "". A client would retry for seconds."""
+    try:
+        connect(*parse(endpoint), DIAL_TIMEOUT_S).close()
+    except (OSError, ValueError) as error:
+        return reason(error)
+    return ""
+
+
+def reason(error: BaseException) -> str:
+    """Describe a failed connection without error numbers and source locations."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"certificate not trusted: {error.verify_message}"
+    if isinstance(error, ssl.SSLError) and getattr(error, "reason", None):
+        return f"TLS: {error.reason.lower().replace('_', ' ')}"
+    if isinstance(error, OSError) and error.strerror:
+        return error.strerror.lower()
+    return str(error) or type(error).__name__
