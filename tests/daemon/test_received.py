@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from corum.backend import BackendCorrupt, schema
+from corum.backend import schema
+from corum.backend.backend import BadCopy
 from corum.backend.bbolt import BboltError, commit, image_of
 from corum.backend.copying import copy_of
 from corum.backend.lmdb_backend import LmdbBackend, LmdbView
@@ -172,11 +173,11 @@ def test_a_damaged_copy_is_refused(tmp_path: Path) -> None:
 
     for place in (40, 5_000, len(image) - 9):
         damaged = bytes((image[place] ^ 1,))
-        with pytest.raises(BackendCorrupt):
+        with pytest.raises(BadCopy):
             arrive(image[:place], damaged, image[place + 1 :])
-    with pytest.raises(BackendCorrupt):
+    with pytest.raises(BadCopy):
         arrive(image[:-9])
-    with pytest.raises(BackendCorrupt):
+    with pytest.raises(BadCopy):
         arrive(image, b"more")
     assert [each.name for each in data.backend.parent.glob("db.lmdb*")] == []
 

@@ -7,8 +7,8 @@ import pytest
 from corum.backend import schema
 from corum.backend.bbolt import commit, image_of
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.cli.etcdutl.stopped import read_log
 from corum.daemon import boot
+from corum.datadir.stopped import read_log
 from corum.wal import DataDir
 from support.servers import Program, Server, free_port
 from support.waiting import until

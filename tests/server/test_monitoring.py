@@ -1,5 +1,7 @@
 """The reads behind the health probes."""
 
+from pathlib import Path
+
 import pytest
 
 from corum.backend import BackendCorrupt, schema
@@ -9,7 +11,7 @@ from support.lone_node import Lone
 
 class Damaged:
     def get(self, key: bytes) -> bytes:
-        raise BackendCorrupt("a page is damaged")
+        raise BackendCorrupt(Path("db.lmdb"), "a page is damaged")
 
 
 @pytest.mark.parametrize("serializable", [True, False])
@@ -23,4 +25,4 @@ def test_a_probe_fails_if_the_store_cannot_be_read(serializable: bool) -> None:
     lone.turn(0, probe)
     lone.backend.buckets[schema.CURRENT].committed(Damaged())
     lone.turn(0, probe)
-    assert results == [None, "a page is damaged"]
+    assert results == [None, "db.lmdb is damaged: a page is damaged"]

@@ -14,6 +14,7 @@ starting at the consistent index that every committed batch records.
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Protocol
 
 from corum.backend.layers import Bucket, Overlay, Reader, Row
@@ -28,7 +29,19 @@ class BackendFull(BackendError):
 
 
 class BackendCorrupt(BackendError):
-    """The file is damaged; `args` names the file and the damage."""
+    """A database file on this machine is damaged. Any read may raise it, in any thread."""
+
+    def __init__(self, path: Path, cause: str, *, is_index_only: bool = False) -> None:
+        super().__init__(f"{path} is damaged: {cause}")
+        self.path = path
+        self.cause = cause
+        self.is_index_only = is_index_only
+        """Whether the damage is in data that can be rebuilt from etcd's buckets. Only
+        `check_database` has looked at those; any other read says where it found this damage."""
+
+
+class BadCopy(BackendError):
+    """A database from another member is damaged. This member's own files are not affected."""
 
 
 class Batch(Protocol):

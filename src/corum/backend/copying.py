@@ -16,7 +16,7 @@ from typing import Final
 
 from corum._transport import crc32c
 from corum.backend import schema
-from corum.backend.backend import BackendCorrupt
+from corum.backend.backend import BadCopy
 from corum.backend.bbolt_transfer import commit
 from corum.backend.layers import Data
 from corum.backend.lmdb_backend import LmdbBackend
@@ -98,7 +98,7 @@ class Copy:
     def feed(self, pieces: Sequence[bytes]) -> None:
         """Process the next bytes of the copy, which starts with `MARK`.
 
-        Raises BackendCorrupt, OSError.
+        Raises BadCopy, OSError.
         """
         for piece in pieces:
             at = 0
@@ -121,7 +121,7 @@ class Copy:
             self._head_bytes = _HEAD.size
             return
         if self._kind == _END:
-            raise BackendCorrupt("a copy of a backend goes on behind its end")
+            raise BadCopy("a copy of a backend goes on behind its end")
         self._kind, self._left, self._checksum = _HEAD.unpack(head)
         self._crc = 0
         if (
@@ -129,13 +129,13 @@ class Copy:
             or self._left > _FRAME_MAX
             or (self._left == 0) != (self._kind == _END)
         ):
-            raise BackendCorrupt(f"a copy of a backend has {self._left} bytes of kind {self._kind}")
+            raise BadCopy(f"a copy of a backend has {self._left} bytes of kind {self._kind}")
 
     def _take(self, part: bytes) -> None:
         self._left -= len(part)
         self._crc = crc32c(part, self._crc)
         if self._left == 0 and self._crc != self._checksum:
-            raise BackendCorrupt("a copy of a backend was damaged on its way")
+            raise BadCopy("a copy of a backend was damaged on its way")
         if self._kind == _FILE:
             self._file.write(part)
             return
@@ -148,7 +148,7 @@ class Copy:
         """Commit the complete copy with this index and term. Raises BackendError, OSError."""
         self.close()
         if self._kind != _END or self._head:
-            raise BackendCorrupt("a copy of a backend does not end where it says")
+            raise BadCopy("a copy of a backend does not end where it says")
         backend = LmdbBackend(self._path, durable=False)
         try:
             backend.write_stored(self._above)

@@ -28,7 +28,7 @@ def as_error(error: lmdb.Error, path: Path, size: int = 0) -> BackendError:
     if size and os.strerror(errno.EIO) in words and not _can_grow(path, size):
         return BackendFull(f"{path}: {os.strerror(errno.ENOSPC)}")
     if isinstance(error, lmdb.CorruptedError | lmdb.PanicError | lmdb.InvalidError):
-        return BackendCorrupt(f"{path}: {words}")
+        return BackendCorrupt(path, words)
     return BackendError(f"{path}: {words}")
 
 

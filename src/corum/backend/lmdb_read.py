@@ -37,6 +37,21 @@ def is_lmdb(path: Path) -> bool:
     return head[_MAGIC_AT:] == _MAGIC
 
 
+def check_database(path: Path) -> None:
+    """Read all of a database that no process writes. No damage can crash the caller.
+
+    Raises BackendCorrupt, OSError.
+    """
+    from lmdb.verify import VerifyError, verify
+
+    try:
+        findings = verify(os.fspath(path), subdir=False)
+    except VerifyError as error:
+        findings = [str(error)]
+    if findings:
+        raise BackendCorrupt(path, findings[0])
+
+
 def check_rows(path: Path, rows_max: int) -> None:
     """Walk over the last rows of each database in a file that no process writes.
 
@@ -54,7 +69,7 @@ def check_rows(path: Path, rows_max: int) -> None:
                     continue
                 deque(islice(txn.cursor(database).iterprev(values=False), rows_max), maxlen=0)
     except (lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError) as error:
-        raise BackendCorrupt(str(error)) from error
+        raise BackendCorrupt(path, str(error)) from error
     except lmdb.Error as error:
         raise BackendError(str(error)) from error
 
@@ -71,7 +86,7 @@ class LmdbFile:
             self._env = _open(path)
             self._txn = self._env.begin()
         except lmdb.Error as error:
-            raise BackendCorrupt(f"{path}: {error}") from error
+            raise BackendCorrupt(path, str(error)) from error
 
     @property
     def size(self) -> int:

@@ -13,20 +13,16 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.common.values import ClusterId, MemberId, value
 from corum.daemon import received_databases
-from corum.daemon.force_new_cluster import make_sole_member
+from corum.datadir.force_new_cluster import make_sole_member
 from corum.membership import bootstrap
 from corum.membership.members import Member, Members
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.raft import (
-    ConfChange,
-    ConfChangeType,
-    Entry,
     HardState,
     LogLost,
     MemoryStorage,
     Snapshot,
 )
-from corum.raft.conf_entry import encode
 from corum.wal import (
     SEGMENT_BYTES,
     DataDir,
@@ -58,16 +54,9 @@ def new_members(
     return bootstrap.static(initial_cluster, token, name, advertised)
 
 
-def first_entries(first: bootstrap.FirstList) -> tuple[HardState, list[Entry]]:
-    """Build a new cluster's hard state and log: one committed configuration change per member."""
-    changes = [ConfChange(ConfChangeType.ADD_NODE, one.id, one.to_json()) for one in first.members]
-    entries = [Entry(1, index, *encode(change)) for index, change in enumerate(changes, 1)]
-    return HardState(term=1, vote=0, commit=len(entries)), entries
-
-
 def create(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGMENT_BYTES) -> Booted:
     """Create and sync a new member's log atomically, including the initial members."""
-    state, entries = first_entries(first)
+    state, entries = bootstrap.first_entries(first)
     wal = Wal.create(
         data.wal,
         encode_metadata(first.local, first.cluster),
@@ -89,7 +78,7 @@ def join(data: DataDir, first: bootstrap.FirstList, segment_bytes: int = SEGMENT
 
 def in_memory(first: bootstrap.FirstList) -> Booted:
     """Create a new member without a log on disk."""
-    state, entries = first_entries(first)
+    state, entries = bootstrap.first_entries(first)
     storage = MemoryStorage()
     storage.append(entries)
     storage.set_hard_state(state)

@@ -10,7 +10,7 @@ from corum.backend.bbolt_read import Database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
-from corum.cli.etcdutl.restore import v2_members
+from corum.datadir.restore import v2_members
 from corum.membership.bootstrap import static
 from corum.wal import SnapshotFiles
 from support import servers

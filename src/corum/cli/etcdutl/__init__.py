@@ -1,9 +1,7 @@
 """etcdutl: commands that work on the files of a stopped member.
 
-Reading order: `commands` (the table of everything), `snapshot` (status, restore as commands),
-`restore` (what a restore does), `upkeep` (defrag, hashkv, version), `stopped` (reads a data
-directory), `rewriting` (edits its backend), `backup`, `migrate`, `check`, `export`, `output`
-(formats).
+Reading order: `commands` (the table of everything), `snapshot` (status, restore), `upkeep` (defrag,
+hashkv, version), `data_dirs`, `check`, `output` (formats). The work is done in `corum.datadir`.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ import sys
 
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
 from corum.cli.etcdutl.output import data_dir, require, told
-from corum.cli.etcdutl.stopped import read_log, v2_requests, v2_store_of
+from corum.datadir.stopped import read_log, v2_requests, v2_store_of
 from corum.server.v2 import AUTH_PREFIX
 from corum.v2store import CLUSTER_PREFIX, KEYS_PREFIX
 from corum.v2store.store import Store

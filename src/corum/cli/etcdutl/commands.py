@@ -68,7 +68,7 @@ PROGRAM = Command(
         Command(
             "backup",
             "[legacy] Copies a data directory, for a new cluster of one member",
-            run="corum.cli.etcdutl.backup:run",
+            run="corum.cli.etcdutl.data_dirs:run_backup",
             flags=(
                 flags.text("data-dir", "", "Required. Path to the etcd data dir"),
                 flags.text("wal-dir", "", "Path to the etcd wal dir"),
@@ -101,7 +101,7 @@ PROGRAM = Command(
         Command(
             "copy-v2",
             "Copies the v2 keys of a stopped member to v3 keys, TTLs to leases",
-            run="corum.cli.etcdutl.copy_v2:run",
+            run="corum.cli.etcdutl.data_dirs:run_copy_v2",
             long="For a member that is alone, or from whose data all others will start anew.\n"
             "In a cluster that runs: corum copy-v2.",
             flags=(
@@ -124,7 +124,7 @@ PROGRAM = Command(
         Command(
             "export",
             "Converts a corum data directory for Go etcd",
-            run="corum.cli.etcdutl.export:run",
+            run="corum.cli.etcdutl.data_dirs:run_export",
             flags=(
                 flags.text("data-dir", "", "Required. A data directory not in use by etcd"),
                 flags.text("wal-dir", "", "Path to the WAL directory"),
@@ -147,7 +147,7 @@ PROGRAM = Command(
         Command(
             "migrate",
             "Migrates the schema of a data directory to that of another etcd version",
-            run="corum.cli.etcdutl.migrate:run",
+            run="corum.cli.etcdutl.data_dirs:run_migrate",
             flags=(
                 flags.text("data-dir", "", "Required. Path to the etcd data dir"),
                 flags.text(

@@ -12,7 +12,7 @@ from typing import Final
 from corum.backend.backend import BackendError
 from corum.backend.bbolt_format import BboltError
 from corum.cli.command import EXIT_BAD_FEATURE, EXIT_ERROR, ExitError, Invocation
-from corum.common.values import value
+from corum.common.values import NS_PER_S, value
 from corum.wal import DataDir, WalError
 
 FORMATS: Final = ("simple", "json", "fields", "table")
@@ -69,6 +69,11 @@ def data_dir(invocation: Invocation, data: str = "data-dir", wal: str = "wal-dir
     """Return the data directory named by a data flag and an optional WAL flag."""
     wal_dir = invocation.values.string(wal)
     return DataDir(Path(invocation.values.string(data)), Path(wal_dir) if wal_dir else None)
+
+
+def timeout_s(invocation: Invocation) -> float:
+    """Return how long to wait for a lock; 0 means forever."""
+    return invocation.values.integer("timeout") / NS_PER_S
 
 
 @contextmanager

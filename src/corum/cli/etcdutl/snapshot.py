@@ -13,11 +13,12 @@ from corum.backend.bbolt import BboltError, Row
 from corum.backend.saved import Saved, open_saved
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation, bad_arguments
 from corum.cli.etcdutl.output import Shown, check_format, refused, render
-from corum.cli.etcdutl.restore import Refused, Restore
 from corum.common.gotext import human_bytes
 from corum.common.values import value
 from corum.config.urls import BadUrl, parse_cluster, parse_list
-from corum.membership.bootstrap import BootstrapError
+from corum.daemon.host_names import resolver
+from corum.datadir.restore import Refused, Restore
+from corum.membership.bootstrap import BootstrapError, static
 from corum.mvcc.revision import is_tombstone, key_of, main_of
 from corum.wal import WalError
 
@@ -110,10 +111,13 @@ def run_restore(invocation: Invocation) -> int:
             snapshot=Path(invocation.arguments[0]),
             data_dir=Path(values.string("data-dir") or f"{name}.etcd"),
             wal_dir=Path(wal_dir) if wal_dir else None,
-            name=name,
-            initial_cluster=parse_cluster(values.string("initial-cluster")),
-            token=values.string("initial-cluster-token"),
-            advertised=parse_list(values.string("initial-advertise-peer-urls")),
+            first=static(
+                parse_cluster(values.string("initial-cluster")),
+                values.string("initial-cluster-token"),
+                name,
+                parse_list(values.string("initial-advertise-peer-urls")),
+                resolver(),
+            ),
             check_hash=not values.boolean("skip-hash-check"),
             bump_revision=bump,
         ).run()

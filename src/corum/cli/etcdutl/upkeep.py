@@ -3,24 +3,15 @@
 from __future__ import annotations
 
 import sys
-import tempfile
-from contextlib import ExitStack
 from pathlib import Path
 
 from corum.backend.backend import BackendError
-from corum.backend.bbolt import BboltError, Database, load
-from corum.backend.lmdb_backend import LmdbBackend
-from corum.backend.saved import open_saved
+from corum.backend.bbolt import BboltError
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
-from corum.cli.etcdutl import rewriting
-from corum.cli.etcdutl.output import Shown, check_format, refused, render, require
-from corum.cli.etcdutl.rewriting import bbolt_locked, member_locked
+from corum.cli.etcdutl.output import Shown, check_format, refused, render, require, timeout_s
 from corum.common import versions
-from corum.common.values import NS_PER_S
+from corum.datadir.database import defragment_bbolt, defragment_lmdb, read_hashkv
 from corum.errors import EtcdError
-from corum.mvcc.hashing import HashKv
-from corum.mvcc.rebuild import rebuild_index
-from corum.mvcc.store import Store
 from corum.telemetry import logs
 from corum.wal import DataDir, DataDirLocked
 
@@ -71,22 +62,6 @@ def hashkv(invocation: Invocation) -> int:
     return 0
 
 
-def read_hashkv(path: Path, revision: int) -> HashKv:
-    """Compute the HashKV of a database file up to `revision` (0: the latest).
-
-    The hash depends on the key index, so the file is loaded into a temporary store. The file itself
-    is not modified.
-    """
-    with ExitStack() as stack:
-        database = stack.enter_context(open_saved(path))
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="etcdutl-"))
-        backend = LmdbBackend(Path(folder) / "db.lmdb")
-        stack.callback(backend.close)
-        load(database, backend, consistent_index=1, term=1)
-        rebuild_index(backend)
-        return Store(backend).hash_kv(revision).run()
-
-
 # --- defrag -----------------------------------------------------------------------------------
 
 
@@ -95,15 +70,14 @@ def defrag(invocation: Invocation) -> int:
     directory = invocation.values.string("data-dir")
     require(invocation, "data-dir")
     data = DataDir(Path(directory))
-    timeout_s = invocation.values.integer("timeout") / NS_PER_S
     try:
         is_ours = data.backend.exists() or not data.bbolt.exists()
         path = data.backend if is_ours else data.bbolt
         before = path.stat().st_size
         if is_ours:
-            rewrite_backend(data, timeout_s)
+            defragment_lmdb(data, timeout_s(invocation))
         else:
-            rewrite_bbolt(path, timeout_s)
+            defragment_bbolt(path, timeout_s(invocation))
         size = path.stat().st_size
     except OSError as error:
         reason = refused("stat", error).text
@@ -118,26 +92,3 @@ def defrag(invocation: Invocation) -> int:
 
 def _failed(directory: str, reason: str) -> ExitError:
     return ExitError(EXIT_ERROR, f"Failed to defragment etcd data[{directory}] ({reason})")
-
-
-def rewrite_backend(data: DataDir, timeout_s: float) -> None:
-    """Defragment a corum member's backend. Raises OSError, BackendError, DataDirLocked."""
-    data.backend.stat()  # fail if missing, since LmdbBackend would create the file
-    with member_locked(data, timeout_s):
-        backend = LmdbBackend(data.backend)
-        try:
-            job = backend.defragment()
-            assert job is not None, "a batch in flight in a backend just opened"
-            error = job.run()
-            backend.defragmented(job)
-            job.free()
-            if error is not None:
-                raise error
-        finally:
-            backend.close()
-
-
-def rewrite_bbolt(path: Path, timeout_s: float) -> None:
-    """Defragment a Go member's backend. Raises OSError, BboltError, DataDirLocked."""
-    with bbolt_locked(path, timeout_s), Database(path) as database:
-        rewriting.rewrite_bbolt(path, database, rewriting.NOTHING)

@@ -14,11 +14,11 @@ from typing import Final, Literal
 from corum.backend import BackendCorrupt, schema
 from corum.backend.bbolt_format import BboltError
 from corum.backend.lmdb_read import check_rows
-from corum.cli.etcdutl.stopped import consistent_index, open_backend, read_log
 from corum.common.values import value
 from corum.daemon import data_loss
 from corum.daemon.boot import has_lost_entries
 from corum.daemon.received_databases import whole_of
+from corum.datadir.stopped import consistent_index, open_backend, read_log
 from corum.membership.bootstrap import FIRST_TERM
 from corum.membership.members import Member
 from corum.wal import DataDir, SnapshotFiles, SnapshotNotFound, WalCorrupt, WalFilesMissing

@@ -11,8 +11,7 @@ from typing import Any, Final, Protocol, cast
 
 from corum._transport import LOG_SYNCED, SyncFailed
 from corum.common.values import TransportEvent
-from corum.daemon import boot
-from corum.membership.bootstrap import FirstList
+from corum.membership.bootstrap import FirstList, first_entries
 from corum.raft.messages import HardState, Snapshot
 from corum.sim.environment.disk import DIRECTORY, NO_SPACE, Disk, Segment
 from corum.sim.environment.world import World
@@ -249,7 +248,7 @@ def create(
     machine: Machine, first: FirstList, segment_bytes: int, *, joins: bool = False
 ) -> SimWal:
     """Create and sync a log atomically. It is empty for a member that `joins` a cluster."""
-    state, entries = (HardState(), []) if joins else boot.first_entries(first)
+    state, entries = (HardState(), []) if joins else first_entries(first)
     metadata = encode_metadata(first.local, first.cluster)
     content: Sequence[tuple[int, bytes]] = [
         (records.METADATA, metadata),

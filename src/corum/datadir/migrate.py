@@ -8,26 +8,21 @@ refused while the log holds entries that the older etcd could not read.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, Final
 
 from corum.backend import schema
 from corum.backend.bbolt import Database
 from corum.backend.lmdb_read import LmdbFile
 from corum.backend.saved import Saved, value_in
-from corum.cli.command import EXIT_BAD_ARGUMENTS, ExitError, Invocation
-from corum.cli.etcdutl.output import require, told
-from corum.cli.etcdutl.rewriting import (
+from corum.common.versions import INVALID, Version, major_minor
+from corum.datadir.rewriting import (
     Edit,
     bbolt_locked,
     edit_lmdb,
     member_locked,
     rewrite_bbolt,
 )
-from corum.cli.etcdutl.stopped import Log, read_log, request_of
-from corum.common.gotext import GoSyntaxError, parse_int
-from corum.common.values import NS_PER_S
-from corum.common.versions import INVALID, Version, major_minor
+from corum.datadir.stopped import Log, read_log, request_of
 from corum.telemetry import logs
 from corum.v2store import Request
 from corum.wal import DataDir
@@ -42,45 +37,19 @@ class Refused(Exception):
     """The migration is not possible; the text is etcd's."""
 
 
-def run(invocation: Invocation) -> int:
-    """Run `etcdutl migrate --data-dir D --target-version X.Y [--force]`."""
-    require(invocation, "data-dir", "target-version")
-    values = invocation.values
-    target = parse_target(values.string("target-version"))
-    data = DataDir(Path(values.string("data-dir")))
-    timeout_s = values.integer("timeout") / NS_PER_S
-    force = values.boolean("force")
-    logs.configure(console=True, outputs=("stderr",))
-    with told("stat", Refused):
-        if data.backend.exists() or not data.bbolt.exists():
-            with member_locked(data, timeout_s):
-                with LmdbFile(data.backend) as saved:
-                    edit = edit_for(data, saved, target, force=force)
-                if edit is not None:
-                    edit_lmdb(data.backend, edit)
-        else:
-            with bbolt_locked(data.bbolt, timeout_s), Database(data.bbolt) as saved:
+def migrate(data: DataDir, target: Version, *, force: bool, timeout_s: float) -> None:
+    """Set the storage version. Raises Refused, OSError, WalError, BboltError, BackendError."""
+    if data.backend.exists() or not data.bbolt.exists():
+        with member_locked(data, timeout_s):
+            with LmdbFile(data.backend) as saved:
                 edit = edit_for(data, saved, target, force=force)
-                if edit is not None:
-                    rewrite_bbolt(data.bbolt, saved, edit)
-    return 0
-
-
-def parse_target(text: str) -> Version:
-    """Parse a version such as "3.6" into (major, minor). Raises ExitError."""
-    major, dot, minor = text.partition(".")
-    if not dot or "." in minor:
-        problem = f'wrong target version format, expected "X.Y", got "{text}"'
-        raise ExitError(EXIT_BAD_ARGUMENTS, problem)
-    try:
-        found = parse_int(major), parse_int(minor)
-    except GoSyntaxError as error:
-        problem = f"failed to parse target version: {error}"
-        raise ExitError(EXIT_BAD_ARGUMENTS, problem) from None
-    if found < OLDEST:
-        problem = f'target version "{_short(found)}" not supported. Minimal "3.5"'
-        raise ExitError(EXIT_BAD_ARGUMENTS, problem)
-    return found
+            if edit is not None:
+                edit_lmdb(data.backend, edit)
+    else:
+        with bbolt_locked(data.bbolt, timeout_s), Database(data.bbolt) as saved:
+            edit = edit_for(data, saved, target, force=force)
+            if edit is not None:
+                rewrite_bbolt(data.bbolt, saved, edit)
 
 
 def edit_for(data: DataDir, saved: Saved, target: Version, *, force: bool) -> Edit | None:

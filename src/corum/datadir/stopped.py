@@ -14,7 +14,7 @@ from corum import v2store
 from corum.backend import schema
 from corum.backend.saved import Saved, open_saved, value_in
 from corum.common.values import value
-from corum.daemon.force_new_cluster import members_after
+from corum.datadir.force_new_cluster import members_after
 from corum.pb.lenient import internal_request
 from corum.raft.messages import Entry, EntryType, Snapshot
 from corum.server.v2 import decode as decode_v2

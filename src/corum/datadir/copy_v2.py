@@ -8,7 +8,6 @@ the other members from this one (by `snapshot restore` or by rejoining). In a ru
 from __future__ import annotations
 
 import hashlib
-import sys
 import tempfile
 import time
 from pathlib import Path
@@ -18,11 +17,9 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.backend.bbolt import Database, commit, image_of, load, write_database
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.cli.command import Invocation
-from corum.cli.etcdutl.output import data_dir, require, told
-from corum.cli.etcdutl.rewriting import bbolt_locked, member_locked
-from corum.cli.etcdutl.stopped import Log, consistent_index, current_v2_store, read_log, request_of
 from corum.common.values import NS_PER_S, LeaseId, value
+from corum.datadir.rewriting import bbolt_locked, member_locked
+from corum.datadir.stopped import Log, consistent_index, current_v2_store, read_log, request_of
 from corum.lease import encode_lease
 from corum.mvcc.rebuild import needs_index, rebuild_index
 from corum.mvcc.store import Store
@@ -55,29 +52,14 @@ class Refused(Exception):
     """The backend has not applied all committed log entries."""
 
 
-def run(invocation: Invocation) -> int:
-    """Run `etcdutl copy-v2 --data-dir D [--prefix P] [--overwrite]`."""
-    require(invocation, "data-dir")
-    values = invocation.values
-    data = data_dir(invocation)
-    copy = Copy(values.string("prefix"), values.boolean("overwrite"))
-    timeout_s = values.integer("timeout") / NS_PER_S
-    with told("open", Refused):
-        if data.backend.exists() or not data.bbolt.exists():
-            data.backend.stat()
-            with member_locked(data, timeout_s):
-                done = _into_lmdb(data, copy)
-        else:
-            with bbolt_locked(data.bbolt, timeout_s):
-                done = _into_bbolt(data, copy)
-    sys.stdout.write(summary(done.copied, done.leases, done.kept))
-    return 0
-
-
-def summary(copied: int, leases: int, kept: int) -> str:
-    """Format the summary line, which matches that of `corum copy-v2`."""
-    text = f"copied {copied} keys, {leases} leases"
-    return f"{text}; {kept} keys already existed\n" if kept else f"{text}\n"
+def copy_v2(data: DataDir, copy: Copy, timeout_s: float) -> Done:
+    """Copy the keys. Raises Refused, OSError, WalError, BboltError, BackendError, ValueError."""
+    if data.backend.exists() or not data.bbolt.exists():
+        data.backend.stat()
+        with member_locked(data, timeout_s):
+            return _into_lmdb(data, copy)
+    with bbolt_locked(data.bbolt, timeout_s):
+        return _into_bbolt(data, copy)
 
 
 def _into_lmdb(data: DataDir, copy: Copy) -> Done:

@@ -18,9 +18,8 @@ from corum.backend import schema
 from corum.backend.bbolt import Database, write_database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.lmdb_read import LmdbFile
-from corum.cli.command import EXIT_ERROR, ExitError, Invocation
-from corum.cli.etcdutl.output import data_dir, require, told
-from corum.cli.etcdutl.rewriting import (
+from corum.common.values import MemberId, value
+from corum.datadir.rewriting import (
     Edit,
     bbolt_locked,
     edit_backend,
@@ -28,8 +27,7 @@ from corum.cli.etcdutl.rewriting import (
     image_of_rows,
     image_with,
 )
-from corum.cli.etcdutl.stopped import Log, consistent_index, read_log, request_of, v2_store_of
-from corum.common.values import NS_PER_S, MemberId, value
+from corum.datadir.stopped import Log, consistent_index, read_log, request_of, v2_store_of
 from corum.membership.members import Member
 from corum.raft.conf_entry import encode
 from corum.raft.messages import (
@@ -61,28 +59,6 @@ class Identity:
     @property
     def conf_state(self) -> ConfState:
         return ConfState(voters=(self.placeholder,))
-
-
-def run(invocation: Invocation) -> int:
-    """Run `etcdutl backup --data-dir D --backup-dir B`."""
-    require(invocation, "backup-dir", "data-dir")
-    values = invocation.values
-    source = data_dir(invocation)
-    target = data_dir(invocation, "backup-dir", "backup-wal-dir")
-    timeout_s = values.integer("timeout") / NS_PER_S
-    with told("open"):
-        _check_empty(target)
-        backup(source, target, with_v3=values.boolean("with-v3"), timeout_s=timeout_s)
-    return 0
-
-
-def _check_empty(target: DataDir) -> None:
-    for directory in (target.snap, target.wal, target.member):
-        paths = directory.iterdir() if directory.exists() else ()
-        found = sorted(path.name for path in paths if path not in (target.snap, target.wal))
-        if found:
-            names = " ".join(json.dumps(name) for name in found)
-            raise ExitError(EXIT_ERROR, f'expected "{directory}" to be empty, got [{names}]')
 
 
 def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float) -> None:

@@ -18,11 +18,8 @@ from corum import v2store
 from corum.backend import schema
 from corum.backend.bbolt import write_database
 from corum.backend.lmdb_read import LmdbFile
-from corum.cli.command import EXIT_ERROR, ExitError, Invocation
-from corum.cli.etcdutl.output import data_dir, require, told
-from corum.cli.etcdutl.rewriting import NOTHING, image_with, member_locked
-from corum.cli.etcdutl.stopped import Log, consistent_index, read_log, request_of, v2_store_of
-from corum.common.values import NS_PER_S
+from corum.datadir.rewriting import NOTHING, image_with
+from corum.datadir.stopped import Log, consistent_index, read_log, request_of, v2_store_of
 from corum.membership.members import Member
 from corum.pb import raftpb
 from corum.raft.messages import ConfState, Entry, EntryType, Snapshot
@@ -35,21 +32,6 @@ _VERSION: Final = f"{CLUSTER_PREFIX}/version"
 
 Rows = dict[str, dict[bytes, bytes]]
 """The rows of small buckets, by bucket."""
-
-
-def run(invocation: Invocation) -> int:
-    """Run `etcdutl export --data-dir D --output-dir O`."""
-    require(invocation, "output-dir", "data-dir")
-    values = invocation.values
-    source = data_dir(invocation)
-    target = data_dir(invocation, "output-dir", "output-wal-dir")
-    for path in (target.path, target.wal):
-        if path.exists() and any(path.iterdir()):
-            raise ExitError(EXIT_ERROR, f'expected "{path}" to be empty')
-    with told("open"), member_locked(source, values.integer("timeout") / NS_PER_S):
-        export(source, target, with_v2=values.boolean("with-v2"))
-    print(f"Exported {source.path} to {target.path}; start only one of the two")
-    return 0
 
 
 def export(source: DataDir, target: DataDir, *, with_v2: bool) -> None:

@@ -1,0 +1,82 @@
+"""Checks, rebuilds, defragments and hashes the database of a stopped member."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+from corum.backend import schema
+from corum.backend.bbolt import Database, load
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_read import LmdbFile
+from corum.backend.saved import open_saved, value_in
+from corum.datadir.rewriting import NOTHING, bbolt_locked, member_locked, rewrite_bbolt
+from corum.mvcc.hashing import HashKv
+from corum.mvcc.rebuild import rebuild_index
+from corum.mvcc.store import Store
+from corum.wal import DataDir
+from corum.wal.snapshot_files import sync_directory
+
+
+def repair_index(data: DataDir) -> None:
+    """Replace the database with one made of its buckets of etcd, and a new index.
+
+    This repairs damage that `is_index_only`. The directory must be locked, and its disk must have
+    space for a second database. A crash leaves the old file or the new one.
+    Raises BackendError, OSError.
+    """
+    fresh = data.backend.with_name(data.backend.name + ".tmp")
+    fresh.unlink(missing_ok=True)
+    try:
+        with LmdbFile(data.backend) as saved, closing(LmdbBackend(fresh, durable=False)) as backend:
+            index = schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
+            term = schema.from_u64(value_in(saved, schema.META, schema.TERM))
+            load(saved, backend, consistent_index=index, term=term)
+            rebuild_index(backend)
+        os.replace(fresh, data.backend)
+    finally:
+        fresh.unlink(missing_ok=True)
+        Path(f"{fresh}-lock").unlink(missing_ok=True)
+    Path(f"{data.backend}-lock").unlink(missing_ok=True)
+    sync_directory(data.snap)
+
+
+def defragment_lmdb(data: DataDir, timeout_s: float) -> None:
+    """Defragment a corum member's backend. Raises OSError, BackendError, DataDirLocked."""
+    data.backend.stat()  # fail if missing, since LmdbBackend would create the file
+    with member_locked(data, timeout_s):
+        backend = LmdbBackend(data.backend)
+        try:
+            job = backend.defragment()
+            assert job is not None, "a batch in flight in a backend just opened"
+            error = job.run()
+            backend.defragmented(job)
+            job.free()
+            if error is not None:
+                raise error
+        finally:
+            backend.close()
+
+
+def defragment_bbolt(path: Path, timeout_s: float) -> None:
+    """Defragment a Go member's backend. Raises OSError, BboltError, DataDirLocked."""
+    with bbolt_locked(path, timeout_s), Database(path) as database:
+        rewrite_bbolt(path, database, NOTHING)
+
+
+def read_hashkv(path: Path, revision: int) -> HashKv:
+    """Compute the HashKV of a database file up to `revision` (0: the latest).
+
+    The hash depends on the key index, so the file is loaded into a temporary store. The file itself
+    is not modified.
+    """
+    with ExitStack() as stack:
+        database = stack.enter_context(open_saved(path))
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="etcdutl-"))
+        backend = LmdbBackend(Path(folder) / "db.lmdb")
+        stack.callback(backend.close)
+        load(database, backend, consistent_index=1, term=1)
+        rebuild_index(backend)
+        return Store(backend).hash_kv(revision).run()
