@@ -131,18 +131,18 @@ class Daemon(Protocol):
         ...
 
 
-def serve(arguments: dict[str, Any], make: Callable[[AsyncClient], Daemon]) -> None:
+def serve(connection: Options, make: Callable[[AsyncClient], Daemon]) -> None:
     """Run the service that `make` returns until SIGINT or SIGTERM. Raises ClickException."""
     try:
-        asyncio.run(_serve(arguments, make))
+        asyncio.run(_serve(connection, make))
     except (OSError, ValueError) as error:
         raise click.ClickException(str(error)) from None
 
 
-async def _serve(arguments: dict[str, Any], make: Callable[[AsyncClient], Daemon]) -> None:
+async def _serve(connection: Options, make: Callable[[AsyncClient], Daemon]) -> None:
     from corum import AsyncClient
 
-    async with AsyncClient(**arguments) as client:
+    async with AsyncClient.from_options(connection) as client:
         with contextlib.closing(make(client)) as daemon:
             await daemon.open()
             running = asyncio.ensure_future(daemon.run())

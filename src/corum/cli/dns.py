@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
-from corum.cli.connection import Address, client_arguments, cluster_options, serve
+from corum.cli.connection import Address, cluster_options, connection_of, serve
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from dns.name import Name
 
     from corum import Client
+    from corum.client.options import Options
 
 PORT: Final = 53
 ROOT: Final = "/skydns"
@@ -72,7 +73,7 @@ def _serve(options: dict[str, Any]) -> None:
         raise click.UsageError(
             "--forward is an address of this server itself. Choose another name server"
         )
-    arguments = client_arguments(options)
+    connection = connection_of(options)
     settings = DnsSettings(
         zones=tuple(_name(zone) for zone in options["zones"]),
         listen=options["listen"],
@@ -81,7 +82,7 @@ def _serve(options: dict[str, Any]) -> None:
         discovery=(options["discovery"] or "").rstrip("/"),
         http=options["http"] or "",
     )
-    serve(arguments, lambda client: DnsDaemon(client, settings))
+    serve(connection, lambda client: DnsDaemon(client, settings))
 
 
 @dns.command()
@@ -125,7 +126,7 @@ def register(name: str, host: str, keep: bool, lease_ttl: int, path: str, **opti
     from corum.apps.dns.holding import Holder
     from corum.apps.dns.records import BadService, key_for, read_service
 
-    arguments = client_arguments(options)
+    connection = connection_of(options)
     told = {field: found for field, found in options.items() if found}
     if host:
         told["host"] = host
@@ -138,11 +139,11 @@ def register(name: str, host: str, keep: bool, lease_ttl: int, path: str, **opti
     except BadService as error:
         raise click.ClickException(str(error)) from None
     if keep:
-        with _client(arguments) as client:
+        with _client(connection) as client:
             client.put(key, value)
         click.echo(key)
         return
-    with _signals() as wait, _client(arguments) as client:
+    with _signals() as wait, _client(connection) as client:
         holder = Holder(client, key, value, lease_ttl)
         holder.hold(wait, lambda: click.echo(f"{key} (until Ctrl-C)"))
 
@@ -176,7 +177,7 @@ def unregister(name: str, path: str, **options: object) -> None:
     from corum.apps.dns.records import path_of
 
     key = path_of(_name(name), path.rstrip("/"))
-    with _client(client_arguments(options)) as client:
+    with _client(connection_of(options)) as client:
         count = client.delete(key).deleted + client.delete(f"{key}/", prefix=True).deleted
     if not count:
         raise click.ClickException(f"no service is registered for {name}")
@@ -196,7 +197,7 @@ def list_(name: str, path: str, **options: object) -> None:
 
     root = path.rstrip("/")
     table = Table("name", "host", "port", "priority", "ttl", "text", box=None, pad_edge=False)
-    with _client(client_arguments(options)) as client:
+    with _client(connection_of(options)) as client:
         for kv in client.scan(path_of(_name(name), root), prefix=True):
             try:
                 found = read_service(kv.key.decode(), kv.value, kv.lease, root)
@@ -210,13 +211,13 @@ def list_(name: str, path: str, **options: object) -> None:
 
 
 @contextlib.contextmanager
-def _client(arguments: dict[str, Any]) -> Generator[Client]:
+def _client(connection: Options) -> Generator[Client]:
     """Yield a client whose errors end the command with their text."""
     from corum import Client
     from corum.client.errors import ClientError
 
     try:
-        with Client(**arguments) as client:
+        with Client.from_options(connection) as client:
             yield client
     except ClientError as error:
         raise click.ClickException(getattr(error, "detail", "") or str(error)) from None

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from corum.cli.connection import client_arguments, cluster_options, serve
+from corum.cli.connection import cluster_options, connection_of, serve
 
 
 @click.command()
@@ -36,5 +36,5 @@ def metadata(**options: Any) -> None:
     """Serve metadata of machines over HTTP from keys in etcd, as Metad does."""
     from corum.apps.metadata.daemon import MetadataDaemon, MetadataSettings
 
-    arguments = client_arguments(options)
-    serve(arguments, lambda client: MetadataDaemon(client, MetadataSettings(**options)))
+    connection = connection_of(options)
+    serve(connection, lambda client: MetadataDaemon(client, MetadataSettings(**options)))

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import click
 
-from corum.cli.connection import client_arguments, cluster_options
+from corum.cli.connection import cluster_options, connection_of
 from corum.common.gotext import human_bytes
 from corum.common.values import JsonObject
 
@@ -56,7 +56,7 @@ def top(by: str, once: bool, as_json: bool, **options: Any) -> None:
             return f"{error}\nRetrying."
 
     try:
-        traffic = Traffic(client_arguments(options))
+        traffic = Traffic(connection_of(options))
         first = read()
     except (ReportError, ClientError, ValueError) as error:
         raise click.ClickException(str(error)) from None

@@ -10,8 +10,9 @@ from typing import Any, Final
 
 import click
 
-from corum.cli.connection import client_arguments, cluster_options
+from corum.cli.connection import cluster_options, connection_of
 from corum.cli.progress import progress_bar
+from corum.client.options import Options
 from corum.common.gotext import human_bytes
 from corum.common.values import JsonObject
 
@@ -51,16 +52,16 @@ def usage(snapshot: Path | None, no_history: bool, as_json: bool, **options: Any
     if snapshot and no_history:
         raise click.UsageError("--no-history applies to a cluster, not to --snapshot")
     query = Query(prefix, options["depth"], options["limit"], separator)
-    arguments = {} if snapshot else client_arguments(options)  # may prompt; must precede the bar
+    connection = Options() if snapshot else connection_of(options)  # may prompt, so before the bar
     try:
         with progress_bar() as progress:
             if snapshot:
                 report = sources.of_file(snapshot, query, progress)
             elif no_history:
-                with Client(**arguments) as client:
+                with Client.from_options(connection) as client:
                     report = sources.of_current_keys(client, query, progress)
             else:
-                report = sources.of_cluster(arguments, query, progress)
+                report = sources.of_cluster(connection, query, progress)
     except AUTH_PERMISSION_DENIED as error:
         advice = "Name a PREFIX that this user may read, or use a user with the role root"
         raise click.ClickException(f"{error}. {advice}") from None

@@ -79,7 +79,7 @@ class Http:
     def __init__(self, options: Options) -> None:
         self._options = options
         self._token = options.token
-        self._failover = Failover(self._url(endpoint) for endpoint in options.endpoints)
+        self._failover = Failover(self.url(endpoint) for endpoint in options.endpoints)
         self._connections = Connections(options.tls, connect_timeout_s=options.dial_timeout_s)
 
     @property
@@ -124,7 +124,7 @@ class Http:
         headers = {} if body is None else {"Content-Type": "application/json"}
         if body is not None and not isinstance(body, str):
             body, headers = urlencode(body), FORM
-        failover = Failover([self._url(endpoint)]) if endpoint else self._failover
+        failover = Failover([self.url(endpoint)]) if endpoint else self._failover
 
         def ask() -> Response:
             sent = headers | self._login(path)
@@ -155,7 +155,7 @@ class Http:
             token = self._token = with_token(options).token
         return {"Authorization": token} if token else {}
 
-    def _url(self, endpoint: str) -> str:
+    def url(self, endpoint: str) -> str:
         return target(endpoint, tls=self._options.tls is not None)
 
 

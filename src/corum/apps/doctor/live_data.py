@@ -10,6 +10,7 @@ from corum.apps.progress import no_progress
 from corum.apps.reports import usage
 from corum.apps.reports.members import Members, ReportError
 from corum.client.errors import ClientError
+from corum.client.options import Options
 from corum.client.results import Status
 from corum.common.gotext import human_bytes
 from corum.common.values import MIB, value
@@ -73,7 +74,7 @@ def largest_prefix(arguments: dict[str, Any], endpoint: str, status: Status) -> 
     """Return a sentence about the prefix that fills the database, or "" if it is unknown."""
     try:
         try:
-            report = Members(arguments).fetch(endpoint, "/corum/usage", USAGE_TIMEOUT_S)
+            report = Members(Options(**arguments)).fetch(endpoint, "/corum/usage", USAGE_TIMEOUT_S)
         except ReportError:
             if status.db_size > SNAPSHOT_BYTES_MAX:
                 return ""

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final
+from typing import Final
 
 from corum import Client
 from corum.apps.reports.members import Members, ReportError
 from corum.client import methods
 from corum.client.errors import ClientError
-from corum.common.addresses import split
+from corum.client.options import Options
 from corum.common.plain_text import printable
 from corum.common.values import JsonObject
 from corum.pb import rpc
@@ -28,11 +28,11 @@ ORDERS: Final[dict[str, Callable[[JsonObject], float]]] = {
 class Traffic:
     """Finds the members once, then reads their reports on demand."""
 
-    def __init__(self, arguments: dict[str, Any]) -> None:
+    def __init__(self, options: Options) -> None:
         """Log in and list the members. Raises ClientError, ReportError."""
-        self._members = Members(arguments)
-        self._given: list[str] = list(split(arguments["endpoints"]))
-        with Client(**self._members.arguments) as client:
+        self._members = Members(options)
+        self._given = options.endpoints
+        with Client.from_options(self._members.options) as client:
             request = rpc.MemberListRequest(linearizable=False)  # works without a quorum
             listed = client.session.call(methods.MEMBER_LIST, request).members
         self._advertised = {f"{m.ID:x}": m for m in listed if m.clientURLs}

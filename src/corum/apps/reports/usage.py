@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryFile
 from threading import Event, Thread
-from typing import IO, Any, BinaryIO, Final, cast
+from typing import IO, BinaryIO, Final, cast
 from urllib.parse import urlencode
 
 from corum import Client, errors
@@ -19,7 +19,7 @@ from corum.backend.backend import BackendError, Row
 from corum.backend.bbolt import BboltError, Database
 from corum.backend.saved import Saved, open_saved
 from corum.client.errors import ClientError
-from corum.common.addresses import split
+from corum.client.options import Options
 from corum.common.values import MIB, JsonObject, value
 from corum.mvcc.revision import REVISION_BYTES, encode_kv
 from corum.mvcc.usage import Query, Tally, measure
@@ -64,14 +64,14 @@ def _measure(saved: Saved, query: Query, progress: Progress) -> JsonObject:
     return measure(scan, query)
 
 
-def of_cluster(arguments: dict[str, Any], query: Query, progress: Progress) -> JsonObject:
+def of_cluster(options: Options, query: Query, progress: Progress) -> JsonObject:
     """Use the cheapest source that works: a member's report, a snapshot, or the current keys."""
     if query.separator == Query().separator:
-        members = Members(arguments)
-        for endpoint in split(arguments["endpoints"]):
+        members = Members(options)
+        for endpoint in options.endpoints:
             with suppress(ReportError):
                 return _of_member(members, endpoint, query, progress)
-    with Client(**arguments) as client:
+    with Client.from_options(options) as client:
         try:
             return of_snapshot(client, query, progress)
         except errors.AUTH_PERMISSION_DENIED:
