@@ -13,6 +13,7 @@ import {
   beforeRemoving,
   majority,
   outageOf,
+  verdictOf,
 } from "../../../src/corum/api/console/static/quorum.mjs";
 import { missingPermission } from "../../../src/corum/api/console/static/permissions.mjs";
 import { hrefOf, routeOf, subjectOf } from "../../../src/corum/api/console/static/route.mjs";
@@ -162,6 +163,23 @@ test("numbers are formatted for reading", () => {
   assert.equal(numbers.idOf("ffffffffffffffff"), "-1");
   assert.equal(numbers.idOf(numbers.hexId("7587862094807301627")), "7587862094807301627");
   assert.throws(() => numbers.idOf("lease"), /hexadecimal/);
+});
+
+test("the verdict counts the failures that the cluster still tolerates", () => {
+  const verdict = (members, running, leader = "1") =>
+    verdictOf(
+      Array.from({ length: members }, (_, at) => ({
+        name: `m${at + 1}`,
+        status: at < running ? { leader } : undefined,
+      })),
+    ).text;
+  assert.equal(verdict(1, 1), "All members are running. One failure stops writes.");
+  assert.equal(verdict(5, 5), "All members are running. The cluster tolerates 2 failures.");
+  assert.equal(verdict(5, 4), "m5 is unreachable. The cluster tolerates 1 more failure.");
+  assert.equal(verdict(5, 3), "m4, m5 are unreachable. One more failure stops writes.");
+  assert.equal(verdict(3, 2, "0"), "The cluster has no leader, so writes fail.");
+  assert.equal(verdict(3, 1, "0"), "The cluster has no quorum, so writes fail.");
+  assert.equal(verdict(3, 1), "The cluster has a leader, but this page cannot reach m2, m3.");
 });
 
 test("membership changes warn about their effect on the quorum", () => {

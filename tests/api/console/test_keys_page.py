@@ -204,7 +204,15 @@ def test_the_overview_shows_the_quota(page: Page) -> None:
 
 
 def test_every_icon_has_a_label(page: Page) -> None:
-    """All icons are also inside the viewport."""
+    assert_the_navigation_fits(page)
+
+
+def assert_the_navigation_fits(page: Page) -> None:
+    """Each label is inside its link and the viewport, and on a phone there are two rows."""
+    links = "[...document.querySelectorAll('#nav a')]"
+    assert page.run(f"{links}.every((one) => one.scrollWidth <= one.clientWidth)")
+    rows = page.run(f"new Set({links}.map((one) => one.offsetTop)).size")
+    assert rows == (2 if page.run("innerWidth") < 500 else 10)
     words = page.run(
         "[...document.querySelectorAll('#nav span')].filter((one) => one.checkVisibility()"
         " && one.getBoundingClientRect().right <= innerWidth).map((one) => one.innerText)"
@@ -227,6 +235,8 @@ def test_a_refusal_names_the_missing_permission(
     auth.permit("reader", "read", "open/", prefix=True)
     auth.grant_role("guest", "reader")
     client.put("open/door", "come in")
+    lease = client.lease(600)
+    client.put("closed/door", "", lease=lease)
     auth.enable()
     try:
         page.go("#/keys")
@@ -239,6 +249,14 @@ def test_a_refusal_names_the_missing_permission(
         page.sees("come in")
         page.go("#/users")
         page.sees("guest needs the root role")
+        page.go("#/watch")
+        page.sees("No permission to read all keys.")
+        page.go("#/leases")
+        page.sees("guest may not list the leases")
+        page.fill("id", f"{lease.lease_id:x}")
+        page.click("Open")
+        page.sees("no permission")
+        assert_the_navigation_fits(page)
     finally:
         with corum.Client(member.endpoint, user="root", password="secret") as root:
             root.auth.disable()

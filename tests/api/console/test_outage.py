@@ -17,9 +17,11 @@ def test_the_console_reports_a_lost_quorum(blank: Page) -> None:
             client.put("motd", "still here")
         console = f"{cluster.members['m1'].client_url}/console/"
         blank.resize(1280, 900)
-        blank.open(console)
-        blank.sees("leader")
-        cluster.stop("m2", "m3")
+        blank.open(cluster.members["m1"].client_url)  # it leads to the console
+        blank.sees("All members are running. The cluster tolerates 1 failure.")
+        cluster.stop("m3")
+        blank.sees("m3 is unreachable. One more failure stops writes. Start m3.")
+        cluster.stop("m2")
         blank.sees(PROBLEM)
         blank.sees("unreachable")
         blank.resize(390, 844)

@@ -126,8 +126,12 @@ def test_binary_data_is_preserved(page: Page, client: corum.Client) -> None:
 def test_a_watch_shows_events(page: Page, client: corum.Client) -> None:
     """Puts and deletions below a prefix appear live."""
     page.go("#/watch")
+    page.sees("live")
+    client.put("before-any-click", "x")
+    page.sees("before-any-click")
     page.fill("prefix", "seen/")
     page.field("prefix").press("Enter")
+    page.sees("no events yet")
     page.sees("live")
     client.put("unseen", "x")
     client.put("seen/a", "value of a")

@@ -33,9 +33,7 @@ def test_the_watch_works_without_cors(chromium: Browser, tmp_path: Path) -> None
         proxy = TlsProxy(nginx, tmp_path, upstreams=[member.endpoint]).start()
         try:
             with new_page(chromium, ignore_https_errors=True) as page:
-                page.open(f"https://{proxy.endpoint}/console/#/watch")
-                page.fill("prefix", "through")
-                page.field("prefix").press("Enter")
+                page.open(f"https://{proxy.endpoint}/console/#/watch?prefix=through")
                 page.sees("live")
                 client.put("through-the-proxy", "1")
                 page.sees("through-the-proxy")

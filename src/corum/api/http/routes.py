@@ -190,6 +190,8 @@ class HttpRouter:
             self._gateway.request(call, verb, path, dict(headers), body, peer)
         elif path.startswith("/console") and self._rules.console:
             self._console(call, verb, path, dict(headers))
+        elif path == "/" and verb in ("GET", "HEAD") and self._rules.console:
+            self.answer(call, Answer(302, (("location", "console/"),), b""))
         elif path in reports.PATHS:
             self._reports.request(call, verb, path, query, dict(headers), peer)
         else:

@@ -1,8 +1,8 @@
 // The Leases page: remaining time and attached keys.
 
-import { call } from "./api.mjs";
+import { call, currentUser, isDenied } from "./api.mjs";
 import { fromBase64, shown } from "./bytes.mjs";
-import { ask, button, card, h, renew, repeat, table, notify } from "./dom.mjs";
+import { ask, button, card, fieldOf, h, note, renew, repeat, table, notify, valuesOf } from "./dom.mjs";
 import { duration, hexId, idOf, many, whole } from "./numbers.mjs";
 import { go, hrefOf } from "./route.mjs";
 
@@ -16,13 +16,10 @@ export function show(place, query, signal) {
   const list = h("div");
   const foot = h("footer", { class: "bar" });
   const draw = async () => {
-    const all = only
-      ? [idOf(only)]
-      : ((await call("lease/leases", {}, { signal })).leases ?? []).map((one) => one.ID);
+    const all = only ? [idOf(only)] : await leaseIds(signal);
+    if (!all) return list.querySelector("form") ?? list.replaceChildren(...lookUp());
     const ids = all.slice(first, first + PAGE_SIZE);
-    const found = await Promise.all(
-      ids.map((ID) => call("lease/timetolive", { ID, keys: true }, { signal })),
-    );
+    const found = await Promise.all(ids.map((ID) => leaseOf(ID, signal)));
     const living = found.filter((lease) => Number(lease.TTL ?? 0) >= 0);
     const heads = ["Lease", "Remaining", "TTL", "Keys", ""];
     renew(
@@ -58,7 +55,48 @@ export function show(place, query, signal) {
   repeat(draw, REFRESH_MS, signal);
 }
 
-function rowOf({ ID, TTL = "0", grantedTTL, keys = [] }, draw) {
+/** Return the ids of all leases, or null if the user may not list them. */
+async function leaseIds(signal) {
+  try {
+    return ((await call("lease/leases", {}, { signal })).leases ?? []).map((one) => one.ID);
+  } catch (error) {
+    if (isDenied(error)) return null;
+    throw error;
+  }
+}
+
+/** Return a lease, with `isHidden` in place of its keys if the user may not read them all. */
+async function leaseOf(ID, signal) {
+  try {
+    return await call("lease/timetolive", { ID, keys: true }, { signal });
+  } catch (error) {
+    if (!isDenied(error)) throw error;
+    return { ...(await call("lease/timetolive", { ID }, { signal })), isHidden: true };
+  }
+}
+
+function lookUp() {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    go("leases", { id: valuesOf(event.target).id.trim() });
+  };
+  const who = currentUser() ?? "This user";
+  return [
+    note(
+      `${who} may not list the leases: that needs the root role, or permission to read every ` +
+        "key that has a lease. Open a lease from its key, or by its ID.",
+      "warn",
+    ),
+    h(
+      "form",
+      { class: "line-form", onsubmit },
+      fieldOf({ name: "id", label: "Lease ID", required: true, pattern: " *[0-9a-fA-F]{1,16} *" }),
+      h("button", null, "Open"),
+    ),
+  ];
+}
+
+function rowOf({ ID, TTL = "0", grantedTTL, keys = [], isHidden }, draw) {
   const names = keys.slice(0, KEYS_SHOWN).map((key) => shown(fromBase64(key)));
   const renew = async () => {
     const { result, error } = await call("lease/keepalive", { ID });
@@ -79,7 +117,7 @@ function rowOf({ ID, TTL = "0", grantedTTL, keys = [] }, draw) {
       [
         names.map((key) => h("a", { class: "key", href: hrefOf("keys", { key }) }, key)),
         keys.length > KEYS_SHOWN && h("small", null, `and ${whole(keys.length - KEYS_SHOWN)} more`),
-        !keys.length && h("small", null, "none"),
+        !keys.length && h("small", null, isHidden ? "no permission" : "none"),
       ],
       [button("Renew", renew), button("Revoke…", () => revoke(ID, draw), { class: "quiet" })],
     ],

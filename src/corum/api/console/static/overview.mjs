@@ -2,8 +2,9 @@
 
 import { ROOT } from "./api.mjs";
 import { alarms, cluster, lag, leaderOf, metrics } from "./cluster.mjs";
-import { badge, card, facts, h, renew, repeat, svg, table } from "./dom.mjs";
+import { badge, card, facts, h, patchChildren, renew, repeat, svg, table } from "./dom.mjs";
 import { bytes, hexId, linePath, perSecond, rates, sums, whole } from "./numbers.mjs";
+import { verdictOf } from "./quorum.mjs";
 import { hrefOf } from "./route.mjs";
 import { spaceCard } from "./space.mjs";
 
@@ -29,6 +30,7 @@ const LINES = [
 ];
 
 export function show(place, query, signal) {
+  const verdict = h("div", { role: "status" });
   const about = h("div");
   const raised = h("div");
   const space = spaceCard();
@@ -36,6 +38,7 @@ export function show(place, query, signal) {
   const lines = LINES.map(lineOf);
   place.append(
     h("h1", null, "Overview"),
+    verdict,
     raised,
     about,
     space.element,
@@ -53,6 +56,7 @@ export function show(place, query, signal) {
   repeat(
     async () => {
       const found = await cluster(signal);
+      patchChildren(verdict, [verdictNote(verdictOf(found))]);
       renew(list, memberTable(found));
       const own = await sample(found, samples, signal);
       about.replaceChildren(aboutCluster(found, own));
@@ -82,6 +86,9 @@ async function sample(found, samples, signal) {
   );
   return samples.get(ROOT)?.at(-1)?.sums ?? {};
 }
+
+const verdictNote = ({ text, step, kind }) =>
+  h("p", { class: `note ${kind}` }, h("strong", null, text), " ", step);
 
 function aboutCluster(found, own) {
   const leader = leaderOf(found);

@@ -16,6 +16,36 @@ export function outageOf(found) {
   return "The members are electing a leader. Writes resume after the election.";
 }
 
+/** Return the cluster's state as {text, step, kind}: what it can still lose, and what to do. */
+export function verdictOf(found) {
+  const voters = found.filter((member) => !member.isLearner);
+  const missing = found.filter((member) => !member.status);
+  const spare = voters.filter((member) => member.status).length - majority(voters.length);
+  const names = missing.map((member) => member.name).join(", ");
+  const start = `Start ${names}. If its data is lost, start it with "corum member run".`;
+  const hasLeader = found.some(({ status }) => Number(status?.leader ?? 0));
+  if (spare < 0 && hasLeader) {
+    const step = 'Check --cors and their client URLs, or run "corum doctor".';
+    return { text: `The cluster has a leader, but this page cannot reach ${names}.`, step, kind: "warn" };
+  }
+  if (spare < 0) {
+    return { text: "The cluster has no quorum, so writes fail.", step: start, kind: "bad" };
+  }
+  if (!hasLeader) {
+    const step = 'If this lasts, run "corum doctor".';
+    return { text: "The cluster has no leader, so writes fail.", step, kind: "bad" };
+  }
+  const reserve = spare
+    ? `The cluster tolerates ${spare} ${missing.length ? "more " : ""}failure${spare > 1 ? "s" : ""}.`
+    : `One ${missing.length ? "more " : ""}failure stops writes.`;
+  if (missing.length) {
+    const text = `${names} ${missing.length > 1 ? "are" : "is"} unreachable. ${reserve}`;
+    return { text, step: start, kind: spare ? "warn" : "bad" };
+  }
+  const step = spare ? "" : "Three members would tolerate one.";
+  return { text: `All members are running. ${reserve}`, step, kind: "good" };
+}
+
 /** Return the warnings to show before a member is added. */
 export function beforeAdding({ voters, healthy, isLearner }) {
   if (isLearner) {

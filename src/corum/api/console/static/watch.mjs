@@ -1,9 +1,10 @@
 // The Watch page: a live list of events.
 
-import { watch } from "./api.mjs";
+import { isDenied, watch } from "./api.mjs";
 import { parsed, rangeOf, shown } from "./bytes.mjs";
 import { badge, button, card, fieldOf, h, note, valuesOf } from "./dom.mjs";
 import { bytes, many } from "./numbers.mjs";
+import { rangeText } from "./permissions.mjs";
 import { go, hrefOf, whenChanged } from "./route.mjs";
 
 const KEPT = 300;
@@ -13,7 +14,7 @@ export function show(place, query, signal) {
   const onsubmit = (event) => {
     event.preventDefault();
     const { prefix, from, old } = valuesOf(event.target);
-    go("watch", { on: "1", prefix, from, old: old && "1" });
+    go("watch", { prefix, from, old: old && "1" });
   };
   const form = h(
     "form",
@@ -37,10 +38,9 @@ export function show(place, query, signal) {
   );
   const log = h("div");
   place.append(h("h1", null, "Watch"), card(null, form), log);
-  const update = whenChanged(["on", "prefix", "from", "old"], signal, ([on, ...what], ended) => {
-    const nothing = [note("Changes appear here as they happen.", "empty")];
-    log.replaceChildren(...(on ? events(what, ended) : nothing));
-  });
+  const update = whenChanged(["prefix", "from", "old"], signal, (what, ended) =>
+    log.replaceChildren(...events(what, ended)),
+  );
   update(query);
   return update;
 }
@@ -80,7 +80,9 @@ function events([prefix, from, old], signal) {
   });
   const [key, end] = rangeOf(parsed(prefix ?? ""));
   const onState = (text) => {
-    state.textContent = text;
+    state.textContent = isDenied({ message: text })
+      ? `No permission to read ${rangeText(key, end)}. Enter a prefix that you may read.`
+      : text;
     state.className = `badge ${text === "live" ? "good" : "bad"}`;
   };
   const compacted = (revision) =>
