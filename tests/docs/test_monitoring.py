@@ -24,7 +24,7 @@ NAME = re.compile(r"\b(?:etcd|corum|grpc_server|process)_\w+")
 
 def alerts() -> list[dict[str, Any]]:
     groups = yaml.safe_load((FOLDER / "alerts.yml").read_text())["groups"]
-    return [alert for group in groups for alert in group["rules"]]
+    return [alert for group in groups for alert in group["rules"] if "alert" in alert]
 
 
 def expressions() -> Iterator[str]:

@@ -1,10 +1,26 @@
 # Prometheus alerts for clusters of corum and of Go etcd. How to load them: README.md beside this file.
-# Every expression works on the label `job`: give all members of one cluster the same job.
+# A cluster is one value of the labels `job` and `namespace`. The first rules pick its targets.
 groups:
   - name: etcd
     rules:
+      - record: etcd:member:up
+        expr: up{job=~".*etcd.*", job!~".*-backup"} or up{job=~".*corum.*-peers"}
+
+      - record: etcd:backup:up
+        expr: up{job=~"corum-backup.*|.*(corum|etcd).*-backup", job!~".*-peers"}
+
+      - record: etcd:targets:count
+        expr: count by (job, namespace) (etcd:member:up)
+
+      # A pod without an address is no target at all. So ask the members how many they are, and
+      # if none answers, take the most targets of the last day.
+      - record: etcd:members:count
+        expr: >
+          max by (job, namespace) (count by (job, namespace, instance) (etcd_network_known_peers))
+          or max_over_time(min_over_time(etcd:targets:count[2m])[1d:1m])
+
       - alert: EtcdMemberDown
-        expr: up{job=~".*etcd.*"} == 0
+        expr: etcd:member:up == 0
         for: 3m
         labels:
           severity: warning
@@ -12,8 +28,19 @@ groups:
           summary: "{{ $labels.instance }} does not answer."
           action: "Look at its log. Replace it with `corum member replace` if it is lost."
 
+      - alert: EtcdMemberMissing
+        expr: etcd:members:count - (etcd:targets:count or 0 * etcd:members:count) > 0
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus has no target for {{ $value }} members of {{ $labels.job }}."
+          action: "Look for pending or deleted pods, and compare the targets with `etcdctl member list`."
+
       - alert: EtcdQuorumAtRisk
-        expr: sum by (job) (up{job=~".*etcd.*"}) <= floor(count by (job) (up{job=~".*etcd.*"}) / 2) + 1 and count by (job) (up{job=~".*etcd.*"}) > 2
+        expr: >
+          (sum by (job, namespace) (etcd:member:up) or 0 * etcd:members:count)
+          <= floor(etcd:members:count / 2) + 1 < etcd:members:count
         for: 3m
         labels:
           severity: critical
@@ -56,6 +83,25 @@ groups:
         annotations:
           summary: "A write to {{ $labels.path }} on {{ $labels.instance }} has been hanging for {{ $value | humanizeDuration }}."
           action: "Check that disk (dmesg, smartctl). Replace the member if the disk does not return."
+
+      - alert: EtcdDamageRepaired
+        expr: time() - corum_last_repair_timestamp_seconds{kind=~"index|rejoin"} < 86400 and corum_last_repair_timestamp_seconds > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} had damaged or lost data and repaired it ({{ $labels.kind }})."
+          action: "Check that disk (dmesg, smartctl), and run `corum doctor`."
+
+      - alert: EtcdScrubOverdue
+        expr: >
+          time() - (corum_scrub_last_success_timestamp_seconds > 0 or process_start_time_seconds)
+          > 2 * (corum_scrub_interval_seconds > 0) + 3600
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has not finished a scrub for {{ $value | humanizeDuration }}."
+          action: "Check that its disk is not overloaded, or raise --scrub-interval."
 
       - alert: EtcdSlowLogSync
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.1
@@ -103,7 +149,7 @@ groups:
           action: "Compact the history, delete keys, or raise --quota-backend-bytes."
 
       - alert: EtcdAlarm
-        expr: max by (job, alarm_type) (etcd_debugging_server_alarms) == 1
+        expr: max by (job, namespace, alarm_type) (etcd_debugging_server_alarms) == 1
         labels:
           severity: critical
         annotations:
@@ -111,7 +157,7 @@ groups:
           action: "Run `corum doctor`, which prints the commands."
 
       - alert: EtcdFewFileDescriptors
-        expr: process_open_fds{job=~".*etcd.*"} / process_max_fds > 0.8
+        expr: process_open_fds / process_max_fds > 0.8 and etcd:member:up
         for: 10m
         labels:
           severity: warning
@@ -120,13 +166,25 @@ groups:
           action: "Raise LimitNOFILE in its systemd unit, and look for clients that leak connections."
 
       - alert: EtcdBackupBehind
-        expr: min by (job) (corum_backup_age_seconds) > 60 or max by (job) (up{job=~"corum-backup.*"}) == 0
+        expr: >
+          min by (job, namespace) (corum_backup_age_seconds) > 60
+          or (max by (job, namespace) (max_over_time(etcd:backup:up[1d]))
+          unless max by (job, namespace) (etcd:backup:up) == 1)
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: "Backup {{ $labels.job }} is more than a minute behind its cluster, or no agent runs."
           action: "Read the log of `corum backup run`: it names the member or the store that fails."
+
+      - alert: EtcdBackupIncomplete
+        expr: min by (job, namespace) (corum_backup_incomplete) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Backup {{ $labels.job }} lacks changed users or the v2 keys."
+          action: "`corum backup list` names what is missing."
 
       - alert: EtcdBackupGap
         expr: corum_backup_gaps_total > 0 unless corum_backup_gaps_total == corum_backup_gaps_total offset 1h
