@@ -42,6 +42,12 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 
+# For the members and the backup agent: a cloud role, or a private CA for the store.
+serviceAccountName: ""  # an existing ServiceAccount
+podAnnotations: {}
+extraVolumes: []
+extraVolumeMounts: []
+
 serviceMonitor:
   enabled: false
   interval: 30s
@@ -59,3 +65,10 @@ backup:
     requests:
       cpu: 50m
       memory: 192Mi
+
+# If all members have lost their data, they restore it from the store above: see
+# docs/operating/helm.md. Members with data start as usual.
+restore:
+  enabled: false
+  time: ""  # default: the newest point, otherwise such as 2026-03-01T12:00:00Z
+  discardCluster: ""  # the id of a cluster whose intact data the restore may replace

@@ -29,10 +29,16 @@ app.kubernetes.io/component: member
 app.kubernetes.io/component: backup
 {{- end -}}
 
+{{/* Not empty if an earlier chart installed the members. A server-side apply cannot change their
+update strategy, so the upgrade only holds the rolling update, and the Job changes the strategy. */}}
+{{- define "corum.hasRollingUpdate" -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "corum.name" .) }}
+{{- if dig "spec" "updateStrategy" "rollingUpdate" "" $installed }}yes{{ end }}
+{{- end -}}
+
 {{/* Settings of every pod. Service links could define ETCD_* variables. */}}
 {{- define "corum.pod" -}}
 enableServiceLinks: false
-automountServiceAccountToken: false
 securityContext:
   runAsNonRoot: true
   runAsUser: 100
@@ -50,6 +56,14 @@ imagePullSecrets:
   {{- range . }}
   - name: {{ quote . }}
   {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* Cloud roles bring a token of their own, so these pods need none for Kubernetes. */}}
+{{- define "corum.account" -}}
+automountServiceAccountToken: false
+{{- with .Values.serviceAccountName }}
+serviceAccountName: {{ quote . }}
 {{- end }}
 {{- end -}}
 
@@ -83,12 +97,47 @@ securityContext:
 {{- if .Values.tls.clientSecret }}
 - {name: client-tls, mountPath: /etc/corum/client, readOnly: true}
 {{- end }}
+{{- range .Values.extraVolumeMounts }}
+- {{ toJson . }}
+{{- end }}
 {{- end -}}
 
 {{- define "corum.volumes" -}}
 - {name: tmp, emptyDir: {}}
 {{- with .Values.tls.clientSecret }}
 - name: client-tls
+  secret: {secretName: {{ quote . }}, defaultMode: 0440}
+{{- end }}
+{{- range .Values.extraVolumes }}
+- {{ toJson . }}
+{{- end }}
+{{- end -}}
+
+{{/* The backup store, for the agent and for members that restore. */}}
+{{- define "corum.store" -}}
+{{- $backup := .Values.backup }}
+{{- if eq (empty $backup.store) (empty $backup.claim) }}
+{{- fail "set either backup.store or backup.claim" }}
+{{- end }}
+{{- $backup.store | default "/var/backups/corum/store" }}
+{{- end -}}
+
+{{- define "corum.storeMounts" -}}
+{{- if .Values.backup.claim }}
+- {name: store, mountPath: /var/backups/corum}
+{{- end }}
+{{- if .Values.backup.keySecret }}
+- {name: key, mountPath: /etc/corum/backup, readOnly: true}
+{{- end }}
+{{- end -}}
+
+{{- define "corum.storeVolumes" -}}
+{{- with .Values.backup.claim }}
+- name: store
+  persistentVolumeClaim: {claimName: {{ quote . }}}
+{{- end }}
+{{- with .Values.backup.keySecret }}
+- name: key
   secret: {secretName: {{ quote . }}, defaultMode: 0440}
 {{- end }}
 {{- end -}}

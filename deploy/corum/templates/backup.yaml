@@ -1,8 +1,5 @@
 {{- $backup := .Values.backup }}
 {{- if $backup.enabled }}
-{{- if eq (empty $backup.store) (empty $backup.claim) }}
-{{- fail "set either backup.store or backup.claim" }}
-{{- end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -16,14 +13,18 @@ spec:
   template:
     metadata:
       labels: {{- include "corum.backupLabels" . | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       {{- include "corum.pod" . | nindent 6 }}
+      {{- include "corum.account" . | nindent 6 }}
       containers:
         - name: backup
           {{- include "corum.container" . | nindent 10 }}
           command: [corum, backup, run]
           args:
-            - {{ $backup.store | default "/var/backups/corum/store" | quote }}
+            - {{ include "corum.store" . | quote }}
             - --metrics-addr=0.0.0.0:2390
             {{- if $backup.keySecret }}
             - --key-file=/etc/corum/backup/key
@@ -46,22 +47,10 @@ spec:
           resources: {{ toJson $backup.resources }}
           volumeMounts:
             {{- include "corum.mounts" . | nindent 12 }}
-            {{- if $backup.claim }}
-            - {name: store, mountPath: /var/backups/corum}
-            {{- end }}
-            {{- if $backup.keySecret }}
-            - {name: key, mountPath: /etc/corum/backup, readOnly: true}
-            {{- end }}
+            {{- include "corum.storeMounts" . | indent 12 }}
       volumes:
         {{- include "corum.volumes" . | nindent 8 }}
-        {{- with $backup.claim }}
-        - name: store
-          persistentVolumeClaim: {claimName: {{ quote . }}}
-        {{- end }}
-        {{- with $backup.keySecret }}
-        - name: key
-          secret: {secretName: {{ quote . }}, defaultMode: 0440}
-        {{- end }}
+        {{- include "corum.storeVolumes" . | indent 8 }}
 ---
 apiVersion: v1
 kind: Service

@@ -14,6 +14,7 @@ spec:
       labels: {{- include "corum.labels" . | nindent 8 }}
     spec:
       {{- include "corum.pod" . | nindent 6 }}
+      {{- include "corum.account" . | nindent 6 }}
       restartPolicy: OnFailure
       containers:
         - name: enable-auth

@@ -2,6 +2,7 @@
 {{- $domain := include "corum.domain" . }}
 {{- $client := include "corum.clientScheme" . }}
 {{- $peer := include "corum.peerScheme" . }}
+{{- $restore := .Values.restore | default dict }}
 {{- $members := list }}
 {{- range until (int .Values.replicas) }}
 {{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name . $peer $name . $domain) }}
@@ -26,13 +27,23 @@ spec:
   replicas: {{ .Values.replicas }}
   podManagementPolicy: Parallel  # no member is ready until the others run
   minReadySeconds: 5
+  # A rolling update would stop a member while another is missing. See restart-members.yaml.
+  {{- if include "corum.hasRollingUpdate" . }}
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: {{ .Values.replicas }}}}
+  {{- else }}
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  {{- end }}
   selector:
     matchLabels: {{- include "corum.memberLabels" . | nindent 6 }}
   template:
     metadata:
       labels: {{- include "corum.memberLabels" . | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       {{- include "corum.pod" . | nindent 6 }}
+      {{- include "corum.account" . | nindent 6 }}
       {{- if eq .Values.spread "required" }}
       affinity:
         podAntiAffinity:
@@ -80,7 +91,22 @@ spec:
             {{- end }}
           envFrom:
             - configMapRef: {name: {{ $name }}}
+            {{- if and $restore.enabled .Values.backup.envSecret }}
+            - secretRef: {name: {{ quote .Values.backup.envSecret }}}
+            {{- end }}
           env:
+            {{- if $restore.enabled }}
+            - {name: CORUM_RESTORE_FROM, value: {{ include "corum.store" . | quote }}}
+            {{- with $restore.time }}
+            - {name: CORUM_RESTORE_TIME, value: {{ quote . }}}
+            {{- end }}
+            {{- with $restore.discardCluster }}
+            - {name: CORUM_DISCARD_CLUSTER, value: {{ quote . }}}
+            {{- end }}
+            {{- if .Values.backup.keySecret }}
+            - {name: CORUM_BACKUP_KEY_FILE, value: /etc/corum/backup/key}
+            {{- end }}
+            {{- end }}
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
@@ -109,11 +135,17 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/etcd}
             {{- include "corum.mounts" . | nindent 12 }}
+            {{- if $restore.enabled }}
+            {{- include "corum.storeMounts" . | indent 12 }}
+            {{- end }}
             {{- if .Values.tls.peerSecret }}
             - {name: peer-tls, mountPath: /etc/corum/peer, readOnly: true}
             {{- end }}
       volumes:
         {{- include "corum.volumes" . | nindent 8 }}
+        {{- if $restore.enabled }}
+        {{- include "corum.storeVolumes" . | indent 8 }}
+        {{- end }}
         {{- with .Values.tls.peerSecret }}
         - name: peer-tls
           secret: {secretName: {{ quote . }}, defaultMode: 0440}
