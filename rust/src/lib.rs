@@ -70,5 +70,6 @@ fn _transport(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(log::crc::crc32c_chain, module)?)?;
     module.add_function(wrap_pyfunction!(log::crc::log_records, module)?)?;
     module.add_function(wrap_pyfunction!(tls::config::check_key_pair, module)?)?;
+    module.add_function(wrap_pyfunction!(python::faults::exec_on_signal, module)?)?;
     python::forks::watch(module)
 }

@@ -643,3 +643,10 @@ def log_records(image: bytes, at: int, crc: int, /) -> tuple[bytes, bytes, int, 
     `crc` is the running checksum at `at` (0: unknown). Returns the offsets of entries and of other
     records (arrays of u64), the offset where the scan stopped, and the checksum there.
     """
+
+def exec_on_signal(signal: int, argv: Sequence[bytes], environment: Sequence[bytes], /) -> None:
+    """Replace the process with the program `argv` when any thread gets `signal`.
+
+    `environment` holds NAME=VALUE strings. If the program cannot be run, the signal has its default
+    effect. Raises OSError for a signal that cannot be handled.
+    """

@@ -1,6 +1,7 @@
-//! Helpers at the Python boundary: exceptions, batches of tuples, forks and protobuf records.
+//! Helpers at the Python boundary: exceptions, batches of tuples, faults, forks and records.
 
 pub mod batches;
 pub mod errors;
+pub mod faults;
 pub mod forks;
 pub mod records;
