@@ -55,6 +55,34 @@ def test_a_gap_inside_a_batch_is_a_torn_write() -> None:
     assert len(found.records) == 2
 
 
+def writes(count: int) -> tuple[bytes, list[int]]:
+    """A segment of writes with three entries and a hard state each, and where they begin."""
+    data, crc, starts = records.encode_crc(0), 0, []
+    for first in range(1, 3 * count, 3):
+        starts.append(len(data))
+        new = entries(first, first + 2, data=b"x" * 700)
+        frames, crc = records.encode_batch(HardState(1, 1, first - 1), new, crc)
+        data += frames
+    return data.ljust(32_768, b"\0"), starts
+
+
+@pytest.mark.parametrize("size", [512, 4096])
+def test_a_hole_before_a_synced_write_is_corruption(size: int) -> None:
+    data, starts = writes(8)
+    for at in range(0, starts[-2] - size, 512):
+        found = fault_of(changed(data, at, bytes(size)))
+        assert found is not None
+        assert not found.torn, at
+
+
+def test_no_hole_in_the_last_write_is_corruption() -> None:
+    data, starts = writes(8)
+    for at in range(starts[-1] // 512 * 512, starts[-1] + 3_000, 512):
+        begin = max(at, starts[-1])
+        found = fault_of(changed(data, begin, bytes(at + 512 - begin)))
+        assert found is None or found.torn, at
+
+
 def test_only_the_last_segment_can_be_torn() -> None:
     """In an earlier segment, the same bytes count as corruption."""
     data = image()

@@ -2,5 +2,5 @@
 
 `values` makes record classes and `system` holds the calls that depend on the operating system.
 `versions`, `addresses`, `srv` and `browsers` know etcd's versions, URLs, SRV records and origins.
-`gotext`, `plain_text` and `textfiles` read and print text.
+`gotext`, `plain_text` and `textfiles` read and print text. `files` writes files durably.
 """

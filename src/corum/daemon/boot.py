@@ -7,12 +7,14 @@ log, members from the backend.
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Mapping, Sequence
 
 from corum.backend import schema
 from corum.backend.backend import Backend
+from corum.common.files import PART
 from corum.common.values import ClusterId, MemberId, value
-from corum.daemon import received_databases
+from corum.daemon import notes, received_databases
 from corum.datadir.force_new_cluster import make_sole_member
 from corum.membership import bootstrap
 from corum.membership.members import Member, Members
@@ -26,15 +28,18 @@ from corum.raft import (
 from corum.wal import (
     SEGMENT_BYTES,
     DataDir,
+    Replay,
     SnapshotFiles,
     Wal,
     WalBehindBackend,
+    WalFilesMissing,
     WalSnapshot,
     WalTorn,
     newest_snapshot,
     repair,
 )
 from corum.wal.codec import decode_metadata, encode_metadata
+from corum.wal.replay import replay, segments_from
 
 
 @value
@@ -98,34 +103,65 @@ def restart(
     `force_new_cluster` removes all other members. `sync` is False for `--unsafe-no-fsync`.
     Raises WalError (damaged, missing, locked or short files), BackendError, LogLost.
     """
+    if not force_new_cluster and (lost := notes.LOST.read(data)):
+        raise LogLost(f"{lost} (noted in {notes.LOST.path(data)})")
     files = SnapshotFiles(data.snap)
+    snapshot = newest_snapshot(data.wal, files)
+    start = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
+
+    def check(found: Replay) -> None:
+        local, _ = decode_metadata(found.metadata)
+        voters = {member.id for member in _members(backend) if not member.is_learner}
+        applied = received_databases.consistent_index(backend)
+        is_alone = force_new_cluster or voters <= {local}
+        _check_log(data, start.index + len(found.entries), applied, is_alone=is_alone, sync=sync)
+
     try:
-        wal, snapshot = _open_newest(data, files, segment_bytes)
+        wal = Wal.open(data.wal, start, segment_bytes=segment_bytes, check=check)
     except WalTorn:
+        check(replay(segments_from(data.wal, start.index), start, forgive_torn=True))
         repair(data.wal)
-        # The repair may have removed the snapshot's record, if it was never synced.
-        wal, snapshot = _open_newest(data, files, segment_bytes)
+        wal = Wal.open(data.wal, start, segment_bytes=segment_bytes)
     try:
-        # Do this only after the repair. If that removed the snapshot's record, installing the
-        # snapshot would put the backend ahead of the log.
         if snapshot is not None and snapshot.index > received_databases.consistent_index(backend):
             received_databases.take_over(files.database_path(snapshot.index), backend, snapshot)
         # an older release wrote another index layout, or a crash interrupted the rebuild
         if needs_index(backend):
             rebuild_index(backend)
-        applied = received_databases.consistent_index(backend)
-        stored = [Member.from_json(row) for _, row in backend.range(schema.MEMBERS)]
-        assert wal.replay is not None
-        local, _ = decode_metadata(wal.replay.metadata or b"")
-        is_alone = force_new_cluster or all(one.id == local or one.is_learner for one in stored)
-        last = (snapshot.index if snapshot else 0) + len(wal.replay.entries)
-        _check_log(data, last, applied, is_alone=is_alone, sync=sync)
         if force_new_cluster:
-            make_sole_member(wal, snapshot, applied, stored)
+            applied = received_databases.consistent_index(backend)
+            make_sole_member(wal, snapshot, applied, _members(backend))
+            notes.LOST.remove(data)
         return resumed(wal, snapshot, backend)
     except BaseException:
         wal.close()
         raise
+
+
+def _members(backend: Backend) -> list[Member]:
+    return [Member.from_json(row) for _, row in backend.range(schema.MEMBERS)]
+
+
+def require_unused(data: DataDir, backend: Backend) -> None:
+    """Refuse to begin a log beside a database. Raises WalFilesMissing.
+
+    The member would take the new log's entries for applied, and skip them.
+    """
+    is_used = received_databases.consistent_index(backend) or backend.bucket(schema.KEY).last()
+    if is_used or any(data.snap.glob("*.snap")):
+        raise WalFilesMissing(
+            f"{data.wal} holds no log, but {data.snap} holds a database: check --wal-dir"
+        )
+
+
+def remove_leftovers(data: DataDir) -> None:
+    """Delete the temporary files that a crash has left in a locked directory."""
+    patterns = ("tmp*", "db.tmp*", f"*{PART}")
+    for path in {path for pattern in patterns for path in data.snap.glob(pattern)}:
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
 
 
 def _check_log(data: DataDir, last: int, applied: int, *, is_alone: bool, sync: bool) -> None:
@@ -151,30 +187,21 @@ def has_lost_entries(data: DataDir, last: int, applied: int) -> bool:
     return applied > last and applied > received_databases.taken_over_index(data)
 
 
-def _open_newest(
-    data: DataDir, files: SnapshotFiles, segment_bytes: int
-) -> tuple[Wal, Snapshot | None]:
-    """Open the log at its newest recorded snapshot, and return both. Raises WalError."""
-    snapshot = newest_snapshot(data.wal, files)
-    start = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
-    return Wal.open(data.wal, start, segment_bytes=segment_bytes), snapshot
-
-
 def resumed(wal: Wal, snapshot: Snapshot | None, backend: Backend) -> Booted:
     """Build the boot state from a log opened at `snapshot`. Consumes `wal.replay`."""
-    replay = wal.replay
-    assert replay is not None
+    found = wal.replay
+    assert found is not None
     wal.replay = None
-    local, cluster = decode_metadata(replay.metadata or b"")
+    local, cluster = decode_metadata(found.metadata or b"")
     storage = MemoryStorage()
     if snapshot is not None:
         storage.apply_snapshot(snapshot)
-    state = replay.hard_state
+    state = found.hard_state
     if snapshot is not None and state.commit < snapshot.index:
         # The member crashed between writing the record of a leader's snapshot and the hard state
         # after it.
         state = HardState(max(state.term, snapshot.term), state.vote, snapshot.index)
-    last = replay.entries[-1].index if replay.entries else state.commit
+    last = found.entries[-1].index if found.entries else state.commit
     done = min(received_databases.consistent_index(backend), last)
     if state.commit < done:
         # Entries in the backend are committed even if the log does not say so, because the commit
@@ -182,7 +209,7 @@ def resumed(wal: Wal, snapshot: Snapshot | None, backend: Backend) -> Booted:
         # the backend, and snapshots sent from it, ahead of the applied index.
         state = HardState(state.term, state.vote, done)
     storage.set_hard_state(state)
-    storage.append(replay.entries)
+    storage.append(found.entries)
     members = Members(ClusterId(cluster), MemberId(local))
     members.restore(
         backend.range(schema.MEMBERS),

@@ -20,7 +20,7 @@ from typing import Any, Final
 from corum.common import versions
 from corum.common.system import lock_memory, usable_cpus
 from corum.config import Config
-from corum.daemon import data_loss, descriptors, failures, other_cluster, tls
+from corum.daemon import descriptors, failures, other_cluster, tls
 from corum.daemon.from_flags import settings_of
 from corum.daemon.initial_members import of_flags
 from corum.daemon.settings import Settings
@@ -135,7 +135,6 @@ class Daemon:
         try:
             self.runtime.run()
         except failures.DATA_LOST as error:
-            data_loss.record(_data_dir(settings), error)
             _log.fatal("this member has lost its data", **failures.fields(error))
             return 1
         # caused by a bug, or by impossible data from a disk or peer: stopping is safer than
@@ -277,7 +276,6 @@ class Daemon:
         logs.get(name).log(level, message, fields)
 
     def _ready(self) -> None:
-        data_loss.forget(_data_dir(self.runtime.settings))
         for address in self.runtime.addresses:
             _log.info("ready to serve client requests")
             secure = any(tls.is_secure(url) for url in self.config.listen_client_urls)

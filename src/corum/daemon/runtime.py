@@ -25,7 +25,7 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
 from corum.common import versions
 from corum.common.values import NS_PER_MS
-from corum.daemon import boot, descriptors
+from corum.daemon import boot, descriptors, failures, notes
 from corum.daemon.host_names import belongs
 from corum.daemon.initial_members import first_list
 from corum.daemon.jobs import Jobs
@@ -231,6 +231,7 @@ class Runtime(LifeCycle[_transport.Transport]):
         data.create()
         data.lock()
         self._cleanup.append(data.unlock)
+        boot.remove_leftovers(data)
         self._received = Received(data)
         if first is None:
             self._received.take_over_etcd(self._logger)
@@ -244,10 +245,9 @@ class Runtime(LifeCycle[_transport.Transport]):
             self._received.forget()
             if settings.defragment_bytes:
                 self._defragment(settings.defragment_bytes)
-        elif self._others:
-            booted = boot.join(data, first)
         else:
-            booted = boot.create(data, first)
+            boot.require_unused(data, self.backend)
+            booted = (boot.join if self._others else boot.create)(data, first)
         assert booted.wal is not None
         disk = self.metrics.disk
         self.log = LogFiles(
@@ -376,6 +376,8 @@ class Runtime(LifeCycle[_transport.Transport]):
             pass
         except BaseException as error:
             self.failure = self.failure or error
+            if self._data is not None and isinstance(error, failures.DATA_LOST):
+                notes.LOST.write(self._data, error)
             raise
         finally:
             self.close()

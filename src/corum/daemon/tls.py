@@ -8,7 +8,6 @@ as etcd does, and keeps them for the next start.
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Sequence
 from pathlib import Path
@@ -16,12 +15,12 @@ from typing import Any, Final, Literal
 from urllib.parse import urlsplit
 
 from corum._transport import ClientTls, ServerTls, check_key_pair
+from corum.common.files import make_directories, write_file
 from corum.common.values import value
 from corum.config import Config
 from corum.telemetry.logger import Logger
 
 SECURE_SCHEMES: Final = ("https", "unixs")
-KEY_MODE: Final = 0o600
 _SAFE_SUITES: Final = re.compile(r"TLS_(ECDHE_(ECDSA|RSA)_WITH_)?(AES_\w+_GCM|CHACHA20_POLY1305).*")
 """The supported suites: all have forward secrecy, and none uses an old mode."""
 
@@ -285,7 +284,8 @@ def self_signed(folder: Path, hosts: Sequence[str], years: int, logger: Logger) 
     The key uses P-256, because several TLS libraries refuse etcd's P-521.
     """
     cert_path, key_path = folder / "cert.pem", folder / "key.pem"
-    if cert_path.exists() and key_path.exists():
+    # A power failure may have left the files of an earlier release empty.
+    if all(path.exists() and path.stat().st_size for path in (cert_path, key_path)):
         return str(cert_path), str(key_path)
     if years <= 0:
         raise TlsError("selfSignedCertValidity is invalid,it should be greater than 0")
@@ -296,12 +296,11 @@ def self_signed(folder: Path, hosts: Sequence[str], years: int, logger: Logger) 
         **{"certificate-validity-bound-not-after": until},
     )
     try:
-        folder.parent.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        cert_path.write_bytes(cert)
+        make_directories(folder)
+        key_path.unlink(missing_ok=True)  # it must not outlive its certificate
+        write_file(cert_path, [cert], 0o644)
         logger("info", "created cert file", path=str(cert_path))
-        with open(os.open(key_path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, KEY_MODE), "wb") as file:
-            file.write(key)
+        write_file(key_path, [key])
         logger("info", "created key file", path=str(key_path))
     except OSError as error:
         raise TlsError(f"cannot write certificates below {folder}: {error.strerror}") from None

@@ -150,20 +150,7 @@ def decode(image: bytes, crc: int, *, is_last: bool) -> Segment:
     corruption.
     """
     found = Segment(image, crc)
-    while True:
-        entries, notes, found.end, found.crc = log_records(image, found.end, found.crc)
-        found.entries.frombytes(entries)
-        found.notes.frombytes(notes)
-        frame, end, fault = _read_frame(image, found.end)
-        if frame is None:
-            break
-        offset, kind, claimed, data = frame
-        if claimed != ((found.crc or claimed) if kind == CRC else crc32c(data, found.crc)):
-            torn = kind != CRC and _has_zero_sector(image, offset)
-            fault = Fault(offset, "wal: crc mismatch", torn)
-            break
-        (found.entries if kind == ENTRY else found.notes).append(offset)
-        found.end, found.crc = end, claimed
+    fault = _read_on(found)
     if fault is None and _is_flipped(image, found.end, found.crc):
         # If the length field ends a sector, a power failure may have lost that sector and kept the
         # rest of the write.
@@ -171,8 +158,49 @@ def decode(image: bytes, crc: int, *, is_last: bool) -> Segment:
         fault = Fault(found.end, "wal: length field of a record is gone", torn)
     elif fault is not None and fault.torn:
         fault.torn = is_last and not _is_flipped(image, fault.offset, found.crc)
+    if (fault is None or fault.torn) and _has_synced_write(image, found.end):
+        fault = Fault(found.end, "wal: a record is missing, and synced records follow it")
     found.fault = fault
     return found
+
+
+def _read_on(found: Segment) -> Fault | None:
+    """Add the records from `found.end` on, until the log ends or one of them is wrong."""
+    image = found.image
+    while True:
+        entries, notes, found.end, found.crc = log_records(image, found.end, found.crc)
+        found.entries.frombytes(entries)
+        found.notes.frombytes(notes)
+        frame, end, fault = _read_frame(image, found.end)
+        if frame is None:
+            return fault
+        offset, kind, claimed, data = frame
+        if claimed != ((found.crc or claimed) if kind == CRC else crc32c(data, found.crc)):
+            torn = kind != CRC and _has_zero_sector(image, offset)
+            return Fault(offset, "wal: crc mismatch", torn)
+        (found.entries if kind == ENTRY else found.notes).append(offset)
+        found.end, found.crc = end, claimed
+
+
+def _has_synced_write(image: bytes, after: int) -> bool:
+    """Whether a write that ends behind the offset `after` was synced, and with it all earlier ones.
+
+    A write with entries is synced before the next one begins, and a hard state or snapshot record
+    ends its write. So an entry, such a record and any further record prove a sync.
+    """
+    at = image.find(_HEAD[ENTRY][:1], after)  # one byte is found fastest, and usually none follows
+    while at >= 0 and (at := image.find(_HEAD[ENTRY], max(at, FRAME_ALIGN))) >= 0:
+        frame, end, _ = _read_frame(image, at - FRAME_ALIGN)
+        if frame is None:
+            at += 1
+            continue
+        rest = Segment(image, frame[2])
+        rest.end = end
+        _read_on(rest)
+        if rest.notes and max(rest.entries[-1:] + rest.notes[-1:]) > rest.notes[0]:
+            return True
+        at = rest.end
+    return False
 
 
 def _read_frame(image: bytes, at: int) -> tuple[Frame | None, int, Fault | None]:
@@ -226,7 +254,7 @@ def _has_zero_sector(image: bytes, offset: int) -> bool:
     """Whether the record at `offset` is all zero within some sector, which indicates a torn write.
 
     A value full of zeros looks the same, so damage elsewhere in such a record is mistaken for a
-    torn write, as in etcd. The log does not record which writes were synced.
+    torn write, as in etcd, unless later records prove that it was synced.
     """
     length: int = _U64.unpack_from(image, offset)[0] & _LENGTH_MASK
     at, stop = offset + FRAME_ALIGN, offset + FRAME_ALIGN + length

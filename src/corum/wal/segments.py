@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from corum.common import system
+from corum.common.files import sync_directory
 from corum.common.system import reserve
 from corum.raft.messages import Entry, HardState
 from corum.wal import records
@@ -35,7 +36,6 @@ from corum.wal.errors import naming
 from corum.wal.locks import lock_file
 from corum.wal.preallocation import FIRST_BYTES, ZeroAhead
 from corum.wal.replay import Replay, SegmentName, replay, segment_path, segments_from
-from corum.wal.snapshot_files import sync_directory
 
 SEGMENT_BYTES: Final = 64_000_000
 """The size that is reserved for a segment, and at which the next one begins (as in etcd)."""
@@ -136,9 +136,16 @@ class Wal:
 
     @classmethod
     def open(
-        cls, directory: Path, start: WalSnapshot, *, segment_bytes: int = SEGMENT_BYTES
+        cls,
+        directory: Path,
+        start: WalSnapshot,
+        *,
+        segment_bytes: int = SEGMENT_BYTES,
+        check: Callable[[Replay], None] = lambda _: None,
     ) -> Wal:
         """Lock, read and check the segments from `start.index` on, and open the log for appending.
+
+        `check` may refuse the contents by raising, before anything is truncated.
 
         Raises WalCorrupt, WalFilesMissing, SnapshotNotFound, WalLocked. After WalTorn, call
         `repair(directory)` and open again.
@@ -151,6 +158,7 @@ class Wal:
                 held.append((segment, fd))
                 lock_file(fd, segment.path)
             found = replay(segments, start)
+            check(found)
             with naming(segments[-1].path):
                 _reopen_tail(held[-1][1], found.end, segment_bytes)
                 # An earlier start may have crashed after renaming the segment but before syncing

@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from corum._transport import crc32c
-from corum.common import system
+from corum.common.files import sync_directory as sync_directory  # noqa: PLC0414
+from corum.common.files import write_file
 from corum.pb.varints import varint
 from corum.raft.messages import Snapshot
 from corum.wal.codec import (
@@ -26,7 +27,7 @@ from corum.wal.codec import (
     encode_snapshot,
     numbers_and_bytes,
 )
-from corum.wal.errors import WalError, naming
+from corum.wal.errors import WalError
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")
 _DATABASE: Final = re.compile(r"([0-9a-f]{16})\.snap\.db")
@@ -84,21 +85,9 @@ class SnapshotFiles:
         content = encode_file(snapshot)
         encoded_ns = time.monotonic_ns()
         path = self.path(snapshot.term, snapshot.index)
-        building = path.with_name(f"tmp.{path.name}")
-        fd = os.open(building, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        try:
-            with open(fd, "wb") as file:
-                file.write(content)
-                file.flush()
-                system.sync(fd)
-            os.rename(building, path)
-        except OSError:
-            building.unlink(missing_ok=True)
-            raise
+        write_file(path, [content])
         synced_ns = time.monotonic_ns()
-        sync_directory(self.directory)
-        whole_ns = time.monotonic_ns() - began_ns
-        self._observe(encoded_ns - began_ns, synced_ns - encoded_ns, whole_ns)
+        self._observe(encoded_ns - began_ns, synced_ns - encoded_ns, synced_ns - began_ns)
         return path
 
     def load(self, path: Path) -> Snapshot:
@@ -123,8 +112,8 @@ class SnapshotFiles:
                 if rename:
                     path.rename(path.with_name(path.name + ".broken"))
                 continue
-            assert (term, index) == (snapshot.term, snapshot.index), f"{path} is misnamed"
-            return snapshot
+            if (term, index) == (snapshot.term, snapshot.index):  # else another file's content
+                return snapshot
         return None
 
     def release_databases(self, index: int) -> list[Path]:
@@ -142,13 +131,3 @@ class SnapshotFiles:
         names = sorted(os.listdir(self.directory), reverse=True)
         matches = [match for match in map(_NAME.fullmatch, names) if match is not None]
         return [(self.directory / m[0], int(m[1], 16), int(m[2], 16)) for m in matches]
-
-
-def sync_directory(directory: Path) -> None:
-    """Sync a directory, so that file creations, renames and removals in it are durable."""
-    fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        with naming(directory):
-            system.sync(fd)
-    finally:
-        os.close(fd)

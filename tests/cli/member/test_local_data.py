@@ -9,7 +9,7 @@ import pytest
 
 import corum
 from corum.cli.member.local_data import examine, set_aside, was_set_aside
-from corum.daemon import boot, data_loss
+from corum.daemon import boot, notes
 from corum.membership.bootstrap import AlreadyBootstrapped
 from corum.raft import LogLost
 from corum.wal import DataDir
@@ -52,7 +52,7 @@ CASES: dict[str, tuple[Callable[[DataDir], object], str]] = {
     "log overwritten": (lambda d: overwrite(segment(d), 5_000, 8), "damaged"),
     "log emptied": (lambda d: os.truncate(segment(d), 0), "damaged"),
     "log cut short": (lambda d: os.truncate(segment(d), 5_000), "doubtful"),
-    "loss noted by etcd": (lambda d: data_loss.record(d, LogLost("too short")), "doubtful"),
+    "loss noted by etcd": (lambda d: notes.LOST.write(d, LogLost("too short")), "doubtful"),
     "log missing": (lambda d: shutil.rmtree(d.wal), "damaged"),
     "database missing": (lambda d: d.backend.unlink(), "damaged"),
     "database emptied": (lambda d: os.truncate(d.backend, 0), "damaged"),
@@ -82,7 +82,7 @@ def test_a_log_that_etcd_created_under_a_used_id_is_damaged(tmp_path: Path) -> N
     assert wal is not None
     wal.close()
     assert (examine(data).state, examine(data).is_blank) == ("good", True)
-    data_loss.record(data, AlreadyBootstrapped(first.local))
+    notes.LOST.write(data, AlreadyBootstrapped(first.local))
     assert examine(data).state == "damaged"
 
 

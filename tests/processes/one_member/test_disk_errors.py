@@ -52,7 +52,7 @@ def next_snapshots(server: servers.Server) -> list[Path]:
         status = client.call("Maintenance/Status", rpc.StatusRequest())
     folder = server.data_dir / "member" / "snap"
     ends = range(status.raftIndex, status.raftIndex + 50)
-    return [folder / f"tmp.{status.raftTerm:016x}-{index:016x}.snap" for index in ends]
+    return [folder / f"{status.raftTerm:016x}-{index:016x}.snap.part" for index in ends]
 
 
 @dataclass(frozen=True)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import sys
+from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING
 
@@ -11,7 +11,7 @@ from corum.cli.command import EXIT_INTERRUPTED, ExitError, bad_arguments
 from corum.cli.etcdctl.context import Context, log
 from corum.cli.etcdctl.streams import messages
 from corum.client import methods
-from corum.common import system
+from corum.common import files
 from corum.common.gotext import human_bytes
 from corum.pb import rpc
 
@@ -40,31 +40,21 @@ def save(invocation: Invocation) -> None:
 
 def _download(context: Context, path: str, endpoint: str) -> str:
     """Save the snapshot. Returns the server's version, or "" if it sends none."""
-    part, begin, version = path + ".part", monotonic(), ""
+    part, begin, version, size = path + files.PART, monotonic(), "", None
     try:
-        file = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    except OSError as error:
-        reason = (error.strerror or "").lower()
-        text = f"could not open {part} (open {part}: {reason})"
-        raise ExitError(EXIT_INTERRUPTED, text) from None
-    log("info", "created temporary db file", path=part)
-    size = 0
-    try:
-        with open(file, "wb") as out:
+        with files.replacing(Path(path)) as out:
+            log("info", "created temporary db file", path=part)
             log("info", "fetching snapshot", endpoint=endpoint)
+            size = 0
             for message in messages(context, methods.SNAPSHOT, rpc.SnapshotRequest()):
                 version = message.version or version
                 size += out.write(message.blob)
-            out.flush()
-            system.sync(out.fileno())
-        _check(size)
-        os.rename(part, path)
+            _check(size)
     except OSError as error:
-        _remove(part)
-        raise ExitError(EXIT_INTERRUPTED, f"could not write {path} ({error.strerror})") from None
-    except BaseException:
-        _remove(part)
-        raise
+        text = f"could not write {path} ({error.strerror})"
+        if size is None:
+            text = f"could not open {part} (open {part}: {(error.strerror or '').lower()})"
+        raise ExitError(EXIT_INTERRUPTED, text) from None
     took = f"{monotonic() - begin:.3f}s"
     log("info", "fetched snapshot", endpoint=endpoint, size=human_bytes(size), took=took)
     log("info", "saved", path=path)
@@ -76,13 +66,6 @@ def _check(size: int) -> None:
     if size % 512 != 32:
         text = f"sha256 checksum not found [bytes: {size}]"
         raise ExitError(EXIT_INTERRUPTED, text)
-
-
-def _remove(path: str) -> None:
-    try:
-        os.unlink(path)
-    except FileNotFoundError:
-        pass
 
 
 def status(invocation: Invocation) -> int:

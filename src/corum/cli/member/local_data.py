@@ -15,7 +15,7 @@ from corum.backend import BackendCorrupt, schema
 from corum.backend.bbolt_format import BboltError
 from corum.backend.lmdb_read import check_rows
 from corum.common.values import value
-from corum.daemon import data_loss
+from corum.daemon import notes
 from corum.daemon.boot import has_lost_entries
 from corum.daemon.received_databases import whole_of
 from corum.datadir.stopped import consistent_index, open_backend, read_log
@@ -97,7 +97,7 @@ def _read(data: DataDir) -> Examined:
         return Examined("damaged", f"{data.backend} is missing or older than the log's snapshot")
     entries = log.replay.entries
     is_blank = not first and (not entries or entries[-1].term <= FIRST_TERM)
-    if lost := data_loss.recorded(data):
+    if lost := notes.LOST.read(data):
         return Examined("damaged" if is_blank else "doubtful", lost, member)
     last = entries[-1].index if entries else first
     # A database of Go etcd that is not imported yet is exempt too.

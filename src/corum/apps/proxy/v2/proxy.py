@@ -21,6 +21,7 @@ from corum.api.http.origins import OriginPolicy
 from corum.api.http.rules import canonical
 from corum.client.retry import never_sent
 from corum.common import browsers
+from corum.common.files import make_directories, write_file
 from corum.common.values import NS_PER_MS, TransportEvent
 from corum.config import Config
 from corum.config.urls import parse_cluster
@@ -109,10 +110,9 @@ class ProxyRuntime:
             return []
 
     def _keep(self) -> None:
-        self._kept.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        building = self._kept.with_name("cluster.tmp")
-        building.write_text(json.dumps({"PeerURLs": self._peer_urls}, separators=(",", ":")))
-        building.replace(self._kept)
+        make_directories(self._kept.parent)
+        text = json.dumps({"PeerURLs": self._peer_urls}, separators=(",", ":"))
+        write_file(self._kept, [text.encode()])
 
     def _channel(self, url: str) -> _transport.Channel:
         found = self._channels.get(url)

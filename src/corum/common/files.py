@@ -1,0 +1,69 @@
+"""Creates files and directories so that they survive a power failure. All raise OSError."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator, Iterable
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from corum.common import system
+
+PART: Final = ".part"
+"""The suffix of a file that is being written. A crash may leave one; the next write replaces it."""
+
+
+@contextmanager
+def replacing(path: Path, mode: int = 0o600) -> Generator[BinaryIO]:
+    """Yield a new file that replaces `path`, atomically and durably, unless the block raises."""
+    part = Path(f"{path}{PART}")
+    part.unlink(missing_ok=True)
+    fd = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+    try:
+        with open(fd, "wb") as file:
+            yield file
+            file.flush()
+            system.sync(fd)
+        os.rename(part, path)
+    except BaseException:
+        part.unlink(missing_ok=True)
+        raise
+    sync_directory(path.parent)
+
+
+def write_file(path: Path, chunks: Iterable[bytes], mode: int = 0o600) -> None:
+    """Write or replace a file, atomically and durably."""
+    with replacing(path, mode) as file:
+        file.writelines(chunks)
+
+
+def remove_file(path: Path) -> None:
+    """Delete a file durably, if it exists."""
+    if path.exists():
+        path.unlink()
+        sync_directory(path.parent)
+
+
+def make_directories(path: Path, mode: int = 0o700) -> None:
+    """Create a directory and its missing parents, durably."""
+    if not path.is_dir():
+        make_directories(path.parent, mode)
+        path.mkdir(mode=mode, exist_ok=True)
+        sync_directory(path.parent)
+
+
+def sync_directory(directory: Path) -> None:
+    """Make the creations, renames and removals of files in a directory durable."""
+    try:
+        fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
+    except PermissionError:  # a drop box, which its user may write but not read
+        os.sync()
+        return
+    try:
+        system.sync(fd)
+    except OSError as error:
+        error.filename = os.fspath(directory)
+        raise
+    finally:
+        os.close(fd)

@@ -1,0 +1,43 @@
+"""The files in which a failing member tells its next start what is wrong with its data."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from corum.common.files import remove_file, sync_directory, write_file
+from corum.wal import DataDir
+
+
+class Note:
+    """A file in the folder `member` that holds the text of an error."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def path(self, data: DataDir) -> Path:
+        return data.member / self._name
+
+    def write(self, data: DataDir, error: object) -> None:
+        """Write the note if the disk allows it. A full disk may still take an empty file."""
+        with suppress(OSError):
+            self.path(data).touch(0o600)
+            sync_directory(data.member)
+            write_file(self.path(data), [f"{error}\n".encode(errors="replace")])
+
+    def read(self, data: DataDir) -> str:
+        """Return the error in the note, or "" if there is no note. Raises OSError."""
+        try:
+            return self.path(data).read_text(errors="replace").strip() or self._name
+        except FileNotFoundError:
+            return ""
+
+    def remove(self, data: DataDir) -> None:
+        """Raises OSError."""
+        remove_file(self.path(data))
+
+
+LOST: Final = Note("data-lost")
+"""The member has lost acknowledged entries, and must never vote again under its id. Only other
+members can detect that, because an old copy of a data directory looks intact."""

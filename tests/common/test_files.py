@@ -1,0 +1,31 @@
+"""Durable files: the order of syncs and renames, and what an error leaves behind."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from corum.common import files, system
+
+
+def test_the_content_is_synced_before_the_rename_and_every_new_name_after_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path, synced = tmp_path / "a/b/file", []
+    monkeypatch.setattr(
+        system, "sync", lambda fd: synced.append((os.fstat(fd).st_ino, path.exists()))
+    )
+    files.make_directories(path.parent)
+    files.write_file(path, [b"one", b"two"])
+    order = [(tmp_path, False), (tmp_path / "a", False), (path, False), (path.parent, True)]
+    assert synced == [(one.stat().st_ino, exists) for one, exists in order]
+    assert path.read_bytes() == b"onetwo"
+
+
+def test_a_failed_write_keeps_the_old_file_and_leaves_no_other(tmp_path: Path) -> None:
+    path = tmp_path / "file"
+    path.write_bytes(b"old")
+    (tmp_path / "file.part").write_bytes(b"left by a crash")
+    with pytest.raises(ZeroDivisionError):
+        files.write_file(path, (b"%d" % (1 // number) for number in (1, 0)))
+    assert [(one.name, one.read_bytes()) for one in tmp_path.iterdir()] == [("file", b"old")]
