@@ -32,6 +32,7 @@ from corum.raft import (
     decode,
     encode,
 )
+from corum.raft.confchange import Configuration
 from corum.raft.messages import (
     ENTRY_OVERHEAD_BYTES,
     ConfChangeCorrupt,
@@ -246,12 +247,12 @@ def test_pending_reads_are_bounded() -> None:
     """Reads beyond the limit are dropped, and the application asks again."""
     reads = PendingReads()
     request = Message(MessageType.READ_INDEX)
-    for number in range(PENDING_READS_MAX):
-        assert reads.add(b"%d" % number, request, 1, {})
-    assert not reads.add(b"one more", request, 1, {})
-    assert len(reads.release(b"%d" % (PENDING_READS_MAX - 1))) == PENDING_READS_MAX
-    assert reads.add(b"one more", request, 1, {})
-    assert reads.newest_context() == b"one more"
+    for _ in range(PENDING_READS_MAX):
+        assert reads.add(request, 1)
+    assert not reads.add(request, 1)
+    reads.acknowledge(2, reads.context())
+    assert len(reads.release(1, Configuration(frozenset({1, 2, 3})))) == PENDING_READS_MAX
+    assert reads.add(request, 1)
 
 
 # Storage

@@ -73,16 +73,28 @@ def test_an_unknown_confirmation_is_ignored() -> None:
 
 
 def test_a_lost_read_index_round_is_retried() -> None:
-    """It is repeated every half second until it is answered."""
+    """Every half second, with a new context whose answer confirms only the earlier reads."""
     reads = gathered(1)
-    context = reads.begin_round(100)
-    assert context is not None
-    assert reads.retry(100 + RETRY_NS - 1) == []
-    assert reads.retry(100 + RETRY_NS) == [context]
-    assert reads.retry(100 + RETRY_NS) == []
-    assert reads.retry(100 + 2 * RETRY_NS) == [context]
-    reads.confirmed(context, 1)
-    assert reads.retry(100 + 3 * RETRY_NS) == []
+    first = reads.begin_round(100)
+    assert reads.retry(100 + RETRY_NS - 1) is None
+    second = reads.retry(100 + RETRY_NS)
+    assert reads.retry(100 + RETRY_NS) is None
+    third = reads.retry(100 + 2 * RETRY_NS)
+    assert second is not None
+    assert len({first, second, third} - {None}) == 3
+    reads.add(serve, 2, None)
+    reads.begin_round(100 + 2 * RETRY_NS)
+    reads.confirmed(second, 1)
+    assert calls_of(reads.ready(1)) == [1]
+
+
+def test_the_answer_to_a_round_of_an_earlier_process_confirms_nothing() -> None:
+    reads = Reads(TIMEOUT_NS, first_round=1_000)
+    reads.add(serve, 1, None)
+    reads.begin_round(0)
+    for number in (999, 1_000, 5_000):
+        reads.confirmed(number.to_bytes(8, "big"), 1)
+    assert reads.ready(1) == []
 
 
 def test_a_read_fails_after_the_request_timeout() -> None:

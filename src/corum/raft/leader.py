@@ -21,7 +21,7 @@ from corum.raft.messages import (
 )
 from corum.raft.progress import Progress, ProgressState
 from corum.raft.quorum import VoteResult, joint_committed_index, joint_vote_result
-from corum.raft.read_index import PENDING_READS_MAX
+from corum.raft.read_index import PENDING_READS_MAX, is_confirmed
 from corum.raft.storage import SnapshotTemporarilyUnavailable
 
 if TYPE_CHECKING:
@@ -60,11 +60,11 @@ def _hears_quorum(raft: Raft) -> bool:
 
 
 def _on_beat(raft: Raft, msg: Message) -> None:
-    _heartbeats(raft, raft.pending_reads.newest_context())
+    _heartbeats(raft)
 
 
-def _heartbeats(raft: Raft, context: bytes) -> None:
-    committed = raft.log.committed
+def _heartbeats(raft: Raft) -> None:
+    committed, context = raft.log.committed, raft.pending_reads.context()
     for member in raft.peers:
         progress = raft.progress[member]
         # Cap the commit index at the follower's acknowledged entries: the rest of its log may be
@@ -277,11 +277,9 @@ def _on_heartbeat_resp(raft: Raft, msg: Message) -> None:
         send_append(raft, msg.sender)
     if raft.config.read_only != ReadOnly.SAFE or not msg.context:
         return
-    conf = raft.configuration
-    acks = raft.pending_reads.acknowledge(msg.sender, msg.context)
-    if joint_vote_result(conf.incoming, conf.outgoing, acks) == VoteResult.WON:
-        for read in raft.pending_reads.release(msg.context):
-            _answer_read(raft, read.request, read.index)
+    raft.pending_reads.acknowledge(msg.sender, msg.context)
+    for read in raft.pending_reads.release(raft.id, raft.configuration):
+        _answer_read(raft, read.request, read.index)
 
 
 def maybe_commit(raft: Raft) -> bool:
@@ -339,22 +337,16 @@ def _release_postponed_reads(raft: Raft) -> None:
 
 
 def _confirm_read(raft: Raft, msg: Message) -> None:
-    """Answer a read once a quorum has confirmed this leader since the read arrived.
+    """Answer a read once a quorum has confirmed this leader since the read began.
 
-    A forwarded read counts as its sender's confirmation, like a heartbeat response: when the
-    follower asked, it had not voted for a later leader that might have committed more. With three
-    voters that makes a quorum, so no heartbeat is needed.
+    With three voters, this leader and a follower that asks are a quorum without any heartbeat.
     """
     index = raft.log.committed
-    conf = raft.configuration
-    confirmed = {raft.id: True, msg.sender: True}
-    won = joint_vote_result(conf.incoming, conf.outgoing, confirmed) == VoteResult.WON
-    if won or raft.config.read_only == ReadOnly.LEASE_BASED:
+    is_leased = raft.config.read_only == ReadOnly.LEASE_BASED
+    if is_leased or is_confirmed(msg, [raft.id], raft.configuration):
         _answer_read(raft, msg, index)
-        return
-    context = msg.entries[0].data
-    if raft.pending_reads.add(context, msg, index, confirmed):
-        _heartbeats(raft, context)
+    elif raft.pending_reads.add(msg, index):
+        _heartbeats(raft)
 
 
 def _answer_read(raft: Raft, request: Message, index: int) -> None:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from collections import deque
 from typing import TYPE_CHECKING, Final
 
+from corum.raft.quorum import VoteResult, joint_vote_result
+
 if TYPE_CHECKING:
+    from corum.raft.confchange import Configuration
     from corum.raft.messages import Message
 
 PENDING_READS_MAX: Final = 4096
@@ -12,62 +16,71 @@ PENDING_READS_MAX: Final = 4096
 
 
 class PendingRead:
-    """A read request, the commit index at its arrival, and the confirmations since."""
+    """A read request, the commit index at its arrival, and its number in this term."""
 
-    __slots__ = ("acks", "index", "request")
+    __slots__ = ("index", "number", "request")
 
-    def __init__(self, request: Message, index: int, acks: dict[int, bool]) -> None:
+    def __init__(self, request: Message, index: int, number: int) -> None:
         self.request = request
         self.index = index
-        self.acks = acks
+        self.number = number
 
 
 class PendingReads:
-    """Requests by context, oldest first. Each heartbeat carries the context of the newest.
+    """One term's requests, numbered by arrival. Each heartbeat carries the newest number.
 
-    Confirming a request confirms all earlier ones, since this member was still the leader after
-    they arrived.
+    A member that returns a number has followed this leader after all requests up to it arrived.
+    The askers' own contexts cannot serve as numbers: a context can arrive again, and a late answer
+    to its first heartbeat would then confirm the requests in between (decision 9).
     """
 
-    __slots__ = ("_reads",)
+    __slots__ = ("_acks", "_newest", "_reads")
 
     def __init__(self) -> None:
-        self._reads: dict[bytes, PendingRead] = {}
+        self._reads: deque[PendingRead] = deque()
+        self._newest = 0
+        self._acks: dict[int, int] = {}
+        """The highest number that each member has returned."""
 
     def __len__(self) -> int:
         return len(self._reads)
 
-    def add(self, context: bytes, request: Message, index: int, acks: dict[int, bool]) -> bool:
-        """Remember a request and its first confirmation; returns False if there are too many.
-
-        A known context is not added twice.
-        """
-        if context in self._reads:
-            return True
+    def add(self, request: Message, index: int) -> bool:
+        """Remember a request; returns False if there are too many."""
         if len(self._reads) >= PENDING_READS_MAX:
             return False
-        self._reads[context] = PendingRead(request, index, acks)
+        self._newest += 1
+        self._reads.append(PendingRead(request, index, self._newest))
         return True
 
-    def acknowledge(self, member: int, context: bytes) -> dict[int, bool]:
-        """Record a heartbeat response, and return the confirmations for `context` so far."""
-        read = self._reads.get(context)
-        if read is None:
-            return {}
-        read.acks[member] = True
-        return read.acks
+    def context(self) -> bytes:
+        """Return the context for a heartbeat, or b"" if no request waits."""
+        return self._newest.to_bytes(8, "little") if self._reads else b""
 
-    def release(self, context: bytes) -> list[PendingRead]:
-        """Take out the request with `context` and all older ones, oldest first."""
+    def acknowledge(self, member: int, context: bytes) -> None:
+        """Record a heartbeat response."""
+        number = int.from_bytes(context, "little")
+        if self._acks.get(member, 0) < number <= self._newest:
+            self._acks[member] = number
+
+    def release(self, leader: int, conf: Configuration) -> list[PendingRead]:
+        """Take out the confirmed requests, oldest first."""
         released: list[PendingRead] = []
-        if context not in self._reads:
-            return released
-        for key in list(self._reads):
-            released.append(self._reads.pop(key))
-            if key == context:
+        while self._reads:
+            read = self._reads[0]
+            acked = [member for member, number in self._acks.items() if number >= read.number]
+            if not is_confirmed(read.request, [leader, *acked], conf):
                 break
+            released.append(self._reads.popleft())
         return released
 
-    def newest_context(self) -> bytes:
-        """Return the context of the newest waiting request, or b"" if none waits."""
-        return next(reversed(self._reads), b"")
+
+def is_confirmed(request: Message, members: list[int], conf: Configuration) -> bool:
+    """Whether `members` and the request's sender form a quorum.
+
+    When the sender asked, it had not voted for a later leader that might have committed more. That
+    says nothing about other requests, because this one may be very late.
+    """
+    votes = dict.fromkeys(members, True)
+    votes[request.sender] = True
+    return joint_vote_result(conf.incoming, conf.outgoing, votes) == VoteResult.WON

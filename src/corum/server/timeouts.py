@@ -52,7 +52,7 @@ class Timeouts:
             self._end(waiter)
         for _, call, _, _ in self._reads.overdue(now_ns):
             self._out.refuse(call, errors.TIMEOUT())
-        for context in self._reads.retry(now_ns):
+        if context := self._reads.retry(now_ns):
             self._raft.read_index(context)
 
     def _end(self, waiter: Waiter) -> None:

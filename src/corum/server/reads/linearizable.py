@@ -2,7 +2,7 @@
 
 A read waits until this member has applied everything that was committed when the read arrived.
 Serializable reads never come here. At most `WAITING_MAX` reads wait, each for up to the request
-timeout. As in etcd, an unanswered round is repeated every 500 ms.
+timeout. As in etcd, an unanswered round is followed by another every 500 ms.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ class Reads:
         """`first_round` must be unique across members and restarts."""
         self._timeout_ns = timeout_ns
         self._gathered: list[Read] = []
-        self._rounds: dict[bytes, tuple[list[Read], int]] = {}
+        self._rounds: deque[tuple[int, list[Read], int]] = deque()
+        """(number, reads, deadline) of rounds that wait for a read index."""
         self._confirmed: deque[tuple[int, list[Read], int]] = deque()
         """(index, reads, deadline) of rounds that wait for their index to be applied."""
         self._count = 0
@@ -58,19 +59,23 @@ class Reads:
         """Return the read-index context for the queued reads, or None if there are none."""
         if not self._gathered:
             return None
-        self._round = (self._round + 1) & 0xFFFFFFFFFFFFFFFF
-        context = self._round.to_bytes(8, "big")
         if not self._rounds:
             self._retry_at_ns = now_ns + RETRY_NS
-        self._rounds[context] = (self._gathered, now_ns + self._timeout_ns)
+        context = self._next_context()
+        self._rounds.append((self._round, self._gathered, now_ns + self._timeout_ns))
         self._gathered = []
         return context
 
+    def _next_context(self) -> bytes:
+        self._round += 1
+        return self._round.to_bytes(8, "big")
+
     def confirmed(self, context: bytes, index: int) -> None:
-        """Record the read index that Raft confirmed for a round."""
-        found = self._rounds.pop(context, None)
-        if found is not None:
-            self._confirmed.append((index, found[0], found[1]))
+        """Record the read index of a round. It also holds for the rounds that began earlier."""
+        rounds, number = self._rounds, int.from_bytes(context, "big")
+        while rounds and rounds[0][0] <= number <= self._round:
+            _, reads, deadline_ns = rounds.popleft()
+            self._confirmed.append((index, reads, deadline_ns))
 
     def ready(self, applied: int) -> list[Read]:
         """Remove and return the reads whose index has been applied, in order of their rounds."""
@@ -83,32 +88,28 @@ class Reads:
         self._count -= len(reads)
         return reads
 
-    def retry(self, now_ns: int) -> list[bytes]:
-        """Return the contexts of unanswered rounds to send again, at most every 500 ms."""
+    def retry(self, now_ns: int) -> bytes | None:
+        """Return a new context for all unanswered rounds, at most every 500 ms (decision 9)."""
         if not self._rounds or now_ns < self._retry_at_ns:
-            return []
+            return None
         self._retry_at_ns = now_ns + RETRY_NS
         self.slow_total += 1
-        return list(self._rounds)
+        return self._next_context()
 
     def overdue(self, now_ns: int) -> list[Read]:
         """Remove and return the reads that timed out. The caller must fail them."""
         late: list[Read] = []
-        for context, (reads, deadline_ns) in list(self._rounds.items()):
-            if deadline_ns > now_ns:
-                break
-            late += reads
-            del self._rounds[context]
-        confirmed = self._confirmed  # nothing is applied while this member's log hangs
-        while confirmed and confirmed[0][2] <= now_ns:
-            late += confirmed.popleft()[1]
+        # Confirmed rounds time out too: nothing is applied while this member's log hangs.
+        for rounds in (self._rounds, self._confirmed):
+            while rounds and rounds[0][2] <= now_ns:
+                late += rounds.popleft()[1]
         self._count -= len(late)
         self.failed_total += len(late)
         return late
 
     def leader_changed(self) -> list[Read]:
         """Requeue and return the reads whose rounds were sent to the previous leader."""
-        lost = [read for reads, _ in self._rounds.values() for read in reads]
+        lost = [read for _, reads, _ in self._rounds for read in reads]
         self._rounds.clear()
         self._gathered = lost + self._gathered
         return lost
