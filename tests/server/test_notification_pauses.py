@@ -71,7 +71,7 @@ def test_a_watch_created_during_a_notification_pause_gets_no_old_events(kind: st
     else:
         request.progress_request.SetInParent()
     service = services_of(lone.node).watch
-    lone.turn(0, lambda: service.message(Rpc(STREAM, b"", request, (None,) * 7, b"")))
+    lone.turn(0, lambda: service.message(Rpc(STREAM, request, (None,) * 7, b"")))
     answers = [rpc.WatchResponse.FromString(message) for _, message in lone.transport.sent]
     assert len(answers) == MANY_MESSAGES + 1
     assert answers[-1].header.revision == revision

@@ -22,7 +22,7 @@ def test_many_leases_are_listed_by_one_worker() -> None:
 
     def ask() -> None:
         for call in (1, 2, 3):
-            service.leases(Rpc(call, b"", None, NOBODY, b""))
+            service.leases(Rpc(call, None, NOBODY, b""))
         jobs.append(len(lone.jobs.queue))
 
     for number, queued in ((INLINE_LEASES_MAX, 0), (INLINE_LEASES_MAX + 1, 1)):

@@ -39,7 +39,7 @@ class Decoder:
         if self._validate is not None:
             self._validate(request)
         user = self._admission.authorize(self._policy, request, meta)
-        self._serve(Rpc(call, message, request, meta, user))
+        self._serve(Rpc(call, request, meta, user))
 
 
 def decoded(kind: type[M], message: bytes) -> M:

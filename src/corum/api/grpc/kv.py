@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from corum import errors
 from corum.api.grpc.bounds import check_operations
@@ -17,6 +17,7 @@ from corum.server.admission import LIGHT_BYTES
 from corum.server.callers import Meta
 from corum.server.services.kv import KvService
 from corum.server.upkeep.space import plan_cost
+from corum.server.writes.compatibility import encoded
 
 KEY_TAG: Final = b"\x0a"
 SERIALIZABLE: Final = b"\x38\x01"
@@ -53,7 +54,7 @@ class KvHandlers:
         self._kv.range_stream(call, request, meta)
 
     def put(self, call: int, message: bytes, meta: Meta) -> None:
-        """Validate and propose a put. The client's bytes go into the log entry unchanged."""
+        """Validate and propose a put. The size of a plain one leaves no room for unusual bytes."""
         request = decoded(rpc.PutRequest, message)
         key, value = request.key, request.value
         if not key:
@@ -63,14 +64,14 @@ class KvHandlers:
             raise errors.VALUE_PROVIDED()
         if not plain and request.ignore_lease and request.lease:
             raise errors.LEASE_PROVIDED()
-        self._kv.put(call, message, meta, request, key, value, plain)
+        self._kv.put(call, message if plain else encoded(request), meta, request, key, value, plain)
 
     def delete_range(self, call: int, message: bytes, meta: Meta) -> None:
         """Delete a key or a range in one revision."""
         request = decoded(rpc.DeleteRangeRequest, message)
         deletion = delete_of(request)
         check_delete(deletion)
-        self._kv.delete_range(call, _without_zeros(message, request), meta, deletion)
+        self._kv.delete_range(call, encoded(request), meta, deletion)
 
     def txn(self, call: int, message: bytes, meta: Meta) -> None:
         """Validate and run a transaction. One without writes is served as a read."""
@@ -96,16 +97,7 @@ class KvHandlers:
             if deep is None:
                 raise
             return plan_of(deep[0]), deep[1]
-        return plan_of(request), _without_zeros(message, request)
-
-
-def _without_zeros(message: bytes, request: Any) -> bytes:
-    """Strip explicitly encoded default values before the message enters the log.
-
-    Go etcd up to 3.6 reads an explicit empty range_end in an entry as "all keys from here on". It
-    never writes one itself, so corum must not either.
-    """
-    return request.SerializeToString() if b"\0" in message else message
+        return plan_of(request), encoded(request)
 
 
 def plain_put_bytes(key: int, value: int) -> int:

@@ -55,7 +55,7 @@ class AuthService:
         # The member's state and the caller's roles may have changed during the hashing.
         self._admission.check_writable(call.meta, despite_corruption=True)
         user = self._auth.authorizer.admin(call.meta)
-        self._proposals.add(operation, request.SerializeToString(), request, call.id, prefix=user)
+        self._proposals.add(operation, call.message, request, call.id, prefix=user)
 
     def authenticate(self, call: Rpc) -> None:
         """Issue a token after a read index, so that a password change takes effect at once."""

@@ -6,6 +6,7 @@ from typing import Any
 
 from corum.common.values import value
 from corum.server.callers import Meta
+from corum.server.writes.compatibility import encoded
 
 
 @value
@@ -14,8 +15,12 @@ class Rpc:
 
     id: int
     """The transport's id of the call."""
-    message: bytes
     request: Any
     meta: Meta
     user: bytes
     """The caller's fields for the header of a log entry; empty while authentication is off."""
+
+    @property
+    def message(self) -> bytes:
+        """The request's bytes for a log entry."""
+        return encoded(self.request)

@@ -63,14 +63,13 @@ class LeaseService:
 
     def grant(self, call: Rpc) -> None:
         """Grant a lease with the requested id, or a random positive one."""
-        request, message = call.request, call.message
+        request = call.request
         self._space.admit(64)
         if request.ID == 0:
             request.ID = self._rng.getrandbits(63) or 1
             while LeaseId(request.ID) in self._lessor:
                 request.ID = self._rng.getrandbits(63) or 1
-            message = request.SerializeToString()
-        self._proposals.add(LEASE_GRANT, message, request, call.id, prefix=call.user)
+        self._proposals.add(LEASE_GRANT, call.message, request, call.id, prefix=call.user)
 
     def revoke(self, call: Rpc) -> None:
         """Delete the lease and every key attached to it, in one revision."""

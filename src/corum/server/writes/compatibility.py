@@ -99,6 +99,17 @@ class Compatibility:
         return errors.EtcdError(errors.FAILED_PRECONDITION, text)
 
 
+def encoded(request: Any) -> bytes:
+    """Encode a client's decoded request for the log, so that every member reads it alike.
+
+    Protobuf libraries disagree about unusual bytes, and Go etcd crashes on an entry that it cannot
+    decode, such as a number of more than 64 bits, even in an unknown field. Up to 3.6 it also reads
+    an explicitly empty range_end as "all keys from here on".
+    """
+    request.DiscardUnknownFields()
+    return request.SerializeToString()
+
+
 def begins_with_header(operation: int, request: Any) -> bool:
     """Whether the request's entry must begin with the header.
 

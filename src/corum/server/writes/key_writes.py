@@ -15,7 +15,7 @@ from corum.server.writes.proposals import Proposals
 
 
 class KeyWrites:
-    """Proposes validated key writes. The client's `message` goes into the log entry unchanged.
+    """Proposes validated key writes. `message` goes into the log entry unchanged.
 
     All methods raise what `Admission`, the authorizer and `Proposals.add` raise.
     """
