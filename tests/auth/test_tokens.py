@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime
 from random import Random
 
+import jwt
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
@@ -185,3 +187,25 @@ def test_invalid_keys_are_refused() -> None:
 def test_hmac_uses_the_private_key_as_a_shared_secret() -> None:
     tokens = JwtTokens("HS256", b"", b"s" * 32, 300)
     assert tokens.identify(tokens.assign("u", 3, 0), 0) == Identity("u", 3)
+
+
+@pytest.mark.parametrize(
+    ("claims", "wanted"),
+    [
+        ({}, Identity("u", 3)),
+        ({"aud": "etcd", "iss": 5, "sub": 7, "jti": [], "iat": 9_999}, Identity("u", 3)),
+        ({"exp": 0, "nbf": 1_000.9}, Identity("u", 3)),
+        ({"exp": 1_001, "revision": 3.9}, Identity("u", 3)),
+        ({"username": "\udc80", "revision": 2**70}, Identity("\ufffd", 2**63)),
+        *[({"exp": wrong}, None) for wrong in (1_000, 1_000.9, -1, "2000", None, float("inf"))],
+        *[({"nbf": wrong}, None) for wrong in (1_001, "1", True)],
+        *[({"revision": wrong}, None) for wrong in ("3", True, None)],
+        ({"username": 5}, None),
+    ],
+)
+def test_the_claims_of_another_issuer_are_judged_as_by_etcd(
+    claims: dict[str, object], wanted: Identity | None
+) -> None:
+    payload = json.dumps({"username": "u", "revision": 3} | claims).encode()
+    token = jwt.PyJWS().encode(payload, b"s" * 32, "HS256")
+    assert JwtTokens("HS256", b"", b"s" * 32, 300).identify(token, 1_000) == wanted

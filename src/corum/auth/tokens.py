@@ -6,6 +6,7 @@ contents.
 
 from __future__ import annotations
 
+import json
 import re
 from heapq import heapify, heappop, heappush
 from random import Random
@@ -15,6 +16,7 @@ from corum import errors
 from corum.auth.store import Identity
 from corum.common.values import NS_PER_S, value
 from corum.common.versions import numbers_of
+from corum.pb.wire import without_surrogates
 
 PREFIX_LETTERS: Final = 16
 SIMPLE_TTL_NS: Final = 300 * NS_PER_S
@@ -195,6 +197,13 @@ def _keys(sign_method: str, public: bytes, private: bytes | None) -> tuple[Any, 
     return signing, checking
 
 
+def _whole_number(claim: Any) -> int:
+    """Truncate a JSON number. Raises TypeError for other values, such as "1" and true."""
+    if type(claim) not in (int, float):
+        raise TypeError(claim)
+    return int(claim)
+
+
 class JwtTokens:
     """Signed tokens with claims `username`, `revision` and `exp`; any member can check them."""
 
@@ -228,22 +237,23 @@ class JwtTokens:
         return jwt.encode(claims, self._signing_key, algorithm=self._method)
 
     def identify(self, token: str, now_s: int) -> Identity | None:
-        """Return the token's identity, or None if it is forged, malformed or expired."""
+        """Return the token's identity, or None if it is forged, malformed or not valid now.
+
+        As in etcd, `exp` and `nbf` are optional, and the other registered claims are ignored.
+        """
         import jwt
 
         try:
-            claims: dict[str, Any] = jwt.decode(
-                token,
-                self._checking_key,
-                algorithms=[self._method],
-                options={"verify_exp": False, "verify_iat": False, "verify_nbf": False},
-            )
-            if claims["exp"] <= now_s:
-                return None
-            user, revision = claims["username"], int(claims["revision"])
-        except (jwt.InvalidTokenError, KeyError, TypeError, ValueError):
+            payload = jwt.PyJWS().decode(token, self._checking_key, algorithms=[self._method])
+            claims: Any = json.loads(payload)
+            user, revision = claims["username"], _whole_number(claims["revision"])
+            begins_s, ends_s = (_whole_number(claims.get(name, 0)) for name in ("nbf", "exp"))
+        except (jwt.InvalidTokenError, KeyError, TypeError, ValueError, OverflowError):
             return None
-        return Identity(user, revision) if isinstance(user, str) else None
+        if not isinstance(user, str) or now_s < begins_s or (ends_s and ends_s <= now_s):
+            return None
+        # Both values enter log entries, where Go etcd needs UTF-8 and 64 bits.
+        return Identity(without_surrogates(user), revision if 0 <= revision < 2**64 else 2**63)
 
     def forget_user(self, user: str) -> None:
         """Do nothing: the new auth revision invalidates the tokens."""
