@@ -34,12 +34,17 @@ def test_an_idle_store_is_not_compacted_twice() -> None:
     assert [revision for revision in due if revision] == [7]
 
 
-def test_a_deposed_leader_resets_its_retention_window() -> None:
-    """When it leads again, history is kept for the whole retention from then on."""
-    policy = Periodic(10 * MINUTE_NS)
-    assert compactions(policy, 8) == {}
-    policy.paused()
-    assert compactions(policy, 29, start=9) == {19: 10, 29: 20}
+def test_a_new_leader_continues_the_schedule() -> None:
+    """It has kept samples and time as a follower, so it compacts as soon as it leads."""
+    for policy, wanted in ((Periodic(10 * MINUTE_NS), 14), (ByRevision(3), 21)):
+        for minute in range(23):
+            assert policy.due(minute * MINUTE_NS, minute + 1, leads=False) == 0
+        assert compactions(policy, 24, start=23) == {23: wanted}
+
+
+def test_a_retention_of_months_compacts() -> None:
+    minutes = 90 * 24 * 60
+    assert compactions(Periodic(minutes * MINUTE_NS), minutes) == {minutes: 1}
 
 
 def test_revision_mode_keeps_the_newest_revisions() -> None:
@@ -52,9 +57,6 @@ def test_revision_mode_does_not_repeat_a_compaction() -> None:
     policy = ByRevision(3)
     due = [policy.due(turn * REVISION_INTERVAL_NS, 10) for turn in range(5)]
     assert due == [0, 7, 0, 0, 0]
-    policy.paused()
-    assert policy.due(5 * REVISION_INTERVAL_NS, 20) == 0  # it waits its five minutes again
-    assert policy.due(6 * REVISION_INTERVAL_NS, 20) == 17
 
 
 def test_a_new_member_does_not_compact_before_its_retention_has_passed() -> None:

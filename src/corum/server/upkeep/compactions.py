@@ -67,10 +67,7 @@ class Compactions:
         policy, store = self._policy, self._store
         if policy is None:
             return
-        if not self._state.is_leader:
-            policy.paused()
-            return
-        revision = policy.due(now_ns, store.revision)
+        revision = policy.due(now_ns, store.revision, leads=self._state.is_leader)
         if revision > max(store.compacted, 0):
             self._logger("info", "starting auto compaction", revision=revision)
             request = rpc.CompactionRequest(revision=revision)
