@@ -83,12 +83,12 @@ def test_writes_resume_in_time(fault: Fault, members: int, hits_leader: bool, lo
 
 
 @pytest.mark.parametrize(("fault", "disk"), [(log_hangs, "wal"), (backend_hangs, "backend")])
-def test_a_leader_whose_disk_hangs_hands_over_and_loses_no_request(fault: Fault, disk: str) -> None:
+def test_a_leader_hands_over_only_for_its_log_and_loses_no_request(fault: Fault, disk: str) -> None:
     scene = healthy()
     old, followers = scene.leader, scene.followers
     fault(scene, old)
     assert len(write_for(scene, followers, 3)) == 60
-    assert scene.leader is not old
+    assert (scene.leader is not old) == (disk == "wal")
     stalled = old.metrics.disk.stalled.labels(disk, "")
     assert stalled.value == 1
     scene.until(lambda: not stalled.value, "the stall is still reported")
@@ -187,14 +187,15 @@ def test_leadership_stays_when_all_disks_are_slow(sync_ms: int) -> None:
     assert scene.leader.node.state.term == term
 
 
-def test_handovers_stop_when_all_backends_hang() -> None:
+def test_a_lease_expires_on_time_while_all_backends_hang() -> None:
     scene = healthy()
-    for machine in scene.cluster.machines:
-        machine.backend_hangs_until_ns = scene.world.now_ns + 60 * NS_PER_S
-    scene.put(b"k", b"v")
-    scene.wait(12)
     term = scene.leader.node.state.term
-    scene.wait(12)
+    for machine in scene.cluster.machines:
+        backend_hangs(scene, machine)
+    scene.grant(7, 5)
+    scene.put(b"k", b"v", lease=7)
+    scene.wait(6)
+    assert scene.get(b"k") is None
     assert scene.leader.node.state.term == term
 
 

@@ -1,8 +1,9 @@
-"""Reports stalled disk writes, and moves leadership away from a stalled or slow disk.
+"""Reports stalled disk writes, and moves leadership away from a stalled or slow log.
 
 Heartbeats do not wait for the disk, so followers cannot notice that the leader's disk hangs. The
 leader detects this itself, using only Raft's acknowledgements, so it also works with Go etcd
 followers. It hands over only to a faster member, so leadership stays put when all disks are slow.
+Backend commits are only reported: no client waits for one, and a follower's may be just as slow.
 """
 
 from __future__ import annotations
@@ -120,7 +121,7 @@ class DiskHealth:
         """Report stalls, and hand over if this member leads and its disk is the problem."""
         self._observe(self.wal)
         self._observe(self.backend)
-        if not (self.wal.is_stalled or self.backend.is_stalled):
+        if not self.wal.is_stalled:
             self._tried.clear()
         if not self._raft.is_leader or len(self._raft.raft.configuration.incoming) < VOTERS_MIN:
             self._blocked_ticks = 0
@@ -133,10 +134,8 @@ class DiskHealth:
         if self.wal.hangs:
             # Retrying cannot pass leadership back and forth, because a member whose log hangs
             # cannot be re-elected.
-            if not self._hand_over(self.wal, "stalled", now_ns):
+            if not self._hand_over("stalled", now_ns):
                 self._tried.clear()
-        elif self.backend.hangs:
-            self._hand_over(self.backend, "stalled", now_ns)
         elif self._blocked_ticks > self._config.election_ticks:
             self._leave_blocked_quorum(now_ns)
         elif self._race.is_lost and now_ns >= self._next_slow_ns:
@@ -175,7 +174,7 @@ class DiskHealth:
                 self._unfit_until_ns[member] = now_ns + PROMPT_TIMEOUTS * self._config.election_ns
 
     def _leave_slow_disk(self, now_ns: int) -> None:
-        if self._hand_over(self.wal, "slow", now_ns):
+        if self._hand_over("slow", now_ns):
             self._pause(now_ns)
 
     def _leave_blocked_quorum(self, now_ns: int) -> None:
@@ -212,8 +211,9 @@ class DiskHealth:
             and now_ns > self._unfit_until_ns.get(member, 0)
         }
 
-    def _hand_over(self, timer: StallTimer, reason: str, now_ns: int) -> bool:
+    def _hand_over(self, reason: str, now_ns: int) -> bool:
         """Start a handover; False if no follower is fit to lead."""
+        timer = self.wal
         voters, fit = self._raft.raft.configuration.incoming, self._fit(now_ns)
         # Without a majority of prompt voters the election may fail, so wait longer. Do not wait
         # forever: the others may reach members that this one cannot.
