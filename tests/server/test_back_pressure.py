@@ -2,8 +2,14 @@
 
 from typing import Any
 
+import pytest
+
+from corum.common.values import MIB, NS_PER_MS
 from corum.pb import rpc
+from corum.server.upkeep.auto_compaction import ByRevision
 from corum.server.writes import operations as op
+from corum.server.writes.backend_commits import BACKLOG_BYTES
+from corum.server.writes.proposals import PENDING_MAX, Waiter
 from support.lone_node import Lone
 
 LIMIT = 5
@@ -33,6 +39,44 @@ def test_proposals_wait_for_a_backend_that_does_not_keep_up() -> None:
     member.turn()
     assert len(member.transport.replies) == 40
     assert not node.proposals.queued
+
+
+@pytest.mark.parametrize("defragments", [True, False])
+def test_large_values_wait_for_a_slow_defragmentation_or_commit(defragments: bool) -> None:
+    """Few operations can fill the memory, also ones whose entries are small."""
+    member = Lone()
+    node = member.node
+    member.propose(op.PUT, rpc.PutRequest(key=b"k", value=bytes(MIB)))
+    node.commits.paused = defragments
+    request = rpc.PutRequest(key=b"k", ignore_value=True)
+    for call in range(2, 101):  # turns in which no worker works
+        member.now_ns += 50 * NS_PER_MS
+        node.loop.begin(member.now_ns)
+        node.proposals.add(op.PUT, request.SerializeToString(), request, call)
+        node.loop.end()
+    assert BACKLOG_BYTES < node.backend.pending_bytes() < BACKLOG_BYTES + 4 * MIB
+    node.commits.paused = False
+    member.turn()
+    assert len(member.transport.replies) == 100
+
+
+def test_the_limits_for_clients_do_not_stop_a_members_own_proposals() -> None:
+    """With a full queue and a tiny size limit, leases expire, history is compacted and an alarm is
+    raised."""
+    member = Lone(auto_compaction=lambda: ByRevision(1), lease_checkpoints=True)
+    node = member.node
+    member.propose(op.LEASE_GRANT, rpc.LeaseGrantRequest(ID=1, TTL=5))
+    member.propose(op.LEASE_GRANT, rpc.LeaseGrantRequest(ID=2, TTL=1_000))
+    for number in range(3):
+        member.propose(op.PUT, put(number))
+    waiter = Waiter(0, None, op.PUT, None, None, 1 << 62)
+    node.proposals.waiting.update(dict.fromkeys(range(PENDING_MAX), waiter))
+    node.proposals.request_bytes_max = 1
+    member.turn(0, node.alarm_requests.raise_no_space)
+    for after_ms in (301_000, *[100] * 50):
+        member.turn(after_ms)
+    assert [(lease.id, lease.remaining_s > 0) for lease in node.lessor.all()] == [(2, True)]
+    assert (node.store.compacted, node.alarms.no_space) == (3, True)
 
 
 def test_a_compaction_is_answered_only_when_its_own_rows_are_deleted() -> None:

@@ -134,6 +134,10 @@ class Backend(Protocol):
         """
         ...
 
+    def pending_bytes(self) -> int:
+        """Return the size of the revisions that wait for the next batch. Visits each of them."""
+        ...
+
     @property
     def pending_operations(self) -> int:
         """The number of distinct keys written to etcd's buckets since `seal`.

@@ -78,6 +78,9 @@ class LayeredBackend(ABC):
     def pending_operations(self) -> int:
         return pending_rows(self.buckets, schema.ETCD_BUCKETS) + len(self._overlays)
 
+    def pending_bytes(self) -> int:
+        return sum(map(len, filter(None, self.buckets[schema.KEY].pending.values())))
+
     @property
     def own_pending(self) -> int:
         return pending_rows(self.buckets, schema.OWN_BUCKETS)
@@ -87,8 +90,7 @@ class LayeredBackend(ABC):
             return None
         index = (consistent_index, term)
         own_pending = self.own_pending
-        values = self.buckets[schema.KEY].pending.values()
-        self._unindexed_bytes += sum(map(len, filter(None, values)))
+        self._unindexed_bytes += self.pending_bytes()
         self._own_due |= self._unindexed_bytes >= self._thresholds.unindexed_bytes_max
         due = self._own_due or not self.defer_own or own_pending >= self._thresholds.own_pending_max
         own = due and (own_pending > 0 or bool(self._overlays))

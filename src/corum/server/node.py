@@ -465,6 +465,7 @@ class Node:
             *(first_election, self.disk_space, self.timeouts, self.leases, self.leader_queries),
             *(self.handover, self.v2, self.auth, corruption, self.slowness, self.compactions),
             *(self.space_recovery, self.self_promotion, self.each_turn, self.deadlines),
+            self.commits,
         )
         return Ticks(config.tick_ns, state, self.raft, self.slowness, parts)
 

@@ -199,8 +199,11 @@ class Reconfiguration:
         """
         if error is not None or not self._members.get(member).is_learner:
             done(error)
-        else:
+            return
+        try:
             self._reads.confirm(lambda: done(None), done)
+        except errors.TOO_MANY_REQUESTS as refusal:
+            done(refusal)
 
     def apply(self, entry: Entry) -> None:
         """Validate and apply a committed membership change. An invalid change becomes a no-op."""

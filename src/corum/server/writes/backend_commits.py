@@ -11,12 +11,13 @@ from collections.abc import Callable
 from typing import Final
 
 from corum.backend.backend import Backend, BackendFull, Batch
-from corum.common.values import NS_PER_S
+from corum.common.values import MIB, NS_PER_S
 from corum.server.ports import Jobs
 from corum.telemetry.prometheus import Histogram
 
 BACKLOG_BATCHES: Final = 4
-"""Proposals pause when more than this many batches of writes wait for a running commit."""
+BACKLOG_BYTES: Final = 64 * MIB
+"""Proposals pause when more batches or bytes than this wait for a commit or a defragmentation."""
 RETRY_NS: Final = NS_PER_S
 IDLE_NS: Final = NS_PER_S
 """Idle time after which pending index rows are committed, so that reads need not merge them."""
@@ -41,6 +42,8 @@ class Commits:
         self._failed = failed
         self._durations = durations
         self._next_ns = 0
+        self._pending_bytes = 0
+        """As of the last tick, or 0 if a batch was sealed since."""
         self.in_flight = False
         """A transaction is being written."""
         self.finished_total = 0
@@ -58,10 +61,16 @@ class Commits:
 
     @property
     def backlogged(self) -> bool:
-        """Whether proposals should wait, because too many writes are pending behind the running
-        commit."""
-        pending_max = BACKLOG_BATCHES * self._operations_max
-        return self.in_flight and self._backend.pending_operations > pending_max
+        """Whether proposals should wait, because too many writes are only in memory."""
+        return (self.in_flight or self.paused) and (
+            self._pending_bytes > BACKLOG_BYTES
+            or self._backend.pending_operations > BACKLOG_BATCHES * self._operations_max
+        )
+
+    def tick(self, now_ns: int) -> None:
+        """Measure the writes that wait, which is too slow to do in each turn."""
+        if self.in_flight or self.paused:
+            self._pending_bytes = self._backend.pending_bytes()
 
     def due(self, now_ns: int) -> bool:
         """Whether the next batch should be committed now."""
@@ -87,6 +96,7 @@ class Commits:
             return
         waiting, self._waiting = self._waiting, []
         batch = self._backend.seal(index, term)
+        self._pending_bytes = 0
         if batch is None:
             _call(waiting)
         else:

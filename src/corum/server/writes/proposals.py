@@ -1,11 +1,11 @@
 """Queues proposals for the log, and tracks their ids and deadlines.
 
-A request becomes an entry by splicing: the client's own bytes are wrapped as one field of
+A request becomes an entry by splicing: its encoded message is wrapped as one field of
 `InternalRaftRequest`, followed by the header with the request id (peer-wire §6). The decoded
 request travels beside its entry (`Entry.request`), so the proposer does not decode it again.
 
-Proposals are refused beyond `APPLY_GAP_MAX` committed but unapplied entries, `PENDING_MAX` waiting
-proposals, or `FORWARDED_BYTES_MAX` of proposals forwarded by other members.
+Clients' proposals are refused beyond `APPLY_GAP_MAX` committed but unapplied entries or
+`PENDING_MAX` waiting proposals. At most `FORWARDED_BYTES_MAX` of other members' proposals wait.
 """
 
 from __future__ import annotations
@@ -131,8 +131,7 @@ class Proposals:
         `prefix` holds the header's user name and auth revision. Raises REQUEST_TOO_LARGE,
         TOO_MANY_REQUESTS and the errors of `Compatibility.check`.
         """
-        size = len(message)
-        if size + ENTRY_OVERHEAD > self.request_bytes_max:
+        if len(message) + ENTRY_OVERHEAD > self.request_bytes_max:
             self.check_entry(op, message)
         if len(self.waiting) >= PENDING_MAX:
             raise errors.TOO_MANY_REQUESTS()
@@ -140,10 +139,16 @@ class Proposals:
             self._compatibility.check(op, message, request)
             if op == AUTH_ROLE_GRANT_PERMISSION:
                 request = self._compatibility.grant(request)
+        return self._queue(op, message, request, call, answer, prefix)
+
+    def _queue(
+        self, op: int, message: bytes, request: Any, call: Call, answer: Answer | None, user: bytes
+    ) -> int:
+        size = len(message)
         request_id, header = self.ids.next()
         field = self._frames.get(op) or tag(op, BYTES)
-        if prefix:
-            header = _header_with(header, prefix)
+        if user:
+            header = _header_with(header, user)
         if size < 0x80 and op != AUTH_ROLE_GRANT_PERMISSION:
             data = b"%b%c%b%b" % (field, size, message, header)
         elif op != PUT and begins_with_header(op, request):
@@ -156,15 +161,19 @@ class Proposals:
         self.queued.append(Entry(0, 0, EntryType.NORMAL, data, waiter))
         return request_id
 
-    def add_own(self, op: int, message: bytes, request: Any, answer: Answer | None = None) -> None:
-        """Queue an internal request. Raises the same errors as `add`."""
-        self.add(op, message, request, None, answer or nobody_waits, self._signature())
+    def add_own(self, op: int, message: bytes, request: Any, answer: Answer | None = None) -> int:
+        """Queue an internal request and return its id.
 
-    def add_as_leader(self, op: int, message: bytes, request: Any) -> None:
-        """Queue a request that is dropped, not forwarded, if another member leads. Raises as
-        `add`."""
-        self.add_own(op, message, request)
+        The limits for clients do not apply, so this never raises. Each caller limits its own
+        requests.
+        """
+        return self._queue(op, message, request, None, answer or nobody_waits, self._signature())
+
+    def add_as_leader(self, op: int, message: bytes, request: Any) -> int:
+        """Like `add_own`, but the request is dropped, not forwarded, if another member leads."""
+        request_id = self.add_own(op, message, request)
         self.for_leader.append(self.queued[-1])
+        return request_id
 
     def add_entry(
         self,
