@@ -4,7 +4,7 @@ A scene is one server on a fresh data directory with the loads that run on it on
 other. Figures are named as the load generator names them, plus what is read from /proc.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 NEWEST = "go-newest"
 OLD = "go-3.5.1"
@@ -35,6 +35,7 @@ class Scene:
     rounds_max: int = 99
     members: int = 1
     is_production: bool = False  # mutual TLS, and the loads of go/realload
+    is_one_port: bool = False  # gRPC and HTTP share the client port
     older: bool = False  # the newest Go etcd has it no more
 
 
@@ -319,5 +320,27 @@ PRODUCTION: tuple[Scene, ...] = (
     ),
 )
 
-SCENES: tuple[Scene, ...] = (*PRODUCTION, *SINGLES, *CLUSTERS)
-DEFAULT = (*(scene.name for scene in PRODUCTION), "start", "put-100", "cluster-failover")
+
+def _variant(scene: Scene, suffix: str, title: str, words: str = "") -> Scene:
+    (load,) = scene.loads
+    name = f"{scene.name}-{suffix}"
+    load = replace(load, name=name, title=f"`{scene.name}`, {title}", words=load.words + words)
+    return replace(scene, name=name, loads=(load,))
+
+
+ONE_PORT = [
+    replace(_variant(scene, "one-port", "HTTP on the same port"), is_one_port=True)
+    for scene in PRODUCTION
+]
+# The load ends at its first failed call, and some faults need more than a few seconds.
+MINUTES = [
+    replace(
+        _variant(scene, "minute", "for a minute", " -for 60s"), flags=_BIG, slow=True, rounds_max=1
+    )
+    for scene in PRODUCTION
+]
+SCENES: tuple[Scene, ...] = (*PRODUCTION, *ONE_PORT, *MINUTES, *SINGLES, *CLUSTERS)
+DEFAULT = (
+    *(scene.name for scene in (*PRODUCTION, *ONE_PORT, *MINUTES)),
+    *("start", "put-100", "cluster-failover"),
+)

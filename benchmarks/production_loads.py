@@ -1,4 +1,7 @@
-"""Runs the loads of go/realload on three members with mutual TLS on both ports."""
+"""Runs the loads of go/realload on three members with mutual TLS on both ports.
+
+HTTP has a port of its own, as etcd recommends, because Go's gRPC is much slower on a shared one.
+"""
 
 import json
 import shutil
@@ -10,7 +13,7 @@ from pathlib import Path
 from loads import Load, Scene
 from measure import LOADGEN, Figures, LoadFailed, cpu_s, peak_mib
 from support.production import Production
-from support.servers import Program, remove_folder
+from support.servers import Program, free_port, remove_folder
 
 REALLOAD = LOADGEN.with_name("realload")
 LEFT_AT_DEFAULT = ("--audit-log", "--bcrypt-cost", "--space-recovery")
@@ -26,7 +29,9 @@ def fresh(program: Program, scene: Scene, folder: Path) -> Iterator[Production]:
         for number in range(scene.members):
             member = cluster.add(program, f"m{number}", "--log-level=error", *scene.flags)
             member.flags = [flag for flag in member.flags if not flag.startswith(LEFT_AT_DEFAULT)]
-            member.wrapper = ()
+            if not scene.is_one_port:
+                member.http_port = free_port()
+                member.flags += [f"--listen-client-http-urls=https://127.0.0.1:{member.http_port}"]
         files = (cluster.clients_ca.file, *cluster.certificate("root", "password"))
         for file, name in zip(files, ("ca", "cert", "key"), strict=True):
             shutil.copy(file, folder / f"{name}.pem")

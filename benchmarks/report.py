@@ -57,6 +57,8 @@ def medians(results: dict[str, Rounds]) -> Medians:
 
 
 def shown(value: float | None, figure: str) -> str:
+    if value is not None and figure.endswith("_us") and value >= 10_000:
+        value, figure = value / 1_000, "ready_ms"
     return "" if value is None else plots.number(value) + UNITS.get(figure, "")
 
 
@@ -105,9 +107,7 @@ def write(page: Path, data: dict[str, Any]) -> None:
             else []
         ),
         f"Measured on {machine['date']}: {machine['cpu']}, {machine['memory']} memory, "
-        f"Linux {machine['kernel']}, Python {machine['python']}; "
-        + ", ".join(f"{name} is {version}" for name, version in versions.items())
-        + ".",
+        f"Linux {machine['kernel']}, Python {machine['python']}, etcd {versions[NEWEST]}.",
         "",
         "![ratios](plots/ratios.svg)",
         "",

@@ -95,7 +95,8 @@ def play(
     return told
 
 
-def run(options: argparse.Namespace, results: Results) -> None:
+def run(options: argparse.Namespace, results: Results) -> int:
+    """Fill `results`, and return how many loads failed on corum."""
     scenes = chosen(options.only, options.quick)
     contestants = programs(options.programs.split(","))
     contestants = [p for p in contestants if any(takes_part(p, s, contestants) for s in scenes)]
@@ -105,7 +106,7 @@ def run(options: argparse.Namespace, results: Results) -> None:
             for program in contestants:
                 results.setdefault(load.name, {})[program.name] = []
     total = len(scenes) * len(contestants) * rounds
-    done = 0
+    done = failures = 0
     for number in range(rounds):
         order = contestants[number % len(contestants) :] + contestants[: number % len(contestants)]
         for scene in scenes:
@@ -117,7 +118,10 @@ def run(options: argparse.Namespace, results: Results) -> None:
                     print_progress(done, total, program.name, load, figures)
                     if not isinstance(figures, str):
                         results[load.name][program.name].append(figures)
+                    elif program.name == OURS:
+                        failures += 1
                 save(options, contestants, results)
+    return failures
 
 
 def save(options: argparse.Namespace, contestants: list[servers.Program], results: Results) -> None:
@@ -158,14 +162,15 @@ def main() -> int:
         parser.error("no scene matches; --list names them")
     if not (LOADGEN.exists() and production_loads.REALLOAD.exists()):
         parser.error("the load generators are missing: `make bench` builds them with Go")
-    if not options.report:
-        run(options, {})
+    failures = 0 if options.report else run(options, {})
     data = json.loads(options.data.read_text())
     print("\n".join(report.table(data["results"])))
     if options.report or not (options.only or options.quick):
         report.write(options.out, data)
         print(f"wrote {options.out}")
-    return 0
+    if failures:
+        print(f"{failures} loads FAILED on corum: see above")
+    return int(failures > 0)
 
 
 if __name__ == "__main__":

@@ -45,10 +45,10 @@ class Authority:
         return builder.sign(self.key, hashes.SHA256())
 
     def issue(
-        self, name: str, common_name: str, *dns: str, address: str = "127.0.0.1"
+        self, name: str, common_name: str, *dns: str, address: str = "127.0.0.1", key: Any = None
     ) -> tuple[str, str]:
         """Certificate and key files for `common_name`, valid for `address`, if any, and `dns`."""
-        key = ec.generate_private_key(ec.SECP256R1())
+        key = key or ec.generate_private_key(ec.SECP256R1())
         field = NameOID.COMMON_NAME if common_name else NameOID.ORGANIZATION_NAME
         subject = x509.Name([x509.NameAttribute(field, common_name or name)])
         return self._write(name, self.sign(subject, key, _alternatives(address, dns)), key)

@@ -34,13 +34,16 @@ class TlsServer(Server):
     peer_scheme: str = "https"
     context: ssl.SSLContext | None = None
     metrics_port: int = field(default_factory=free_port)
+    http_port: int | None = None
+    """The port of --listen-client-http-urls, if HTTP has one of its own."""
 
     @property
     def client_url(self) -> str:
         return f"https://{self.endpoint}"
 
     def connect(self, timeout_s: float) -> http.client.HTTPConnection:
-        return http.client.HTTPSConnection(self.endpoint, timeout=timeout_s, context=self.context)
+        address = f"127.0.0.1:{self.http_port or self.client_port}"
+        return http.client.HTTPSConnection(address, timeout=timeout_s, context=self.context)
 
 
 class Production(Cluster):
