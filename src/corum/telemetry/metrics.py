@@ -236,7 +236,7 @@ class Mvcc:
     def _debugging(self, r: Registry, p: str) -> None:
         self.keys_total = r.gauge(p + "keys_total", "Number of keys.")
         self.current_revision = r.gauge(p + "current_revision", "Current revision.")
-        self.compact_revision = r.gauge(p + "compact_revision", "Compacted revision.")
+        self.compact_revision = r.gauge(p + "compact_revision", "Compacted revision, or -1.")
         self.total_put_size_in_bytes = r.gauge(
             p + "total_put_size_in_bytes", "Bytes of all keys and values put."
         )
@@ -401,6 +401,9 @@ class Grpc:
         self.handling = [Histogram(_GRPC) for _ in range(size)] if extensive else []
         self._labels = [_grpc_labels(path, kind) for path, kind in methods]
         self._kinds = [kind for _, kind in methods]
+
+    def streams_started(self) -> int:
+        return sum(n for n, kind in zip(self.started, self._kinds, strict=True) if kind != "unary")
 
     def lines(self) -> Iterable[str]:
         """Yield these metrics in the text format, for `Registry.collect`."""

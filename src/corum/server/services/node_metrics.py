@@ -74,7 +74,7 @@ def _mvcc(mvcc: Mvcc, node: Node) -> None:
     mvcc.db_open_read_transactions.set(node.backend.open_views)
     mvcc.keys_total.set(store.keys_total)
     mvcc.current_revision.set(store.revision)
-    mvcc.compact_revision.set(max(store.compacted, 0))
+    mvcc.compact_revision.set(store.compacted)
     mvcc.events_total.value = watch.events_total
     mvcc.watcher_total.set(watch.watcher_count)
     mvcc.watch_stream_total.set(watch.stream_count)
@@ -135,6 +135,8 @@ def refresh(
         if not count:
             continue
         server.client_requests_total.labels("unary", version or "unknown").value = count
+    if metrics.grpc is not None and (streams := metrics.grpc.streams_started()):
+        server.client_requests_total.labels("stream", "unknown").value = streams
     counts = node.v2.store.stats.counts
     for name, action in _V2_READS.items():
         metrics.v2.reads_total.labels(action).value = counts[name + "Success"]

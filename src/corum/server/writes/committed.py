@@ -54,9 +54,9 @@ class CommittedEntries:
         if is_near_quota and self.state.published:
             operations = self.space.guarded(operations)
         waiting, replies = self.proposals.waiting, self.out.replies
-        consistent, counts = self.state.consistent_index, self.durations.counts
+        consistent, durations = self.state.consistent_index, self.durations
         users = self.auth.store
-        oldest = entries[0].request
+        oldest: object = None
         start_ns = self.clock_ns()
         self.applier.begin_batch()
         entry = entries[0]
@@ -80,10 +80,12 @@ class CommittedEntries:
                     continue
                 refusal = self.auth.refusal(entry, operation, request) if users.enabled else None
                 result = operations[operation](request) if refusal is None else refusal
-                if operation in counts:
-                    counts[operation] += 1
+                failed = type(result) is not bytes and isinstance(result, BaseException)
+                durations.count(operation, failed=failed, answered=waiter is not None)
                 if waiter is None:
                     continue
+                if oldest is None:
+                    oldest = waiter
                 if waiter.answer is None and type(result) is bytes:
                     replies.append((waiter.call, result))
                 else:
@@ -104,7 +106,7 @@ class CommittedEntries:
             self.out.answer(waiter.call, result)
 
     def _measure(self, entries: int, start_ns: int, oldest: object) -> None:
-        """Record a batch's duration. `oldest` is its first entry's waiter, if proposed locally."""
+        """Record a batch's duration. `oldest` is its first waiter, if it has any."""
         took_ns, waited_ns = self.clock_ns() - start_ns, 0
         if isinstance(oldest, Waiter):
             asked_ns = oldest.deadline_ns - self.proposals.timeout_ns

@@ -14,26 +14,32 @@ class ApplyDurations:
     def __init__(self, server: metrics.Server) -> None:
         self._applied = server.apply_duration_seconds
         self._requests = server.request_duration_seconds
-        self.counts = dict.fromkeys(NAMES, 0)
-        """Entries applied, by operation; `CommittedEntries` counts them."""
-        self._counted = dict(self.counts)
+        self._counts: dict[int, int] = {}
+        """Entries of this batch by operation, negated if they failed."""
+        self._answered: dict[int, int] = {}
+        """Like `_counts`, for the entries whose callers wait at this member."""
+
+    def count(self, operation: int, *, failed: bool, answered: bool) -> None:
+        outcome = -operation if failed else operation
+        self._counts[outcome] = self._counts.get(outcome, 0) + 1
+        if answered:
+            self._answered[outcome] = self._answered.get(outcome, 0) + 1
 
     def batch(self, entries: int, took_ns: int, waited_ns: int) -> None:
         """Record an applied batch, dividing its duration evenly among its entries.
 
-        `waited_ns` is the time since its first request arrived, or 0 if another member received
-        that request.
+        `waited_ns` is the time since its first request arrived at this member.
         """
-        counts, counted = self.counts, self._counted
-        each_ns = took_ns // entries
-        for operation, count in counts.items():
-            if count != counted[operation]:
-                times, counted[operation] = count - counted[operation], count
-                name = NAMES[operation]
-                self._applied.labels("v3", name, "true").observe_ns(each_ns, times)
-                if waited_ns:
-                    served = self._requests.labels(name, "true")
-                    served.observe_ns(waited_ns + each_ns * times, times)
+        for outcome, times in self._counts.items():
+            name = NAMES.get(abs(outcome))
+            if name is not None:
+                success = "true" if outcome > 0 else "false"
+                self._applied.labels("v3", name, success).observe_ns(took_ns // entries, times)
+                if outcome in self._answered:
+                    served = self._requests.labels(name, "true")  # etcd means "was applied"
+                    served.observe_ns(waited_ns + took_ns, self._answered[outcome])
+        self._counts.clear()
+        self._answered.clear()
 
 
 class KeyOperations:
