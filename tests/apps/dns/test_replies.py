@@ -12,9 +12,11 @@ from apps.dns.services import ROOT, change, record_set_of, zones
 from corum.apps.dns import replies as replies_module
 from corum.apps.dns import upstream
 from corum.apps.dns.messages import EDNS_BYTES, is_answer_to
-from corum.apps.dns.replies import KEPT_MAX, ORDERS, Replies
+from corum.apps.dns.replies import KEPT_MAX, Replies
 from corum.apps.dns.upstream import Upstream
 
+REPEATS = 4
+"""Enough queries to get every order of two records from the cache."""
 MANY = {f"i{n}.many.skydns.local": {"host": f"10.0.{n // 250}.{n % 250}"} for n in range(300)}
 WEB = {"a.web.skydns.local": {"host": "10.0.0.1"}, "b.web.skydns.local": {"host": "10.0.0.2"}}
 
@@ -38,7 +40,7 @@ def query(name: str, rdtype: str = "A", **options: int) -> bytes:
 
 def test_the_case_of_a_question_is_kept(replies: Replies) -> None:
     """This also holds for a cached answer, because resolvers check the case."""
-    for name in ("web.SkyDNS.local.", "WEB.skydns.LOCAL.", "web.skydns.local.") * (ORDERS + 1):
+    for name in ("web.SkyDNS.local.", "WEB.skydns.LOCAL.", "web.skydns.local.") * (REPEATS + 1):
         asked = query(name)
         answer = told(replies, asked)
         assert str(answer.question[0].name) == str(answer.answer[0].name) == name
@@ -51,7 +53,7 @@ def test_a_cached_answer_equals_a_fresh_one(replies: Replies) -> None:
         for rdtype in ("A", "SRV", "TXT"):
             asked = query("a.web.skydns.local", rdtype, **options)
             first = told(replies, asked)
-            assert [told(replies, asked) for _ in range(ORDERS)] == [first] * ORDERS
+            assert [told(replies, asked) for _ in range(REPEATS)] == [first] * REPEATS
             assert first.edns == (0 if options else -1)
 
 
@@ -72,11 +74,31 @@ def test_not_every_answer_is_cached(replies: Replies, monkeypatch: pytest.Monkey
         assert len(replies._kept) == number % 5 + 1
 
 
-def test_records_rotate_round_robin(replies: Replies) -> None:
-    replies._rng.seed(1)  # 1 in 128 seeds draws the same order for all cached variants
-    asked = query("web.skydns.local")
-    first = {str(told(replies, asked).answer[0][0]) for _ in range(40)}
-    assert first == {"10.0.0.1", "10.0.0.2"}
+def first_record(replies: Replies, name: str, *, tcp: bool = False) -> str:
+    wire = replies.at_once(query(name), tcp=tcp)
+    return str(dns.message.from_wire(wire, one_rr_per_rrset=True).answer[0][0])
+
+
+@pytest.mark.parametrize("count", [2, 3, 8, 40])
+@pytest.mark.parametrize("tcp", [False, True])
+def test_each_record_comes_first_once_in_every_round(count: int, tcp: bool) -> None:
+    services = {f"i{n}.pool.skydns.local": {"host": f"10.0.0.{n}"} for n in range(count)}
+    replies = Replies(record_set_of(services), zones(), Upstream(()))
+    replies.is_ready = True
+    for _ in range(2):
+        firsts = {first_record(replies, "pool.skydns.local", tcp=tcp) for _ in range(count)}
+        assert len(firsts) == count
+
+
+def test_other_queries_and_changes_do_not_disturb_the_rotation(replies: Replies) -> None:
+    """A resolver asks for AAAA beside each A, and services come and go."""
+    firsts = []
+    for serial in range(6):
+        firsts.append(first_record(replies, "web.skydns.local"))
+        told(replies, query("web.skydns.local", "AAAA"))
+        replies.changed(serial)
+    assert firsts == firsts[:2] * 3
+    assert set(firsts) == {"10.0.0.1", "10.0.0.2"}
 
 
 def test_changes_are_answered_at_once() -> None:
@@ -85,7 +107,7 @@ def test_changes_are_answered_at_once() -> None:
     asked = query("web.skydns.local", "SRV")
     assert told(replies, asked).rcode() == dns.rcode.SERVFAIL  # nothing is known yet
     replies.is_ready = True
-    for _ in range(ORDERS + 1):
+    for _ in range(REPEATS + 1):
         assert len(told(replies, asked).answer[0]) == 2
     record_set.apply([change(f"{ROOT}/local/skydns/web/a", None)])
     replies.changed(8)

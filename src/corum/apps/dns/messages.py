@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import struct
+from itertools import groupby
+from math import lcm
 from typing import TYPE_CHECKING, Final, cast
 
 import dns.exception
@@ -17,7 +19,6 @@ from corum.apps.dns.answers import Question, Record
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
-    from random import Random
 
     from dns.message import Message
     from dns.rcode import Rcode
@@ -100,12 +101,12 @@ def failure(query: Message, rcode: Rcode = SERVFAIL) -> bytes:
     return reply.to_wire()
 
 
-def reply(query: Message, answer: Answer, *, recursive: bool, tcp: bool, rng: Random) -> bytes:
-    """Encode the answer, truncated to the client's limit, with alternatives in random order."""
+def reply(query: Message, answer: Answer, *, recursive: bool, tcp: bool, turn: int) -> bytes:
+    """Encode the answer, truncated to the client's limit, with alternatives rotated by `turn`."""
     message = dns.message.make_response(query, recursive, EDNS_BYTES)
     message.flags |= AA
     message.set_rcode(answer.rcode)
-    message.answer = _rrsets(_shuffled(answer.answer, rng))
+    message.answer = _rrsets(_rotated(answer.answer, turn))
     message.authority = _rrsets(answer.authority)
     message.additional = _rrsets(answer.additional)
     size = TCP_BYTES if tcp else min(max(query.payload, UDP_BYTES), EDNS_BYTES)
@@ -122,18 +123,19 @@ def _rrsets(records: Iterable[Record]) -> list[RRset]:
     return found
 
 
-def _shuffled(records: Iterable[Record], rng: Random) -> list[Record]:
-    """Shuffle adjacent records of one name and type to spread load. Keeps CNAME chain order."""
-    mixed: list[Record] = []
-    run: list[Record] = []
-    for record in records:
-        if run and (record.name, record.data.rdtype) != (run[0].name, run[0].data.rdtype):
-            rng.shuffle(run)
-            mixed += run
-            run = []
-        run.append(record)
-    rng.shuffle(run)
-    return mixed + run
+def _alternatives(records: Iterable[Record]) -> list[list[Record]]:
+    """Group adjacent records of one name and type. The groups keep the order of a CNAME chain."""
+    return [list(run) for _, run in groupby(records, lambda one: (one.name, one.data.rdtype))]
+
+
+def _rotated(records: Iterable[Record], turn: int) -> list[Record]:
+    runs = _alternatives(records)
+    return [run[(turn + at) % len(run)] for run in runs for at in range(len(run))]
+
+
+def orders_of(answer: Answer) -> int:
+    """Return the number of turns after which the rotation of an answer repeats."""
+    return lcm(*map(len, _alternatives(answer.answer)))
 
 
 def records_in(message: Message) -> list[Record]:

@@ -1,12 +1,12 @@
 """Answers encoded queries: at once from local data, or later from upstream servers.
 
-A repeated question gets the cached bytes of its answer, until a service changes.
+A repeated question gets the cached bytes of its answer, until a service changes. Each question
+has its own turn, by which equal records rotate, so that every one of them comes first equally often.
 """
 
 from __future__ import annotations
 
 import asyncio
-from random import Random
 from typing import TYPE_CHECKING, Final
 
 from dns.rcode import REFUSED, SERVFAIL
@@ -17,6 +17,7 @@ from corum.apps.dns.messages import (
     NotAnswered,
     cache_key_of,
     failure,
+    orders_of,
     question_of,
     read_query,
     reply,
@@ -25,17 +26,15 @@ from corum.apps.dns.messages import (
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from dns.message import Message
     from dns.name import Name
 
-    from corum.apps.dns.answers import Answer
     from corum.apps.dns.records import RecordSet
     from corum.apps.dns.upstream import Upstream
 
 KEPT_MAX: Final = 4_096
-"""Maximum number of cached UDP questions. The cache is cleared when it is full."""
-ORDERS: Final = 8
-"""Number of shuffled variants cached per answer and served in rotation."""
+"""Maximum number of questions in the cache and in the table of turns. A full one is cleared."""
+ORDERS_MAX: Final = 8 * KEPT_MAX
+"""Maximum number of cached rotations of all answers."""
 ROUNDS_MAX: Final = 3
 """Maximum rounds of upstream lookups for one answer."""
 
@@ -53,23 +52,26 @@ class Replies:
         self._zones = zones
         self._upstream = upstream
         self._serial = 0
-        self._rng = Random()
-        self._turn = 0
-        self._kept: dict[bytes, list[tuple[bytes, bytes]]] = {}
+        self._turns: dict[bytes, int] = {}
+        self._first_turn = 0
+        self._kept: dict[bytes, tuple[int, dict[int, tuple[bytes, bytes]]]] = {}
+        """By question: the number of its answer's orders, and the encoded ones."""
+        self._kept_orders = 0
 
     def changed(self, serial: int) -> None:
         """Clear the cache and set the zones' serial number after the records have changed."""
         self._serial = serial
         self._kept.clear()
+        self._kept_orders = 0
 
     def at_once(self, data: bytes, *, tcp: bool) -> bytes | None:
         """Return the reply, b"" to send none, or None if the caller must use `later`."""
-        cache_key = None if tcp else cache_key_of(data)
-        if cache_key is not None:
-            orders = self._kept.get(cache_key[0])
-            if orders is not None and len(orders) == ORDERS:
-                self._turn += 1
-                head, tail = orders[self._turn % ORDERS]
+        cache_key = cache_key_of(data)
+        turn = self._next_turn(cache_key, tcp=tcp)
+        if cache_key is not None and not tcp and cache_key[0] in self._kept:
+            orders, encoded = self._kept[cache_key[0]]
+            if turn % orders in encoded:
+                head, tail = encoded[turn % orders]
                 return b"".join((data[:2], head, data[HEADER_BYTES : cache_key[1]], tail))
         try:
             query = read_query(data)
@@ -83,29 +85,31 @@ class Replies:
         found = answer(question, self._record_set, self._zones, self._serial, {})
         if found.wanted and self._upstream:
             return None
-        response = self._written(query, found, tcp=tcp)
-        if cache_key is not None:
-            self._keep(
-                cache_key[0],
-                (response[2:HEADER_BYTES], response[cache_key[1] :]),
-                len(found.answer),
-            )
+        response = reply(query, found, recursive=bool(self._upstream), tcp=tcp, turn=turn)
+        if cache_key is not None and not tcp:
+            pieces = response[2:HEADER_BYTES], response[cache_key[1] :]
+            self._keep(cache_key[0], pieces, turn, orders_of(found))
         return response
 
-    def _written(self, query: Message, found: Answer, *, tcp: bool) -> bytes:
-        return reply(query, found, recursive=bool(self._upstream), tcp=tcp, rng=self._rng)
+    def _next_turn(self, cache_key: tuple[bytes, int] | None, *, tcp: bool, step: int = 1) -> int:
+        """Advance a question's turn. It outlasts changes, which may come between any two queries."""
+        if len(self._turns) >= KEPT_MAX:
+            self._turns.clear()
+            self._first_turn += 1
+        key = bytes([tcp]) + (cache_key[0] if cache_key else b"")
+        turn = self._turns[key] = self._turns.get(key, self._first_turn) + step
+        return turn
 
-    def _keep(self, cache_key: bytes, response: tuple[bytes, bytes], records: int) -> None:
+    def _keep(self, cache_key: bytes, pieces: tuple[bytes, bytes], turn: int, orders: int) -> None:
         """Cache a response without its question, whose letter case differs between clients."""
-        if len(self._kept) >= KEPT_MAX:
-            self._kept.clear()
-        if records > 1:
-            self._kept.setdefault(cache_key, []).append(response)
-        else:
-            self._kept[cache_key] = [response] * ORDERS
+        if len(self._kept) >= KEPT_MAX or self._kept_orders >= ORDERS_MAX:
+            self.changed(self._serial)
+        self._kept.setdefault(cache_key, (orders, {}))[1][turn % orders] = pieces
+        self._kept_orders += 1
 
     async def later(self, data: bytes, *, tcp: bool) -> bytes:
         """Ask upstream servers for the answer that `at_once` could not give."""
+        turn = self._next_turn(cache_key_of(data), tcp=tcp, step=0)  # `at_once` has advanced it
         query = read_query(data)
         question = question_of(query)
         if zone_of(question.name, self._zones) is None:
@@ -118,4 +122,4 @@ class Replies:
             response = await asyncio.gather(*map(self._upstream.records, found.wanted))
             elsewhere.update(zip(found.wanted, response, strict=True))
             found = answer(question, self._record_set, self._zones, self._serial, elsewhere)
-        return self._written(query, found, tcp=tcp)
+        return reply(query, found, recursive=bool(self._upstream), tcp=tcp, turn=turn)
