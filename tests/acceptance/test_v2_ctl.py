@@ -1,5 +1,7 @@
 """etcdctl with ETCDCTL_API=2."""
 
+import time
+
 import pytest
 
 from support.acceptance.commands import wait_until
@@ -339,9 +341,10 @@ def test_updatedir(t):
     """updatedir --ttl on a directory (from the help's command list)."""
     t.etcd()
     t.run("etcdctl mkdir /d", "", api=2)
+    start_s = time.monotonic()
     t.run("etcdctl updatedir --ttl 60 /d", api=2)
     r = t.curl("curl http://127.0.0.1:2379/v2/keys/d")
-    t.check(0 < r.json["node"]["ttl"] <= 60, r.text)
+    t.check(60 - (time.monotonic() - start_s) <= r.json["node"]["ttl"] <= 60, r.text)
 
 
 def test_v2_auth(t):

@@ -194,9 +194,12 @@ def test_mistakes_in_flags_end_with_usage_and_code_2(argv: list[str], text: str)
             "enabling feature gate LeaseCheckpointPersist requires "
             "enabling feature gate LeaseCheckpoint",
         ),
-        (["--distributed-tracing-sampling-rate=-1"], "tracing sampling rate must be positive"),
         (
-            ["--distributed-tracing-sampling-rate=1000001"],
+            ["--enable-distributed-tracing", "--distributed-tracing-sampling-rate=-1"],
+            "tracing sampling rate must be positive",
+        ),
+        (
+            ["--enable-distributed-tracing", "--distributed-tracing-sampling-rate=1000001"],
             "tracing sampling rate must be less than 1000000",
         ),
         (
@@ -300,7 +303,10 @@ def test_a_feature_gate_overrides_its_group() -> None:
         ("periodic", "0", 0),
         ("periodic", "2", 7200 * SECOND),
         ("periodic", "1m30s", 90 * SECOND),
+        ("periodic", "+2", 7200 * SECOND),
+        ("periodic", "-1h", 0),
         ("revision", "1000", 1000),
+        ("revision", "5m", 300 * SECOND),
     ],
 )
 def test_the_unit_of_compaction_retention_depends_on_the_mode(
@@ -309,6 +315,11 @@ def test_the_unit_of_compaction_retention_depends_on_the_mode(
     """Bare numbers are hours or revisions, by mode."""
     found = parse(f"--auto-compaction-mode={mode}", f"--auto-compaction-retention={text}")
     assert compaction_retention(found) == kept
+
+
+def test_a_duration_as_a_number_of_revisions_is_warned_about() -> None:
+    found = parse("--auto-compaction-mode=revision", "--auto-compaction-retention=5m")
+    assert any(level == "warn" and "revisions" in text for level, text, _ in found.notes)
 
 
 def test_a_config_file_replaces_flags_and_environment(tmp_path: Path) -> None:

@@ -37,6 +37,15 @@ _NEVER_EMPTY: Final = frozenset(
 
 Templates expand an unset variable to an empty value.
 """
+_POSITIVE: Final = frozenset(
+    (
+        *("auth-token-ttl", "compaction-batch-limit", "compaction-sleep-interval"),
+        *("max-concurrent-streams", "raft-read-timeout", "raft-write-timeout"),
+        *("snapshot-catchup-entries", "snapshot-count", "warning-unary-request-duration"),
+        *("backend-batch-interval", "backend-batch-limit", "watch-progress-notify-interval"),
+    )
+)
+"""Flags for which zero or less means the default, as in etcd. Generated files have such zeros."""
 
 
 def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
@@ -59,10 +68,13 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         return _from_file(file, values, environ, notes)
     values.update(_from_environment(environ, values, notes))
     values = _modern(values, notes)
+    config = of(values, notes=notes)
     lacks_advertised = "listen-client-urls" in values and "advertise-client-urls" not in values
-    if lacks_advertised and values.get("proxy", "off") == "off":
-        values["advertise-client-urls"] = ()
-    return of(values, notes=notes)
+    if lacks_advertised and config.proxy == "off":
+        raise ConfigError(
+            "--advertise-client-urls is required when --listen-client-urls is set explicitly"
+        )
+    return config
 
 
 def _from_file(
@@ -83,6 +95,7 @@ def of(values: Mapping[str, Any], *, config_file: str = "", notes: Sequence[Note
     Values have the fields' types. Raises ConfigError.
     """
     values = {name: found for name, found in values.items() if found or name not in _NEVER_EMPTY}
+    values = {name: found for name, found in values.items() if name not in _POSITIVE or found > 0}
     config = Config(**{name.replace("-", "_"): found for name, found in values.items()})
     config.config_file = config_file
     config.given = frozenset(values)
@@ -163,6 +176,8 @@ def _refuse_both(old: str, values: Mapping[str, Any], gates: Mapping[str, bool])
 
 def _complete(config: Config, notes: list[Note]) -> None:
     """Fill in the settings that derive from others."""
+    for name in ("grpc_keepalive_min_time", "grpc_keepalive_interval", "grpc_keepalive_timeout"):
+        setattr(config, name, max(0, getattr(config, name)))  # etcd reads less than 0 as "off"
     found_elsewhere = (
         config.discovery
         or config.discovery_srv
@@ -179,6 +194,9 @@ def _complete(config: Config, notes: list[Note]) -> None:
         config.data_dir = f"{config.name}.etcd"
         text = "'data-dir' was empty; using default"
         notes.append(("warn", text, {"data-dir": config.data_dir}))
+    if config.auto_compaction_mode == "revision" and config.auto_compaction_retention[-1] in "smh":
+        text = "--auto-compaction-mode=revision reads a duration as a huge number of revisions"
+        notes.append(("warn", text, {"remedy": "use the mode periodic, or nothing is compacted"}))
     config.features = resolve_gates(config.feature_gates)
     notes += [
         ("warn", "feature gate has no effect here", {"feature-gate": name})

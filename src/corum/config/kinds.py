@@ -114,21 +114,23 @@ ENTRIES: Final = Kind("list of INDEX-CHECKSUM", _parse_entries, _joined)
 LEVELS: Final = ("debug", "info", "warn", "error", "dpanic", "panic", "fatal")
 
 
-def choice(*words: str, empty: str = "") -> Kind:
-    """Return a kind that accepts one of `words`, ignoring case. Empty text means `empty`."""
+def choice(*words: str, otherwise: str = "") -> Kind:
+    """Return a kind for one of `words`, ignoring case. Other texts mean `otherwise`, if given."""
 
     def parse(text: str) -> str:
-        text = text or empty
-        if text.lower() not in words:
+        if text.lower() in words:
+            return text.lower()
+        if not otherwise:
             raise BadValue(f"invalid value {gotext.quote(text)}")
-        return text.lower()
+        return otherwise
 
     return Kind(" or ".join(words), parse)
 
 
 def _parse_level(text: str) -> str:
     """Parse a level in upper or lower case, as etcd does; `rules` refuses unknown ones."""
-    return text.lower() if text.lower() in LEVELS else text
+    level = "warn" if text.lower() == "warning" else text.lower()
+    return level if level in LEVELS else text
 
 
 LEVEL: Final = Kind("string", _parse_level)

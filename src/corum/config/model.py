@@ -145,7 +145,7 @@ class Config:
     max_wals: int = _member(5, UINT, "Number of Raft log files to keep; 0: all.")
     memory_mlock: bool = _member(False, BOOL, "Lock the process's memory, so that it is never swapped out.")
     quota_backend_bytes: int = _member(0, INT, "Database size in bytes from which writes are refused; 0: 2 GiB; negative: no limit.")
-    backend_bbolt_freelist_type: str = _member.idle("map", choice("array", "map", empty="map"), "How bbolt keeps its list of free pages.")
+    backend_bbolt_freelist_type: str = _member.idle("map", choice("array", "map", otherwise="map"), "How bbolt keeps its list of free pages.")
     backend_batch_interval: int = _member(0, DURATION, "Maximum time between two commits of the backend; 0: 100ms.")
     backend_batch_limit: int = _member(0, INT, "Maximum number of operations between two commits of the backend; 0: 10000.")
     max_txn_ops: int = _member(128, UINT, "Maximum number of operations in a transaction.")
@@ -239,7 +239,7 @@ class Config:
     auth_token_ttl: int = _auth(300, UINT, "Lifetime of a simple token in seconds.")
 
     enable_pprof: bool = _watching(False, BOOL, "Serve /debug/pprof/ on the client port.")
-    metrics: str = _watching("basic", choice("basic", "extensive", empty="basic"), "basic, or extensive to add the histogram grpc_server_handling_seconds.")
+    metrics: str = _watching("basic", choice("basic", "extensive", otherwise="basic"), "basic, or extensive to add the histogram grpc_server_handling_seconds.")
     listen_metrics_urls: tuple[str, ...] = _watching((), URLS, "Additional URLs to listen on for /metrics and the health checks.")
     enable_distributed_tracing: bool = _watching.idle(False, BOOL, "Send traces to an OpenTelemetry collector.")
     distributed_tracing_address: str = _watching.idle("localhost:4317", TEXT, "Address of the collector.")

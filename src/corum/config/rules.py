@@ -36,10 +36,6 @@ def check(config: Config) -> None:
     _addresses(config)
     _bootstrap(config)
     _timing(config)
-    if not config.advertise_client_urls:
-        raise ConfigError(
-            "--advertise-client-urls is required when --listen-client-urls is set explicitly"
-        )
     compaction_retention(config)
     if "enable-v2" in config.given and config.enable_v2 and not config.serves_v2:
         stage = config.v2_deprecation
@@ -149,11 +145,11 @@ def compaction_retention(config: Config) -> int:
     if mode not in ("periodic", "revision"):
         raise ConfigError(f"unknown auto-compaction-mode {gotext.quote(mode)}")
     try:
-        if mode == "revision":
+        if mode == "revision" and text.lstrip("+-").isdigit():
             return max(0, gotext.parse_int(text))
-        if text.isdigit():
-            return int(text) * gotext.NS_PER_UNIT["h"]
-        return gotext.parse_duration(text)
+        if text.removeprefix("+").isdigit():
+            return gotext.parse_int(text) * gotext.NS_PER_UNIT["h"]
+        return max(0, gotext.parse_duration(text))
     except gotext.GoSyntaxError as error:
         raise ConfigError(f"error parsing CompactionRetention: {error}") from None
 
@@ -168,6 +164,8 @@ def _features(config: Config) -> None:
     if config.compact_hash_check_time <= 0:
         shown = gotext.format_duration(config.compact_hash_check_time)
         raise ConfigError(f"--compact-hash-check-time must be >0 (set to {shown})")
+    if not config.enable_distributed_tracing:
+        return
     if config.distributed_tracing_sampling_rate < 0:
         raise ConfigError("tracing sampling rate must be positive")
     if config.distributed_tracing_sampling_rate > 1_000_000:
@@ -186,7 +184,8 @@ def _tls(config: Config) -> None:
     for suite in config.cipher_suites:
         if suite not in _SUITES:
             raise ConfigError(f"unexpected TLS cipher suite {gotext.quote(suite)}")
-    if config.peer_cert_allowed_cn and config.peer_cert_allowed_hostname:
+    has_peer_tls = config.peer_cert_file or config.peer_auto_tls
+    if has_peer_tls and config.peer_cert_allowed_cn and config.peer_cert_allowed_hostname:
         raise ConfigError(
             "peerTLS: allowed-cn and allowed-hostname are mutually exclusive "
             f"(cn={','.join(config.peer_cert_allowed_cn)}, "

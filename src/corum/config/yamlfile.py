@@ -159,7 +159,7 @@ def _take(found: FileSettings, entry: Entry) -> None:
 
     name = entry.key.lower()
     name = _SPELLINGS.get(name, name)
-    if entry.given is None or (entry.given == "" and name in ALIASES):
+    if entry.given is None or (not entry.given and (name in ALIASES or name in MAPS)):
         return
     if name in MAPS:
         if not isinstance(entry.given, list):
@@ -193,7 +193,7 @@ def _take_map(
 def _set(found: FileSettings, flag: str, entry: Entry) -> None:
     """Set a flag. An empty value keeps the default, except for string flags."""
     kind = FLAGS[flag].kind
-    if entry.given is not None and (entry.given or kind is TEXT):
+    if entry.given or (entry.given == "" and kind is TEXT):
         found.take({flag: _convert(entry, kind)}, entry.line)
 
 
