@@ -1,7 +1,7 @@
 """Answers encoded queries: at once from local data, or later from upstream servers.
 
 A repeated question gets the cached bytes of its answer, until a service changes. Each question
-has its own turn, by which equal records rotate, so that every one of them comes first equally often.
+has its own turn, by which equal records rotate, so that each comes first equally often.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ class Replies:
         return response
 
     def _next_turn(self, cache_key: tuple[bytes, int] | None, *, tcp: bool, step: int = 1) -> int:
-        """Advance a question's turn. It outlasts changes, which may come between any two queries."""
+        """Advance a question's turn. It outlasts changes, which may come before each query."""
         if len(self._turns) >= KEPT_MAX:
             self._turns.clear()
             self._first_turn += 1
