@@ -19,11 +19,8 @@ from corum.common.values import NS_PER_S, LeaseId
 from corum.pb.wire import VARINT, fields, int_field, read_varint, to_int64
 
 TTL_MAX_S: Final = 9_000_000_000
-REVOKES_PER_SECOND: Final = 1_000
 REVOKE_RETRY_NS: Final = 3 * NS_PER_S
 CHECKPOINT_INTERVAL_NS: Final = 300 * NS_PER_S
-EXPIRIES_PER_SECOND: Final = REVOKES_PER_SECOND * 3 // 4
-"""Rate at which expiries are spread after a change of primary."""
 _ID_OF: Final = attrgetter("id")
 
 
@@ -44,9 +41,8 @@ class Lease:
         self.id = lease_id
         self.ttl_s = ttl_s
         self.remaining_s = remaining_s  # as of the last checkpoint; 0: the whole TTL
-        self.keys: dict[bytes, None] = {}
-        """The attached keys, in a dict because it keeps insertion order. If they were put in sorted
-        order, sorting 100,000 of them takes 5 ms instead of 100 ms."""
+        self.keys: dict[bytes, int] = {}
+        """The attached keys in order of attachment, each with the number of its attachment."""
         self.deadline_ns: int | None = None
         self.queued_ns: int | None = None  # time of its valid entry in the deadline heap
         self.checkpoint_due_ns: int | None = None
@@ -66,6 +62,8 @@ class Lessor:
         self._min_ttl_s = min_ttl_s
         self._leases: dict[LeaseId, Lease] = {}
         self._lease_of: dict[bytes, LeaseId] = {}
+        self._attachments = 0
+        """Counts attachments to all leases, and is never reset."""
         self._deadlines: list[tuple[int, LeaseId]] = []  # may hold stale entries, see _queue
         self._checkpoints: list[tuple[int, LeaseId]] = []
         self._renewed: dict[LeaseId, None] = {}  # renewed leases whose checkpoints must be reset
@@ -118,7 +116,8 @@ class Lessor:
             return
         if before is not None:
             self._leases[before].keys.pop(key, None)
-        self._find(lease_id).keys[key] = None
+        self._attachments += 1
+        self._find(lease_id).keys[key] = self._attachments
         self._lease_of[key] = lease_id
 
     def detach(self, key: bytes) -> None:
@@ -175,13 +174,11 @@ class Lessor:
         """Become the primary: each lease expires after its remaining TTL plus `extend_ns`.
 
         The extension (an election timeout) makes up for the time without a leader, when clients
-        could not renew. Expiries that coincide are spread out to 750 a second.
+        could not renew.
         """
         self.primary = True
         for lease in self._leases.values():
             self._extend(lease, now_ns, extend_ns)
-        if len(self._leases) >= REVOKES_PER_SECOND:
-            self._spread(now_ns, extend_ns)
 
     def demote(self) -> None:
         """Stop being the primary; leases no longer expire on this member."""
@@ -192,14 +189,16 @@ class Lessor:
         for lease in self._leases.values():
             lease.deadline_ns = lease.queued_ns = lease.checkpoint_due_ns = None
 
-    def renew(self, lease_id: LeaseId, now_ns: int) -> int:
+    def renew(self, lease_id: LeaseId, now_ns: int, arrived_ns: int | None = None) -> int:
         """Restart the lease's full TTL and return it in seconds. Primary only.
 
-        Raises LEASE_NOT_FOUND, even if the lease has only expired and is not revoked yet.
+        Raises LEASE_NOT_FOUND, even if the lease is not revoked yet but had expired when the
+        renewal arrived (by default: now).
         """
         assert self.primary
         lease = self._leases.get(lease_id)
-        if lease is None or lease.deadline_ns is None or lease.deadline_ns <= now_ns:
+        arrived_ns = now_ns if arrived_ns is None else arrived_ns
+        if lease is None or lease.deadline_ns is None or lease.deadline_ns <= arrived_ns:
             raise errors.LEASE_NOT_FOUND()
         if lease.remaining_s:
             self._renewed[lease_id] = None
@@ -211,6 +210,10 @@ class Lessor:
         if deadline_ns < lease.queued_ns:
             self._queue(lease, deadline_ns)
         return lease.ttl_s
+
+    def has_checkpoint(self, lease_id: LeaseId) -> bool:
+        """Whether a new primary would give the lease less than its full TTL."""
+        return self._find(lease_id).remaining_s != 0
 
     def is_due(self, lease_id: LeaseId, now_ns: int) -> bool:
         """Whether the lease has expired and awaits revocation. Only the primary returns True."""
@@ -283,9 +286,16 @@ class Lessor:
         """Return the attached keys, sorted. Raises LEASE_NOT_FOUND."""
         return sorted(self._find(lease_id).keys)
 
+    def attached(self, lease_id: LeaseId) -> dict[bytes, int]:
+        """Return `Lease.keys` without copying it; empty if there is no such lease."""
+        lease = self._leases.get(lease_id)
+        return {} if lease is None else lease.keys
+
     def leases(self) -> list[LeaseId]:
         """Return all lease ids, ordered by deadline on the primary and by id elsewhere."""
-        return [lease.id for lease in self._by_deadline()]
+        leases = sorted(self.all(), key=_ID_OF)  # sorting pairs takes three times as long
+        leases.sort(key=lambda lease: lease.deadline_ns or 0)
+        return [lease.id for lease in leases]
 
     def all(self) -> list[Lease]:
         """Return all leases, in no particular order."""
@@ -298,11 +308,6 @@ class Lessor:
         if lease is None:
             raise errors.LEASE_NOT_FOUND()
         return lease
-
-    def _by_deadline(self) -> list[Lease]:
-        leases = sorted(self.all(), key=_ID_OF)  # sorting pairs takes three times as long
-        leases.sort(key=lambda lease: lease.deadline_ns or 0)
-        return leases
 
     def _extend(self, lease: Lease, now_ns: int, extend_ns: int) -> None:
         """Start the remaining TTL now, plus `extend_ns`."""
@@ -341,30 +346,6 @@ class Lessor:
                 if each.checkpoint_due_ns is not None
             ]
             heapify(self._checkpoints)
-
-    def _spread(self, now_ns: int, extend_ns: int) -> None:
-        """Delay deadlines so that about `EXPIRIES_PER_SECOND` leases expire per second at most."""
-        base_ns = None
-        next_ns = 0
-        count = 0
-        for lease in self._by_deadline():
-            assert lease.deadline_ns is not None
-            left_ns = lease.deadline_ns - now_ns
-            if base_ns is None:
-                base_ns = left_ns
-                next_ns = base_ns + NS_PER_S
-            if left_ns > next_ns:
-                base_ns = left_ns
-                next_ns = base_ns + NS_PER_S
-                count = 1
-                continue
-            count += 1
-            if count <= EXPIRIES_PER_SECOND:
-                continue
-            # Subtract the time by which this deadline is already later than the window's start.
-            delay_ns = NS_PER_S * count // EXPIRIES_PER_SECOND - (left_ns - base_ns)
-            next_ns = base_ns + delay_ns
-            self._extend(lease, now_ns, extend_ns + delay_ns)
 
 
 # -- leasepb.Lease, by hand ----------------------------------------------------------------------

@@ -9,6 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from corum.auth.permissions import READ, READWRITE, WRITE, Access, KeyRanges, Permission
+from corum.common.values import LeaseId
+from corum.lease import Lessor
 
 LETTERS = b"\x00ab\xff"
 KEYS = sorted(bytes(each) for size in (1, 2, 3) for each in product(LETTERS, repeat=size))
@@ -92,3 +94,44 @@ def test_readwrite_grants_both_read_and_write() -> None:
     access = Access([Permission(READ, b"r"), Permission(WRITE, b"w"), Permission(READWRITE, b"x")])
     assert [access.read.covers(key) for key in (b"r", b"w", b"x")] == [True, False, True]
     assert [access.write.covers(key) for key in (b"r", b"w", b"x")] == [False, True, True]
+
+
+class Counting(KeyRanges):
+    """Counts the keys that it checks."""
+
+    checks = 0
+
+    def covers(self, key: bytes, range_end: bytes = b"") -> bool:
+        self.checks += 1
+        return super().covers(key, range_end)
+
+
+def test_each_key_of_a_lease_is_checked_once() -> None:
+    """Whether or not the lease is permitted, and with keys in several ranges."""
+    ranges, lessor, lease = Counting([(b"a", b"b"), (b"c", b"d")]), Lessor(2), LeaseId(1)
+    lessor.grant(lease, 5, 0)
+    for number in range(1_000):
+        lessor.attach(lease, b"%c%d" % (b"ac"[number % 2], number) if number != 500 else b"b")
+        assert ranges.covers_lease(lease, lessor.attached(lease)) == (number < 500)
+    lessor.detach(b"b")
+    assert ranges.covers_lease(lease, lessor.attached(lease))
+    assert ranges.checks < 1_100
+
+
+@given(st.lists(st.tuples(st.sampled_from("+++-?r"), st.integers(0, 13)), max_size=80))
+def test_a_remembered_check_of_a_lease_equals_a_new_one(steps: list[tuple[str, int]]) -> None:
+    """Members must agree, whatever each has checked before, also when a lease id is reused."""
+    ranges, lessor, lease = KeyRanges([(b"\1", b"\x0d")]), Lessor(2), LeaseId(1)
+    for action, key in [("r", 0), *steps, ("?", 0)]:
+        if action == "r":
+            lessor.restore([], {})
+            lessor.grant(lease, 5, 0)
+            for other in range(key, key + 10):
+                lessor.attach(lease, bytes([other]))
+        elif action == "+":
+            lessor.attach(lease, bytes([key]))
+        elif action == "-":
+            lessor.detach(bytes([key]))
+        keys = lessor.attached(lease)
+        if key % 2 == 0:
+            assert ranges.covers_lease(lease, keys) == all(map(ranges.covers, keys))

@@ -137,8 +137,8 @@ def test_read_and_write_permissions_are_independent(enabled: AuthStore) -> None:
     assert not allowed(lambda: enabled.check_write(u, b"a"))
     assert allowed(lambda: enabled.check_write(u, b"b", prev_kv=True))
     assert not allowed(lambda: enabled.check_write(u, b"c", prev_kv=True))
-    assert allowed(lambda: enabled.check_lease(u, [b"b", b"c"], write=True))
-    assert not allowed(lambda: enabled.check_lease(u, [b"b", b"c"], write=False))
+    assert allowed(lambda: enabled.check_lease(u, 7, {b"b": 1, b"c": 2}, write=True))
+    assert not allowed(lambda: enabled.check_lease(u, 7, {b"b": 1, b"c": 2}, write=False))
     assert allowed(lambda: enabled.check_write(who(enabled, "root"), b"zzz", b"\0", prev_kv=True))
 
 

@@ -167,26 +167,6 @@ def test_a_renewal_after_promotion_does_not_keep_the_extension() -> None:
     assert lessor.expired(8 * S + S // 4, 10) == [], "the entry of the old deadline counts no more"
 
 
-@pytest.mark.parametrize("count", [999, 1_000, 5_000])
-def test_promotion_spreads_out_mass_expiry(count: int) -> None:
-    """With 1,000 leases and more, no second after the first sees more than 750 expire."""
-    lessor = Lessor(2)
-    for number in range(1, count + 1):
-        lessor.grant(LeaseId(number), 10, 0)
-    lessor.promote(0, S)
-    counts = []
-    second = 11
-    while sum(counts) < count:
-        due = lessor.expired(second * S, 100_000)
-        counts.append(len(due))
-        for lease in due:
-            lessor.revoke(lease)
-        second += 1
-        assert second < 60
-    assert counts[0] == (999 if count == 999 else 750)
-    assert max(counts[1:], default=0) <= 751
-
-
 def test_a_new_leader_resumes_from_the_checkpoint() -> None:
     """Every 5 minutes the leader reports what remains; a new leader starts from it."""
     lessor = leader()

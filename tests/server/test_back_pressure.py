@@ -70,7 +70,7 @@ def test_the_limits_for_clients_do_not_stop_a_members_own_proposals() -> None:
     for number in range(3):
         member.propose(op.PUT, put(number))
     waiter = Waiter(0, None, op.PUT, None, None, 1 << 62)
-    node.proposals.waiting.update(dict.fromkeys(range(PENDING_MAX), waiter))
+    node.proposals.waiting.update(dict.fromkeys(range(1, PENDING_MAX + 1), waiter))
     node.proposals.request_bytes_max = 1
     member.turn(0, node.alarm_requests.raise_no_space)
     for after_ms in (301_000, *[100] * 50):

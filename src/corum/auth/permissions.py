@@ -18,6 +18,10 @@ WRITE: Final = 1
 READWRITE: Final = 2
 
 FROM_KEY: Final = b"\0"
+FEW_KEYS: Final = 8
+"""The keys of a lease with no more than this are checked each time."""
+LEASES_MAX: Final = 10_000
+"""Limit on the leases for which one set of ranges remembers its last check."""
 
 
 @value
@@ -43,7 +47,7 @@ class Permission:
 class KeyRanges:
     """A union of key ranges, stored as sorted, disjoint intervals. Adjacent ones are merged."""
 
-    __slots__ = ("_ends", "_given", "_reversed", "_starts")
+    __slots__ = ("_ends", "_given", "_leases", "_reversed", "_starts")
 
     def __init__(self, ranges: Iterable[tuple[bytes, bytes]]) -> None:
         """Merge `ranges`, ignoring empty ones."""
@@ -51,6 +55,8 @@ class KeyRanges:
         self._ends: list[bytes | None] = []  # exclusive; None: no end
         self._given = [_interval(one) for one in ranges]
         self._reversed: ReversedRanges | None = None  # created when first needed
+        self._leases: dict[int, tuple[int, bytes]] = {}
+        """By lease: the number up to which all keys are covered, and a key that is not, if any."""
         for start, end in sorted(self._given, key=lambda pair: pair[0]):
             if end is not None and start >= end:
                 continue
@@ -78,6 +84,27 @@ class KeyRanges:
         if end is None:
             return True
         return range_end != FROM_KEY and range_end <= end and end != b""
+
+    def covers_lease(self, lease: int, keys: dict[bytes, int]) -> bool:
+        """Whether all keys of a lease are covered, looking only at those added since the last call.
+
+        `keys` are in order of attachment, with numbers that only grow and are never reused.
+        """
+        if len(keys) <= FEW_KEYS:
+            return all(map(self.covers, keys))
+        checked, denied = self._leases.get(lease, (0, b""))
+        if denied and denied in keys:
+            return False
+        if len(self._leases) >= LEASES_MAX:
+            self._leases.clear()
+        for key in reversed(keys.keys()):
+            if keys[key] <= checked:
+                break
+            if not self.covers(key):
+                self._leases[lease] = (checked, key)
+                return False
+        self._leases[lease] = (next(reversed(keys.values())), b"")
+        return True
 
     def _end_after(self, key: bytes) -> bytes | None:
         """Return the end of the interval that holds `key`, or b"" if there is no such interval."""

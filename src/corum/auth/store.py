@@ -7,7 +7,6 @@ the client's error and changes nothing. Checks cost a dict lookup and a bisectio
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable
 from typing import Final, Protocol
 
 from corum import errors
@@ -319,13 +318,15 @@ class AuthStore:
         if prev_kv and not access.read.covers(key, range_end):
             raise errors.AUTH_PERMISSION_DENIED()
 
-    def check_lease(self, who: Identity, keys: Iterable[bytes], *, write: bool) -> None:
-        """Check the permission for every key attached to a lease."""
+    def check_lease(
+        self, who: Identity, lease: int, keys: dict[bytes, int], *, write: bool
+    ) -> None:
+        """Check the permission for every key attached to a lease; see `covers_lease`."""
         access = self._checked(who)
         if access is None:
             return
         ranges = access.write if write else access.read
-        if not all(ranges.covers(key) for key in keys):
+        if not ranges.covers_lease(lease, keys):
             raise errors.AUTH_PERMISSION_DENIED()
 
     def check_user_get(self, who: Identity, name: str) -> None:

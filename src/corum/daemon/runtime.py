@@ -37,6 +37,7 @@ from corum.daemon.received_databases import Received
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import FirstList
 from corum.server.callers import METADATA_KEYS
+from corum.server.cluster.leader_queries import CONNECTIONS_MAX
 from corum.server.ports import NodeConfig
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, SnapshotFiles
@@ -336,6 +337,7 @@ class Runtime(LifeCycle[_transport.Transport]):
                 connect_timeout_ms=dial_ms,
                 backoff_min_ms=50,
                 backoff_max_ms=100,
+                idle_connections_max=2 * CONNECTIONS_MAX,  # for renewals and for other queries
             ),
         )
 

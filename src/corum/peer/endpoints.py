@@ -14,6 +14,7 @@ from corum.common.versions import CORUM_VERSION
 from corum.membership.members import Members
 from corum.pb import leasepb, rpc
 from corum.peer.local import ClusterRequests, PrimaryLeases
+from corum.server.cluster.renewals import BATCH_MAX, BATCH_PATH, packed, unpacked
 from corum.server.ports import Clock
 from corum.server.writes.skipped_entries import POSITION_PATH
 
@@ -67,6 +68,8 @@ class Endpoints:
             self._promote(call, verb, path.removeprefix(PROMOTE), headers)
         elif path == "/leases" and verb == "POST":
             self._renew(call, body)
+        elif path == BATCH_PATH and verb == "POST":
+            self._renew_all(call, body)
         elif path == "/leases/internal" and verb == "POST":
             self._time_to_live(call, body)
         elif path.startswith("/leases"):
@@ -137,15 +140,27 @@ class Endpoints:
         except errors.EtcdError as error:
             self.failed(call, error)
 
+    def _renew_all(self, call: int, body: bytes) -> None:
+        peers = self._peers
+        leases = [LeaseId(lease) for lease in unpacked(body)] if len(body) <= 8 * BATCH_MAX else []
+        if not leases:
+            peers.reply(call, 400, "error unmarshalling request\n")
+        elif not self._leases.primary:
+            peers.reply(call, 400, "not a primary lessor\n")
+        else:
+            self._leases.renew_all(
+                leases, lambda ttls: peers.wire.http_reply(call, 200, (), packed(ttls))
+            )
+
     def renewed(self, call: int, lease: LeaseId, ttl_s: int) -> None:
-        """See `leader_queries.Asker`."""
+        """See `renewals.Asker`."""
         if ttl_s:
             self._protobuf(call, rpc.LeaseKeepAliveResponse(ID=lease, TTL=ttl_s))
         else:
             self._peers.reply(call, 404, "lease not found\n")
 
     def failed(self, call: int, error: BaseException) -> None:
-        """See `leader_queries.Asker`."""
+        """See `renewals.Asker`."""
         self._peers.reply(call, 500, f"{error}\n")
 
     def _time_to_live(self, call: int, body: bytes) -> None:
@@ -169,10 +184,7 @@ class Endpoints:
             response.LeaseTimeToLiveResponse.header.SetInParent()  # a Go member panics without it
             self._protobuf(call, response)
 
-        try:
-            self._leases.time_to_live(request, done)
-        except errors.EtcdError as error:
-            done(error)
+        self._leases.time_to_live(request, done)
 
     def _protobuf(self, call: int, response: Any) -> None:
         headers = [("Content-Type", PROTOBUF)]

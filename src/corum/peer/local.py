@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
 from corum import errors
@@ -11,8 +11,8 @@ from corum.common.values import LeaseId, value
 from corum.membership.members import Members
 from corum.peer.rules import Identity
 from corum.raft import Message, RaftError, RawNode, Snapshot
-from corum.server.cluster.leader_queries import Asker
 from corum.server.cluster.peering import PeerDurations
+from corum.server.cluster.renewals import Asker, OnTtls
 from corum.server.ports import Clock, Jobs, NodeConfig
 from corum.server.state import NodeState
 from corum.telemetry.logger import Logger
@@ -67,11 +67,12 @@ class SnapshotSink(Protocol):
 
 
 class PrimaryLeases(Protocol):
-    """Lease requests that followers forward to the leader. Both raise TOO_MANY_REQUESTS."""
+    """Lease requests that followers forward to the leader. `renew` raises TOO_MANY_REQUESTS."""
 
     @property
     def primary(self) -> bool: ...
     def renew(self, lease: LeaseId, asker: Asker, call: int) -> None: ...
+    def renew_all(self, leases: Sequence[LeaseId], done: OnTtls) -> None: ...
     def time_to_live(self, request: Any, done: Callable[[Any], None]) -> None: ...
 
 

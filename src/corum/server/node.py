@@ -187,13 +187,7 @@ class Node:
         self.peer_durations = PeerDurations(self.metrics.network, self.metrics.disk)
         self.handover = Handover(config.election_ns, state, self.raft, members, ports)
         self.leases = Leases(
-            state,
-            self.lessor,
-            self.reads,
-            self.proposals,
-            self.leader_queries,
-            config.election_ns,
-            checkpoints=config.lease_checkpoints,
+            config, state, self.lessor, self.reads, self.proposals, self.leader_queries, ports
         )
         self.cluster_info = ClusterInfo(
             members,
@@ -490,6 +484,7 @@ class Node:
             proposals=self.proposals,
             reconfiguration=self.reconfiguration,
             versions=self.versions,
+            leases=self.leases,
             reads=self.reads,
             ranges=self.ranges,
             auth=self.auth,

@@ -22,6 +22,7 @@ from corum.server.cluster.cluster_version import Versions
 from corum.server.cluster.disk_health import DiskHealth
 from corum.server.cluster.reconfiguration import Reconfiguration
 from corum.server.drive import Driver
+from corum.server.leases import Leases
 from corum.server.outbox import Answers, Outbox
 from corum.server.readiness import Readiness
 from corum.server.reads.linearizable import Reads
@@ -49,6 +50,7 @@ class TurnLoop:
     proposals: Proposals
     reconfiguration: Reconfiguration
     versions: Versions
+    leases: Leases
     reads: Reads
     ranges: Ranges
     auth: Auth
@@ -113,6 +115,7 @@ class TurnLoop:
             self.readiness.resume(now_ns)
         if self.auth.early:
             self.auth.resume()
+        self.leases.step(now_ns)
         context = self.reads.begin_round(now_ns)
         if context is not None:
             self.raft.read_index(context)
@@ -136,7 +139,7 @@ class TurnLoop:
         wants_turn = self.wants_turn or self.driver.wants_turn or self.ranges.wants_turn
         if wants_turn or self.versions.due(now_ns):
             return 0
-        next_ns = self.upkeep.next_ns(now_ns, self.ticks.next_ns)
+        next_ns = self.upkeep.next_ns(now_ns, self.leases.next_ns(self.ticks.next_ns))
         return max(0, -(-(next_ns - now_ns) // NS_PER_MS))
 
     def stop(self) -> None:

@@ -25,6 +25,7 @@ from corum.client.errors import ClientError, DeadlineExceeded, from_status
 from corum.client.watch_state import WatchState
 from corum.common.values import NS_PER_S
 from corum.pb import rpc
+from corum.server.leases import GRACE_NS
 from corum.server.ports import NodeConfig
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.world import World
@@ -47,7 +48,7 @@ if TYPE_CHECKING:
     T = TypeVar("T", bound=Message)
 
 ANSWER_S = 30  # timeout of one call, in simulated seconds
-AWAKE_NS = 2 * NS_PER_S  # members run their timers for this long at the end of `advance`
+AWAKE_NS = GRACE_NS + NS_PER_S  # members run their timers for this long at the end of `advance`
 AWAKE_TOGETHER_NS = 6 * NS_PER_S  # the same for a cluster, which may need an election
 FOR_EVER_NS = 1 << 60
 SEGMENT_BYTES = 64 * 1024

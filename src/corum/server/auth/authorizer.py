@@ -274,7 +274,7 @@ class Authorizer:
     def _may_empty_lease(self, who: Identity, lease: LeaseId) -> None:
         """Deny access to another user's lease that has no keys, unless the caller is root. etcd
         lets any user revoke such a lease before its owner can attach a key."""
-        if lease in self._lessor and not self._lessor.keys(lease) and not self._is_admin(who):
+        if lease in self._lessor and not self._lessor.attached(lease) and not self._is_admin(who):
             raise errors.AUTH_PERMISSION_DENIED()
 
     def _may_lease(self, who: Identity, lease: int, write: bool) -> None:
@@ -282,9 +282,9 @@ class Authorizer:
 
         As in etcd, a lease without keys needs none, and an admin's auth revision may be outdated.
         """
-        keys = self._lessor.keys(LeaseId(lease)) if LeaseId(lease) in self._lessor else ()
+        keys = self._lessor.attached(LeaseId(lease))
         if keys and not self._is_admin(who):
-            self._store.check_lease(who, keys, write=write)
+            self._store.check_lease(who, lease, keys, write=write)
 
     def _is_admin(self, who: Identity) -> bool:
         try:

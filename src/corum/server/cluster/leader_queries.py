@@ -1,39 +1,33 @@
 """Sends queries to the leader, and retries until it answers or they time out (rpc §6).
 
-Lease renewals and TTL queries go to the leader's peer port, because only it tracks expiry. If there
-is no leader or no answer, the query is retried at the next tick.
+TTL queries and promotions go to the leader's peer port, because only it can answer them. If there
+is no leader or no answer, the query is retried at the next tick. `renewals` has its own queue.
 
-At most `WAITING_MAX` queries are pending.
+At most `WAITING_MAX` queries are pending, and `CONNECTIONS_MAX` of them are under way.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from corum import errors
-from corum.common.values import NS_PER_MS, LeaseId
+from corum.common.values import NS_PER_MS
 from corum.pb import leasepb, rpc
 from corum.server.cluster.peering import Network
 from corum.server.state import NodeState
 
 WAITING_MAX: Final = 100_000
+CONNECTIONS_MAX: Final = 128
+"""Each request to the leader needs a connection of its own until it is answered."""
+POST_TIMEOUT_MS: Final = 5_000
 PROTOBUF: Final = ("Content-Type", "application/protobuf")
 LEASES: Final = "/leases"
 """Queries below this path are idempotent."""
 FORBIDDEN: Final = 403
 NOT_FOUND: Final = 404
-
-
-class Asker(Protocol):
-    """Receives the result of a lease renewal for the client call `call`."""
-
-    def renewed(self, call: int, lease: LeaseId, ttl_s: int) -> None:
-        """Report the renewed TTL; 0 if the lease does not exist."""
-        ...
-
-    def failed(self, call: int, error: BaseException) -> None: ...
 
 
 class Question:
@@ -70,6 +64,7 @@ class LeaderQueries:
         self._state = state
         self._network = network
         self._timeout_ns = timeout_ns
+        self._queued: deque[Question] = deque()
         self._again: list[Question] = []
         self._count = 0
         self._sent: dict[Question, int] = {}
@@ -82,7 +77,8 @@ class LeaderQueries:
             raise errors.TOO_MANY_REQUESTS()
         self._count += 1
         question.deadline_ns = self._state.now_ns + self._timeout_ns
-        self._send(question)
+        self._queued.append(question)
+        self._send_queued()
 
     def tick(self, now_ns: int) -> None:
         """Repeat the unanswered queries, without waiting for a former leader that may be silent."""
@@ -92,10 +88,13 @@ class LeaderQueries:
                 if term != self._term and question.path.startswith(LEASES):
                     del self._sent[question]
                     self._again.append(question)
-        if self._again:
-            again, self._again = self._again, []
-            for question in again:
-                self._send(question)
+        self._queued.extendleft(reversed(self._again))
+        self._again = []
+        self._send_queued()
+
+    def _send_queued(self) -> None:
+        while self._queued and len(self._sent) < CONNECTIONS_MAX:
+            self._send(self._queued.popleft())
 
     def _send(self, question: Question) -> None:
         state = self._state
@@ -116,7 +115,7 @@ class LeaderQueries:
                 question.path,
                 question.headers,
                 question.body,
-                min(left_ms, 5_000),
+                min(left_ms, POST_TIMEOUT_MS),
                 partial(self._answered, question, state.term),
             )
 
@@ -128,25 +127,10 @@ class LeaderQueries:
             self._count -= 1
         else:
             self._again.append(question)
+        if status:  # a failure can be reported from within `_send`
+            self._send_queued()
 
     # ---- queries
-
-    def renew(self, lease: LeaseId, asker: Asker, call: int, here: Callable[[], None]) -> None:
-        """Renew a lease on the leader; see `Leases.renew`."""
-
-        def answered(status: int, body: bytes) -> bool:
-            if status == NOT_FOUND:
-                asker.renewed(call, lease, 0)
-            elif status == 200:
-                ttl_s = rpc.LeaseKeepAliveResponse.FromString(body).TTL
-                asker.renewed(call, lease, ttl_s)
-            else:
-                return False
-            return True
-
-        request = rpc.LeaseKeepAliveRequest(ID=lease).SerializeToString()
-        failed = partial(asker.failed, call)
-        self.ask(Question(LEASES, request, here, answered, failed))
 
     def time_to_live(
         self, request: Any, done: Callable[[Any], None], here: Callable[[], None]

@@ -96,7 +96,7 @@ class LeaseService:
         self._leases.renew(LeaseId(call.request.ID), self, call.id)
 
     def renewed(self, call: int, lease: LeaseId, ttl_s: int) -> None:
-        """See `leader_queries.Asker`."""
+        """See `renewals.Asker`."""
         left = self._renewing.get(call)
         if left is None:  # the stream has ended in the meantime
             return
@@ -113,7 +113,7 @@ class LeaseService:
             self._out.finish(call)
 
     def failed(self, call: int, error: BaseException) -> None:
-        """See `leader_queries.Asker`."""
+        """See `renewals.Asker`."""
         self.closed(call)
         self._out.error(call, error)
 

@@ -1,0 +1,182 @@
+"""Many leases, renewals through followers, and renewals that are handled late."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pytest
+
+from corum import errors
+from corum.common.values import MIB, NS_PER_MS, NS_PER_S, LeaseId
+from corum.pb import rpc
+from corum.peer import endpoints
+from corum.server.cluster.leader_queries import CONNECTIONS_MAX
+from corum.server.leases import REVOKES_PER_CHECK
+from corum.server.writes.operations import LEASE_GRANT
+from corum.sim.environment.machines import Machine
+from corum.sim.workloads.sessions import INDEX, Client, Operation
+
+from .cluster_scenes import ClusterScene
+
+
+class Stream:
+    """A keep-alive stream, and the (lease, TTL) of its answers."""
+
+    def __init__(self, at: Machine) -> None:
+        self.answers: list[tuple[int, int]] = []
+        self.ends: list[str] = []
+        method = INDEX["/etcdserverpb.Lease/LeaseKeepAlive"]
+        self._call = at.network.stream(method, self._read, lambda _, text: self.ends.append(text))
+
+    def renew(self, leases: Iterable[int]) -> None:
+        for lease in leases:
+            self._call.send(rpc.LeaseKeepAliveRequest(ID=lease).SerializeToString())
+
+    def _read(self, message: bytes) -> None:
+        answer = rpc.LeaseKeepAliveResponse.FromString(message)
+        self.answers.append((answer.ID, answer.TTL))
+
+
+def with_leases(count: int, ttl_s: int, members: int = 3, **options: object) -> ClusterScene:
+    """Return a cluster with the leases 1 to `count`."""
+    scene = ClusterScene(members=members, segment_bytes=MIB, **options)
+    leader = scene.leader
+    for machine in scene.cluster.machines:
+        machine.sync_ns = NS_PER_MS
+
+    def grant() -> None:
+        for lease in range(1, count + 1):
+            request = rpc.LeaseGrantRequest(ID=lease, TTL=ttl_s)
+            leader.node.proposals.add_own(LEASE_GRANT, request.SerializeToString(), request)
+
+    leader.post(grant)
+    scene.until(lambda: len(leader.node.lessor) == count, "the leases are not granted")
+    return scene
+
+
+def most_requests(scene: ClusterScene, answers: list, count: int) -> int:
+    """Wait for `count` answers, and return how many more peer requests were open at once."""
+    exchanges = scene.cluster.fabric.exchanges
+    seen = [len(exchanges)]
+
+    def done() -> bool:
+        seen.append(len(exchanges))
+        return len(answers) == count
+
+    scene.until(done, "answers are missing")
+    return (max(seen) - seen[0]) // 2  # each is listed under both of its ends
+
+
+@pytest.mark.parametrize(("takes_batches", "most"), [(True, 2), (False, CONNECTIONS_MAX + 2)])
+def test_renewals_through_a_follower_need_few_connections(
+    takes_batches: bool, most: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each is answered, also duplicates and unknown leases, and also by an older leader."""
+    if not takes_batches:
+        monkeypatch.setattr(endpoints, "BATCH_PATH", "/unknown")
+    scene = with_leases(400, 60)
+    scene.cluster.fabric.delay_ns = 5 * NS_PER_MS
+    stream, asked = Stream(scene.followers[0]), [*range(1, 402), *[400] * 200]
+    stream.renew(asked)
+    assert most_requests(scene, stream.answers, len(asked)) <= most
+    assert sorted(stream.answers) == [(each, 60 * (each <= 400)) for each in sorted(asked)]
+    assert scene.leader.node.leases.renewed_total < 450
+
+
+def test_ttl_queries_through_a_follower_need_few_connections() -> None:
+    scene = with_leases(1, 60)
+    scene.cluster.fabric.delay_ns = 5 * NS_PER_MS
+    client = Client(scene.world, scene.followers[0].network, "client", [])
+    answers: list[Operation] = []
+    for _ in range(400):
+        client.ask("Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=1))(answers.append)
+    assert most_requests(scene, answers, 400) <= CONNECTIONS_MAX + 2
+    assert all(each.succeeded for each in answers)
+
+
+def test_an_expired_lease_does_not_hold_up_the_others_of_its_batch() -> None:
+    scene = with_leases(1, 2)
+    scene.grant(2, 60)
+    for machine in scene.cluster.machines:  # the revocation cannot be committed
+        machine.log_hangs_until_ns = scene.world.now_ns + 6 * NS_PER_S
+    scene.wait(3)
+    stream = Stream(scene.followers[0])
+    stream.renew([1, 2])
+    scene.wait(1)
+    assert stream.answers == [(2, 60)]
+    scene.wait(3)
+    assert stream.answers == [(2, 60), (1, 0)]
+
+
+def test_renewals_follow_a_new_leader_and_time_out_without_one() -> None:
+    scene = with_leases(50, 5)
+    old, (one, other) = scene.leader, scene.followers
+    old.pause(60 * NS_PER_S)
+    stream = Stream(one)
+    stream.renew(range(1, 51))
+    scene.wait(4)
+    assert stream.answers == [(lease, 5) for lease in range(1, 51)]
+    other.pause(60 * NS_PER_S)
+    stream.renew([1])
+    scene.wait(8)
+    assert stream.ends == [errors.NO_LEADER.text]
+
+
+@pytest.mark.parametrize("members", [1, 3])
+def test_a_renewal_counts_although_the_loops_were_blocked(members: int) -> None:
+    """As during a large deletion, which takes a follower longer. A lease that nobody renews ends
+    at most a few seconds later."""
+    scene = with_leases(2, 2, members)
+    stream = Stream(scene.cluster.machines[0] if members == 1 else scene.followers[0])
+    leader = scene.leader
+    stream.renew([1, 2])
+    scene.wait(0.5)
+    for machine in scene.cluster.machines:
+        machine.pause((5_000 if machine is leader else 5_700) * NS_PER_MS)
+    for _ in range(16):
+        stream.renew([1])
+        scene.wait(0.5)
+    assert stream.answers[2:] == [(1, 2)] * 16
+    assert leader.node.lessor.leases() == [1]
+
+
+def test_a_renewal_counts_although_its_confirmation_is_slow() -> None:
+    scene = with_leases(1, 2)
+    stream, leader = Stream(scene.leader), scene.leader
+    stream.renew([1])
+    scene.wait(1.9)
+    for follower in scene.followers:
+        follower.pause(700 * NS_PER_MS)
+    stream.renew([1])
+    scene.wait(1.5)
+    assert stream.answers == [(1, 2)] * 2
+    assert leader.node.lessor.leases() == [1]
+
+
+def test_a_renewal_is_answered_only_when_no_checkpoint_can_shorten_it() -> None:
+    scene = with_leases(1, 1_000, lease_checkpoints=True)
+    leader = scene.leader
+    scene.world.jump(300 * NS_PER_S)
+    scene.until(lambda: leader.node.lessor.has_checkpoint(LeaseId(1)), "no checkpoint")
+    assert scene.ask(leader, "Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=1)).succeeded
+    leader.crash(power=True)
+    asked = scene.ask(scene.leader, "Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=1))
+    assert asked.response.TTL >= 999
+
+
+def test_leases_that_expire_together_go_quickly_and_in_slices() -> None:
+    """Also under a new leader. The time is simulated: 100,000 would take ten seconds."""
+    count = 3_000
+    scene = with_leases(count, 3)
+    scene.converge()
+    scene.leader.crash(power=False)
+    node = scene.leader.node
+    scene.until(lambda: node.leases.expired_total > 0, "no lease expires")
+    began_ns = scene.world.now_ns
+
+    def gone() -> bool:
+        assert len(node.proposals.waiting) <= REVOKES_PER_CHECK + 1
+        return not len(node.lessor)
+
+    scene.until(gone, "leases stay")
+    assert scene.world.now_ns - began_ns < count * NS_PER_S // 10_000
