@@ -121,6 +121,7 @@ class Server:
         self.alarms = r.gauges(d + "alarms", "1 for each active alarm.", "server_id", "alarm_type")
         self.lease_expired_total = r.counter(d + "lease_expired_total", "Leases expired.")
         self.auth_revision = r.gauge("etcd_debugging_auth_revision", "Revision of the auth store.")
+        self.build_info = r.gauges("corum_build_info", "The release of corum.", "version")
         self.quota_used_ratio = r.gauge(
             "corum_quota_used_ratio", "Used fraction of the database quota, from 0 to 1."
         )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from corum.common.versions import Emulated, go_version, without_patch
+from corum.common.versions import BUILD_VERSION, Emulated, go_version, without_patch
 from corum.server.node import Node
 from corum.telemetry.metrics import Metrics, Mvcc, Server
 
@@ -30,6 +30,7 @@ def set_constants(
     metrics.server.id.labels(f"{node.members.local:x}").set(1)
     metrics.server.version.labels(emulated.server).set(1)
     metrics.server.go_version.labels(go_version()).set(1)
+    metrics.server.build_info.labels(BUILD_VERSION).set(1)
     for name, on in features.items():
         metrics.server.feature_enabled.labels(name, "").set(float(on))
 
