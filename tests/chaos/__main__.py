@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.comparison import SHAPES, compare
 from chaos.run import run_seed
 from chaos.setups import ALL_GO, GO, TESTED, draw_setup
 from chaos.steps import DURING_FAULTS, FAULTS, OPERATIONS, draw_steps, is_step
@@ -34,6 +35,12 @@ def steps(text: str) -> list[str]:
             f"use a fault ({', '.join(FAULTS)}), an operation ({', '.join(OPERATIONS)}), "
             f"or FAULT+OPERATION with one of the first {len(DURING_FAULTS)} operations"
         )
+    return text.split(",")
+
+
+def shapes(text: str) -> list[str]:
+    if not SHAPES.keys() >= set(text.split(",")):
+        raise argparse.ArgumentTypeError(f"use {', '.join(SHAPES)}")
     return text.split(",")
 
 
@@ -60,11 +67,14 @@ def parse() -> argparse.Namespace:
     add("--steps", type=steps, help="such as kill+compactions,wipe, instead of the seed's choice")
     add("--logs", type=Path, default=REPOSITORY / ".build/chaos", help="where failed seeds stay")
     add("--keep", action="store_true", help="keep the logs of passed seeds too")
+    compares = "compare with Go's etcd under these loads, such as leases,bursts; default: all"
+    add("--compare", type=shapes, nargs="?", const=list(SHAPES), metavar="SHAPES", help=compares)
+    add("--attempts", type=int, default=3, help="how often corum must do worse in a comparison")
     options = parser.parse_args()
     if options.mix not in (None, TESTED, GO, ALL_GO, *dict(options.release)):
         parser.error(f"--mix {options.mix} needs --release {options.mix}=FOLDER")
     try:
-        for tool in ("chaos", "nginx", "haproxy"):
+        for tool in ("chaos", "compare") if options.compare else ("chaos", "nginx", "haproxy"):
             need(tool)
     except pytest.skip.Exception as error:
         parser.error(f"{error}; run tools/install_test_tools.sh, then `make chaos`")
@@ -102,6 +112,25 @@ def passes(seed: int, options: argparse.Namespace, end_s: float) -> bool:
     return not outcome.findings
 
 
+def is_no_worse(seed: int, options: argparse.Namespace, end_s: float) -> bool:
+    builds, has_passed = {TESTED: options.bin, GO: options.go_bin}, True
+    for shape in options.compare:
+        if time.monotonic() >= end_s:
+            break
+        folder = Path(tempfile.mkdtemp(prefix=f"{shape}-{seed}-", dir=options.logs)).absolute()
+        findings = compare(seed, shape, builds, folder, options.attempts)
+        for finding in findings:
+            print(f"  FOUND {finding}")
+        if findings:
+            has_passed = False
+            again = [sys.executable, "-m", "chaos", f"--seeds={seed}", f"--compare={shape}"]
+            again += [f"--bin={options.bin}", f"--go-bin={options.go_bin}"]
+            print(f"  logs: {folder}\n  repeat: PYTHONPATH=tests {shlex.join(again)}")
+        elif not options.keep:
+            shutil.rmtree(folder)
+    return has_passed
+
+
 def main() -> int:
     options = parse()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clean up
@@ -111,7 +140,7 @@ def main() -> int:
     for seed in options.seeds or itertools.count(random.randrange(1_000_000)):
         if time.monotonic() >= end_s:
             break
-        results[seed] = passes(seed, options, end_s)
+        results[seed] = (is_no_worse if options.compare else passes)(seed, options, end_s)
     failed = [seed for seed, has_passed in results.items() if not has_passed]
     print(f"{len(results)} seeds, failed: {failed}")
     return 1 if failed else 0

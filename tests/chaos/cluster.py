@@ -22,6 +22,8 @@ WAIT_S = 40.0
 
 
 class Cluster:
+    member_type = Member
+
     def __init__(
         self, seed: int, setup: Setup, builds: Mapping[str, Path], judge: Judge, folder: Path
     ) -> None:
@@ -45,7 +47,7 @@ class Cluster:
 
     def _machine(self, name: str, build: str) -> Member:
         folder = self.folder / name
-        member = Member(
+        member = self.member_type(
             self.program(build),
             folder,
             name=name,

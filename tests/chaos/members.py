@@ -127,7 +127,8 @@ class Member(Server):
         self.must_run = self.must_run and not self.alive()  # an earlier exit remains a finding
         super().kill()
 
-    def delay_syncs(self, delay_ms: int) -> None:
+    def delay_syncs(self, delay_ms: int, of: str = "") -> None:
+        """Delay the syncs of the files whose names start with `of`."""
         draft = self.folder / "sync-delay.new"
-        draft.write_text(f"{delay_ms}ms")
+        draft.write_text(f"{delay_ms}ms {of}")
         draft.replace(self.folder / "sync-delay")

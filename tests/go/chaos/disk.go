@@ -8,10 +8,13 @@ package main
 // would only make the run depend on the speed of the host's disk.
 
 import (
+	"fmt"
 	"log"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
+	"strings"
 	"syscall"
 	"time"
 	"unsafe"
@@ -48,9 +51,17 @@ func execOnDisk(delayFile string, argv []string) {
 
 func serveDisk(delayFile string) {
 	const listener = 3
-	delay := func() time.Duration {
+	// The file holds a duration, and may add how the names of the delayed files start.
+	delay := func(call [10]uint64) time.Duration {
 		text, _ := os.ReadFile(delayFile)
-		d, _ := time.ParseDuration(string(text))
+		duration, prefix, _ := strings.Cut(string(text), " ")
+		if prefix != "" {
+			path, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", uint32(call[1]), call[4])) // pid, first argument
+			if !strings.HasPrefix(filepath.Base(path), prefix) {
+				return 0
+			}
+		}
+		d, _ := time.ParseDuration(duration)
 		return d
 	}
 	succeed := func(id uint64) {
@@ -64,11 +75,11 @@ func serveDisk(delayFile string) {
 		case errno == unix.EINTR || errno == unix.ENOENT:
 		case errno != 0:
 			log.Fatal(errno)
-		case delay() == 0:
+		case delay(call) == 0:
 			succeed(call[0])
 		default:
 			go func() {
-				for begin := now(); now()-begin < delay(); {
+				for begin := now(); now()-begin < delay(call); {
 					time.Sleep(15 * time.Millisecond)
 				}
 				succeed(call[0])

@@ -21,12 +21,13 @@ const chunksInFlightMax = 128
 
 // A link is a fault of the connections that one process has dialed to one member.
 type link struct {
-	Pid      int
-	Member   string
-	Outbound bool // the direction from the process to the member, or else the opposite one
-	Cut      bool
-	Reset    bool
-	DelayMs  int // each connection draws its own delay up to this, so connections overtake each other
+	Pid       int
+	Member    string
+	Outbound  bool // the direction from the process to the member, or else the opposite one
+	Cut       bool
+	Reset     bool
+	DelayMs   int // each connection draws its own delay up to this, so connections overtake each other
+	BytesPerS int // of each connection; 0 for no limit
 }
 
 type network struct{ links atomic.Pointer[[]link] }
@@ -94,6 +95,9 @@ func forward(from, to net.Conn, fault func() link) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		time.Sleep(c.at + share*time.Duration(l.DelayMs) - now())
+		if l.BytesPerS > 0 {
+			time.Sleep(time.Duration(len(c.data)) * time.Second / time.Duration(l.BytesPerS))
+		}
 		if l.Reset || len(c.data) == 0 {
 			to.Close() // the opposite direction notices, and closes `from`
 		} else {
