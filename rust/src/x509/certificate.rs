@@ -8,17 +8,8 @@ use x509_parser::extensions::{GeneralName, ParsedExtension, X509Extension};
 use x509_parser::x509::AlgorithmIdentifier;
 
 use super::constraints::Constraints;
+use super::names::Names;
 use super::policies::Policies;
-
-/// The names in a certificate.
-#[derive(Clone, Default, Debug, PartialEq, Eq)]
-pub struct Names {
-    pub common_name: String,
-    pub dns: Vec<String>,
-    pub ips: Vec<IpAddr>,
-    pub emails: Vec<String>,
-    pub uris: Vec<String>,
-}
 
 /// A public key or a signature, with its algorithm.
 pub struct Keyed<'a> {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use x509_parser::asn1_rs::{Any, FromDer, Tag};
 use x509_parser::extensions::{GeneralName, GeneralSubtree, NameConstraints};
 
-use super::certificate::Names;
+use super::names::Names;
 
 #[derive(Default)]
 struct Subtrees<'a> {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::certificate::Names;
+use super::names::Names;
 
 /// `host` is a name or an address, with or without brackets.
 pub fn match_host(names: &Names, host: &str) -> bool {

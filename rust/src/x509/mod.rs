@@ -8,7 +8,9 @@ pub mod certificate;
 pub mod chain;
 mod constraints;
 pub mod hosts;
+mod names;
 mod policies;
 pub mod revocation;
 
-pub use certificate::{Certificate, Names};
+pub use certificate::Certificate;
+pub use names::Names;
