@@ -205,6 +205,7 @@ impl Transport {
             direct: Direct::default(),
             stats: Stats::default(),
             closed: false.into(),
+            holds_grpc: false.into(),
             process: OwnerProcess::current(),
             rules,
         });
@@ -266,6 +267,17 @@ impl Transport {
             allows_plaintext: !url.tls,
         };
         py.detach(|| listener::listen(&self.shared, &url, rules))
+    }
+
+    #[pyo3(signature = (is_held, /))]
+    fn hold_grpc(&self, is_held: bool) {
+        self.shared.holds_grpc.store(is_held, SeqCst);
+        self.shared.run(|core| {
+            let conns: Vec<_> = core.conns.borrow().values().cloned().collect();
+            for conn in conns {
+                conn.flush(core); // also parses its input again
+            }
+        });
     }
 
     #[pyo3(signature = (target, settings = None))]
@@ -391,16 +403,6 @@ impl Transport {
             let owner = core.calls.borrow_mut().owner(call);
             if let Some(owner) = owner {
                 owner.conn.track(core, owner.stream, receipt);
-            }
-        });
-    }
-
-    #[pyo3(signature = (timeout_ms, /))]
-    fn drop_stalled(&self, timeout_ms: u64) {
-        self.shared.run(move |core| {
-            let conns: Vec<_> = core.conns.borrow().values().cloned().collect();
-            for conn in conns {
-                conn.drop_stalled(core, Duration::from_millis(timeout_ms));
             }
         });
     }

@@ -23,6 +23,7 @@ Events. `poll` returns tuples whose first item is one of the kinds below:
 passed, 8: see `queued_max_bytes` |
 | `WRITABLE` | call - its outbound bytes fell below `low_water_bytes` after a send reported it over
 the high mark |
+| `FULL` | peer: Peer, is_full: bool - a connection crossed `unread_max_bytes`, in either direction |
 | `HTTP` | call, listener, verb, target, headers, body: bytes, peer: Peer - a whole request |
 | `HTTP_OPEN` | call, listener, verb, target, headers, peer - a request to a `streaming` prefix |
 | `HTTP_CHUNK` | call, data: bytes - a piece of its body, or of what follows an answer 101; reopen
@@ -63,6 +64,7 @@ from typing import Any, Final, Literal, final
 __all__ = [
     "CANCELLED",
     "DRAINED",
+    "FULL",
     "HANDSHAKE_FAILED",
     "HTTP",
     "HTTP_CHUNK",
@@ -105,6 +107,7 @@ STREAM_MESSAGE: Final[int]
 STREAM_END: Final[int]
 CANCELLED: Final[int]
 WRITABLE: Final[int]
+FULL: Final[int]
 HTTP: Final[int]
 HTTP_OPEN: Final[int]
 HTTP_CHUNK: Final[int]
@@ -160,21 +163,24 @@ class Settings:
         connections_max: int = 0,
         inbox_events_max: int = 65_536,
         inbox_bytes_max: int = 268_435_456,
-        partial_bytes_max: int = 536_870_912,
+        partial_bytes_max: int = 2_147_483_648,
         high_water_bytes: int = 4_194_304,
         low_water_bytes: int = 1_048_576,
         queued_max_bytes: int = 536_870_912,
+        unread_max_bytes: int = 0,
         keepalive_min_time_ms: int = 5_000,
+        keepalive_limits_tls: bool = True,
         keepalive_permit_without_stream: bool = False,
         keepalive_interval_ms: int = 7_200_000,
         keepalive_timeout_ms: int = 20_000,
-        handshake_timeout_ms: int = 30_000,
+        handshake_timeout_ms: int = 300_000,
     ) -> Settings:
         """
         methods: gRPC paths ("/package.Service/Method") and their kinds; events carry the index.
         metadata_keys: lower-case request headers whose values events carry in `meta`.
-        paced_methods: indices of unary methods. A connection is not read while 2,048 of its calls
-            of them, or 16 MiB, are unanswered. Calls given to `track` do not count.
+        paced_methods: indices of unary methods. While 2,048 of a connection's calls of them, or
+            16 MiB, are unanswered, further ones wait. Calls given to `track` do not count. The
+            connection is read until 256 MiB wait.
         recv_max_bytes: longest gRPC message accepted, before and after decompression; beyond it
             RESOURCE_EXHAUSTED "grpc: received message larger than max (N vs. M)".
         http_body_max_bytes: longest body of an `HTTP` event; beyond it 413. Not for streaming.
@@ -194,8 +200,12 @@ class Settings:
         queued_max_bytes: a call that has this much waiting when more is sent is ended: `CANCELLED`
             (or `RESPONSE_END`) with code 8, the other side sees RESOURCE_EXHAUSTED or a broken
             answer.
-        keepalive_min_time_ms: clients that ping more often are sent away with GOAWAY
+        unread_max_bytes: bytes queued for the open-ended streams of one HTTP/2 connection, without
+            the largest (0: unlimited). After `FULL`, send no large messages on them. If the client
+            then reads none for a second, though it reads its socket, the unread ones are reset.
+        keepalive_min_time_ms: gRPC clients that ping more often are sent away with GOAWAY
             ENHANCE_YOUR_CALM "too_many_pings" (0: any rate is fine).
+        keepalive_limits_tls: whether that also holds for connections with TLS.
         keepalive_permit_without_stream: tolerate such pings while no call is open.
         keepalive_interval_ms, keepalive_timeout_ms: the server pings a silent HTTP/2 client after
             the one and drops it after the other (interval 0: never).
@@ -284,6 +294,7 @@ class ChannelSettings:
         idle_connections_max: int = 4,
         handshake_timeout_ms: int = 5_000,
         local_address: str | None = None,
+        connects_early: bool = False,
     ) -> ChannelSettings:
         """
         tls: used for "https://" and "unixs://" targets; None means default `ClientTls`.
@@ -298,6 +309,7 @@ class ChannelSettings:
             it also limits the TLS and HTTP/2 handshakes.
         handshake_timeout_ms: limits the TLS handshake of an `http_request`.
         local_address: the source IP address of connections to addresses of its IP version.
+        connects_early: connect despite the server's `hold_grpc`, for lack of another server.
         """
 
 @final
@@ -373,6 +385,12 @@ class Transport:
         files), ValueError (url).
         """
 
+    def hold_grpc(self, is_held: bool, /) -> None:
+        """While held, gRPC listeners send no HTTP/2 settings before a connection's first request.
+
+        gRPC clients wait for the settings, and use other servers meanwhile. HTTP clients do not.
+        """
+
     def connect(self, target: str, settings: ChannelSettings | None = None) -> Channel:
         """Return a lazily connected channel to "http(s)://host:port", "host:port" or
         "unix(s)://path".
@@ -421,12 +439,6 @@ class Transport:
         """Post `obj` once the call's answer is sent or the call has ended without one.
 
         Call it at most once, before answering. For a dead id, `obj` is posted at once.
-        """
-
-    def drop_stalled(self, timeout_ms: int, /) -> None:
-        """Break off tracked answers of which less than 64 KiB was read in `timeout_ms`.
-
-        Progress is measured between calls of this method, so call it regularly.
         """
 
     def http_reply(
@@ -517,7 +529,8 @@ class Channel:
 
     Connects at first use and again after a failure, with back-off. Safe from many threads.
     Losing the last reference closes it: keep it while its calls are open.
-    gRPC obeys HTTPS_PROXY and NO_PROXY, and resends calls that a server refuses unprocessed.
+    gRPC obeys HTTPS_PROXY and NO_PROXY, and resends streams that a server refuses unprocessed,
+    and all calls that its GOAWAY excludes.
     """
 
     @property

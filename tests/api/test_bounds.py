@@ -39,7 +39,7 @@ def nested(message: bytes) -> bytes:
         b"\x78\x01" * MIB,  # fields that no transaction has
         b"\x79" + bytes(8) + b"\x7d" + bytes(4) + PUT * (OPS_MAX + 1) + BROKEN,
         nested(PUT * (OPS_MAX + 1) + BROKEN),
-        nested(PUT * (OPS_MAX - 1)) * (OPS_MAX - 1),
+        nested(nested(PUT * 40) * 40) * 40,
     ],
 )
 def test_operations_are_counted_before_they_are_decoded(message: bytes) -> None:
@@ -54,6 +54,7 @@ def test_operations_are_counted_before_they_are_decoded(message: bytes) -> None:
         PUT * (LIGHT_BYTES // 2),  # too many, but not worth a look
         bytes_field(2, bytes_field(2, b"x" * MIB)) * OPS_MAX,
         COMPARE * OPS_MAX + nested(PUT * OPS_MAX) + bytes_field(3, bytes_field(2, b"x" * MIB)),
+        nested(bytes_field(2, b"\x12\x00") * (OPS_MAX // 2)) * (OPS_MAX // 2),
         BROKEN * 2,
     ],
 )

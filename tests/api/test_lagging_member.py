@@ -52,6 +52,10 @@ def test_a_lagging_member_serves_its_status_but_no_data(
         for path in ("/livez", "/metrics", "/version", "/console/", "/v2/members"):
             assert late.http("GET", path)[0] == 200
         assert late.http("GET", "/health")[0] == 503
+        with corum.Client(late.endpoint, timeout_s=WAIT_S) as operator:
+            assert operator.status().leader == 0
+        with grpc.insecure_channel(late.endpoint) as held, pytest.raises(grpc.FutureTimeoutError):
+            grpc.channel_ready_future(held).result(0.5)  # so a client would use another member
 
         connections = [stack.enter_context(closing(late.connect(WAIT_S))) for _ in READS]
         for connection, request in zip(connections, READS, strict=True):
@@ -63,10 +67,10 @@ def test_a_lagging_member_serves_its_status_but_no_data(
         read = channel.unary_unary("/etcdserverpb.KV/Range").future(message, timeout=WAIT_S)
         first.spawn()
 
-        # Each request is refused when the member has caught up, or times out before.
+        # Each request is refused when the member has caught up.
         assert min(connection.getresponse().status for connection in connections) >= 400
         for text in (str(read.exception()), str(socket.recv(WAIT_S))):
-            assert "user name is empty" in text or "request timed out" in text
+            assert "user name is empty" in text
         late.wait_ready()
         with corum.Client(late.endpoint, user="root", password="pw", timeout_s=WAIT_S) as root:
             assert root.get("k") is not None

@@ -3,7 +3,6 @@
 import pytest
 
 from corum import _transport
-from corum.backend.thresholds import DEFAULT
 from corum.client import requests
 from corum.pb import rpc
 from support.production import Production
@@ -22,7 +21,7 @@ def test_unread_lists_at_a_follower_do_not_starve_another_client(production: Pro
             quiet.txn(success=[requests.put(f"/app/{batch}/{n}", bytes(10**5)) for n in range(10)])
         channel = greedy.connect(member.client_url, _transport.ChannelSettings(tls=tls))
         path = "/etcdserverpb.KV/Range"
-        calls = [channel.start_stream(path) for _ in range(2 * DEFAULT.waiting_reads_max + 50)]
+        calls = [channel.start_stream(path) for _ in range(2_000)]
         for call in calls:
             greedy.hold(call, True)
             greedy.stream_send(call, LIST)
@@ -32,7 +31,10 @@ def test_unread_lists_at_a_follower_do_not_starve_another_client(production: Pro
             ends = [e for e in greedy.poll(0, 10_000) if e[0] == _transport.RESPONSE_END]
             return any(text in end[3] for end in ends)
 
-        until(lambda: gets("too many requests"))
+        def some_wait() -> bool:
+            return b'corum_reads_waiting{size="large"} 0' not in member.http("GET", "/metrics")[1]
+
+        until(some_wait)
         assert quiet.range("/app/", prefix=True).count == 60
         # Reads that still wait must not see what is written after their user lost the permission.
         with production.client(member) as root:

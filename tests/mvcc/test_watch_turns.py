@@ -12,7 +12,7 @@ def flooded_hub() -> WatchHub:
     store = FakeStore()
     for _ in range(50):
         store.transact((b"k", b"v"))
-    hub = WatchHub(store, header, thresholds=Thresholds(slice_changes=2, blocked_streams_max=2))
+    hub = WatchHub(store, header, thresholds=Thresholds(slice_changes=2))
     for stream in range(10):
         hub.open(stream, 0, 1, "greedy")
         hub.create(stream, b"k", start_revision=1)
@@ -26,14 +26,37 @@ def test_a_watcher_does_not_wait_for_older_ones_of_another_client() -> None:
     assert OTHER in dict(hub.sync_slice() + hub.sync_slice())
 
 
-def test_a_client_with_many_unread_streams_is_paused() -> None:
+def test_a_paused_client_gets_nothing_until_it_is_resumed() -> None:
+    """Its unread streams stay blocked afterwards."""
     hub = flooded_hub()
     hub.blocked(0)
-    hub.blocked(1)
+    hub.pause_client("greedy", True)
+    hub.unblocked(1)
+    hub.open(10, 0, 1, "greedy")
+    hub.create(10, b"k", start_revision=1)
     assert list(dict(hub.sync_slice())) == [OTHER]
     assert not hub.has_work
-    hub.unblocked(0)
-    assert len(dict(hub.sync_slice())) == 9
+    hub.pause_client("greedy", False)
+    assert sorted(dict(hub.sync_slice())) == list(range(1, 11))
+
+
+def test_a_new_watcher_catches_up_beside_any_number_of_unread_streams() -> None:
+    hub = flooded_hub()
+    for stream in range(200, 400):
+        hub.open(stream, 0, 1, "greedy")
+        hub.blocked(stream)
+    assert 0 in dict(hub.sync_slice())
+
+
+def test_equal_large_responses_of_different_steps_are_one_object() -> None:
+    store = FakeStore()
+    store.transact((b"k", bytes(300_000)))
+    hub = WatchHub(store, header, thresholds=Thresholds(slice_bytes=1))
+    for stream in range(2):
+        hub.open(stream, 0, 1)
+        hub.create(stream, b"k", start_revision=1)
+    (_, first), (_, second) = hub.sync_slice() + hub.sync_slice()
+    assert first is second
 
 
 def test_streams_with_the_same_watch_share_a_response_when_they_catch_up() -> None:
@@ -44,7 +67,7 @@ def test_streams_with_the_same_watch_share_a_response_when_they_catch_up() -> No
 
 def test_a_watcher_that_fell_behind_catches_up_beside_any_number_of_unread_streams() -> None:
     store = FakeStore()
-    hub = WatchHub(store, header, thresholds=Thresholds(notify_bytes=1, blocked_streams_max=2))
+    hub = WatchHub(store, header, thresholds=Thresholds(notify_bytes=1))
     for stream in range(200):
         hub.open(stream, 0, 1, "greedy")
         hub.create(stream, b"k")

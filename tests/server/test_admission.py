@@ -69,12 +69,12 @@ def test_every_method_has_a_policy() -> None:
 def test_a_joining_member_answers_no_method() -> None:
     member = Member(elect=False)
     member.node.members.by_id.clear()
-    calls = [member.start(path) for path in POLICIES]
+    for path in POLICIES:
+        member.start(path)
     member.turn(2_000)
+    member.turn(60_000)
     wire = member.transport
     assert (wire.replies, wire.sent, wire.failures) == ({}, [], {})
-    member.turn(6_000)
-    assert wire.failures == dict.fromkeys(calls, TIMED_OUT)
 
 
 def test_each_ended_call_is_counted_once_by_its_status() -> None:
@@ -118,7 +118,7 @@ def test_waiting_requests_and_messages_are_bounded() -> None:
     large = rpc.PutRequest(key=bytes(MIB))
     calls = [member.start(KV + "Put", large) for _ in range(WAITING_BYTES_MAX // MIB)]
     stream = member.start(WATCH + "Watch", *[large] * (BACKLOG_BYTES_MAX // MIB))
-    assert member.transport.failures == dict.fromkeys((calls[-1], stream), TIMED_OUT)
+    assert member.transport.failures == dict.fromkeys((calls[0], stream), TIMED_OUT)
 
 
 def test_the_only_voter_serves_reads_even_if_it_cannot_publish() -> None:

@@ -1,4 +1,4 @@
-"""Clients share the loop, the workers and the memory for answers."""
+"""Clients share the loop and the workers, and each has a cap on its unread answers."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -11,7 +11,7 @@ from corum.common.values import MIB, NS_PER_MS
 from corum.mvcc.requests import plan_of
 from corum.pb import rpc
 from corum.server.callers import http_meta
-from corum.server.reads.fair_queue import BLOCKED_NS_MAX, FULL_QUEUES_MAX, FairQueue, Ticket
+from corum.server.reads.fair_queue import STALL_NS, FairQueue, Ticket
 from corum.server.reads.ranges import SLICE_NS, STREAM_BATCH_BYTES
 from corum.server.writes import operations as op
 from support.lone_node import Lone
@@ -87,8 +87,8 @@ def test_a_turn_ends_when_its_read_time_slice_is_used_up() -> None:
 
 
 @pytest.mark.parametrize(("keys", "method"), [(ALL, "serve"), (MEDIUM, "serve"), (1, "serve_key")])
-def test_unread_answers_over_the_budget_block_only_their_own_client(keys: int, method: str) -> None:
-    member = Member(medium_answers_bytes=80_000, large_answers_bytes=80_000)
+def test_unread_answers_over_the_cap_block_only_their_own_client(keys: int, method: str) -> None:
+    member = Member(client_answers_bytes=80_000)
     member.transport.unread.update(FLOOD)
     member.ask("greedy", FLOOD, keys, method)
     member.turn()
@@ -96,47 +96,64 @@ def test_unread_answers_over_the_budget_block_only_their_own_client(keys: int, m
     member.ask("greedy", [OTHER + 1], SMALL)
     member.turn(100)
     assert sorted(member.answered) == [*FLOOD[:2], OTHER, OTHER + 1]
-    assert member.transport.stall_checks == 0
     member.transport.unread.clear()
     member.turn()
     assert len(member.answered) == len(FLOOD) + 2
 
 
 @pytest.mark.parametrize("keys", [ALL, MEDIUM])
-def test_reads_do_not_wait_for_ever_behind_their_clients_unread_answers(keys: int) -> None:
-    member = Member(medium_answers_bytes=80_000, large_answers_bytes=80_000)
+def test_a_client_with_abandoned_streams_gets_further_answers(keys: int) -> None:
+    """If it reads nothing at all, they come ever more slowly."""
+    member = Member(client_answers_bytes=80_000)
     member.transport.unread.update(FLOOD)
-    member.ask("forgetful", FLOOD[:5], keys, "stream")
+    member.ask("forgetful", FLOOD[:2], keys, "stream")
     member.turn()
-    for read in FLOOD[:2]:  # a slow client is not refused
-        member.turn(100)
-        member.turn(BLOCKED_NS_MAX // NS_PER_MS - 1_000)
-        member.transport.end(read)
-        member.turn()
+    member.ask("forgetful", [OTHER, OTHER + 1], keys)
+    member.ask("forgetful", FLOOD[2:], keys, "stream")
     member.turn(100)
-    assert sorted(member.transport.failures) == sorted(member.answered) == [*FLOOD[:4]]
-    member.turn(BLOCKED_NS_MAX // NS_PER_MS)
-    error = errors.TOO_MANY_REQUESTS()
-    assert member.transport.failures[FLOOD[4]] == (error.code, error.text)
+    member.turn(STALL_NS // NS_PER_MS)
+    assert sorted(member.answered) == [*FLOOD[:3], OTHER, OTHER + 1]
+    for _ in range(10 * 30):
+        member.turn(STALL_NS // NS_PER_MS // 10)
+    assert sorted(member.answered) == [*FLOOD[:6], OTHER, OTHER + 1]
     member.transport.unread.clear()
     member.turn()
-    member.ask("forgetful", [OTHER], keys)
-    member.turn()
-    assert OTHER in member.answered
+    assert len(member.answered) == len(FLOOD) + 2
     assert member.ranges.large.held_bytes == member.ranges.medium.held_bytes == 0
 
 
-def test_many_clients_that_do_not_read_stay_within_the_budget() -> None:
-    member = Member(large_answers_bytes=8 * MIB)
+def test_range_streams_can_be_read_in_the_order_of_their_requests() -> None:
+    member = Member(client_answers_bytes=80_000)
     member.transport.unread.update(FLOOD)
+    member.ask("reader", FLOOD[:1], ALL, "stream")
+    member.ask("reader", FLOOD[1:], LARGE, "stream")
     for call in FLOOD:
-        member.ask(call, [call], ALL)
+        member.turn()
+        assert call in member.answered
+        member.transport.end(call)
+
+
+@pytest.mark.parametrize("keys", [ALL, MEDIUM])
+def test_slow_readers_delay_no_other_client(keys: int) -> None:
+    member = Member()
+    slow = range(3_000, 3_000 + 150_000 // keys)  # they hold 150 MB
+    member.transport.unread.update(slow)
+    for call in slow:
+        member.ask(call, [call], keys)
     member.turn()
-    member.ask("other", [OTHER], LARGE)
-    member.turn(100)
-    assert 4 * MIB < member.ranges.large.held_bytes <= 8 * MIB
-    assert OTHER in member.answered
-    assert member.transport.stall_checks == 1
+    member.ask("other", [OTHER], keys)
+    member.turn()
+    assert sorted(member.answered) == [OTHER, *slow]
+
+
+def test_thousands_of_lists_from_one_client_are_all_answered() -> None:
+    member = Member()
+    member.clock_step_ns = SLICE_NS // 400
+    member.ask("busy", range(3_000, 8_000), 20)
+    assert member.ranges.medium.waiting > 4_000
+    while member.ranges.medium.waiting:
+        member.turn()
+    assert len(member.answered) == 5_000
 
 
 @pytest.mark.parametrize("method", ["serve", "stream", "read_txn"])
@@ -190,12 +207,3 @@ def test_an_expensive_read_is_not_starved_by_cheap_ones() -> None:
         queue.add(ticket(client), 10)
         taken.append(queue.take())
     assert expensive in taken
-
-
-def test_a_full_member_refuses_only_clients_above_the_average() -> None:
-    queue = FairQueue(MIB, 4)
-    for n in range(4 * FULL_QUEUES_MAX):
-        queue.add(ticket(n // 2), 1)
-    with pytest.raises(errors.TOO_MANY_REQUESTS):
-        queue.add(ticket(0), 1)
-    queue.add(ticket("other"), 1)

@@ -67,13 +67,9 @@ class Wire:
         self.tracked: dict[int, Any] = {}
         self.unread: set[int] = set()
         """Calls whose client does not read the answer."""
-        self.stall_checks = 0
 
     def track(self, call: int, obj: Any) -> None:
         self.tracked[call] = obj
-
-    def drop_stalled(self, timeout_ms: int) -> None:
-        self.stall_checks += 1
 
     def end(self, call: int) -> None:
         """Report that a tracked call was read or cancelled."""

@@ -102,29 +102,28 @@ def test_streams_wait_for_the_servers_limit(
     assert [found[call] for call in calls] == [b"0", b"1", b"2", b"3", b"4"]
 
 
-def test_refused_calls_are_repeated(client: _transport.Transport, listener: socket.socket) -> None:
-    """The server has not processed them. A stream resends its earlier messages."""
+def test_only_refused_streams_are_repeated(
+    client: _transport.Transport, listener: socket.socket
+) -> None:
+    """A stream resends its earlier messages. A proxy may have forwarded a refused unary call."""
     channel = dial(client, listener)
-    unary, chat = channel.start_unary(UNARY, b"one"), channel.start_stream(CHAT)
-    for message in (b"two", b"three"):
-        client.stream_send(chat, message)
+    unary = channel.start_unary(UNARY, b"one")
     server = Server(listener)
     with server.socket:
         server.allow(100)
+        server.refuse(server.asked())
+        ((kind, call, code, text, _),) = client.poll(10_000, 1)
+        assert (kind, call, code) == (_transport.RESPONSE_END, unary, 14)
+        assert not text.startswith("connection error")
+        chat = channel.start_stream(CHAT)
+        for message in (b"two", b"three"):
+            client.stream_send(chat, message)
         for _ in range(3):
-            streams = [server.asked(), server.asked()]
-            for stream in streams:
-                server.refuse(stream)
-        expected = {unary: b"one", chat: b"two"}
-        for _ in expected:
-            stream = server.asked()
-            server.answer(stream, server.message())
-        got: dict[int, bytes] = {}
-        while len(got) < 2:
-            for event in client.poll(10_000, 10):
-                if event[0] in (_transport.RESPONSE, _transport.RESPONSE_MESSAGE):
-                    got[event[1]] = event[2]
-    assert got == expected
+            server.refuse(server.asked())
+        server.answer(server.asked(), server.message())
+        while (event := client.poll(10_000, 1)[0])[0] != _transport.RESPONSE_MESSAGE:
+            pass
+    assert event[1:] == (chat, b"two")
 
 
 @pytest.mark.parametrize("streams_max", [100, 10_000])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import ssl
 import struct
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 
 from corum import _transport
+from support.waiting import until
 
 from .conftest import EchoServer
 
@@ -39,10 +41,12 @@ def request_block(path: bytes, method: bytes = POST, kind: bytes = b"application
 class Wire:
     """A client of frames."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, tls: ssl.SSLContext | None = None) -> None:
         host, port = address.split(":")
         self.socket = socket.create_connection((host, int(port)), timeout=10)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls is not None:
+            self.socket = tls.wrap_socket(self.socket, server_hostname="localhost")
         self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         self.send(SETTINGS, 0, 0, b"")
         self.buffer = b""
@@ -332,24 +336,40 @@ def test_fast_path_answers_reach_a_slow_reader_intact(connect: Connect) -> None:
     assert server.transport.stats()["calls"] == 0
 
 
-def test_too_many_resets_end_the_connection(connect: Connect) -> None:
-    """A client that repeatedly cancels new calls is disconnected. A thousand cancellations at once
-    are allowed."""
+@pytest.mark.parametrize("is_answered", [True, False])
+def test_a_client_may_cancel_any_number_of_calls(connect: Connect, is_answered: bool) -> None:
+    """Go's KeepAliveOnce cancels its stream after the answer, and a hedged read before it."""
     server, wire = connect()
-
-    def give_up(streams: range) -> None:
+    for first in range(1, 6_000, 200):
+        streams = range(first, first + 200, 2)
         for stream in streams:
-            wire.call(stream, b"/test.Echo/Never")
+            wire.send(HEADERS, END_HEADERS, stream, request_block(b"/test.Echo/Chat"))
+            wire.send(DATA, 0, stream, bytes(5 * is_answered))
+        for _ in streams if is_answered else ():
+            wire.next(DATA)
+        for stream in streams:
             wire.send(RST_STREAM, 0, stream, struct.pack(">I", CANCEL))
-
-    give_up(range(1, 2001, 2))
     wire.send(PING, 0, 0, bytes(8))
     assert wire.next(PING, GOAWAY)[0] == PING
-    with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-        give_up(range(2001, 12001, 2))
-    _, _, _, payload = wire.next(GOAWAY)
-    assert struct.unpack(">I", payload[4:8]) == (ENHANCE_YOUR_CALM,)
-    server.wait_for(_transport.CANCELLED, 1000)
+    server.wait_for(_transport.CANCELLED, 3_000)
+
+
+def test_held_grpc_clients_get_no_settings_but_others_are_served(
+    server: EchoServer, address: str, client: _transport.Transport
+) -> None:
+    server.transport.hold_grpc(True)
+    channel = client.connect(address)
+    channel.start_unary("/test.Echo/Unary", b"held")
+    until(lambda: server.transport.stats()["http_received_bytes"])
+    browser = Wire(address)
+    with browser.socket:
+        browser.send(HEADERS, END_HEADERS | END_STREAM, 1, request_block(b"/health", GET, b"a/b"))
+        assert browser.next(DATA)[3] == b"/health"
+    early = client.connect(address, _transport.ChannelSettings(connects_early=True))
+    assert early.unary("/test.Echo/Unary", b"early") == b"early"
+    assert channel.state == "connecting"
+    server.transport.hold_grpc(False)
+    assert client.poll(10_000, 1)[0][2] == b"held"
 
 
 def test_all_announced_streams_serve_http(connect: Connect) -> None:
@@ -360,11 +380,11 @@ def test_all_announced_streams_serve_http(connect: Connect) -> None:
         assert wire.next(HEADERS, RST_STREAM)[0] == HEADERS
 
 
-def test_unread_http_answers_are_bounded(connect: Connect) -> None:
+def test_http_answers_wait_for_a_slow_reader(connect: Connect) -> None:
     server, wire = connect()
     server.http = lambda event: server.transport.http_reply(event[1], 200, [], bytes(100_000))
     wire.send(SETTINGS, 0, 0, struct.pack(">HI", 4, 0))  # a window of 0 bytes
     for stream in range(1, 520, 2):
         wire.send(HEADERS, END_HEADERS | END_STREAM, stream, request_block(b"/", GET, b"a/b"))
     kinds = [wire.next(HEADERS, RST_STREAM)[0] for _ in range(260)]
-    assert kinds == [HEADERS] * 250 + [RST_STREAM] * 10
+    assert kinds == [HEADERS] * 260

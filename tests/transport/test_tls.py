@@ -6,6 +6,7 @@ import http.client
 import os
 import socket
 import ssl
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from corum import _transport
 from support.certificates import Authority
 
 from .conftest import EchoServer
+from .test_http2 import GOAWAY, PING, Wire
 
 
 @pytest.fixture
@@ -42,6 +44,20 @@ def channel_to(
 
 def call(channel: _transport.Channel) -> bytes:
     return channel.unary("/test.Echo/Unary", b"secret", timeout_ms=10_000)
+
+
+@pytest.mark.parametrize("is_limited", [True, False])
+def test_pings_with_tls_are_limited_only_on_request(
+    start_server: Callable[..., EchoServer], authority: Authority, is_limited: bool
+) -> None:
+    server = start_server(keepalive_min_time_ms=60_000, keepalive_limits_tls=is_limited)
+    wire = Wire(serve(server, authority), ssl.create_default_context(cafile=authority.file))
+    with wire.socket:
+        for _ in range(4):
+            wire.send(PING, 0, 0, bytes(8))
+            wire.next(PING)
+        wire.send(PING, 0, 0, bytes(8))
+        assert wire.next(PING, GOAWAY)[0] == (GOAWAY if is_limited else PING)
 
 
 def test_clients_verify_the_server_certificate(

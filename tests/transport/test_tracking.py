@@ -1,4 +1,4 @@
-"""`track`, `drop_stalled` and `paced_methods`."""
+"""`track` and `paced_methods`."""
 
 import socket
 import struct
@@ -16,12 +16,7 @@ from .test_http2 import CANCEL, DATA, RST_STREAM, Connect, connect
 __all__ = ["connect"]
 
 
-def drops_stalled(server: EchoServer) -> bool:
-    server.transport.drop_stalled(0)
-    return server.transport.stats()["stalled_answers"] == 1
-
-
-@pytest.mark.parametrize("end", ["cancel", "close", "stall"])
+@pytest.mark.parametrize("end", ["cancel", "close"])
 def test_an_unread_answer_is_reported_when_it_is_dropped(connect: Connect, end: str) -> None:
     server, wire = connect()
     wire.call(1, b"/test.Echo/Never")
@@ -32,10 +27,8 @@ def test_an_unread_answer_is_reported_when_it_is_dropped(connect: Connect, end: 
     assert not ended.is_set()
     if end == "cancel":
         wire.send(RST_STREAM, 0, 1, struct.pack(">I", CANCEL))
-    elif end == "close":
-        wire.socket.close()
     else:
-        until(lambda: drops_stalled(server))
+        wire.socket.close()
     until(ended.is_set)
 
 
@@ -58,24 +51,40 @@ def test_http_answers_are_tracked(server: EchoServer, address: str, reads: bool)
         if reads:
             answer.read(32 << 20)
         else:
-            until(lambda: drops_stalled(server))
+            wire.shutdown(socket.SHUT_RDWR)
+            answer.close()
+            wire.close()
         until(ended.is_set)
 
 
-def test_a_connection_with_many_paced_calls_waits_for_answers(
+def test_paced_calls_wait_for_answers_while_other_calls_overtake_them(
     start_server: Callable[..., EchoServer], client: _transport.Transport
 ) -> None:
     server = start_server(paced_methods=[NEVER])
     address = server.transport.listen("http://127.0.0.1:0").address
-    greedy, other = client.connect(address), client.connect(address)
+    greedy = client.connect(address)
     for count in range(1, 9):
         greedy.start_unary("/test.Echo/Never", bytes(2 << 20))
         first = server.wait_for(_transport.UNARY, count)[0]
     greedy.start_unary("/test.Echo/Never", b"held back")
-    assert other.unary("/test.Echo/Unary", b"other") == b"other"
+    assert greedy.unary("/test.Echo/Unary", b"other") == b"other"
     assert server.wait_for(_transport.UNARY, 9)[-1][3] == b"other"
     server.transport.reply([(first[1], b"")])
     assert server.wait_for(_transport.UNARY, 10)[-1][3] == b"held back"
+
+
+def test_waiting_calls_start_in_order_unless_they_are_cancelled(connect: Connect) -> None:
+    server, wire = connect(paced_methods=[NEVER])
+    for stream in range(1, 6_000, 2):
+        wire.call(stream, b"/test.Echo/Never")
+    wire.send(RST_STREAM, 0, 2 * 2_048 + 1, struct.pack(">I", CANCEL))
+    wire.call(6_001)
+    assert wire.next(DATA)[2] == 6_001
+    started = server.wait_for(_transport.UNARY, 2_049)
+    assert started[-1][2] != NEVER
+    server.transport.reply([(event[1], b"") for event in started[:-1]])
+    server.transport.reply([(server.wait_for(_transport.UNARY, 3_000)[2_049][1], b"")])
+    assert [wire.next(DATA)[2] for _ in range(2_049)][-1] == 2 * 2_049 + 1
 
 
 def test_a_few_small_paced_calls_do_not_hold_up_their_connection(connect: Connect) -> None:

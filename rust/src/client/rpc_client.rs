@@ -165,8 +165,12 @@ pub struct RpcClient {
 
 impl RpcClient {
     pub fn new(channel: Rc<dyn Redialer>, target: Rc<Target>, out: &mut Vec<u8>) -> Self {
+        let h2 = Connection::new(Role::Client, 0, 1 << 20, out);
+        if target.settings.connects_early {
+            h2::ask_early(out);
+        }
         RpcClient {
-            h2: Connection::new(Role::Client, 0, 1 << 20, out),
+            h2,
             channel,
             target,
             waiting: VecDeque::new(),
@@ -391,6 +395,8 @@ impl RpcClient {
     fn on_reset(&mut self, ctx: &mut Ctx<'_>, stream: Stream, code: u32) {
         let text = format!("stream terminated by RST_STREAM with error code: {code}");
         let status = match code {
+            // haproxy also refuses requests that it has forwarded, so only the caller may repeat one.
+            h2::code::REFUSED_STREAM if stream.is_unary => grpc::code::UNAVAILABLE,
             h2::code::REFUSED_STREAM => return self.on_refused(ctx, stream, text),
             h2::code::CANCEL => grpc::code::CANCELLED,
             h2::code::ENHANCE_YOUR_CALM => grpc::code::RESOURCE_EXHAUSTED,

@@ -23,6 +23,7 @@ pub struct Settings {
     pub connect_timeout: Duration,
     pub handshake_timeout: Duration,
     pub local_address: Option<IpAddr>,
+    pub connects_early: bool,
     pub backoff_min: Duration,
     pub backoff_max: Duration,
     pub keepalive_time: Option<Duration>,

@@ -114,13 +114,13 @@ pub trait Protocol: Any {
     fn answered_elsewhere(&mut self, core: &Core, stream: u32, data_bytes: usize) {}
     /// Keep `receipt` until the stream's answer is sent or dropped.
     fn track(&mut self, stream: u32, receipt: Receipt) {}
-    /// Drop the tracked answers that have stalled. `Close` discards the connection's output.
-    fn drop_stalled(&mut self, ctx: &mut Ctx<'_>, unsent: usize, timeout: Duration) -> Next {
-        Next::Go
-    }
 
     fn deadline(&mut self, ctx: &mut Ctx<'_>, stream: u32, call: u64) -> Next {
         Next::Go
+    }
+    /// Called several times per second. Returns true if it has added to the output.
+    fn tick(&mut self, ctx: &mut Ctx<'_>) -> bool {
+        false
     }
     /// Whether the connection has timed out.
     fn is_late(&self, rules: &Rules, times: &Times) -> bool {
@@ -528,18 +528,6 @@ impl Connection for Conn {
         state.wake(); // it may have stopped reading
     }
 
-    fn drop_stalled(&self, core: &Rc<Core>, timeout: Duration) {
-        let state = &mut *self.state(core);
-        let unsent = state.io.unsent();
-        let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
-        if state.protocol.drop_stalled(&mut ctx, unsent, timeout) == Next::Close {
-            state.phase = Phase::Dead;
-        }
-        if state.io.unsent() > 0 {
-            state.wake();
-        }
-    }
-
     fn deadline(&self, core: &Rc<Core>, stream: u32, call: u64) {
         {
             let state = &mut *self.state(core);
@@ -602,6 +590,10 @@ impl Connection for Conn {
         if over {
             state.handshake_failed(core, || "i/o timeout".to_owned());
             state.protocol.failed("i/o timeout".to_owned());
+        }
+        let mut ctx = Ctx { core, me: self, out: &mut state.io.output };
+        if state.phase == Phase::Open && state.protocol.tick(&mut ctx) {
+            state.wake();
         }
         let mut silent = false;
         if state.phase == Phase::Open

@@ -6,7 +6,7 @@
 //! `Core` owns the connections and channels, and knows them only as `Connection` and `Dialer`.
 
 use std::any::Any;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, LazyCell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed, Ordering::SeqCst};
@@ -19,6 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 use crate::python::forks::OwnerProcess;
 use crate::runtime::calls::{Calls, Flows, TICK_MS};
 use crate::runtime::direct::Direct;
+use crate::runtime::handshake_workers::HandshakeWorkers;
 use crate::runtime::handshakes::Failures;
 use crate::runtime::inbox::{Batch, Event, Inbox, lock};
 use crate::runtime::loan::LoanSlot;
@@ -53,8 +54,6 @@ pub trait Connection {
     fn send_rest(&self, core: &Rc<Core>, rest: &[u8]);
     /// Keep `receipt` until the stream's answer is sent or dropped.
     fn track(&self, core: &Core, stream: u32, receipt: Receipt);
-    /// Drop the tracked answers that the client has not read for `timeout`.
-    fn drop_stalled(&self, core: &Rc<Core>, timeout: Duration);
     /// End a call whose deadline has passed.
     fn deadline(&self, core: &Rc<Core>, stream: u32, call: u64);
     /// Check the timeouts of handshake, lingering and keepalive.
@@ -98,6 +97,8 @@ pub struct Shared {
     pub direct: Direct,
     pub stats: Stats,
     pub closed: AtomicBool,
+    /// See `Transport.hold_grpc`.
+    pub holds_grpc: AtomicBool,
     pub process: OwnerProcess,
     pub rules: Arc<Rules>,
 }
@@ -142,6 +143,7 @@ pub struct Core {
     pub permits: Option<Arc<Semaphore>>,
     /// Limits concurrent compressions, which share their worker threads with name lookups.
     pub compression: Semaphore,
+    pub handshake_workers: LazyCell<HandshakeWorkers>,
     pub channels: RefCell<HashMap<u64, Rc<dyn Any>>>,
     /// Client calls that have no connection yet.
     pub early: RefCell<IdMap<u64, Early>>,
@@ -180,6 +182,7 @@ impl Core {
             listeners: RefCell::default(),
             permits: rules.connections_max.map(|most| Arc::new(Semaphore::new(most))),
             compression: Semaphore::new(COMPRESSIONS_MAX),
+            handshake_workers: LazyCell::new(HandshakeWorkers::default),
             channels: RefCell::default(),
             early: RefCell::default(),
             scratch: RefCell::new(vec![0; SCRATCH_BYTES]),

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use crate::runtime::buffers;
+use crate::runtime::handshake_workers::{HandshakeWorkers, Step};
 use crate::runtime::inbox::lock;
 use crate::runtime::socket::{Session, Socket, write};
 
@@ -27,6 +28,14 @@ pub enum Fill {
     End,
 }
 
+/// The result of a worker's step of a handshake.
+struct Stepped {
+    session: Session,
+    fill: io::Result<Fill>,
+    /// The first request can arrive with the end of the handshake.
+    plain: Vec<u8>,
+}
+
 pub struct Io {
     socket: Arc<Socket>, // the only reference, except during a loan
     pub session: Option<Session>,
@@ -39,6 +48,10 @@ pub struct Io {
     allows_plaintext: bool,
     /// Bytes written to the socket since the caller last reset this count.
     pub sent_bytes: u64,
+    /// If set, they compute the handshake.
+    pub workers: Option<HandshakeWorkers>,
+    /// A worker has the session meanwhile, so that this thread never waits for its lock.
+    step: Option<Step<Stepped>>,
 }
 
 impl Io {
@@ -58,6 +71,8 @@ impl Io {
             has_tls_begun: false,
             allows_plaintext,
             sent_bytes: 0,
+            workers: None,
+            step: None,
         }
     }
 
@@ -66,7 +81,7 @@ impl Io {
     }
 
     pub fn is_handshaking(&self) -> bool {
-        self.tls().is_some_and(|tls| tls.is_handshaking())
+        self.step.is_some() || self.tls().is_some_and(|tls| tls.is_handshaking())
     }
 
     /// Bytes that have not left yet. Queued TLS records count as one byte.
@@ -100,6 +115,14 @@ impl Io {
         scratch: &mut [u8],
         cipher_scratch: &mut [u8],
     ) -> Poll<io::Result<Fill>> {
+        if let Some(step) = &mut self.step {
+            let stepped = ready!(step.as_mut().poll(cx));
+            self.step = None;
+            let Stepped { session, fill, plain } = stepped?;
+            self.session = Some(session);
+            scratch[..plain.len()].copy_from_slice(&plain);
+            return Poll::Ready(fill);
+        }
         let Some(session) = &self.session else {
             return only(&mut self.socket)?.poll_read(cx, scratch).map_ok(|count| match count {
                 0 => Fill::End,
@@ -114,9 +137,8 @@ impl Io {
         if count == 0 {
             return Poll::Ready(Ok(Fill::End));
         }
-        if !std::mem::replace(&mut self.has_tls_begun, true)
-            && !TLS_RECORDS.contains(&cipher_scratch[0])
-        {
+        let is_first = !std::mem::replace(&mut self.has_tls_begun, true);
+        if is_first && !TLS_RECORDS.contains(&cipher_scratch[0]) {
             if self.allows_plaintext {
                 self.session = None;
                 scratch[..count].copy_from_slice(&cipher_scratch[..count]);
@@ -125,27 +147,19 @@ impl Io {
             let text = "tls: first record does not look like a TLS handshake";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
         }
-        let tls = &mut *lock(session);
-        let mut cipher = &cipher_scratch[..count];
-        let mut plain = 0;
-        let mut ended = false;
-        // Plain text is never longer than its cipher text, so `scratch` is large enough. Only data
-        // left over from an earlier record may not fit, and it stays in `tls` until the next read.
-        // After close_notify, rustls takes no more bytes.
-        while !cipher.is_empty() && !ended {
-            tls.read_tls(&mut cipher)?;
-            let processed = tls.process_new_packets();
-            if let Err(error) = processed {
-                self.output.clear(); // only the alert may follow
-                self.output_start = 0;
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, error)));
-            }
-            ended |= read_plain(tls, scratch, &mut plain)?;
+        if let Some(workers) = self.workers.as_ref().filter(|_| self.is_handshaking()) {
+            let (session, cipher) = (Arc::clone(session), cipher_scratch[..count].to_vec());
+            let plain_max = scratch.len();
+            self.step = Some(workers.run(is_first, move || step(session, &cipher, plain_max)));
+            self.session = None;
+            return Poll::Ready(Ok(Fill::Data(0)));
         }
-        if ended && plain == 0 {
-            return Poll::Ready(Ok(Fill::End));
+        let fill = decrypt(&mut lock(session), &cipher_scratch[..count], scratch);
+        if fill.is_err() {
+            self.output.clear(); // only the alert may follow
+            self.output_start = 0;
         }
-        Poll::Ready(Ok(Fill::Data(plain)))
+        Poll::Ready(fill)
     }
 
     fn output_left(&mut self, count: usize) {
@@ -199,6 +213,34 @@ impl Io {
 /// Return the socket for exclusive use. It must not be on loan.
 fn only(socket: &mut Arc<Socket>) -> io::Result<&mut Socket> {
     Arc::get_mut(socket).ok_or_else(|| io::Error::other("the socket is lent"))
+}
+
+/// Process received handshake records, on a worker.
+fn step(session: Session, cipher: &[u8], plain_max: usize) -> Stepped {
+    let mut plain = vec![0; plain_max];
+    let fill = decrypt(&mut lock(&session), cipher, &mut plain);
+    plain.truncate(if let Ok(Fill::Data(size)) = fill { size } else { 0 });
+    Stepped { session, fill, plain }
+}
+
+/// Process received records, and put their plain bytes into `scratch`.
+fn decrypt(
+    tls: &mut rustls::Connection,
+    mut cipher: &[u8],
+    scratch: &mut [u8],
+) -> io::Result<Fill> {
+    let mut plain = 0;
+    let mut ended = false;
+    // Plain text is never longer than its cipher text, so `scratch` is large enough. Only data
+    // left over from an earlier record may not fit, and it stays in `tls` until the next read.
+    // After close_notify, rustls takes no more bytes.
+    while !cipher.is_empty() && !ended {
+        tls.read_tls(&mut cipher)?;
+        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        tls.process_new_packets().map_err(invalid)?;
+        ended |= read_plain(tls, scratch, &mut plain)?;
+    }
+    Ok(if ended && plain == 0 { Fill::End } else { Fill::Data(plain) })
 }
 
 /// Append decrypted bytes to `scratch` at offset `plain`. Returns true if the peer half-closed.

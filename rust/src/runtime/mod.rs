@@ -10,6 +10,7 @@ pub mod conn;
 pub mod core;
 pub mod direct;
 pub mod dispatch;
+pub mod handshake_workers;
 pub mod handshakes;
 pub mod inbox;
 pub mod io;

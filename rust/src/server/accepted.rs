@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use crate::runtime::conn::{Conn, Ctx, IDLE_GRACE, ListenerRules, Next, Protocol, Times};
@@ -12,6 +13,9 @@ use crate::runtime::settings::Rules;
 use crate::server::http1;
 use crate::server::http2;
 use crate::wire::h2;
+
+/// A client that has sent more than this is not just waiting for the server's settings.
+const HELD_BYTES_MAX: usize = 1 << 10;
 
 pub struct Accepted {
     pub listener: Rc<ListenerRules>,
@@ -30,6 +34,12 @@ impl Protocol for Accepted {
         let compared = seen.len().min(h2::PREFACE.len());
         let is_h2 = seen[..compared] == h2::PREFACE[..compared];
         if is_h2 && compared < h2::PREFACE.len() {
+            return None;
+        }
+        // gRPC clients choose a connection only once the server's settings have arrived, whereas
+        // HTTP clients send their request at once.
+        let may_hold = is_h2 && self.listener.grpc && core.shared.holds_grpc.load(SeqCst);
+        if may_hold && seen.len() <= HELD_BYTES_MAX && h2::awaits_server(&seen[compared..]) {
             return None;
         }
         let peer = Arc::new(peer_info(io, std::mem::take(&mut self.address)));

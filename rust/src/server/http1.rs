@@ -203,14 +203,6 @@ impl Protocol for Server {
         self.receipt = Some(receipt);
     }
 
-    fn drop_stalled(&mut self, ctx: &mut Ctx<'_>, unsent: usize, timeout: Duration) -> Next {
-        if !self.unsent_receipts.iter_mut().any(|receipt| receipt.has_stalled(unsent, timeout)) {
-            return Next::Go;
-        }
-        count(&ctx.core.stats().stalled_answers, self.unsent_receipts.drain(..).len() as u64);
-        Next::Close
-    }
-
     fn on_sent(&mut self, core: &Core, unsent: usize) {
         if unsent == 0 {
             self.unsent_receipts.clear();

@@ -29,7 +29,8 @@ enum Bound {
     Unix(std::os::unix::net::UnixListener),
 }
 
-const BACKLOG: i32 = 4096;
+/// The system lowers it to its own limit (`somaxconn`), which Go uses too.
+const BACKLOG: i32 = 65_535;
 /// Interval of the search for idle connections while a new one waits.
 const EVICTION: Duration = Duration::from_secs(1);
 const OUT_OF_DESCRIPTORS: Duration = Duration::from_millis(50);
@@ -291,5 +292,10 @@ fn start(
         }
     };
     let protocol = Box::new(Accepted { listener: Rc::clone(rules), address });
-    Conn::spawn(core, Io::new(socket, tls, rules.allows_plaintext), protocol, permit);
+    let mut io = Io::new(socket, tls, rules.allows_plaintext);
+    // The few handshakes of other members must not queue behind those of clients.
+    if io.session.is_some() && (rules.grpc || permit.is_some()) {
+        io.workers = Some(core.handshake_workers.clone());
+    }
+    Conn::spawn(core, io, protocol, permit);
 }

@@ -87,6 +87,7 @@ class Router:
             _transport.STREAM_END: self._stream_end,
             _transport.CANCELLED: self._cancelled,
             _transport.WRITABLE: self._writable,
+            _transport.FULL: self._full,
             _transport.HTTP: self._http_request,
             _transport.POSTED: self._posted,
             _transport.LOG_SYNCED: self._synced,
@@ -123,6 +124,9 @@ class Router:
             return
         if not self._http.writable(call):
             self._services.streams.writable(call)
+
+    def _full(self, event: TransportEvent) -> None:
+        self._services.streams.full(event[1], event[2])
 
     def _http_request(self, event: TransportEvent) -> None:
         if event[2] in self._port.peer_listeners:

@@ -51,18 +51,13 @@ class Thresholds:
     """A revision is read in parts if it exceeds a catch-up step by this many changes."""
 
     # ---- reads of clients
-    medium_answers_bytes: int = 64 * MIB
-    """The budget for unread answers that the loop has built."""
-    large_answers_bytes: int = 128 * MIB
-    """The budget for workers' answers that are being built or are unread."""
-    waiting_reads_max: int = 1_024
-    """The maximum number of one client's reads in each queue: the loop's and the workers'."""
-    stalled_answer_ms: int = 5_000
-    """While reads wait for memory, an answer that stays unread for this long is dropped."""
+    client_answers_bytes: int = 32 * MIB
+    """A client's reads in one queue, the loop's or the workers', wait while it has this much
+    unread."""
+    waiting_reads_max: int = 200_000
+    """The maximum number of one client's reads in each queue."""
 
     # ---- watch
-    blocked_streams_max: int = 32
-    """With this many unread streams, a client's watchers that start in the past are paused."""
     slice_watchers_max: int = 512
     """Watchers in one catch-up step (as in etcd)."""
     slice_changes: int = 1_000
@@ -102,7 +97,7 @@ SMALL: Final = Thresholds(
     journal_keys_max=4,
     page_counts_max=5,
     long_revision_changes=1,
-    large_answers_bytes=400_000,
+    client_answers_bytes=130_000,
     slice_watchers_max=2,
     slice_changes=3,
     slice_stream_bytes=40,

@@ -155,7 +155,10 @@ class Runtime(LifeCycle[_transport.Transport]):
                 connections_max=settings.connections_max,
                 high_water_bytes=1 << 20,
                 low_water_bytes=1 << 18,
+                unread_max_bytes=64 << 20,
                 keepalive_min_time_ms=settings.keepalive_min_time_ms,
+                # etcd limits pings on a TLS port only if HTTP has a port of its own.
+                keepalive_limits_tls=bool(settings.listen_client_http_urls),
                 keepalive_interval_ms=settings.keepalive_interval_ms,
                 keepalive_timeout_ms=settings.keepalive_timeout_ms,
             )
@@ -195,6 +198,7 @@ class Runtime(LifeCycle[_transport.Transport]):
         settings, client_tls = self.settings, self.settings.client_tls
         tls = client_tls and client_tls.server()
         listen = partial(listen_all, self.transport, reuse_port=settings.reuse_port)
+        self.transport.hold_grpc(True)  # until this member can serve
         clients = listen(settings.listen_client_urls, tls, limited=True)
         extra = listen(settings.listen_client_http_urls, tls, grpc=False, limited=True)
         tls = client_tls and client_tls.server(ask_clients=settings.metrics_client_cert_auth)
@@ -372,6 +376,9 @@ class Runtime(LifeCycle[_transport.Transport]):
             sys.setswitchinterval(SWITCH_S)
         try:
             wait_ms = next(turns)
+            while not self.node.readiness.is_ready(is_local=False):
+                wait_ms = turns.send(poll(wait_ms, EVENTS_MAX))
+            self.transport.hold_grpc(False)
             while True:
                 wait_ms = turns.send(poll(wait_ms, EVENTS_MAX))
         except StopIteration:

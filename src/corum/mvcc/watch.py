@@ -27,6 +27,7 @@ from heapq import heapify, heappop, heappush
 from typing import Final, Protocol
 
 from corum.backend.thresholds import DEFAULT, Thresholds
+from corum.common.values import KIB, MIB
 from corum.mvcc import watch_wire as wire
 from corum.mvcc.changes import LongRevision
 from corum.mvcc.revision import Change
@@ -53,6 +54,8 @@ Output = list[tuple[int, bytes]]
 DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
+SHARED_BYTES: Final = range(256 * KIB, 8 * MIB)
+"""The transport copies shorter responses anyway, and a longer one is not worth keeping."""
 
 
 class History(Protocol):
@@ -128,10 +131,12 @@ class WatchHub:
         self._fragment_bytes = fragment_bytes
         self._streams: dict[int, Stream] = {}
         self._index = RangeIndex()  # synced watchers only
-        self._unsynced = CatchUpTurns(thresholds.blocked_streams_max)
+        self._unsynced = CatchUpTurns()
         self._future = RevisionQueue(FUTURE)
         self._long: RevisionInParts | None = None
         self._blocked = 0  # blocked streams
+        self._paused: set[object] = set()  # clients
+        self._last_large = b""  # see `_shared`
         self._bytes_left = 0  # bytes that the current notify may still send
         # streams that get a progress notification in the next step
         self._ready: dict[Stream, None] = {}
@@ -168,6 +173,7 @@ class WatchHub:
         """Register a new Watch call. The progress interval must already include its jitter."""
         assert stream not in self._streams, f"stream {stream} opened twice"
         made = self._streams[stream] = Stream(stream, now_ns, progress_interval_ns, client)
+        self._update_blocked(made)
         heappush(self._timers, (made.progress_due_ns, stream))
         if len(self._timers) > 2 * len(self._streams) + 64:
             self._timers = [(each.progress_due_ns, each.id) for each in self._streams.values()]
@@ -182,25 +188,31 @@ class WatchHub:
             self._take_out(watcher)
         self._ready.pop(closed, None)
         if closed.blocked:
-            self._set_blocked(closed, False)
+            self._blocked -= 1
 
     def blocked(self, stream: int) -> None:
         """Stop sending events to a stream whose transport queue is over the high-water mark."""
         found = self._streams.get(stream)
-        if found is not None and not found.blocked:
-            self._set_blocked(found, True)
+        if found is not None:
+            found.is_unread = True
+            self._update_blocked(found)
 
     def unblocked(self, stream: int) -> None:
         """Let a stream's watchers catch up after its transport queue has drained (WRITABLE)."""
         found = self._streams.get(stream)
-        if found is None or not found.blocked:
-            return
-        self._set_blocked(found, False)
-        for watcher in found.parked:
-            self._unsynced.push(watcher)
-        found.parked.clear()
-        if found.progress_wanted and not found.behind:
-            self._ready[found] = None
+        if found is not None:
+            found.is_unread = False
+            self._update_blocked(found)
+
+    def pause_client(self, client: object, is_paused: bool) -> None:
+        """Block all streams of a client, including new ones, or end that."""
+        if is_paused:
+            self._paused.add(client)
+        else:
+            self._paused.discard(client)
+        for stream in self._streams.values():
+            if stream.client == client:
+                self._update_blocked(stream)
 
     # -- requests -----------------------------------------------------------------------------
 
@@ -410,14 +422,29 @@ class WatchHub:
                 response = made.get(watcher.id_field)
                 if response is None:
                     parts[1] = watcher.id_field
-                    response = made[watcher.id_field] = b"".join(parts)
+                    response = made[watcher.id_field] = self._shared(b"".join(parts))
                 out.append((watcher.stream.id, response))
 
-    def _set_blocked(self, stream: Stream, is_blocked: bool) -> None:
-        change = 1 if is_blocked else -1
+    def _update_blocked(self, stream: Stream) -> None:
+        is_blocked = stream.is_unread or stream.client in self._paused
+        if is_blocked == stream.blocked:
+            return
         stream.blocked = is_blocked
-        self._blocked += change
-        self._unsynced.count_blocked(stream.client, change)
+        self._blocked += 1 if is_blocked else -1
+        if not is_blocked:
+            for watcher in stream.parked:
+                self._unsynced.push(watcher)
+            stream.parked.clear()
+            if stream.progress_wanted and not stream.behind:
+                self._ready[stream] = None
+
+    def _shared(self, response: bytes) -> bytes:
+        """Return the previous large response if it is equal, so that streams share one copy."""
+        if len(response) not in SHARED_BYTES:
+            return response
+        if response != self._last_large:
+            self._last_large = response
+        return self._last_large
 
     def _follow(self) -> None:
         """Skip to the store's revision if no synced or future watcher could miss an event."""

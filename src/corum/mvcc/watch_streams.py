@@ -64,6 +64,7 @@ class Stream:
         "client",
         "id",
         "interval_ns",
+        "is_unread",
         "next_id",
         "parked",
         "progress_due_ns",
@@ -76,7 +77,8 @@ class Stream:
         self.client = client
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0
-        self.blocked = False
+        self.is_unread = False  # its transport queue is over the high-water mark
+        self.blocked = False  # it is unread, or its client is paused
         self.behind = 0  # watchers that are UNSYNCED, PARKED or GATHERING
         self.parked: dict[Watcher, None] = {}
         self.progress_wanted = False

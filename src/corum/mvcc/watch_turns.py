@@ -13,28 +13,20 @@ Lane: TypeAlias = tuple[object, bool]
 
 
 class CatchUpTurns:
-    """The UNSYNCED watchers, in one queue for each lane.
+    """The UNSYNCED watchers, in one queue for each lane."""
 
-    While a client has `blocked_max` blocked streams, its watchers that start in the past are
-    paused, because each further stream would fill another send buffer.
-    """
-
-    def __init__(self, blocked_max: int) -> None:
-        self._blocked_max = blocked_max
-        self._queues: dict[Lane, RevisionQueue] = {}
-        self._order: OrderedDict[Lane, RevisionQueue] = OrderedDict()  # without paused lanes
-        self._blocked: dict[object, int] = {}
+    def __init__(self) -> None:
+        self._queues: OrderedDict[Lane, RevisionQueue] = OrderedDict()
 
     @property
     def has_work(self) -> bool:
-        return len(self._order) > 0
+        return len(self._queues) > 0
 
     def push(self, watcher: Watcher) -> None:
         lane = _lane_of(watcher)
         queue = self._queues.get(lane)
         if queue is None:
             queue = self._queues[lane] = RevisionQueue(UNSYNCED)
-            self._schedule(lane)
         queue.push(watcher)
 
     def pop(self, watcher: Watcher) -> None:
@@ -54,29 +46,14 @@ class CatchUpTurns:
 
         The first is served next, and the others may use the changes that are read for it.
         """
-        queues = list(islice(self._order.values(), limit))
+        queues = list(islice(self._queues.values(), limit))
         if queues:
-            self._order.move_to_end(next(iter(self._order)))
+            self._queues.move_to_end(next(iter(self._queues)))
         return queues
-
-    def count_blocked(self, client: object, change: int) -> None:
-        count = self._blocked.pop(client, 0) + change
-        if count:
-            self._blocked[client] = count
-        if (client, False) in self._queues:
-            self._schedule((client, False))
-
-    def _schedule(self, lane: Lane) -> None:
-        client, was_synced = lane
-        if was_synced or self._blocked.get(client, 0) < self._blocked_max:
-            self._order[lane] = self._queues[lane]
-        else:
-            self._order.pop(lane, None)
 
     def _drop_if_empty(self, lane: Lane) -> None:
         if not len(self._queues[lane]):
             del self._queues[lane]
-            self._order.pop(lane, None)
 
 
 def _lane_of(watcher: Watcher) -> Lane:

@@ -173,7 +173,7 @@ class Node:
             self.ports,
             self.members.cluster,
         )
-        self.readiness = Readiness(state, self.members, config.timeout_ns)
+        self.readiness = Readiness(state, self.members)
         self.admission = Admission(
             state, self.members, self.readiness, self.auth, self.alarms, self.space
         )

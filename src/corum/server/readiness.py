@@ -4,8 +4,9 @@ Until then its store may be empty, and it may not know that authentication is on
 publishes its attributes at each start. Once that entry is applied, so is everything committed
 before the start.
 
-At most `WAITING_MAX` calls and `WAITING_BYTES_MAX` bytes are held, each for up to the request
-timeout.
+As in etcd, calls wait as long as their clients do. Beyond `WAITING_MAX` calls or
+`WAITING_BYTES_MAX` bytes the oldest ones time out, since their clients have probably left. Most
+gRPC clients never get here: the transport holds their connections back, so they use other members.
 """
 
 from __future__ import annotations
@@ -19,8 +20,8 @@ from corum.membership.members import Members
 from corum.server.callers import Again, Postponed
 from corum.server.state import NodeState
 
-WAITING_MAX: Final = 10_000
-WAITING_BYTES_MAX: Final = 64 * MIB
+WAITING_MAX: Final = 100_000
+WAITING_BYTES_MAX: Final = 256 * MIB
 STALLED_NS: Final = NS_PER_S
 """How long a member may take to find its leader after a start."""
 
@@ -36,13 +37,12 @@ class NotReady(Postponed):
 class Readiness:
     """Decides whether the member serves clients, and queues their calls until it does."""
 
-    def __init__(self, state: NodeState, members: Members, timeout_ns: int) -> None:
+    def __init__(self, state: NodeState, members: Members) -> None:
         self._state = state
         self._members = members
-        self._timeout_ns = timeout_ns
         self._started_ns: int | None = None
-        self._queues: dict[bool, deque[tuple[int, int, Again]]] = {False: deque(), True: deque()}
-        """Held calls as (deadline, size, callback), in one queue for each value of `is_local`."""
+        self._queues: dict[bool, deque[tuple[int, Again]]] = {False: deque(), True: deque()}
+        """Held calls as (size, callback), in one queue for each value of `is_local`."""
         self._waiting_bytes = 0
         self.waiting = 0
 
@@ -69,30 +69,29 @@ class Readiness:
         return not state.leader or state.log_full or state.backend_full
 
     def wait(self, is_local: bool, size_bytes: int, again: Again) -> None:
-        if self.waiting >= WAITING_MAX or self._waiting_bytes + size_bytes > WAITING_BYTES_MAX:
-            again(errors.TIMEOUT())
-            return
         self.waiting += 1
         self._waiting_bytes += size_bytes
-        self._queues[is_local].append((self._state.now_ns + self._timeout_ns, size_bytes, again))
+        queue = self._queues[is_local]
+        queue.append((size_bytes, again))
+        while queue and (self.waiting > WAITING_MAX or self._waiting_bytes > WAITING_BYTES_MAX):
+            # The code must be Unavailable: any other makes etcd's clients abandon a watch.
+            self._take(queue)(errors.TIMEOUT())
 
     def resume(self, now_ns: int) -> None:
-        """Retry the calls that can be served, and refuse overdue ones.
-
-        The error has the code Unavailable, because any other makes etcd's clients abandon a watch.
-        """
+        """Retry the calls that can be served."""
         if self._started_ns is None:
             self._started_ns = now_ns
         for is_local, queue in self._queues.items():
-            is_ready = self.is_ready(is_local)
-            while queue and (is_ready or queue[0][0] <= now_ns):
-                _, size_bytes, again = queue.popleft()
-                self.waiting -= 1
-                self._waiting_bytes -= size_bytes
-                again(None if is_ready else errors.TIMEOUT())
+            while queue and self.is_ready(is_local):
+                self._take(queue)(None)
 
     def stop(self) -> None:
-        self.waiting = self._waiting_bytes = 0
         for queue in self._queues.values():
             while queue:
-                queue.popleft()[2](errors.STOPPED())
+                self._take(queue)(errors.STOPPED())
+
+    def _take(self, queue: deque[tuple[int, Again]]) -> Again:
+        size_bytes, again = queue.popleft()
+        self.waiting -= 1
+        self._waiting_bytes -= size_bytes
+        return again

@@ -33,6 +33,10 @@ class Streams:
         elif not self._downloads.writable(call) and not self._ranges.writable(call):
             self._watch.unblocked(call)
 
+    def full(self, client: object, is_full: bool) -> None:
+        """Pause or resume all watches of a connection whose streams have too much unread."""
+        self._watch.pause_client(client, is_full)
+
     def gone(self, call: int) -> None:
         """Cancel the download or multi-step call of a client that disconnected."""
         self._downloads.cancel(call)

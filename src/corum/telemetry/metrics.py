@@ -135,7 +135,7 @@ class Server:
             "size",
         )
         self.stalled_answers_total = r.counter(
-            "corum_stalled_answers_total", "Unread answers dropped to free memory for other reads."
+            "corum_stalled_answers_total", "Unread watch streams reset to free their connection."
         )
         self.logins_failed_total = r.counter(
             "corum_logins_failed_total", "Logins with a wrong name or password (v2 and v3)."

@@ -76,22 +76,21 @@ def test_wrong_passwords_get_increasing_delays() -> None:
 
 
 def test_an_address_that_tries_many_users_is_slowed_down_too() -> None:
-    """It also gets fewer concurrent checks than other addresses."""
+    """Correct logins from that address, which may be a proxy's, are not refused."""
     guesses = Guesses()
     for number in range(logins.FREE_OF_ADDRESS + 1):
         guesses.start(LoginAttempt(f"user{number}", "10.0.0.1"))
         guesses.lone.turn()
     assert len(guesses.answered) == logins.FREE_OF_ADDRESS
-    for _ in range(logins.SUSPECT_MAX - 1):  # one answer is late
-        guesses.start(USER)
-    with pytest.raises(errors.TOO_MANY_REQUESTS):
-        guesses.start(USER)
-    for _ in range(logins.SUSPECT_MAX):
-        guesses.start(LoginAttempt("u", "10.0.0.2"), right=True)
+    for _ in range(2_000):
+        guesses.start(USER, right=True)
+    guesses.lone.turn()
+    assert len(guesses.answered) == logins.FREE_OF_ADDRESS + 2_000
 
 
-def test_concurrent_password_checks_are_limited() -> None:
+def test_concurrent_password_checks_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """The limit covers the logins of all users. Each answer frees a slot."""
+    monkeypatch.setattr(logins, "CHECKS_MAX", 100)
     guesses = Guesses()
     for _ in range(logins.CHECKS_MAX):
         guesses.start(USER, right=True)

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import pytest
-
-from corum import errors
 from corum.auth import CheckPasswords, HashPassword, decoy
 from corum.auth.password_cache import PasswordCache
-from corum.server.auth.logins import CHECKS_MAX, WORKERS, LoginAttempt, Logins
+from corum.server.auth.logins import CACHE_FIRST_MAX, WORKERS, LoginAttempt, Logins
 from support.lone_node import HandClock, HandJobs
 
 HASH = HashPassword("pw", 4).run()
@@ -58,13 +55,15 @@ def test_queued_logins_use_the_result_of_the_first() -> None:
     assert checks.results == [{HASH}] * 100
 
 
-def test_the_cache_does_not_bypass_the_limits() -> None:
+def test_a_guess_does_not_reach_the_cache_before_the_earlier_ones_are_checked() -> None:
     checks = Checks()
     checks.cost(CORRECT)
-    for _ in range(CHECKS_MAX):
+    for _ in range(CACHE_FIRST_MAX):
         checks.start(WRONG)
-    with pytest.raises(errors.TOO_MANY_REQUESTS):
-        checks.start(CORRECT)
+    checks.start(CORRECT)
+    assert checks.results == [{HASH}]
+    assert checks.jobs.run() == CACHE_FIRST_MAX
+    assert checks.results[-1] == {HASH}
 
 
 def test_digests_depend_on_the_key_and_on_field_boundaries() -> None:

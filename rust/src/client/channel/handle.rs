@@ -34,6 +34,7 @@ pub fn open(
                 4,
                 5_000,
                 None,
+                false,
             )?;
             default.settings
         }

@@ -55,6 +55,7 @@ impl ChannelSettings {
         idle_connections_max = 4,
         handshake_timeout_ms = 5_000,
         local_address = None,
+        connects_early = false,
     ))]
     #[allow(clippy::too_many_arguments)] // keyword-only: this is the settings object itself
     fn new(
@@ -72,6 +73,7 @@ impl ChannelSettings {
         idle_connections_max: usize,
         handshake_timeout_ms: u64,
         local_address: Option<&str>,
+        connects_early: bool,
     ) -> PyResult<Self> {
         let tls = match tls {
             Some(tls) => tls.get().rules(),
@@ -92,6 +94,7 @@ impl ChannelSettings {
             idle_max: idle_connections_max,
             handshake_timeout: Duration::from_millis(handshake_timeout_ms),
             local_address: local_address.map(str::parse).transpose()?,
+            connects_early,
         };
         Ok(ChannelSettings { settings: Arc::new(settings) })
     }

@@ -295,14 +295,6 @@ impl Server {
         let Some(stream) = self.h2.streams.get(&id) else { return };
         let is_head = matches!(stream.app.kind, Kind::Http { is_head: true, .. });
         self.finished(ctx.core, id);
-        let total = Rc::clone(&self.unread_bytes);
-        if self.h2.streams.len() > self.open + UNREAD_ANSWERS_MAX && total.get() > UNREAD_BYTES_MAX
-        {
-            return self.drop_local(ctx, id, h2::code::ENHANCE_YOUR_CALM);
-        }
-        if let Some(stream) = self.h2.streams.get_mut(&id) {
-            stream.app.unsent = Some(Charge::new(&total, body.len() + STREAM_BYTES));
-        }
         self.http_head(ctx, id, status, headers, Some(body.len()));
         if !is_head && http::may_have_body(status) {
             self.h2.data(id, &[], body, ctx.out);

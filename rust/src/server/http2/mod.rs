@@ -1,9 +1,10 @@
 //! Serves one HTTP/2 connection, and reports gRPC calls and plain HTTP requests as events.
 
 mod answers;
+mod pacing;
 mod requests;
+mod unread;
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,7 +19,6 @@ use crate::runtime::io::Io;
 use crate::runtime::loan::Loan;
 use crate::runtime::outbound::Command;
 use crate::runtime::peer::PeerInfo;
-use crate::runtime::rate::Rate;
 use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::{MethodKind, Rules};
 use crate::runtime::stats::count;
@@ -28,6 +28,8 @@ use crate::wire::h2::{self, Block, Connection, Input, Role};
 use crate::wire::hpack::Fields;
 use crate::wire::http;
 use crate::wire::queue::Piece;
+use pacing::{Charge, Pacing};
+use unread::Unread;
 
 /// The kind of request that a header block describes.
 enum Request {
@@ -80,54 +82,17 @@ struct Stream {
     partial: usize,      // bytes accounted for in `Core::partial`
     unread: usize,       // window withheld while the client does not read its answers
     head_sent: bool,
-    unsent: Option<Charge>,
     paced: Option<Charge>,
     receipt: Option<Box<Receipt>>,
-}
-
-/// Counts bytes in a total of the connection until it is dropped.
-struct Charge {
-    total: Rc<Cell<usize>>,
-    bytes: usize,
-}
-
-impl Charge {
-    fn new(total: &Rc<Cell<usize>>, bytes: usize) -> Self {
-        total.set(total.get() + bytes);
-        Charge { total: Rc::clone(total), bytes }
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.total.set(self.total.get() - self.bytes);
-    }
 }
 
 /// Messages of at least this size are compressed by a worker, which is worth the hand-over (0.2
 /// ms).
 const COMPRESS_IN_WORKER_BYTES: usize = 16 << 10;
-/// While a connection has this many unread HTTP answers, and this many bytes in them, further
-/// answers reset their streams. Otherwise a client that never reads could fill the memory.
-const UNREAD_ANSWERS_MAX: usize = 250;
-const UNREAD_BYTES_MAX: usize = 16 << 20;
-/// The approximate memory of a stream without its answer.
-const STREAM_BYTES: usize = 1 << 10;
-/// A connection is not read while its unanswered calls of `paced_methods` have this many bytes.
-const PACED_BYTES_MAX: usize = 16 << 20;
-/// Each paced call counts as at least this many bytes, which limits them to 2,048.
-const PACED_CALL_BYTES_MIN: usize = 8 << 10;
 const METAS_MAX: usize = 16;
 const PING_STRIKES_MAX: u32 = 2;
 /// grpc-go's rule for clients without a call: one ping in two hours.
 const IDLE_PING_TIME: Duration = Duration::from_secs(7200);
-
-/// The most unanswered calls that a client may cancel, on top of its peak of open calls (one
-/// deadline can cancel all of those). More is a rapid-reset attack (CVE-2023-44487), which a limit
-/// on open calls does not stop.
-const RESETS_MAX: usize = 1000;
-/// The count of resets decreases by one per this interval.
-const RESET_FORGOTTEN: Duration = Duration::from_millis(10);
 
 pub struct Server {
     h2: Connection<Stream, Request>,
@@ -135,12 +100,10 @@ pub struct Server {
     peer: Arc<PeerInfo>,
     metas: Vec<Arc<Meta>>,
     open: usize, // unanswered calls
-    unread_bytes: Rc<Cell<usize>>,
-    paced_bytes: Rc<Cell<usize>>,
+    pacing: Pacing,
+    unread: Unread,
     strikes: u32,
     last_ping: Option<Instant>,
-    resets: Rate,
-    open_at_resets: usize, // the peak of `open` since `resets` was last zero
     draining: bool,
     /// The output holds nothing but acknowledgements of pings, and an answer will follow.
     acks_wait: bool,
@@ -163,12 +126,10 @@ impl Server {
             peer,
             metas,
             open: 0,
-            unread_bytes: Rc::default(),
-            paced_bytes: Rc::default(),
+            pacing: Pacing::default(),
+            unread: Unread::default(),
             strikes,
             last_ping,
-            resets: Rate::new(RESET_FORGOTTEN),
-            open_at_resets: 0,
             draining,
             acks_wait: false,
             was_congested: false,
@@ -185,16 +146,8 @@ impl Server {
                     self.on_headers(ctx, id, &block, end);
                 }
                 Ok(Some(Input::Data { id, data, end })) => self.on_data(ctx, id, data, end),
-                Ok(Some(Input::Reset { app, .. })) => {
-                    let too_many = app.call != 0 && self.too_many_resets();
-                    self.drop_stream(ctx.core, app);
-                    if too_many {
-                        count(&ctx.core.stats().protocol_errors, 1);
-                        let code = h2::code::ENHANCE_YOUR_CALM;
-                        self.h2.goaway(self.h2.last_peer_id(), code, b"too_many_resets", ctx.out);
-                        return Next::Close;
-                    }
-                }
+                // As in grpc-go, resets are not limited: a reset call costs no more than another.
+                Ok(Some(Input::Reset { app, .. })) => self.drop_stream(ctx.core, app),
                 Ok(Some(Input::Ping)) => {
                     pings += 1;
                     if self.too_many_pings(ctx.core) {
@@ -360,7 +313,10 @@ impl Server {
         let outcome = match &stream.kind {
             Kind::Ignored => Ok(()),
             _ if stream.call == 0 => Ok(()),
-            Kind::Grpc { .. } => stream.grpc_data(ctx.core, data, end),
+            Kind::Grpc { method, .. } => {
+                let waits = self.pacing.is_busy() && rules.paced_methods.contains(method);
+                stream.grpc_data(ctx.core, data, end && !waits)
+            }
             Kind::Http { streaming: true, .. } => {
                 let call = stream.call;
                 if !data.is_empty() {
@@ -408,13 +364,10 @@ impl Server {
             return;
         }
         let outcome = match &mut stream.kind {
-            Kind::Grpc { method, .. } => {
-                if ctx.core.rules.paced_methods.contains(method) {
-                    let bytes = PACED_CALL_BYTES_MIN.max(stream.received as usize);
-                    stream.paced = Some(Charge::new(&self.paced_bytes, bytes));
-                }
-                stream.grpc_end(ctx.core)
+            Kind::Grpc { method, .. } if ctx.core.rules.paced_methods.contains(method) => {
+                self.pacing.add(ctx.core, id, stream)
             }
+            Kind::Grpc { .. } => stream.grpc_end(ctx.core),
             Kind::Http { length, .. } if length.is_some_and(|n| n != stream.received) => {
                 self.give_up(ctx.core, id);
                 self.h2.reset(id, h2::code::PROTOCOL, ctx.out);
@@ -479,20 +432,13 @@ impl Server {
         }
     }
 
-    /// Count the cancellation of a call that is still open. Returns true above the limit.
-    fn too_many_resets(&mut self) -> bool {
-        let count = self.resets.add(Instant::now()) as usize;
-        let before = if count == 1 { 0 } else { self.open_at_resets };
-        self.open_at_resets = before.max(self.open);
-        count > RESETS_MAX + self.open_at_resets
-    }
-
     /// Apply grpc-go's rule: each ping that comes too early is a strike, and the third ends the
     /// connection. A ping is no strike if HEADERS or DATA were sent since the previous one, because
     /// clients ping once per round trip to measure bandwidth while they receive.
     fn too_many_pings(&mut self, core: &Core) -> bool {
         let rules = &core.rules;
-        if rules.keepalive_min_time.is_zero() {
+        let is_exempt = !self.listener.grpc || self.peer.peer.tls && !rules.keepalive_limits_tls;
+        if is_exempt || rules.keepalive_min_time.is_zero() {
             return false;
         }
         let idle = self.h2.streams.is_empty() && !rules.keepalive_permit_without_stream;
@@ -550,28 +496,15 @@ impl Protocol for Server {
     }
 
     fn may_read(&self, _: usize) -> bool {
-        self.paced_bytes.get() < PACED_BYTES_MAX
+        self.pacing.may_read()
     }
 
     fn track(&mut self, id: u32, receipt: Receipt) {
         if let Some(stream) = self.h2.streams.get_mut(&id) {
             stream.app.receipt = Some(Box::new(receipt));
-            // Keep reading: the call may wait for other answers, and those need the client's window
-            // updates.
+            // It may wait for the client to read other answers, and must not hold writes back.
             stream.app.paced = None;
         }
-    }
-
-    fn drop_stalled(&mut self, ctx: &mut Ctx<'_>, _: usize, timeout: Duration) -> Next {
-        let stalled = self.h2.streams.iter_mut().filter_map(|(id, stream)| {
-            let unsent = stream.queued();
-            stream.app.receipt.as_mut()?.has_stalled(unsent, timeout).then_some(*id)
-        });
-        for id in stalled.collect::<Vec<_>>() {
-            count(&ctx.core.stats().stalled_answers, 1);
-            self.drop_local(ctx, id, h2::code::ENHANCE_YOUR_CALM);
-        }
-        Next::Go
     }
 
     fn acks_wait(&self) -> bool {
@@ -579,6 +512,9 @@ impl Protocol for Server {
     }
 
     fn loan(&self, io: &mut Io, conn: u64, stream: u32, call: u64) -> Option<Loan> {
+        if self.pacing.is_busy() {
+            return None; // the answer must let the next waiting call start
+        }
         let (socket, mut before) = io.lend(self.acks_wait)?;
         let (after, window) = self.prepare_answer(stream, call, &mut before)?;
         Some(Loan {
@@ -602,6 +538,7 @@ impl Protocol for Server {
 
     fn pump(&mut self, ctx: &mut Ctx<'_>) {
         self.acks_wait = false;
+        self.start_paced(ctx);
         let marks = ctx.core.rules.marks;
         self.was_congested |= marks.is_congested(&self.h2.held);
         self.h2.pump(ctx.out);
@@ -609,6 +546,7 @@ impl Protocol for Server {
         for (id, size) in moved.drain(..) {
             if let Some(stream) = self.h2.streams.get_mut(&id) {
                 ctx.core.sent(stream.app.call, size);
+                self.unread.moved(&stream.app);
                 if stream.app.unread > 0 && stream.queued() <= marks.low {
                     let unread = std::mem::take(&mut stream.app.unread);
                     self.h2.release(id, unread, ctx.out);
@@ -616,6 +554,7 @@ impl Protocol for Server {
             }
         }
         self.h2.moved = moved;
+        self.follow_unread(ctx.core);
         if self.was_congested && !marks.is_congested(&self.h2.held) {
             self.was_congested = false;
             for stream in self.h2.streams.values() {
@@ -640,6 +579,10 @@ impl Protocol for Server {
         self.check_drained()
     }
 
+    fn tick(&mut self, ctx: &mut Ctx<'_>) -> bool {
+        self.check_unread(ctx)
+    }
+
     fn ping(&mut self, out: &mut Vec<u8>) {
         self.h2.ping(out);
     }
@@ -656,6 +599,7 @@ impl Protocol for Server {
         for (_, stream) in self.h2.streams.drain().collect::<Vec<_>>() {
             self.drop_stream(core, stream.app);
         }
+        self.measure_unread(core);
     }
 
     fn keepalive(&self, rules: &Rules) -> Option<(Duration, Duration)> {

@@ -142,7 +142,6 @@ impl Stream {
             partial: 0,
             unread: 0,
             head_sent: false,
-            unsent: None,
             paced: None,
             receipt: None,
         }

@@ -1,6 +1,6 @@
 //! Frames (RFC 9113 §4 and §6): their numbers, and writing the small ones.
 
-use super::Fatal;
+use super::{FRAME_HEAD, Fatal};
 
 pub mod code {
     pub const NO_ERROR: u32 = 0;
@@ -42,6 +42,27 @@ pub(super) fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, id: u32, length: usi
     out.extend_from_slice(&[
         length[1], length[2], length[3], kind, flags, id[0], id[1], id[2], id[3],
     ]);
+}
+
+/// A setting from the experimental range, with the value 1. Other servers ignore it.
+const EARLY: [u8; 6] = [0xf0, 0xc0, 0, 0, 0, 1];
+
+/// Ask a corum server to complete the handshake even while it holds gRPC clients back.
+pub fn ask_early(out: &mut Vec<u8>) {
+    frame(out, kind::SETTINGS, 0, 0, EARLY.len());
+    out.extend_from_slice(&EARLY);
+}
+
+/// Whether a client's first frames hold neither a request nor `ask_early`.
+pub fn awaits_server(mut frames: &[u8]) -> bool {
+    while let Some((head, rest)) = frames.split_first_chunk::<FRAME_HEAD>() {
+        if head[3] == kind::HEADERS || head[3] == kind::SETTINGS && rest.starts_with(&EARLY) {
+            return false;
+        }
+        let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
+        frames = rest.get(length..).unwrap_or_default();
+    }
+    true
 }
 
 /// One DATA frame that does not end its stream.

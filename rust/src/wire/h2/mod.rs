@@ -10,15 +10,14 @@
 //! call, not six.
 
 use std::cell::OnceCell;
-use std::collections::VecDeque;
-use std::collections::hash_map::HashMap;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::rc::Rc;
 
 mod frames;
 mod sending;
 
-pub use frames::{code, data_frame};
+pub use frames::{ask_early, awaits_server, code, data_frame};
 use frames::{flag, frame, kind, reset_frame, unpadded, window_update};
 
 use crate::wire::hpack::{Decoder, Encoder, Fields};
@@ -101,6 +100,16 @@ impl<T> Stream<T> {
     /// The number of queued bytes.
     pub fn queued(&self) -> usize {
         self.queue.len()
+    }
+
+    /// See `Queue::memory`.
+    pub fn memory(&self, seen: &mut HashSet<*const u8>) -> usize {
+        self.queue.memory(seen)
+    }
+
+    /// Whether queued data waits for the peer to read this stream.
+    pub fn lacks_window(&self) -> bool {
+        self.queue.ready() > 0 && self.send_window <= 0
     }
 }
 

@@ -13,9 +13,9 @@ from corum.pb.varints import read_varint
 from corum.pb.wire import BYTES, FIXED32, FIXED64, VARINT
 from corum.server.admission import LIGHT_BYTES
 
-NESTED_SHARE: Final = 16
+NESTED_SHARE: Final = 128
 """Limit on a transaction's total operations, including nested ones, as a multiple of --max-txn-ops.
-etcd limits only each list."""
+etcd limits only each list. By default, one level of nesting then allows 96 times as many."""
 DEPTH_MAX: Final = 128
 """Limit on transaction nesting. etcd's default --max-txn-ops allows no more."""
 

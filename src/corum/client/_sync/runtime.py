@@ -120,6 +120,7 @@ class Network:
             recv_max_bytes=options.recv_max_bytes,
             connect_timeout_ms=max(1, int(options.dial_timeout_s * 1000)),
             backoff_max_ms=BACKOFF_MAX_MS,
+            connects_early=len(options.endpoints) == 1,
             keepalive_time_ms=int(options.keepalive_s * 1000),
             keepalive_timeout_ms=int(options.keepalive_timeout_s * 1000),
         )

@@ -4,9 +4,8 @@ A check takes 50 ms of CPU time. Clients take turns, so one that guesses passwor
 the others. Correct passwords are answered at once. The delay for a wrong one grows with the recent
 failures of that user at that address, or of the whole address.
 
-At most `CHECKS_MAX` checks and delayed answers are pending, or `SUSPECT_MAX` for an address with
-many failures. At most `REMEMBERED_MAX` failure counts are kept, and `LINES_MAX` lines are logged
-per `LINES_NS`.
+At most `CHECKS_MAX` checks and delayed answers are pending. At most `REMEMBERED_MAX` failure counts
+are kept, and `LINES_MAX` lines are logged per `LINES_NS`.
 """
 
 from __future__ import annotations
@@ -27,8 +26,10 @@ if TYPE_CHECKING:
     from corum._transport import Peer
 
 WORKERS: Final = 2
-CHECKS_MAX: Final = 256
-SUSPECT_MAX: Final = 32
+CHECKS_MAX: Final = 100_000
+CACHE_FIRST_MAX: Final = 32
+"""While an address has this many pending logins, its further ones use the cache only in their turn.
+Otherwise it could test any number of guesses against the cache without waiting for bcrypt."""
 REMEMBERED_MAX: Final = 10_000
 FREE_OF_USER: Final = 3
 FREE_OF_ADDRESS: Final = 20
@@ -101,12 +102,9 @@ class Logins:
         `per_request` means that the client sends its password with every request. A repeated wrong
         password is then checked again, but is not counted as a new guess or delayed.
         """
-        # The limits come first. Otherwise a client over its limit could test guesses against the
-        # cache without paying for bcrypt.
-        self._check_limits(who)
         digest = self._cache.digest(who.user, check)
-        matching = self._cache.get(digest, self._clock.now_ns)
-        if matching:
+        may_skip = self._open.get(LoginAttempt("", who.address), 0) < CACHE_FIRST_MAX
+        if may_skip and (matching := self._cache.get(digest, self._clock.now_ns)):
             self._cache.add(digest, matching, self._clock.now_ns)
             self._failures.pop(who, None)
             done(matching)
@@ -118,22 +116,11 @@ class Logins:
 
         An empty result counts as a wrong password. Raises TOO_MANY_REQUESTS.
         """
-        self._check_limits(who)
         self._enqueue(_Job(who, run, done))
 
-    def _check_limits(self, who: LoginAttempt) -> None:
-        address = LoginAttempt("", who.address)
-        if (
-            self._open.get(ANYBODY, 0) >= CHECKS_MAX
-            or (
-                self._failed(address) > FREE_OF_ADDRESS
-                and self._open.get(address, 0) >= SUSPECT_MAX
-            )
-            or (who in self._last_wrong and self._open.get(who, 0) >= SUSPECT_MAX)
-        ):
-            raise errors.TOO_MANY_REQUESTS()
-
     def _enqueue(self, job: _Job) -> None:
+        if self._open.get(ANYBODY, 0) >= CHECKS_MAX:
+            raise errors.TOO_MANY_REQUESTS()
         address = LoginAttempt("", job.who.address)
         self._number += 1
         rank = (self._open.get(job.who, 0), self._open.get(address, 0), self._number)
@@ -146,7 +133,6 @@ class Logins:
         while self._queue and self._running < WORKERS:
             job = heappop(self._queue)[-1]
             if matching := self._cache.get(job.digest, self._clock.now_ns):
-                # An identical check has finished in the meantime.
                 self._answer(job.who, job.done, matching)
             else:
                 self._running += 1

@@ -1,4 +1,4 @@
-"""Serves reads from the store, and shares time and memory for them fairly among clients.
+"""Serves reads from the store, and shares the time for them fairly among clients.
 
     small    up to `SMALL_KEYS` and `SMALL_BYTES`: at once, whatever else is going on
     medium   up to `Thresholds.inline_keys_max`: on the loop, for `SLICE_NS` at a time
@@ -78,8 +78,8 @@ class Ranges:
         self._transport = transport
         self._jobs = jobs
         self._limits = limits = store.thresholds
-        self.medium = FairQueue(limits.medium_answers_bytes, limits.waiting_reads_max)
-        self.large = FairQueue(limits.large_answers_bytes, limits.waiting_reads_max)
+        self.medium = FairQueue(limits.client_answers_bytes, limits.waiting_reads_max)
+        self.large = FairQueue(limits.client_answers_bytes, limits.waiting_reads_max)
         self.wants_turn = False
         """Whether a time slice ran out, so that queued reads need another turn."""
         self._spent_ns = 0
@@ -231,7 +231,8 @@ class Ranges:
         if ticket.kind != TXN:
             self._queued_total += 1
         try:
-            queue.add(ticket, self._estimate(ticket) if queue is self.large else 1)
+            cost_bytes = self._estimate(ticket) if queue is self.large else 1
+            queue.add(ticket, cost_bytes, in_order=ticket.kind == STREAM)
         except errors.EtcdError as error:
             self._out.error(ticket.call, error)
 
@@ -283,14 +284,8 @@ class Ranges:
             self._measured(self._clock() - start_ns, 1)
 
     def tick(self, now_ns: int) -> None:
-        """Refuse the queued reads of clients that have stopped reading.
-
-        If other clients wait for memory, also drop those clients' unread answers.
-        """
-        for ticket in self.medium.overdue(now_ns) + self.large.overdue(now_ns):
-            self._out.error(ticket.call, errors.TOO_MANY_REQUESTS())
-        if self.medium.lacks_memory or self.large.lacks_memory:
-            self._transport.drop_stalled(self._limits.stalled_answer_ms)
+        self.medium.tick(now_ns)
+        self.large.tick(now_ns)
 
     # ---- workers
 

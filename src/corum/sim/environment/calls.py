@@ -186,9 +186,6 @@ class Network:
         if call not in self._calls:
             self._report_end(call)
 
-    def drop_stalled(self, timeout_ms: int, /) -> None:
-        """Do nothing: simulated clients always read their unary responses."""
-
     def _report_end(self, number: int) -> None:
         def post() -> None:
             if number in self._tracked and self._server.is_up:
