@@ -245,3 +245,12 @@ def test_restore_recovers_everything_but_deadlines() -> None:
     after.promote(0, 0)
     assert (after.remaining(LeaseId(1), 0), after.remaining(LeaseId(2), 0)) == (600, 50)
     assert after.leases() == [2, 1]
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_revoked_leases_do_not_pile_up(leads: bool) -> None:
+    lessor = leader() if leads else Lessor(2)
+    for number in range(1, 5_000):
+        lessor.grant(LeaseId(number), 3_600, 0)
+        lessor.revoke(LeaseId(number))
+    assert len(lessor._deadlines) + len(lessor._checkpoints) < 2_500

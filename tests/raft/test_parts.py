@@ -40,7 +40,7 @@ from corum.raft.messages import (
     StepLocalMessage,
     StepPeerNotFound,
 )
-from corum.raft.progress import Inflights
+from corum.raft.progress import Inflights, Progress
 from corum.raft.read_index import PENDING_READS_MAX, PendingReads
 from corum.raft.storage import Compacted, SnapshotOutOfDate, Unavailable, fitting
 from raft.network import Network
@@ -427,3 +427,10 @@ def test_a_refused_change_does_not_use_up_the_proposal_limit() -> None:
     network.propose(1, b"")
     with pytest.raises(ProposalDropped):
         network.propose(1, b"1")
+
+
+def test_a_late_rejection_keeps_the_next_index_above_the_match() -> None:
+    progress = Progress(1, Inflights(10, 1_000))
+    progress.acknowledged(7)
+    progress.rejected(7, 2)
+    assert (progress.match, progress.next) == (7, 8)

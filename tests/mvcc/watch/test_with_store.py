@@ -51,3 +51,29 @@ def test_catch_up_events_equal_live_events() -> None:
         each[:3] for each in live if each[0] > store.compacted
     ]
     assert [decode(data).compact_revision for _, data in output].count(store.compacted) == 1
+
+
+def test_a_received_snapshot_sends_no_event_twice_and_none_before_the_start() -> None:
+    """A client from another member asks for revisions that this one does not have yet."""
+    old, new = Store(MemoryBackend()), Store(MemoryBackend())
+    for store, writes in ((old, 2), (new, 9)):
+        for _ in range(writes):
+            write = store.begin()
+            write.put(b"k", b"")
+            write.end()
+    hub = WatchHub(old, header)
+    for stream, start in enumerate((0, 7, 12), 1):
+        hub.open(stream, 0, 1)
+        hub.create(stream, b"k", start_revision=start)
+    hub.restored(new)
+    output = []
+    while hub.has_work:
+        output += hub.sync_slice()
+    for _ in range(2):
+        write = new.begin()
+        write.put(b"k", b"")
+        changes = write.end()
+        output += hub.notify(new.revision, changes)
+    for stream, first in ((1, 4), (2, 7), (3, 12)):
+        events = events_of([each for each in output if each[0] == stream])
+        assert [event[0] for event in events] == list(range(first, 13))
