@@ -76,9 +76,9 @@ def silent_links(cluster: Cluster, rng: Random) -> Iterator[None]:
     both = [pair for pair in _crossing(cluster) if other in pair]
     pairs = list(rng.choice((product(faulty, healthy), product(healthy, faulty), both)))
     cluster.note("  silent: " + " ".join(f"{a.name}>{b.name}" for a, b in pairs))
+    if pairs == both and cluster.leader() in faulty:
+        cluster.faulty = [*faulty, other]  # Raft keeps a leader that reaches a majority
     cluster.set_links(pairs, cut=True)
-    if pairs == both:  # if a faulty member leads, `other` cannot reach its leader
-        cluster.faulty = [*faulty, other]
     yield
     cluster.set_links()
 
