@@ -1,11 +1,13 @@
 """Short chaos runs with fixed steps. `make chaos` draws longer ones."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from chaos.comparison import SHAPES, Losses, compare, worse
 from chaos.run import run_seed
 from chaos.setups import GO, TESTED, Setup, draw_setup
 from chaos.steps import FAULTS, OPERATIONS, draw_steps, is_step
@@ -56,3 +58,27 @@ def test_an_explicit_mix_reproduces_the_setup_of_a_seed() -> None:
     for seed in range(100):
         setup = draw_setup(seed, ["old", "older"])
         assert draw_setup(seed, [], setup.mix) == setup
+
+
+@pytest.mark.long
+@pytest.mark.compat
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("shape", ["pings", "bursts"])
+def test_a_short_comparison_finds_nothing_worse(
+    shape: str, newest: Program, tmp_path: Path
+) -> None:
+    builds = {TESTED: Path(sys.executable).parent, GO: Path(newest.argv[0]).parent}
+    assert compare(1, shape, builds, tmp_path, attempts=3) == []
+
+
+def test_only_a_loss_that_repeats_is_a_finding() -> None:
+    none, some = Losses(descriptors=40), Losses({"descriptors": 70, "failed put: Unavailable": 4})
+    assert worse([none] * 2, [some] * 2) == ["failed put: at least 4, with Go's etcd at most 0"]
+    assert worse([none] * 2, [some, none]) == []
+    assert worse([none, Losses({"failed put: DeadlineExceeded": 3})], [some] * 2) == []
+    assert worse([none], [Losses(descriptors=400)])
+
+
+def test_the_driver_knows_every_shape() -> None:
+    source = (REPOSITORY / "tests/go/compare/shapes.go").read_text()
+    assert re.findall(r'^\t"(\w+)": +\w+,$', source, re.MULTILINE) == list(SHAPES)

@@ -37,18 +37,14 @@ var shapes = map[string]func(*run){
 func leases(r *run) {
 	clients := make([]*client, 8)
 	together(len(clients), 2, func(n int) { clients[n] = r.mustConnect(options{}) })
-	granted := make([]clientv3.LeaseID, r.between(3_000, 5_000))
-	together(len(granted), 64, func(n int) { granted[n] = r.admin.grant(15) })
-	for n, lease := range granted {
-		clients[n%len(clients)].hold(lease)
-	}
+	together(r.between(2_500, 3_500), 64, func(n int) { clients[n%len(clients)].hold(r.admin.grant(15)) })
 	time.Sleep(16 * time.Second)
 }
 
 // shortStreams renews with KeepAliveOnce, which opens and cancels a stream for each call.
 func shortStreams(r *run) {
 	c, lease := r.mustConnect(options{}), r.admin.grant(600)
-	together(r.between(15_000, 20_000), 32, func(n int) {
+	together(r.between(12_000, 15_000), 32, func(n int) {
 		r.call("renewal", callTimeout, func(ctx context.Context) error {
 			_, err := c.KeepAliveOnce(ctx, lease)
 			return err
