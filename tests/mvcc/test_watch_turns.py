@@ -1,8 +1,10 @@
 """Clients take turns when their watchers catch up."""
 
+from unittest.mock import Mock
+
 from corum.backend.thresholds import Thresholds
 from corum.mvcc.watch import WatchHub
-from support.watch_fakes import FakeStore, header
+from support.watch_fakes import FakeStore, decode, header
 
 OTHER = 100
 
@@ -76,3 +78,49 @@ def test_a_watcher_that_fell_behind_catches_up_beside_any_number_of_unread_strea
     for stream in range(199):
         hub.blocked(stream)
     assert list(dict(hub.sync_slice())) == [199]
+
+
+def test_resuming_watchers_share_their_passes_over_the_history() -> None:
+    """Clients arrive during the catch-up, each from another revision."""
+    store = FakeStore()
+    for _ in range(3_000):
+        store.transact((b"other", b"v"))
+    for number in range(500):
+        store.transact((b"%d" % number, b"v"))
+    reads = store.changes_since = Mock(wraps=store.changes_since)
+    hub = WatchHub(store, header, thresholds=Thresholds(slice_changes=100, slice_watchers_max=50))
+    output = []
+    for stream in range(500):
+        hub.open(stream, 0, 1, stream)
+        hub.create(stream, b"%d" % stream, start_revision=1 + stream * 1_237 % 3_000)
+        if stream % 50 == 0:
+            output += hub.sync_slice()
+    while hub.has_work:
+        output += hub.sync_slice()
+    events = [(stream, one.key) for stream, data in output for one in decode(data).events]
+    assert sorted(events) == [(stream, b"%d" % stream) for stream in range(500)]
+    assert not hub.slow_count
+    assert reads.call_count <= 2 * 2 * 35, "two levels with two sweeps each"
+
+
+def test_a_watcher_does_not_wait_for_the_sweep_of_a_much_longer_history() -> None:
+    store = FakeStore()
+    for _ in range(5_000):
+        store.transact((b"k", b"v"))
+    hub = WatchHub(store, header, thresholds=Thresholds(slice_changes=100))
+    for stream, start in enumerate((1, store.revision - 90)):
+        hub.open(stream, 0, 1, stream)
+        hub.create(stream, b"k", start_revision=start)
+    assert 1 in dict(hub.sync_slice() + hub.sync_slice())
+
+
+def test_a_sweep_ends_although_writes_go_on() -> None:
+    store = FakeStore()
+    for _ in range(100):
+        store.transact((b"k", b"v"))
+    hub = WatchHub(store, header)
+    hub.open(0, 0, 1)
+    hub.create(0, b"quiet", start_revision=1)
+    store.transact((b"k", b"v"))
+    hub.sync_slice()
+    assert not hub.slow_count

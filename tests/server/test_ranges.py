@@ -78,9 +78,9 @@ def test_hashes_and_snapshots_are_refused_over_the_reader_limit(lone: Lone) -> N
     """The client gets a clear error before the backend has no free reader left."""
     node = lone.node
     for call in range(DOWNLOADS_MAX):
-        node.downloads.send_to_client(call)
+        node.downloads.send_to_client(call, "")
     with pytest.raises(errors.EtcdError, match="too many requests"):
-        node.downloads.send_to_client(1_000)
+        node.downloads.send_to_client(1_000, "")
     for call in range(DOWNLOADS_MAX):
         node.downloads.cancel(call)
     assert node.backend.open_views == DOWNLOADS_MAX, "workers have not seen yet that nobody waits"

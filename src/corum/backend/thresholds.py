@@ -58,6 +58,8 @@ class Thresholds:
     """The maximum number of one client's reads in each queue."""
 
     # ---- watch
+    sweep_revisions: int = 64
+    """Watchers that start more than this many revisions in the past catch up together."""
     slice_watchers_max: int = 512
     """Watchers in one catch-up step (as in etcd)."""
     slice_changes: int = 1_000
@@ -98,6 +100,7 @@ SMALL: Final = Thresholds(
     page_counts_max=5,
     long_revision_changes=1,
     client_answers_bytes=130_000,
+    sweep_revisions=2,
     slice_watchers_max=2,
     slice_changes=3,
     slice_stream_bytes=40,

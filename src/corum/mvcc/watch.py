@@ -11,6 +11,9 @@ with an id of its own. A watcher is in exactly one state:
                                      ├──(a long revision is read in parts)──▶ GATHERING, and back
                                      └──(its revision was compacted)──▶ LOST
 
+A watcher that starts far in the past begins as SWEPT (`watch_sweeps`). It becomes SYNCED at the end
+of its sweep, or UNSYNCED if it cannot keep up.
+
 A watcher whose history was compacted gets an error and no more events. As in etcd, it keeps its id
 until the client cancels it, and its stream gets no progress notifications until then. Synced
 watchers get their events from `notify`. All others remember the next revision they need and read it
@@ -24,6 +27,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from heapq import heapify, heappop, heappush
+from itertools import islice
 from typing import Final, Protocol
 
 from corum.backend.thresholds import DEFAULT, Thresholds
@@ -39,6 +43,7 @@ from corum.mvcc.watch_streams import (
     GONE,
     LOST,
     PARKED,
+    SWEPT,
     SYNCED,
     UNSYNCED,
     Group,
@@ -46,6 +51,7 @@ from corum.mvcc.watch_streams import (
     Stream,
     Watcher,
 )
+from corum.mvcc.watch_sweeps import Sweep, Sweeps
 from corum.mvcc.watch_turns import CatchUpTurns
 
 Output = list[tuple[int, bytes]]
@@ -132,6 +138,8 @@ class WatchHub:
         self._streams: dict[int, Stream] = {}
         self._index = RangeIndex()  # synced watchers only
         self._unsynced = CatchUpTurns()
+        self._sweeps = Sweeps()
+        self._has_swept = False  # in the last step; sweeps and UNSYNCED watchers take turns
         self._future = RevisionQueue(FUTURE)
         self._long: RevisionInParts | None = None
         self._blocked = 0  # blocked streams
@@ -150,7 +158,8 @@ class WatchHub:
     @property
     def has_work(self) -> bool:
         """Whether `sync_slice` has work to do and should be called soon."""
-        return self._unsynced.has_work or bool(self._ready) or self._long is not None
+        is_behind = self._unsynced.has_work or self._sweeps.has_work or self._long is not None
+        return is_behind or bool(self._ready)
 
     @property
     def stream_count(self) -> int:
@@ -256,7 +265,12 @@ class WatchHub:
         watcher = Watcher(owner, watch_id, key, end, bits)
         owner.watchers[watch_id] = watcher
         watcher.next = start_revision or self.revision + 1
-        self._place(watcher)
+        distance = self.revision - watcher.next
+        if distance >= self._thresholds.sweep_revisions and watcher.next >= self._store.compacted:
+            owner.behind += 1
+            self._sweeps.add(watcher, distance)
+        else:
+            self._place(watcher)
         return [(stream, self._response(watcher.id_field, wire.created_body()))]
 
     def refuse(self, stream: int, reason: str) -> Output:
@@ -348,6 +362,12 @@ class WatchHub:
         if self._long is not None:
             self._step_long(self._long, out)
             return out
+        self._has_swept = self._sweeps.has_work and not (
+            self._has_swept and self._unsynced.has_work
+        )
+        if self._has_swept:
+            self._step_sweep(self._sweeps.next_turn(), out)
+            return out
         queues = self._unsynced.next_turn(self._thresholds.slice_watchers_max)
         first: Watcher | None = None
         for queue in queues:
@@ -356,18 +376,13 @@ class WatchHub:
         if first is None:
             return out
         try:
-            changes = self._store.changes_since(first.next, self._thresholds.slice_changes)
+            changes, high = self._read(first.next)
         except LongRevision as long:
             if long.revision <= self.revision:
                 self._begin_long(
                     long.revision, self._choose(queues, first.next, long.revision, 0, out)
                 )
             return out
-        high = changes[-1][0] if changes else self.revision
-        assert high >= first.next, f"changes since {first.next} end at {high}"
-        if high > self.revision:  # the store is ahead of `notify`, which will deliver the rest
-            high = self.revision
-            changes = [change for change in changes if change[0] <= high]
         chosen = self._choose(queues, first.next, high, self._thresholds.slice_watchers_max, out)
         self._catch_up(chosen, changes, high, out)
         return out
@@ -476,6 +491,9 @@ class WatchHub:
             del watcher.stream.parked[watcher]
         elif state == GATHERING:
             watcher.stream.behind -= 1
+        elif state == SWEPT:
+            watcher.stream.behind -= 1
+            self._sweeps.remove(watcher)
         elif state == FUTURE:
             self._future.forget()
 
@@ -558,6 +576,47 @@ class WatchHub:
 
     # -- catching up --------------------------------------------------------------------------
 
+    def _read(self, since: int) -> tuple[Sequence[Change], int]:
+        """Return the changes of one step, and the revision they end at. Raises LongRevision."""
+        changes = self._store.changes_since(since, self._thresholds.slice_changes)
+        high = changes[-1][0] if changes else self.revision
+        assert high >= since, f"changes since {since} end at {high}"
+        if high > self.revision:  # the store is ahead of `notify`, which will deliver the rest
+            high = self.revision
+            changes = [change for change in changes if change[0] <= high]
+        return changes, high
+
+    def _step_sweep(self, sweep: Sweep, out: Output) -> None:
+        """Advance a sweep. It ends at the present, a compaction or a long revision."""
+        sweep.is_over |= sweep.next < self._store.compacted
+        if not sweep.is_over:
+            try:
+                self._send_swept(sweep, out)
+            except LongRevision:
+                sweep.is_over = True
+        if sweep.is_over:
+            for watcher in list(islice(sweep.watchers, 4 * self._thresholds.slice_watchers_max)):
+                self._sweeps.remove(watcher)
+                self._advance(watcher, watcher.next - 1, out)
+
+    def _send_swept(self, sweep: Sweep, out: Output) -> None:
+        changes, high = self._read(sweep.next)
+        limit = self._thresholds.slice_watchers_max + len(changes)
+        chosen: list[Watcher] = []
+        for watcher in sweep.concerned(changes):
+            if len(chosen) < limit and not watcher.stream.blocked:
+                chosen.append(watcher)
+            else:
+                self._defer(watcher)
+        self._catch_up(chosen, changes, high, out)
+        sweep.next, sweep.is_over = high + 1, high == self.revision
+
+    def _defer(self, watcher: Watcher) -> None:
+        """Queue a watcher for a later step, because it gets no events in this one."""
+        if watcher.state == SWEPT:
+            self._sweeps.remove(watcher)
+        self._unsynced.push(watcher)
+
     def _choose(
         self, queues: list[RevisionQueue], low: int, high: int, limit: int, out: Output
     ) -> list[Watcher]:
@@ -612,7 +671,7 @@ class WatchHub:
                     total >= self._thresholds.slice_bytes
                     or sent.get(stream, 0) >= self._thresholds.slice_stream_bytes
                 ):
-                    self._unsynced.push(watcher)
+                    self._defer(watcher)
                     continue
                 start = bisect_left(hits, watcher.next, key=lambda at: changes[at][0])
                 form = watcher.bits & wire.FORM
@@ -628,7 +687,8 @@ class WatchHub:
                     total += size
                     watcher.quiet = False
                     self.events_total += len(hits) - start
-            self._advance(watcher, high, out)
+            if watcher.state != SWEPT:
+                self._advance(watcher, high, out)
 
     def _advance(self, watcher: Watcher, revision: int, out: Output) -> None:
         """Record that a lagging watcher has received all events up to `revision`."""

@@ -17,6 +17,7 @@ FUTURE: Final = 3
 LOST: Final = 4
 GONE: Final = 5
 GATHERING: Final = 6
+SWEPT: Final = 7
 
 
 class Watcher:
@@ -79,7 +80,7 @@ class Stream:
         self.next_id = 0
         self.is_unread = False  # its transport queue is over the high-water mark
         self.blocked = False  # it is unread, or its client is paused
-        self.behind = 0  # watchers that are UNSYNCED, PARKED or GATHERING
+        self.behind = 0  # watchers that are UNSYNCED, PARKED, GATHERING or SWEPT
         self.parked: dict[Watcher, None] = {}
         self.progress_wanted = False
         self.interval_ns = interval_ns
