@@ -195,6 +195,19 @@ def test_only_the_client_with_a_full_queue_is_refused() -> None:
     assert sorted(member.answered) == [*FLOOD[:10], OTHER]
 
 
+@pytest.mark.parametrize("keys", [SMALL, MEDIUM, ALL])
+def test_transactions_and_failed_ranges_have_durations_of_their_own(keys: int) -> None:
+    member = Member()
+    member.ask("reader", [OTHER], keys, "read_txn")
+    member.ranges.serve(OTHER + 1, rpc.RangeRequest(key=b"k", revision=99), http_meta("", None))
+    member.turn()
+    counts = [line for line in member.metrics.text().splitlines() if "seconds_count{" in line]
+    ones = [line for line in counts if line.endswith(" 1") and "range" in line.lower()]
+    assert len(ones) == 2
+    assert all('success="false"' in line for line in ones)
+    assert any('type="ReadonlyTxn"' in line and line.endswith(" 1") for line in counts)
+
+
 def ticket(client: object) -> Ticket:
     return Ticket(0, 0, None, http_meta("", client))
 

@@ -38,7 +38,7 @@ class Ticket:
         self.queue: FairQueue | None = None
         self.cost_bytes = 0
         self.held_bytes = 0
-        self.due = (0.0, 0)  # virtual finish time, then order of arrival
+        self.due: tuple[float, int] = (0.0, 0)  # virtual finish time, then order of arrival
         self.is_waiting = False
         self.is_running = False
         self.has_ended = False
@@ -51,7 +51,7 @@ class _Account:
         self.waiting: list[Ticket] = []  # sorted by `due`
         self.clock = 0.0
         self.since = 0.0  # the queue's clock when the client began to wait for its next turn
-        self.due = (0.0, 0)
+        self.due: tuple[float, int] = (0.0, 0)
         self.in_order_due = 0.0  # of the last read that keeps its order
         self.answers = 0
         self.answers_min = ANSWERS_MIN

@@ -87,24 +87,30 @@ class Ranges:
         self._reading = Lock()
         self._unsent: dict[int, deque[bytes]] = {}
         self.ranges_total = 0
-        self._queued_total = 0
+        self._apart_total = 0  # ranges that `timed` leaves out: queued and failed ones
         self._clock = clock.clock_ns
+        self._metrics = metrics
         self._durations = metrics.range_duration_seconds.labels("true")
         self._requests = metrics.request_duration_seconds.labels("Range", "true")
 
     def timed(self, serve: Callable[[Any], None], reads: object) -> None:
         """Serve a batch of reads, and record the average duration of those answered at once."""
-        before = self.ranges_total - self._queued_total
+        before = self.ranges_total - self._apart_total
         start_ns = self._clock()
         serve(reads)
-        count = self.ranges_total - self._queued_total - before
+        count = self.ranges_total - self._apart_total - before
         if count > 0:
-            self._measured((self._clock() - start_ns) // count, count)
+            took_ns = (self._clock() - start_ns) // count
+            self._durations.observe_ns(took_ns, count)
+            self._requests.observe_ns(took_ns, count)
 
-    def _measured(self, took_ns: int, times: int) -> None:
-        """Record `times` ranges that took `took_ns` each."""
-        self._durations.observe_ns(took_ns, times)
-        self._requests.observe_ns(took_ns, times)
+    def _measured(self, kind: int, start_ns: int, *, has_failed: bool = False) -> None:
+        """Record the duration of one read."""
+        took_ns, success = self._clock() - start_ns, "false" if has_failed else "true"
+        name = "ReadonlyTxn" if kind == TXN else "Range"
+        self._metrics.request_duration_seconds.labels(name, success).observe_ns(took_ns, 1)
+        if kind != TXN:
+            self._metrics.range_duration_seconds.labels(success).observe_ns(took_ns, 1)
 
     # ---- new reads
 
@@ -145,7 +151,11 @@ class Ranges:
             answer = self._try(kind, request, budget if has_turn else min(budget, SMALL_KEYS))
         except errors.EtcdError as error:
             self._out.error(call, error)
+            self._apart_total += int(kind != TXN)
+            self._measured(kind, start_ns, has_failed=True)
             return
+        if kind == TXN and answer is not None and (has_turn or size_of(answer) <= SMALL_BYTES):
+            self._measured(kind, start_ns)
         if answer is not None and size_of(answer) <= SMALL_BYTES:
             self._send(kind, call, answer)
         elif has_turn:
@@ -229,7 +239,7 @@ class Ranges:
 
     def _enqueue(self, ticket: Ticket, queue: FairQueue) -> None:
         if ticket.kind != TXN:
-            self._queued_total += 1
+            self._apart_total += 1
         try:
             cost_bytes = self._estimate(ticket) if queue is self.large else 1
             queue.add(ticket, cost_bytes, in_order=ticket.kind == STREAM)
@@ -279,9 +289,10 @@ class Ranges:
             self._tried(ticket, answer, queue)
         except errors.EtcdError as error:
             self._out.error(call, error)
+            self._measured(ticket.kind, start_ns, has_failed=True)
             return
         if answer is not None:
-            self._measured(self._clock() - start_ns, 1)
+            self._measured(ticket.kind, start_ns)
 
     def tick(self, now_ns: int) -> None:
         self.medium.tick(now_ns)
@@ -302,7 +313,7 @@ class Ranges:
             return whole(pieces), size_bytes
 
         def done(result: Any) -> None:
-            self._measured(self._clock() - start_ns, 1)
+            self._measured(ticket.kind, start_ns, has_failed=isinstance(result, BaseException))
             self._running -= 1
             self.large.remove(ticket)
             finish()
