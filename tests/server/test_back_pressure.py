@@ -96,3 +96,18 @@ def test_a_compaction_is_answered_only_when_its_own_rows_are_deleted() -> None:
     for _ in range(20):
         member.turn(100)
     assert heard == [3, 5]
+
+
+def test_the_loop_sleeps_while_a_compaction_waits_for_a_slow_commit() -> None:
+    member = Lone(batch_operations_max=LIMIT, compaction_rows=1)
+    node = member.node
+    for number in range(50):
+        member.propose(op.PUT, put(number % 2))
+    node.store.compact(50)
+    for _ in range(30):  # turns in which no worker works
+        member.now_ns += 100 * NS_PER_MS
+        node.loop.begin(member.now_ns)
+        node.loop.end()
+    assert node.store.compaction is not None
+    assert node.backend.pending_operations > LIMIT
+    assert node.loop.wait_ms(member.now_ns) > 0

@@ -75,7 +75,10 @@ class Compactions:
 
     def step(self, now_ns: int) -> None:
         """Run the next slice if it is due. Called once per turn during a compaction."""
-        if now_ns < self.next_ns or self._backend.pending_operations > self._operations_max:
+        if now_ns < self.next_ns:
+            return
+        if self._backend.pending_operations > self._operations_max:  # wait for the next commit
+            self.next_ns = now_ns + max(self._pause_ns, NS_PER_MS)
             return
         compaction = self._store.compaction
         assert compaction is not None
