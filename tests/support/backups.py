@@ -7,6 +7,7 @@ import hashlib
 import random
 import subprocess
 import sys
+import time
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -17,16 +18,18 @@ from click.testing import CliRunner, Result
 import corum
 from corum.apps.backup import points
 from corum.apps.backup.agent import Agent
-from corum.apps.backup.errors import Damaged
-from corum.apps.backup.log import Header, Log
+from corum.apps.backup.log import Log
+from corum.apps.backup.member import Member
 from corum.apps.backup.restore import restored
 from corum.apps.backup.settings import Settings
-from corum.apps.backup.snapshots import open_database
+from corum.apps.backup.snapshots import downloaded, open_database, save_snapshot
 from corum.apps.backup.stores import open_store
 from corum.apps.backup.verify import verify
 from corum.cli.corum import program
+from corum.client.options import RECV_MAX_BYTES, Options
 from corum.client.results import KeyValue, key_value
 from corum.pb import kv, leasepb
+from support import buckets
 from support.waiting import WAIT_S, beside, until
 
 QUICK = Settings(interval_s=0.05, retry_s=0.05, heartbeat_s=0.2)
@@ -40,9 +43,9 @@ def command(*words: object, stdin: str | bytes = "", status: int = 0) -> Result:
 
 
 @contextlib.contextmanager
-def agent_thread(log: Log, endpoint: str, **settings: float) -> Iterator[Agent]:
+def agent_thread(log: Log, endpoint: str, **settings: object) -> Iterator[Agent]:
     """Run an agent with short intervals, from the moment it records or stands by."""
-    agent = Agent(log, {"endpoints": endpoint}, replace(QUICK, **settings))
+    agent = Agent(log, Options(endpoint), replace(QUICK, **settings))
     running = beside(agent.run)
     try:
         until(lambda: agent.metrics.revision.value or agent.metrics.standby.value or running.done())
@@ -52,18 +55,24 @@ def agent_thread(log: Log, endpoint: str, **settings: float) -> Iterator[Agent]:
         running.result(WAIT_S)
 
 
-def newest_header(log: Log) -> Header | None:
-    with contextlib.suppress(Damaged):
-        return log.head()
-    return None
+def add_snapshot(log: Log, endpoint: str) -> None:
+    """Add exactly one snapshot to the newest timeline, while no agent runs."""
+    last = log.head()
+    sequence = last.sequence + 1
+    with (
+        contextlib.closing(Member(endpoint, Options(), RECV_MAX_BYTES)) as member,
+        downloaded(member, last.revision) as copy,
+    ):
+        snapshot = save_snapshot(log, member, copy, sequence, skips_v2=False)
+    log.append(replace(last, sequence=sequence, snapshot=snapshot, time_ns=time.time_ns()))
 
 
 def wait_saved(log: Log, client: corum.Client) -> int:
     """Wait until the store holds the cluster's present revision, and return that."""
     revision = client.range("any").header.revision
     until(
-        lambda: (header := newest_header(log)) and header.revision >= revision,
-        complaint=lambda: f"revision {revision} is not saved: {newest_header(log)}",
+        lambda: (header := log.newest()) and header.revision >= revision,
+        complaint=lambda: f"revision {revision} is not saved: {log.newest()}",
     )
     return revision
 
@@ -88,22 +97,35 @@ def restore(log: Log, **target: int) -> tuple[list[KeyValue], dict[int, int]]:
 class BackupCheck:
     """`corum backup run` as a process. `environment` holds the ETCDCTL_* variables of root.
 
+    With a `bucket`, which must serve `folder / "store"`, the agent writes through S3.
     Call `sample` while the load runs, or afterwards if nothing compacts; then `stop` and `compare`.
     """
 
-    def __init__(self, folder: Path, environment: Mapping[str, str], *flags: str) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        environment: Mapping[str, str],
+        *flags: str,
+        bucket: buckets.Bucket | None = None,
+    ) -> None:
         self.store = folder / "store"
         self.output = folder / "agent.log"
         self.log = Log(open_store(str(self.store), create=True))
-        self._words = [Path(sys.executable).with_name("corum"), "backup", "run", self.store, *flags]
+        self._words = [Path(sys.executable).with_name("corum"), "backup", "run", *flags]
+        self._words.append(buckets.STORE if bucket else self.store)
+        if bucket:
+            kept = {k: v for k, v in environment.items() if not buckets.is_s3_setting(k)}
+            environment = kept | bucket.environment
         self._environment = environment
         self._answers: dict[int, str] = {}
         self._sampled_to = 0
+        self.seen: list[tuple[int, int]] = []
+        """Times, each with a revision that the cluster had before it."""
 
     def __enter__(self) -> BackupCheck:
         self._spawn()
         try:
-            first = until(lambda: newest_header(self.log), complaint=self.output.read_text)
+            first = until(self.log.newest, complaint=self.output.read_text)
         except BaseException:
             self._kill()
             raise
@@ -122,6 +144,7 @@ class BackupCheck:
     def sample(self, client: corum.Client, rng: random.Random, count: int = 1) -> None:
         """Note the cluster's keys at random revisions since the last call. Raises ClientError."""
         newest = client.range("any").header.revision
+        self.seen.append((time.time_ns(), newest))
         revisions, self._sampled_to = range(self._sampled_to + 1, newest + 1), newest
         for revision in rng.sample(revisions, min(count, len(revisions))):
             self._answers[revision] = _digest(cluster_keys(client, revision))
@@ -148,6 +171,9 @@ class BackupCheck:
         reasons = [span.first.timeline.reason for span in spans[1:]]
         assert all(reason.startswith("gap: the cluster") for reason in reasons), reasons
         assert not (damage := list(verify(self.log, spans))), damage
+        for header in map(self.log.header, self.log.sequences()):
+            due = max((one for at_ns, one in self.seen if at_ns <= header.complete_ns), default=0)
+            assert header.revision >= due, f"{header} claims a time with revision {due}"
         timelines = self.restorable()
         chosen = rng.sample(sorted(timelines), min(count, len(timelines)))
         for revision in chosen:

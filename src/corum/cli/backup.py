@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import json
-import re
-import time
 from contextlib import closing, contextmanager
-from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,18 +11,20 @@ import click
 
 from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.settings import Settings
-from corum.cli.connection import client_arguments, cluster_options
+from corum.apps.backup.times import format_time, parse_period, parse_time
+from corum.cli.connection import cluster_options, connection_of
 from corum.cli.progress import progress_bar
-from corum.common.gotext import parse_duration
+from corum.common.files import write_file
 from corum.common.values import NS_PER_S
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable
 
     from corum.apps.backup.agent import Agent
-    from corum.apps.backup.log import Log
+    from corum.apps.backup.log import Header, Log
 
 REVISION: Final = click.IntRange(1, 2**63 - 2)
+STORE_VARIABLE: Final = "CORUM_BACKUP_STORE"
 _STOP_TIMEOUT_S: Final = 10
 
 key_file_option = click.option(
@@ -42,8 +41,7 @@ timeline_option = click.option(
 def duration(text: str) -> float:
     """Parse a Go duration, extended with "d" for days, into seconds."""
     try:
-        in_hours = re.sub(r"([\d.]+)d", lambda days: f"{24 * float(days[1])}h", text)
-        if (nanoseconds := parse_duration(in_hours)) > 0:
+        if (nanoseconds := parse_period(text)) > 0:
             return nanoseconds / NS_PER_S
     except ValueError:
         pass
@@ -52,14 +50,20 @@ def duration(text: str) -> float:
 
 def moment(text: str) -> int:
     """Parse a time into nanoseconds since 1970. A time without a zone is local."""
-    if text.endswith(" ago"):
-        return time.time_ns() - int(duration(text.removesuffix(" ago")) * NS_PER_S)
     try:
-        found = datetime.fromisoformat(text.strip().upper().replace(" UTC", "Z"))
-        return round(found.timestamp() * 1_000_000) * 1000
-    except (ValueError, OverflowError):
-        examples = "2026-03-01T14:30:00Z, '2026-03-01 15:30' or '10m ago'"
-        raise click.BadParameter(f"{text!r} is not a time such as {examples}") from None
+        return parse_time(text)
+    except (ValueError, OverflowError) as error:
+        examples = "'10 minutes ago', 'yesterday 15:30', 2026-03-01T14:30:00Z or the output of date"
+        raise click.BadParameter(f"{text!r} is not a time such as {examples} ({error})") from None
+
+
+time_option = click.option(
+    "--time",
+    "time_ns",
+    type=moment,
+    metavar="TIME",
+    help="by the agent's clock: '10 minutes ago', 14:30, 2026-03-01T14:30:00Z, the output of date",
+)
 
 
 @contextmanager
@@ -76,6 +80,8 @@ def opened_log(store: str, key_file: Path | None, *, create: bool = False) -> Ge
             yield log
         except Damaged as error:
             _fail_if_damaged(log, [error])
+    except BrokenPipeError:
+        raise  # click ends quietly
     except (BackupError, OSError) as error:
         raise click.ClickException(str(error)) from None
 
@@ -110,9 +116,21 @@ def backup() -> None:
 @click.option(
     "--snapshot-interval", type=duration, default="6h", help="time between full snapshots"
 )
-@click.option("--retention", type=duration, default="7d", help="how far back restores can go")
+@click.option(
+    "--retention",
+    type=duration,
+    help="how far back restores can go; the store remembers it  [default: 7d in a new store]",
+)
+@click.option(
+    "--forget-timeline",
+    type=int,
+    multiple=True,
+    metavar="N",
+    help="let the end of this replaced timeline expire",
+)
+@click.option("--skip-v2", is_flag=True, help="do not save v2 keys")
 @click.option("--metrics-addr", metavar="HOST:PORT", help="serve /metrics and /health here")
-@click.option("--new-cluster", is_flag=True, help="continue a store of another cluster id")
+@click.option("--new-cluster", is_flag=True, help="continue the store of another cluster")
 @key_file_option
 @cluster_options
 def run(store: str, key_file: Path | None, metrics_addr: str | None, **options: Any) -> None:
@@ -125,12 +143,14 @@ def run(store: str, key_file: Path | None, metrics_addr: str | None, **options: 
         interval_s=options["interval"],
         snapshot_interval_s=options["snapshot_interval"],
         retention_s=options["retention"],
+        forgotten_timelines=options["forget_timeline"],
+        skips_v2=options["skip_v2"],
         accepts_new_cluster=options["new_cluster"],
     )
-    arguments = client_arguments(options)
+    connection = connection_of(options)
     with opened_log(store, key_file, create=True) as log:
         try:
-            asyncio.run(_run_until_signal(Agent(log, arguments, settings), metrics_addr))
+            asyncio.run(_run_until_signal(Agent(log, connection, settings), metrics_addr))
         except ValueError as error:
             raise click.ClickException(str(error)) from None
 
@@ -163,7 +183,7 @@ async def _run_until_signal(agent: Agent, metrics_addr: str | None) -> None:
 @key_file_option
 def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
     """Show the revisions and times that can be restored."""
-    from corum.apps.backup import points
+    from corum.apps.backup import completeness, points
     from corum.apps.backup.verify import missing_files
 
     form = (
@@ -174,6 +194,8 @@ def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
     )
     with opened_log(store, key_file) as log:
         spans = points.spans(log)
+        newest = spans[-1].last
+        kept = [one.timeline for one in newest.kept]
         rows = [
             {
                 "timeline": span.last.timeline.number,
@@ -181,14 +203,35 @@ def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
                 "reason": span.last.timeline.reason,
                 "first_revision": span.first.revision,
                 "last_revision": span.last.revision,
-                "first_time": points.format_time(span.first.time_ns),
-                "last_time": points.format_time(span.last.time_ns),
+                "first_time": format_time(span.first.time_ns),
+                "last_time": format_time(span.complete_ns),
                 "snapshots": len(list(points.snapshots(log, span))),
+                "omissions": completeness.omissions(span.last),
+                "kept": span.last.timeline.number in kept,
             }
             for span in spans
         ]
         click.echo(json.dumps(rows, indent=2) if as_json else "\n".join(map(form.format_map, rows)))
+        if not as_json:
+            for number in kept:
+                click.echo(
+                    f"The end of timeline {number} does not expire, because its data was replaced. "
+                    f"To release it, start the agent with --forget-timeline {number}."
+                )
+            _print_completeness(newest)
         _fail_if_damaged(log, missing_files(log, spans))
+
+
+def _print_completeness(newest: Header) -> None:
+    from corum.apps.backup import completeness
+
+    click.echo(f"The backup is {completeness.summary(newest)}.")
+    print_warnings(completeness.omissions(newest))
+
+
+def print_warnings(warnings: Iterable[str]) -> None:
+    for warning in warnings:
+        click.echo(f"Warning: {warning}.", err=True)
 
 
 @backup.command("verify")
@@ -196,15 +239,18 @@ def list_timelines(store: str, as_json: bool, key_file: Path | None) -> None:
 @key_file_option
 def verify_store(store: str, key_file: Path | None) -> None:
     """Check every file, and restore every timeline from its beginning to its end."""
-    from corum.apps.backup import points
+    from corum.apps.backup import completeness, points
     from corum.apps.backup.verify import verify
 
     with opened_log(store, key_file) as log, progress_bar() as progress:
         spans = points.spans(log)
         _fail_if_damaged(log, verify(log, spans, progress))
+    _print_completeness(spans[-1].last)
     for span in spans:
         revisions = f"revisions {span.first.revision} to {span.last.revision}"
         click.echo(f"timeline {span.last.timeline.number}: {revisions} can be restored")
+    if completeness.is_incomplete(spans[-1].last):
+        raise click.ClickException("users or v2 keys are missing: the agent's log names the cause")
 
 
 @backup.command()
@@ -217,13 +263,7 @@ def verify_store(store: str, key_file: Path | None) -> None:
     help="snapshot file to write",
 )
 @click.option("--revision", type=REVISION, metavar="N", help="default: the newest")
-@click.option(
-    "--time",
-    "time_ns",
-    type=moment,
-    metavar="TIME",
-    help="by the agent's clock: 2026-03-01T14:30:00Z, a local time, or '10m ago'",
-)
+@time_option
 @click.option("--force", is_flag=True, help="overwrite the output")
 @timeline_option
 @key_file_option
@@ -231,8 +271,8 @@ def restore(
     store: str, output: Path, force: bool, key_file: Path | None, **target: int | None
 ) -> None:
     """Write the state at a revision or time as a file for `etcdutl snapshot restore`."""
-    from corum.apps.backup import points
-    from corum.apps.backup.restore import restored, write_file
+    from corum.apps.backup import completeness, points
+    from corum.apps.backup.restore import restored
 
     if target["revision"] is not None and target["time_ns"] is not None:
         raise click.UsageError("give either --revision or --time")
@@ -245,14 +285,15 @@ def restore(
             write_file(output, state.etcd_snapshot())
             keys = state.table.count()
         is_default = all(choice is None for choice in target.values())
-        for warning in [*state.warnings, *(points.replaced_history(log) if is_default else ())]:
-            click.echo(f"Warning: {warning}.", err=True)
+        print_warnings([*state.warnings, *(points.replaced_history(log) if is_default else ())])
         written = f"revision {state.revision} of timeline {point.span.last.timeline.number}"
         if target["revision"] is None:
-            written += f" as of {points.format_time(state.time_ns)}"
+            written += f" as of {format_time(state.time_ns)}"
         click.echo(f"Wrote {output}: {written}, {keys} keys")
+        if is_default:
+            click.echo(f"The backup is {completeness.summary(point.span.last)}.")
         v2_output.unlink(missing_ok=True)
         if state.snapshot.v2_name:
             write_file(v2_output, log.read(state.snapshot.v2_name))
-            saved_at = points.format_time(state.snapshot.time_ns)
+            saved_at = format_time(state.snapshot.time_ns)
             click.echo(f"Wrote {v2_output}: the v2 keys of {saved_at}, for `corum import --v2`")

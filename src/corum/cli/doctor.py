@@ -5,15 +5,20 @@ from __future__ import annotations
 import json
 import os
 import sys
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Final
 
 import click
 from click.core import ParameterSource
 
-from corum.cli.connection import client_arguments, cluster_options
+from corum.cli.backup import STORE_VARIABLE, key_file_option, opened_log
+from corum.cli.connection import cluster_options, connection_of
+from corum.common.versions import BUILD_VERSION
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
+    from corum.apps.doctor.facts import Backup
     from corum.apps.doctor.findings import Finding
 
 EXIT_WARNING: Final = 3
@@ -33,9 +38,16 @@ _COLORS: Final = {"critical": "red", "warning": "yellow", "note": "cyan"}
     type=click.Path(exists=True, dir_okay=False),
     help="file with the authority of the peer certificates, to check when it expires",
 )
+@click.option("--store", envvar=STORE_VARIABLE, metavar="STORE", help="examine this backup too")
+@key_file_option
 @cluster_options
 def doctor(
-    as_json: bool, metrics_port: int | None, peer_cacert: str | None, **options: object
+    as_json: bool,
+    metrics_port: int | None,
+    peer_cacert: str | None,
+    store: str | None,
+    key_file: Path | None,
+    **options: object,
 ) -> None:
     """Examine a cluster of corum or etcd members and print problems.
 
@@ -43,27 +55,46 @@ def doctor(
 
     Exit status: 0 no problems, or only notes; 3 warnings; 4 critical problems.
     """
+    from corum.apps.doctor.data_rules import details
     from corum.apps.doctor.facts import look
     from corum.apps.doctor.findings import Shell
     from corum.apps.doctor.rules import examine
 
     shell = Shell(_typed_options(options), {name for name, text in os.environ.items() if text})
     try:
-        cluster = look(client_arguments(options), metrics_port, peer_cacert)
-    except ValueError as error:
+        cluster = look(connection_of(options), metrics_port, peer_cacert)
+    except (ValueError, click.ClickException) as error:
         raise click.UsageError(str(error)) from None
+    if store:
+        cluster = replace(cluster, backup=_read_backup(store, key_file))
     findings = examine(cluster, shell)
     if as_json:
         found = {
+            "version": BUILD_VERSION,
             "members": len(cluster.members),
             "answered": sum(answer.status is not None for answer in cluster.answers),
             "findings": [asdict(finding) for finding in findings],
+            "details": dict(details(cluster)),
         }
         click.echo(json.dumps(found, indent=2))
     else:
+        click.echo(f"corum doctor {BUILD_VERSION}")
+        for subject, text in details(cluster):
+            click.echo(f"  {subject}: {text}")
         _print(findings)
     worst = findings[0].severity if findings else ""
     sys.exit({"critical": EXIT_CRITICAL, "warning": EXIT_WARNING}.get(worst, 0))
+
+
+def _read_backup(store: str, key_file: Path | None) -> Backup:
+    from corum.apps.backup.points import spans
+    from corum.apps.doctor.facts import Backup
+
+    try:
+        with opened_log(store, key_file) as log:
+            return Backup(store, spans(log)[-1].last)
+    except click.ClickException as error:
+        return Backup(store, None, error.message)
 
 
 def _typed_options(options: dict[str, object]) -> dict[str, str]:

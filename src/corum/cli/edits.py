@@ -3,20 +3,33 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final
 
 import click
 
-from corum.cli.backup import REVISION, check_output, key_file_option, opened_log, timeline_option
-from corum.cli.connection import F, client_arguments, cluster_options
+from corum.apps.backup.times import format_time
+from corum.cli.backup import (
+    REVISION,
+    STORE_VARIABLE,
+    check_output,
+    key_file_option,
+    moment,
+    opened_log,
+    print_warnings,
+    time_option,
+    timeline_option,
+)
+from corum.cli.connection import F, cluster_options, connection_of
 from corum.cli.progress import progress_bar
+from corum.common.files import write_file
 from corum.common.gotext import quote
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
+    from collections.abc import Generator, Iterable, Iterator
 
     from corum import Client
     from corum.apps.edits.history import History
@@ -27,10 +40,22 @@ if TYPE_CHECKING:
 _TIMEOUT_S: Final = 30
 _VALUE_BYTES_SHOWN: Final = 60
 _EDITS_SHOWN: Final = 50
+_REVISIONS_SHOWN: Final = 20
 _KEYS_SHOWN: Final = 10  # for each revision
 
 _yes_option = click.option("--yes", "-y", is_flag=True, help="do not ask")
 _dry_run_option = click.option("--dry-run", is_flag=True, help="list all changes, and make none")
+_leased_option = click.option(
+    "--include-leased", is_flag=True, help="also delete or recreate keys such as locks"
+)
+
+
+def _revision_range(text: str) -> tuple[int, int]:
+    found = re.fullmatch(r"\s*(\d+)(?:(?:-|\.\.)(\d+))?\s*", text)
+    if found is None:
+        raise click.BadParameter(f"{text!r} is not a revision such as 120, or a range: 120-125")
+    first, last = sorted(REVISION(number) for number in (found[1], found[2] or found[1]))
+    return first, last
 
 
 def _source_options(command: F) -> F:
@@ -47,24 +72,45 @@ def _source_options(command: F) -> F:
 @click.command()
 @click.argument("prefix", default="", type=os.fsencode)
 @click.option(
-    "--limit", type=click.IntRange(1), default=20, show_default=True, help="revisions to list"
+    "--limit",
+    type=click.IntRange(1),
+    help=f"revisions to list  [default: {_REVISIONS_SHOWN}; all with --since]",
 )
+@click.option(
+    "--since", type=moment, metavar="TIME", help="such as '10 minutes ago'; needs --store"
+)
+@click.option("--deleted", is_flag=True, help="list only deletions")
 @click.option("--all-keys", is_flag=True, help=f"list more than {_KEYS_SHOWN} keys of a revision")
 @_source_options
-def history(prefix: bytes, limit: int, all_keys: bool, **options: Any) -> None:
+def history(
+    prefix: bytes, limit: int | None, since: int | None, deleted: bool, **options: Any
+) -> None:
     """List the recent revisions that changed keys below PREFIX, newest first."""
+    from corum.apps.backup import completeness, points
     from corum.apps.edits.history import ClusterHistory
+    from corum.apps.edits.saved_history import Search, recent_in_store
 
-    if options["store"] is None:
-        with _connected(options) as client, progress_bar():
-            found, compacted = ClusterHistory(client, prefix).recent(limit)
-        revisions = [(pairs, "") for pairs in found]
+    limit = limit or (_REVISIONS_SHOWN if since is None else sys.maxsize)
+    if store := _store(options, since):
+        with opened_log(store, options["key_file"]) as log, progress_bar() as progress:
+            chosen = options["timeline"]
+            spans = [points.find(log, timeline=chosen).span] if chosen else points.spans(log)
+            search = Search(prefix, limit, since or 0, deleted)
+            revisions = recent_in_store(log, spans, search, progress)
+        end = f"The backup is {completeness.summary(spans[-1].last)}."
+        if len(spans) > 1:
+            end += " It lacks the changes between its timelines."
     else:
-        from corum.apps.edits.saved_history import recent_in_store
+        with _connected(options) as client, progress_bar():
+            found, compacted = ClusterHistory(client, prefix).recent(limit, only_deleted=deleted)
+        revisions = [(pairs, "") for pairs in found]
+        end = f"Revisions before {compacted} are compacted." if compacted else ""
+    _print_revisions(revisions, all_keys=options["all_keys"])
+    if end:
+        click.echo(end)
 
-        with opened_log(options["store"], options["key_file"]) as log, progress_bar() as progress:
-            revisions = recent_in_store(log, prefix, limit, options["timeline"], progress)
-        compacted = 0
+
+def _print_revisions(revisions: list[tuple[list[KeyValue], str]], *, all_keys: bool) -> None:
     for pairs, time in revisions:
         verbs = [("deleted", "created", "changed")[min(pair.version, 2)] for pair in pairs]
         counts = ", ".join(f"{verbs.count(verb)} {verb}" for verb in dict.fromkeys(verbs))
@@ -78,80 +124,98 @@ def history(prefix: bytes, limit: int, all_keys: bool, **options: Any) -> None:
             click.echo(f"  ... and {len(pairs) - len(shown)} more (--all-keys lists them)")
     if not revisions:
         click.echo("No changes found.")
-    if compacted:
-        click.echo(f"Revisions before {compacted} are compacted.")
 
 
 @click.command()
-@click.argument("revision", type=REVISION)
+@click.argument("revision", type=_revision_range)
 @click.option("--prefix", default="", type=os.fsencode, metavar="PREFIX", help="only these keys")
+@_leased_option
 @_yes_option
 @_dry_run_option
 @_source_options
-def undo(revision: int, prefix: bytes, **options: Any) -> None:
-    """Revert what REVISION did. Keys that were changed since are left alone."""
+def undo(revision: tuple[int, int], prefix: bytes, include_leased: bool, **options: Any) -> None:
+    """Revert what REVISION did, or a range such as 120-125.
+
+    Keys that were changed since are left alone.
+    """
     from corum.apps.edits.plans import plan_undo
 
     denied = "" if prefix else ". If you may not read all keys, add --prefix"
     with _connected(options, denied) as client:
         with progress_bar() as progress, _past(client, prefix, options, progress) as past:
-            plan = plan_undo(client, past, revision, progress)
+            plan = plan_undo(client, past, revision, progress, includes_leased=include_leased)
         _carry_out(client, plan, yes=options["yes"], dry_run=options["dry_run"])
 
 
 @click.command()
 @click.argument("prefix", type=os.fsencode)
-@click.option("--revision", required=True, type=REVISION, metavar="N", help="revision to return to")
+@click.option("--revision", type=REVISION, metavar="N", help="revision to return to")
+@time_option
+@_leased_option
 @_yes_option
 @_dry_run_option
 @_source_options
-def rollback(prefix: bytes, revision: int, **options: Any) -> None:
+def rollback(prefix: bytes, include_leased: bool, **options: Any) -> None:
     """Return the keys below PREFIX to an earlier state. Keys created since are deleted."""
     from corum.apps.edits.plans import plan_rollback
 
+    if options["revision"] is None and options["time_ns"] is None:
+        raise click.UsageError("give --revision or --time")
     with _connected(options) as client:
-        with progress_bar() as progress, _past(client, prefix, options, progress) as past:
-            plan = plan_rollback(client, past, prefix, revision)
+        with progress_bar() as progress, _keys(client, prefix, options, progress) as pairs:
+            plan = plan_rollback(client, pairs, prefix, includes_leased=include_leased)
         _carry_out(client, plan, yes=options["yes"], dry_run=options["dry_run"])
 
 
 @click.command()
 @click.argument("prefix", default="", type=os.fsencode)
 @click.option("--revision", type=REVISION, metavar="N", help="default: the newest")
+@time_option
 @click.option(
     "--output",
     "-o",
     type=click.Path(dir_okay=False, path_type=Path),
     help="file to write, whole or not at all; default: standard output",
 )
-@cluster_options
-def export(prefix: bytes, revision: int | None, output: Path | None, **options: Any) -> None:
-    """Print the keys below PREFIX as JSON lines, all from one revision."""
-    from corum.apps.edits.json_lines import format_line
+@_source_options
+def export(prefix: bytes, output: Path | None, **options: Any) -> None:
+    """Print the keys below PREFIX as JSON lines, all from one revision.
+
+    With --store, the cluster need not run.
+    """
+    from corum.apps.edits.json_lines import format_lines
     from corum.apps.progress import no_progress
 
-    def lines(client: Client, progress: Progress) -> Iterator[bytes]:
-        total = client.range(prefix, prefix=True, revision=revision or 0, count_only=True).count
-        for done, pair in enumerate(client.scan(prefix, prefix=True, revision=revision or 0)):
+    def counted(client: Client, progress: Progress) -> Iterator[KeyValue]:
+        revision = options["revision"] or 0
+        total = client.range(prefix, prefix=True, revision=revision, count_only=True).count
+        for done, pair in enumerate(client.scan(prefix, prefix=True, revision=revision)):
             progress("Exporting", done, total)
-            yield f"{format_line(pair)}\n".encode()
+            yield pair
 
-    with _connected(options) as client:
-        if output is None or str(output) == "-":
-            sys.stdout.buffer.writelines(lines(client, no_progress))
-            sys.stdout.buffer.flush()
-            return
-        from corum.apps.backup.restore import write_file
-
+    if output and str(output) == "-":
+        output = None
+    if output:
         check_output(output, force=True)
-        with progress_bar() as progress:
-            write_file(output, lines(client, progress))
+    with ExitStack() as stack:
+        progress = stack.enter_context(progress_bar()) if output else no_progress
+        if _store(options, options["time_ns"]):
+            pairs = stack.enter_context(_keys(None, prefix, options, progress))
+        else:
+            pairs = counted(stack.enter_context(_connected(options)), progress)
+        if output:
+            write_file(output, format_lines(pairs))
+        else:
+            sys.stdout.buffer.writelines(format_lines(pairs))
+            sys.stdout.buffer.flush()
 
 
 @click.command("import")
 @click.argument("file", type=click.File("rb"), default="-")
 @click.option("--keep-existing", is_flag=True, help="do not overwrite keys")
 @click.option("--drop-leases", is_flag=True, help="write keys that had a lease as permanent keys")
+@click.option("--partial", is_flag=True, help="accept a file that lacks some of the exported keys")
+@_leased_option
 @click.option("--v2", is_flag=True, help="FILE holds the v2 keys of `corum backup restore`")
 @_dry_run_option
 @cluster_options
@@ -167,7 +231,7 @@ def import_keys(file: IO[bytes], v2: bool, dry_run: bool, **options: Any) -> Non
         raise click.UsageError("name a file, or pipe one in")
     try:
         nodes = json_lines.parse_v2(file.read()) if v2 else []
-        pairs = [] if v2 else json_lines.parse(file.read())
+        pairs = [] if v2 else json_lines.parse(file.read(), may_be_partial=options["partial"])
     except ValueError as error:
         raise click.ClickException(f"{error}. Nothing was written.") from None
     if not nodes and not pairs:
@@ -179,12 +243,19 @@ def import_keys(file: IO[bytes], v2: bool, dry_run: bool, **options: Any) -> Non
             _import_v2(client, nodes, dry_run=dry_run)
             return
         with progress_bar() as progress:
-            plan = plan_import(client, pairs, progress, keep_existing=options["keep_existing"])
+            plan = plan_import(
+                client,
+                pairs,
+                progress,
+                keep_existing=options["keep_existing"],
+                includes_leased=options["include_leased"],
+            )
         _carry_out(client, plan, yes=True, dry_run=dry_run)
 
 
 def _import_v2(client: Client, nodes: list[dict[str, Any]], *, dry_run: bool) -> None:
     from corum.apps.backup.v2_keys import V2Keys
+    from corum.client.errors import ClientError
 
     if dry_run:
         click.echo("\n".join(f"create {node['key']}" for node in nodes))
@@ -195,8 +266,8 @@ def _import_v2(client: Client, nodes: list[dict[str, Any]], *, dry_run: bool) ->
             progress("Writing", done, len(nodes))
             try:
                 created += keys.create(node)
-            except OSError as error:
-                text = f"{node['key']}: {error}. The first endpoint must serve the v2 API"
+            except ClientError as error:
+                text = f"{node['key']}: {error}. The endpoints must serve the v2 API"
                 raise click.ClickException(text) from None
     click.echo(f"{created} v2 keys and directories created, {len(nodes) - created} existed.")
 
@@ -207,7 +278,7 @@ def _connected(options: dict[str, Any], advice_if_denied: str = "") -> Generator
     from corum.client.errors import ClientError, PermissionDenied
 
     try:
-        with Client(**client_arguments(options), timeout_s=_TIMEOUT_S) as client:
+        with Client.from_options(connection_of(options).replace(timeout_s=_TIMEOUT_S)) as client:
             yield client
     except PermissionDenied as error:
         raise click.ClickException(f"{error}{advice_if_denied}") from None
@@ -215,6 +286,52 @@ def _connected(options: dict[str, Any], advice_if_denied: str = "") -> Generator
         raise  # click ends quietly
     except (ClientError, OSError, ValueError) as error:
         raise click.ClickException(str(error)) from None
+
+
+def _store(options: dict[str, Any], time_ns: int | None) -> str | None:
+    """Return the backup store to read the past from, or None for the cluster."""
+    if options["store"] == "":
+        raise click.UsageError("--store is empty: give a directory or s3://bucket/prefix")
+    if options["store"] is None and time_ns is not None:
+        options["store"] = os.environ.get(STORE_VARIABLE) or None
+        if options["store"] is None:
+            raise click.UsageError(
+                f"only a backup knows times: add --store, or set {STORE_VARIABLE}. "
+                "Without one, `corum history` lists the revisions"
+            )
+    if options["store"] is None and options["timeline"] is not None:
+        raise click.UsageError("--timeline needs --store")
+    return options["store"]
+
+
+@contextmanager
+def _keys(
+    client: Client | None, prefix: bytes, options: dict[str, Any], progress: Progress
+) -> Generator[Iterable[KeyValue]]:
+    """Yield the keys at --revision or --time. With a client, they must be of its cluster."""
+    from corum.apps.backup import points
+    from corum.apps.backup.restore import restored
+    from corum.apps.edits.history import ClusterHistory
+    from corum.apps.edits.saved_history import check_cluster, keys_in
+
+    revision, time_ns, timeline = options["revision"], options["time_ns"], options["timeline"]
+    if revision is not None and time_ns is not None:
+        raise click.UsageError("give either --revision or --time")
+    if not (store := _store(options, time_ns)):
+        assert client is not None
+        with _past(client, prefix, options, progress):  # explains a revision that is out of reach
+            yield client.scan(prefix, prefix=True, revision=revision or 0)
+        return
+    with opened_log(store, options["key_file"]) as log:
+        point = points.find(log, revision=revision, time_ns=time_ns, timeline=timeline)
+        if client and timeline is None:
+            check_cluster(point, ClusterHistory(client, prefix))
+        with restored(log, point, progress) as state:
+            yield keys_in(state, prefix)
+        print_warnings(state.warnings)
+        if revision is None:
+            as_of = f"revision {state.revision} as of {format_time(state.time_ns)}"
+            click.echo(f"Read {as_of} from the backup.", err=True)
 
 
 @contextmanager
@@ -225,7 +342,7 @@ def _past(
     from corum.client.errors import Compacted, OutOfRange
 
     cluster = ClusterHistory(client, prefix)
-    if options["store"] is not None:
+    if _store(options, None):
         from corum.apps.edits.saved_history import SavedHistory
 
         with opened_log(options["store"], options["key_file"]) as log:
@@ -237,8 +354,6 @@ def _past(
                 err=True,
             )
         return
-    if options["timeline"] is not None:
-        raise click.UsageError("--timeline needs --store")
     try:
         yield cluster
     except Compacted:

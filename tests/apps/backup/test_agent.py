@@ -20,6 +20,8 @@ from corum.apps.backup.log import Log, log_name
 from corum.apps.backup.member import COMPACTED, RESTORED, Member
 from corum.apps.backup.restore import UNKNOWN_TTL_S
 from corum.apps.backup.stores import Directory
+from corum.apps.backup.times import format_time
+from corum.client.options import Options
 from corum.client.requests import delete, put
 from corum.common.values import MIB, NS_PER_S
 from support import servers
@@ -95,7 +97,8 @@ def test_a_backlog_in_one_response_is_saved_in_several_files(client: Client, log
     headers = {header.revision: header for header in map(log.header, log.sequences())}
     for revision in backlog:
         assert restore(log, revision=revision)[0] == cluster_keys(client, revision)
-        assert restore(log, time_ns=headers[revision].time_ns)[0] == cluster_keys(client, revision)
+    # The whole backlog was made before its first part was saved.
+    assert restore(log, time_ns=headers[backlog[0]].time_ns)[0] == cluster_keys(client)
 
 
 def test_a_revision_in_fragments_stays_whole(client: Client, log: Log) -> None:
@@ -162,7 +165,7 @@ def test_a_restored_cluster_gets_a_new_timeline_even_past_the_saved_revision(
         for key in ("only-new", "last", "beyond"):
             client.put(key, sign)
         if sign == "last change":
-            with closing(Member(our_server.endpoint, {}, MIB)) as member:
+            with closing(Member(our_server.endpoint, Options(), MIB)) as member:
                 for _ in range(log.head().index_lead - member.position().index_lead_min):
                     client.delete("nothing")
         catch_up(log, client)
@@ -251,12 +254,12 @@ def test_a_full_store_loses_nothing(server: Server, client: Client, tmp_path: Pa
         directory.is_full = True
         until(lambda: agent.metrics.errors.value)
         client.put("meanwhile", "")
-        written_s, errors = time.time(), agent.metrics.errors.value
+        written_ns, errors = time.time_ns(), agent.metrics.errors.value
         until(lambda: agent.metrics.errors.value > errors + 1)
-        assert agent.metrics.complete_at_s < written_s
+        assert agent.metrics.newest.complete_ns < written_ns
         directory.is_full = False
         wait_saved(log, client)
-        until(lambda: agent.metrics.complete_at_s > written_s)
+        until(lambda: agent.metrics.newest.complete_ns > written_ns)
     assert reasons(log) == []
     assert restore(log)[0] == cluster_keys(client)
     assert not list(tmp_path.glob(".*"))
@@ -271,7 +274,7 @@ def test_a_shorter_retention_frees_a_store_that_is_full_at_the_start(
     with agent_thread(log, server.endpoint, snapshot_interval_s=0.01):
         until(lambda: log.head().snapshot != first)
     directory.is_full = True
-    agent = Agent(log, {"endpoints": server.endpoint}, replace(QUICK, retention_s=0))
+    agent = Agent(log, Options(server.endpoint), replace(QUICK, retention_s=0))
     running = beside(agent.run)
     try:
         until(lambda: agent.metrics.errors.value > 1)
@@ -304,10 +307,10 @@ def test_a_restore_to_a_time_without_a_running_agent_warns(
         set_clock_ahead(patch, 7200)
         catch_up(log, client)
     words = ("backup", "restore", store, "--force", "-o", store / "db", "--time")
-    text = command(*words, points.format_time(stopped.time_ns + 3600 * NS_PER_S)).output
-    assert f"saved nothing between {points.format_time(stopped.time_ns)} and" in text
+    text = command(*words, format_time(stopped.time_ns + 3600 * NS_PER_S)).output
+    assert f"complete only up to {format_time(stopped.complete_ns)}" in text
     assert f"revision {stopped.revision} of timeline 1 as of 2" in text
-    assert "nothing" not in command(*words, points.format_time(log.head().time_ns)).stderr
+    assert "Warning" not in command(*words, format_time(log.head().complete_ns)).stderr
 
 
 def test_users_are_saved_after_the_clock_was_set_back(
@@ -316,10 +319,10 @@ def test_users_are_saved_after_the_clock_was_set_back(
     with monkeypatch.context() as patch:
         set_clock_ahead(patch, 7200)
         catch_up(log, client)
-    before = log.head().snapshot.auth_state
+    before = log.head().auth_state
     client.auth.add_role("after-the-step")
     with agent_thread(log, server.endpoint):
-        until(lambda: log.head().snapshot.auth_state != before)
+        until(lambda: log.head().auth_state != before)
 
 
 def test_retention_keeps_needed_and_foreign_files(

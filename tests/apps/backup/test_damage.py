@@ -18,9 +18,9 @@ from corum.apps.backup import points, retention
 from corum.apps.backup.log import HEAD, Log, log_name
 from corum.apps.backup.stores import Directory
 from corum.apps.backup.verify import missing_files, verify
-from support.backups import agent_thread, command, restore, wait_saved
+from support.backups import add_snapshot, agent_thread, command, restore, wait_saved
 from support.servers import Server
-from support.waiting import WAIT_S, until
+from support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -29,16 +29,14 @@ pytestmark = [pytest.mark.process, pytest.mark.slow]
 def original(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A store with two snapshots, and changes after each."""
     log = Log(Directory(folder := tmp_path_factory.mktemp("store")))
-    with (
-        Client(server.endpoint, timeout_s=WAIT_S) as client,
-        agent_thread(log, server.endpoint, heartbeat_s=WAIT_S),
-    ):
-        for number in range(6):
-            client.put(f"key{number}", "precious")
-            wait_saved(log, client)
-            if number == 2:
-                client.auth.add_role("causes-a-snapshot")
-                until(lambda: log.head().snapshot.sequence > 1)
+    with Client(server.endpoint, timeout_s=WAIT_S) as client:
+        for number in range(2):
+            with agent_thread(log, server.endpoint, heartbeat_s=WAIT_S):
+                for key in "abc":
+                    client.put(f"{key}{number}", "precious")
+                    wait_saved(log, client)
+            if number == 0:
+                add_snapshot(log, server.endpoint)
     return folder
 
 
@@ -85,7 +83,7 @@ def test_files_that_expire_during_verify_are_not_reported_as_damage(
     def expire(current: str, *_: int) -> None:
         if current == step:
             log.append(replace(head, sequence=head.sequence + 1, oldest=head.snapshot.sequence))
-            retention.delete_before(log, head.snapshot)
+            retention.delete_before(log, head.snapshot, ())
 
     assert not list(verify(log, spans, expire))
     assert not list(missing_files(log, spans))

@@ -40,8 +40,8 @@ def test_a_wrong_key_is_not_reported_as_damage(written: bytes | None, given: byt
 
 
 def test_a_later_format_is_refused() -> None:
-    preamble = b"corumbak\0\2" + bytes(24)
-    with pytest.raises(BackupError, match="format 2"):
+    preamble = b"corumbak\0\3" + bytes(24)
+    with pytest.raises(BackupError, match="format 3"):
         decoded(preamble + zlib.crc32(preamble).to_bytes(4), None)
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from corum import Client
+from corum.apps.backup import completeness
 from corum.client.errors import PermissionDenied
 from corum.client.requests import delete, put
 from corum.errors import LEASE_NOT_FOUND
@@ -78,13 +79,14 @@ def test_restores_equal_the_cluster_after_crashes_of_agent_and_leader(
             undone = cluster.run("corum", "undo", mistake, "--prefix=/app/", "-y", user="app")
             assert "changed, 0 skipped" in undone.stdout, undone
             root.put("/app/leased", "", lease=(lease := root.lease(900)))
-            before = check.log.head().snapshot
+            before = check.log.head().auth_state
             root.auth.add_user("late", "secret")
-            until(lambda: check.log.head().snapshot != before and not root.get("/app/expiring"))
+            until(lambda: check.log.head().auth_state != before and not root.get("/app/expiring"))
             revision = root.delete("/app/1", prefix=True).header.revision
             check_alert_metrics(metrics)
             check.sample(root, rng, 100)
             check.stop(root)
+            assert not completeness.omissions(check.log.head())
             expected = cluster_keys(root)
     assert check.compare(rng) == 100
     command("backup", "restore", check.store, "-o", tmp_path / "db")

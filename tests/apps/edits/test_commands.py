@@ -1,5 +1,8 @@
 """history, undo, rollback, export and import, on a member of corum and one of Go's etcd."""
 
+import json
+import re
+import time
 from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
@@ -9,6 +12,7 @@ import pytest
 from corum import Client
 from corum.apps.backup.log import Log
 from corum.apps.backup.stores import Directory
+from corum.apps.backup.times import format_time
 from corum.apps.edits.apply import apply
 from corum.apps.edits.history import ClusterHistory
 from corum.apps.edits.plans import CHANGED, LEASE_ENDED, plan_undo
@@ -17,7 +21,7 @@ from corum.client.requests import delete, put
 from corum.common.values import MIB
 from support import servers
 from support.backups import agent_thread, cluster_keys, command, wait_saved
-from support.waiting import WAIT_S
+from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
 
@@ -109,7 +113,7 @@ def test_each_write_is_guarded_and_an_interrupted_undo_can_be_finished(client: C
     for batch in range(5):
         client.txn([], [put(f"c/{batch}/{number}") for number in range(30)])
     revision = client.delete("", prefix=True).header.revision
-    plan = plan_undo(client, ClusterHistory(client, b""), revision)
+    plan = plan_undo(client, ClusterHistory(client, b""), (revision, revision))
     client.put("a", "while the question is open")
     client.revoke(lease)
     outcomes = apply(client, plan.edits)
@@ -130,6 +134,94 @@ def test_rollback_changes_only_the_prefix(
     command(*words, "--revision", revision + 100, status=1)
     assert "3 changed" in command(*words, "--revision", revision).output
     assert values(client) == {"p/a": "old", "p/b": "old", "q": "new"}
+
+
+def test_undo_works_twice_in_a_row(client: Client) -> None:
+    revisions = [client.put("a", text).header.revision for text in ("good", "bad", "worse")]
+    command("undo", revisions[2], "--yes")
+    command("undo", revisions[1], "--yes")
+    assert values(client) == {"a": "good"}
+
+
+@pytest.mark.parametrize("source", ["cluster", "store"])
+def test_undo_reverts_a_range(source: str, client: Client, endpoint: str, tmp_path: Path) -> None:
+    client.txn([], [put(key, "old") for key in "abc"])
+    with agent_thread(log := Log(Directory(tmp_path)), endpoint):
+        first = client.txn([], [put("a", "bad"), delete("b"), put("brief")]).header.revision
+        client.txn([], [put("b", "bad"), put("c", "bad"), delete("brief")])
+        last = client.txn([], [delete("a"), put("d", "bad")]).header.revision
+        client.put("c", "newer")
+        wait_saved(log, client)
+    flags = ["--store", tmp_path] if source == "store" else []
+    assert "3 changed, 1 skipped" in command("undo", f"{first}-{last}", "--yes", *flags).output
+    assert values(client) == {"a": "old", "b": "old", "c": "newer"}
+    assert "or a range" in command("undo", f"{first}-", status=2).output
+
+
+def test_locks_are_neither_taken_from_their_holder_nor_given_back(client: Client) -> None:
+    released, held = (client.lease(900).lease_id for _ in range(2))
+    revision = client.put(f"p/lock/{released:x}", "", lease=released).header.revision
+    client.delete(f"p/lock/{released:x}")
+    taken = client.put(f"p/lock/{held:x}", "", lease=held).header.revision
+    words = ["rollback", "p/", "--revision", revision, "--yes"]
+    assert "0 to change, 2 skipped" in command(*words).output
+    assert "0 to change, 1 skipped" in command("undo", taken, "--yes").output
+    assert "2 changed" in command(*words, "--include-leased").output
+    assert list(values(client)) == [f"p/lock/{released:x}"]
+
+
+def test_a_mistake_is_found_and_repaired_by_its_time(
+    client: Client, endpoint: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with agent_thread(log := Log(Directory(tmp_path)), endpoint):
+        client.txn([], [put("p/a", "good"), put("p/b", "good"), put("p/early")])
+        client.delete("p/early")
+        wait_saved(log, client)
+        good_ns = time.time_ns()
+        until(lambda: log.head().complete_ns > good_ns + 1_000_000)
+        deletion = client.txn([], [delete("p/a"), put("p/b", "bad")]).header.revision
+        client.put("p/c", "bad")
+        wait_saved(log, client)
+    before = format_time(good_ns)
+    assert "--store" in command("rollback", "p/", "--time", before, status=2).output
+    monkeypatch.setenv("CORUM_BACKUP_STORE", str(tmp_path))
+    listed = command("history", "p/", "--since", before).output
+    assert re.findall(r"p/\w+", listed) == ["p/c", "p/a", "p/b"]
+    for flags in (["--since", before], ["--limit=1"]):
+        listed = command("history", "p/", "--deleted", *flags).output
+        assert listed.startswith(f"revision {deletion}: 1 deleted")
+        assert re.findall(r"p/\w+", listed) == ["p/a"]
+    exported = command("export", "p/", "--time", before, "--endpoints=unix://absent").stdout
+    assert [json.loads(line)["value"] for line in exported.splitlines()] == ["good", "good"]
+    assert "p/c" in command("export", "--store", tmp_path).stdout
+    command("rollback", "p/", "--time", before, "--yes")
+    assert values(client) == {"p/a": "good", "p/b": "good"}
+
+
+def test_history_searches_every_timeline(client: Client, endpoint: str, tmp_path: Path) -> None:
+    with agent_thread(log := Log(Directory(tmp_path)), endpoint):
+        client.put("p/a", "")
+        wait_saved(log, client)
+    client.put("other", "")
+    client.compact(client.put("other", "").header.revision, physical=True)
+    with agent_thread(log, endpoint):
+        client.put("p/b", "")
+        wait_saved(log, client)
+    listed = command("history", "p/", "--store", tmp_path).output
+    assert re.findall(r"timeline (\d)\n  created (\S+)", listed) == [("2", "p/b"), ("1", "p/a")]
+
+
+def test_a_partial_file_is_imported_only_on_request(client: Client) -> None:
+    client.txn([], [put(key, "1") for key in "abc"])
+    lines = command("export").stdout.splitlines(keepends=True)
+    limited = '{"kvs": [{"key": "YQ==", "value": "MQ=="}], "more": true, "count": 3}'
+    client.delete("", prefix=True)
+    for text in (lines[0], lines[0] + lines[1], limited):
+        assert "--partial" in command("import", stdin=text, status=1).output
+    assert not values(client)
+    command("import", "--partial", stdin=limited)
+    command("import", stdin=lines[0] + lines[2])  # a key was removed on purpose
+    assert values(client) == {"a": "1", "c": "1"}
 
 
 def test_history_reaches_back_to_the_last_compaction(client: Client) -> None:

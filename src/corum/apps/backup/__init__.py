@@ -4,8 +4,10 @@ The format is in docs/reference/backup-format.md. Read in this order:
 
 - Storage: `stores` and `s3` hold files, `frames` checksums and encrypts them, `records` encodes
   changes, and `log` reads and appends the numbered log files.
-- Saving: `agent` chooses a member and a timeline. `recorder` writes what `member` and `poller`
-  deliver, `snapshots` and `v2_keys` save full copies, and `retention` deletes old files.
-- Restoring: `points` finds a revision or time, `restore` replays the log into a `key_table`, and
-  `verify` checks a whole store.
+- Saving: `agent` chooses a member, and `timelines` decides whether its cluster may use the store.
+  `recorder` writes what `member` and `poller` deliver. `upkeep` runs the background jobs:
+  `snapshots`, `users` and `v2_keys` save copies, and `retention` deletes old files.
+- Reporting: `completeness` describes the newest header, for the commands and for `metrics`.
+- Restoring: `points` finds a revision or one of the `times`, `restore` replays the log into a
+  `key_table`, and `verify` checks a whole store.
 """

@@ -6,13 +6,10 @@ to the next member, exactly as after a crash.
 
 from __future__ import annotations
 
-import secrets
 import time
-from collections.abc import Mapping
 from contextlib import closing, suppress
 from itertools import cycle
 from threading import Event
-from typing import Any, Final
 
 from corum.apps.backup import retention
 from corum.apps.backup.errors import (
@@ -29,39 +26,40 @@ from corum.apps.backup.member import Member
 from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.recorder import Recorder
 from corum.apps.backup.settings import Settings
-from corum.apps.backup.snapshots import save_snapshot
+from corum.apps.backup.timelines import Timelines
 from corum.client.errors import ClientError, PermissionDenied, ResourceExhausted
-from corum.client.options import Options
-from corum.common.values import NS_PER_S
+from corum.client.options import RECV_MAX_BYTES, Options
+from corum.common.gotext import format_duration
 from corum.errors import AUTH_FAILED, USER_EMPTY
 from corum.telemetry import logs
 
-_SNAPSHOT_PAUSE_MAX_S: Final = 60.0
-
 
 class Agent:
-    """Runs the backup. `arguments` are for `corum.Client`: endpoints, user, password and tls."""
+    """Runs the backup."""
 
-    def __init__(self, log: Log, arguments: Mapping[str, Any], settings: Settings) -> None:
-        self.metrics = Metrics()
+    def __init__(self, log: Log, options: Options, settings: Settings) -> None:
+        self.metrics = Metrics(settings.interval_s)
         self.stopped = Event()
         self._log = log
         self._settings = settings
-        self._login = dict(arguments)
-        self._endpoints = Options(self._login.pop("endpoints")).endpoints
+        self._options, self._endpoints = options, options.endpoints
+        self._timelines = Timelines(log, options.endpoints, settings, self.stopped)
         self._broken: tuple[Timeline, str] | None = None
         self._last_stall = ""
         self._needs_fragments = False
         self._has_recorded = False
         self._is_own_store = False
-        self._snapshot_pause_s = 0.0
+        self._is_probed = False
 
     def run(self) -> None:
         """Save changes until `stopped` is set. Raises BackupError if only an operator can help."""
         for endpoint in cycle(self._endpoints):
             try:
-                member = Member(endpoint, self._login, self._settings.message_bytes_max)
-                with closing(member):
+                # A fragment is as large as the member's --max-request-bytes.
+                limit = (
+                    RECV_MAX_BYTES if self._needs_fragments else self._settings.message_bytes_max
+                )
+                with closing(Member(endpoint, self._options, limit)) as member:
                     self._record(member)
             except Superseded:
                 self._stand_by()
@@ -71,17 +69,7 @@ class Agent:
                 return
 
     def _record(self, member: Member) -> None:
-        end = self._log.end()
-        saved = self._log.at_or_before(end)
-        if saved and not self.metrics.complete_at_s:
-            self.metrics.complete_at_s = saved.time_ns / NS_PER_S
-        if saved and not self._is_own_store:
-            self._is_own_store = saved.timeline.cluster_id == member.position().cluster_id
-        reason = self._reason_for_new_timeline(saved, end)
-        if saved is None or reason:
-            saved = self._begin_timeline(member, saved, end + 1, reason)
-        if not self._has_recorded:
-            self._log.check_exclusive_creation(saved)
+        saved, reason = self._continued_or_begun(member)
         # Request fragments only when needed: Go etcd takes quadratic time to split a response.
         fragments, self._needs_fragments = self._needs_fragments, False
         try:
@@ -96,7 +84,12 @@ class Agent:
             )
             self._has_recorded = self._is_own_store = True
             endpoint = member.options.endpoints[0]
-            logs.get().info("saving changes", endpoint=endpoint, after_revision=saved.revision)
+            logs.get().info(
+                "saving changes",
+                endpoint=endpoint,
+                after_revision=saved.revision,
+                retention=format_duration(saved.retention_ns),
+            )
             recorder.run(self.stopped)
         except HistoryBroken as error:
             self._broken = saved.timeline, str(error)
@@ -110,6 +103,36 @@ class Agent:
             self._last_stall = str(error)
             raise
 
+    def _continued_or_begun(self, member: Member) -> tuple[Header, str]:
+        """Return the header to continue from, and the reason if it begins a timeline."""
+        end = self._log.end()
+        self.metrics.newest = last = self._log.at_or_before(end)
+        if last and not self._is_own_store and not self._timelines.has_moved(last):
+            self._is_own_store = last.timeline.cluster_id == member.position().cluster_id
+        reason = self._reason_for_new_timeline(last, end)
+        if not self._is_probed:
+            self._log.probe()
+            self._is_probed = True
+        if last is None or reason:
+            first = self._timelines.begin(member, last, end + 1, reason)
+            self.metrics.note(first)
+            if last:
+                self.metrics.gaps.add()
+                timeline = first.timeline
+                logs.get().warn(
+                    "began a new timeline", timeline=timeline.number, reason=timeline.reason
+                )
+            return first, reason
+        # Every cluster continues an empty one, so its history proves nothing.
+        is_ambiguous = last.revision == 1 and self._timelines.has_moved(last)
+        if is_ambiguous and self._timelines.has_other_writer(last):
+            raise Superseded
+        own = self._timelines.as_own(last)
+        if own.retention_ns < last.retention_ns:
+            before = format_duration(last.retention_ns)
+            logs.get().warn("--retention is shorter than before; older points expire", was=before)
+        return own, ""
+
     def _reason_for_new_timeline(self, saved: Header | None, end: int) -> str:
         if not end:
             return "first backup"
@@ -121,46 +144,6 @@ class Agent:
             return self._broken[1]
         return ""
 
-    def _begin_timeline(
-        self, member: Member, last: Header | None, sequence: int, reason: str
-    ) -> Header:
-        self.stopped.wait(self._snapshot_pause_s)
-        position = member.position()
-        known = last.timeline.cluster_id if last else position.cluster_id
-        if known != position.cluster_id and not self._settings.accepts_new_cluster:
-            raise BackupError(
-                f"the store holds backups of cluster {known}, but the endpoint belongs to cluster "
-                f"{position.cluster_id}. Use another store, or add --new-cluster if this cluster "
-                "replaces the old one"
-            )
-        # Back off, so that a full store does not make the member send snapshots continuously.
-        pause_s = 2 * self._snapshot_pause_s or self._settings.retry_s
-        self._snapshot_pause_s = min(pause_s, _SNAPSHOT_PAUSE_MAX_S)
-        snapshot, last_change = save_snapshot(self._log, member, sequence)
-        number = last.timeline.number + 1 if last else 1
-        header = Header(
-            sequence=sequence,
-            oldest=last.oldest if last else sequence,
-            timeline=Timeline(number, secrets.token_hex(8), position.cluster_id, sequence, reason),
-            snapshot=snapshot,
-            revision=snapshot.revision,
-            time_ns=max(snapshot.time_ns, last.time_ns if last else 0),
-            changes_bytes=0,
-            fingerprint=last_change,
-            term=position.term,
-            index_lead=position.index_lead_min,
-        )
-        try:
-            self._log.append(header)
-        except Superseded:
-            self._log.store.delete([name for name in (snapshot.name, snapshot.v2_name) if name])
-            raise
-        self._snapshot_pause_s = 0.0
-        if last:
-            self.metrics.gaps.add()
-            logs.get().warn("began a new timeline", timeline=number, reason=reason)
-        return header
-
     def _failed(self, endpoint: str, error: Exception) -> None:
         is_refused = isinstance(error, (PermissionDenied, AUTH_FAILED, USER_EMPTY))
         if is_refused and not self._has_recorded:
@@ -170,21 +153,23 @@ class Agent:
         if isinstance(error, StoreUnavailable) and self._is_own_store:
             # Delete expired files without recording that in a header first: the store may be full.
             with suppress(StoreUnavailable, Damaged):
-                cutoff_ns = time.time_ns() - int(self._settings.retention_s * NS_PER_S)
-                if kept := retention.oldest_needed(self._log, self._log.head(), cutoff_ns):
-                    retention.delete_before(self._log, kept)
+                newest = self._timelines.as_own(self._log.newest() or self._log.head())
+                if oldest := retention.oldest_needed(self._log, newest):
+                    retention.delete_before(self._log, oldest, newest.kept)
 
     def _stand_by(self) -> None:
-        """Wait until the other agent has stopped writing."""
+        """Wait until the other agent has stopped writing, or has begun a timeline."""
         logs.get().warn("another agent writes to this store; standing by")
         self.metrics.standby.set(1)
-        self._broken, self._snapshot_pause_s = None, 0.0
-        end, changed_s = 0, time.monotonic()
-        silence_max_s = self._settings.takeover_s + self._settings.interval_s
-        while time.monotonic() - changed_s < silence_max_s:
+        self._broken = None
+        seen, changed_s = self.metrics.newest, time.monotonic()
+        while time.monotonic() - changed_s < self._settings.silence_max_s:
             if self.stopped.wait(self._settings.retry_s):
                 break
             with suppress(StoreUnavailable):
-                if (newest := self._log.end()) != end:
-                    end, changed_s = newest, time.monotonic()
+                if (newest := self._log.newest()) and newest != seen:
+                    if not newest.agent or (seen and newest.timeline != seen.timeline):
+                        break
+                    seen, changed_s = newest, time.monotonic()
+                    self.metrics.note(newest)
         self.metrics.standby.set(0)

@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from corum.apps.backup.errors import BackupError, Damaged
 from corum.common.values import KIB, MIB
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 BLOCK_BYTES: Final = MIB
 KEY_BYTES_MIN: Final = 32
 
@@ -74,7 +74,7 @@ def decode(name: str, key: bytes | None, file: IO[bytes]) -> Generator[bytes]:
     magic, version, key_id, salt = _PREAMBLE.unpack(preamble)
     if magic != _MAGIC or read(4) != zlib.crc32(preamble).to_bytes(4):
         raise Damaged(name, "is damaged: it does not begin like a backup file")
-    if version != FORMAT:
+    if version > FORMAT:
         raise BackupError(f"{name} has backup format {version}: use a newer release of corum")
     if key_id != _key_id(key):
         if key_id == _NO_KEY:

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import json
 import re
+import secrets
+import time
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import asdict
 from itertools import chain, islice
 from typing import Final, TypeVar
@@ -26,9 +28,10 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 HEAD: Final = "corum-backup.head"
-"""A copy of the newest header. Without it, the loss of the newest files would go unnoticed."""
+"""A copy of a recent header. It shortens the search for the newest file, and reveals its loss."""
 _LOG_NAME: Final = re.compile(r"log/(\d{8})/(\1\d{4})\.corum-log")
 _READ_AHEAD_FILES: Final = 6
+_PAUSE_MAX_S: Final = 30
 
 
 @value
@@ -40,6 +43,11 @@ class Timeline:
     cluster_id: str
     sequence: int  # number of the timeline's first log file
     reason: str  # why the previous timeline ended
+
+    @property
+    def follows_gap(self) -> bool:
+        """Whether it continues the previous timeline's history, after unsaved revisions."""
+        return self.reason.startswith("gap")
 
 
 @value
@@ -54,6 +62,16 @@ class Snapshot:
     auth_state: str
     replay_from: int  # the first log file that may hold later changes
     sequence: int  # the first log file that names this snapshot
+    v2_error: str = ""  # why the v2 keys could not be read
+
+
+@value
+class Kept:
+    """The log files at the end of a replaced timeline, which do not expire."""
+
+    timeline: int
+    first: int
+    last: int
 
 
 @value
@@ -70,6 +88,15 @@ class Header:
     fingerprint: str  # identifies the revision's last change; empty if unknown
     term: int
     index_lead: int  # see `member.Position`
+    complete_ns: int
+    """Every change of a key that the cluster made before this time is saved."""
+    auth_state: str  # of the saved users and roles
+    users_changed_ns: int = 0  # when a change of users was noticed, until it is saved
+    cluster_revision: int = 0  # the newest that the agent has heard of
+    retention_ns: int = 0  # 0 in format 1
+    kept: tuple[Kept, ...] = ()
+    agent: str = "unknown"  # random for each start; empty once the agent has stopped
+    endpoints: tuple[str, ...] = ()
 
     def encode(self) -> bytes:
         return json.dumps(asdict(self), separators=(",", ":")).encode()
@@ -79,6 +106,11 @@ class Header:
         fields = json.loads(data)
         fields["timeline"] = Timeline(**fields["timeline"])
         fields["snapshot"] = Snapshot(**fields["snapshot"])
+        fields["kept"] = tuple(Kept(**kept) for kept in fields.get("kept", ()))
+        fields["endpoints"] = tuple(fields.get("endpoints", ()))
+        # Format 1 lacks these.
+        fields.setdefault("complete_ns", fields["time_ns"])
+        fields.setdefault("auth_state", fields["snapshot"].auth_state)
         return Header(**fields)
 
 
@@ -102,6 +134,7 @@ class Log:
     def __init__(self, store: Store, key: bytes | None = None) -> None:
         self.store = store
         self._key = key
+        self._head_at_s = self._appended_at_s = float("-inf")
 
     def read(self, name: str) -> Generator[bytes]:
         """Yield the blocks of any file."""
@@ -118,22 +151,38 @@ class Log:
     def append(self, header: Header, blocks: Iterable[bytes] = ()) -> None:
         """Write the next log file. Raises Superseded if another agent has written it."""
         name, encoded = log_name(header.sequence), header.encode()
-        previous = log_name(header.sequence - 1)
-        if header.sequence != header.timeline.sequence and not self.store.exists(previous):
+        previous, now_s = log_name(header.sequence - 1), time.monotonic()
+        is_first = header.sequence == header.timeline.sequence
+        is_head_due = now_s - self._head_at_s >= self.store.overwrite_interval_s
+        # After a long pause the number may be free only because its file has expired.
+        has_paused = now_s - self._appended_at_s > _PAUSE_MAX_S
+        if not is_first and (is_head_due or has_paused) and not self.store.exists(previous):
             raise StoreUnavailable(f"{previous} has disappeared from the store")
         is_new = self.store.create(name, frames.encode(name, self._key, chain([encoded], blocks)))
         # If a request was retried after a lost response, the existing file is this agent's own.
         if not is_new and self.header(header.sequence) != header:
             raise Superseded(f"another agent has written {name}")
-        self.write(HEAD, [encoded])
+        self._appended_at_s = now_s
+        if is_head_due or is_first or not header.agent:
+            self.write(HEAD, [encoded])
+            self._head_at_s = now_s
 
-    def check_exclusive_creation(self, header: Header) -> None:
-        """Check that the server supports exclusive creation, so that agents cannot overwrite each
-        other."""
-        for _ in range(2):
-            if not self.store.create(HEAD, frames.encode(HEAD, self._key, [header.encode()])):
-                return
-        raise BackupError("the S3 server ignores If-None-Match: upgrade it, or use a directory")
+    def probe(self) -> None:
+        """Check that the store creates files exclusively, which keeps two agents apart."""
+        name = f"corum-backup.probe-{secrets.token_hex(8)}"
+        try:
+            self.store.create(name, [b"1"])
+            if self.store.create(name, [b"2"]):
+                raise BackupError(
+                    "the S3 server ignores If-None-Match: upgrade it, or use a directory"
+                )
+        finally:
+            with suppress(StoreUnavailable):  # an agent may lack the permission to delete
+                self.store.delete([name])
+
+    def newest(self) -> Header | None:
+        """Return the last readable header; None in an empty store."""
+        return self.at_or_before(self.end())
 
     def head(self) -> Header:
         return Header.decode(b"".join(self.read(HEAD)))

@@ -7,8 +7,9 @@ The agent uses a plain stream instead, and checks the history each time it opens
 from __future__ import annotations
 
 import re
-from collections.abc import Generator, Iterator, Mapping
-from typing import Any, Final
+import time
+from collections.abc import Generator, Iterator
+from typing import Final
 
 from corum.apps.backup.errors import HistoryBroken, MemberFailed
 from corum.apps.backup.log import Header
@@ -35,6 +36,9 @@ class Position:
     revision cannot be read atomically, so only a lower and an upper bound of the lead are known.
     """
 
+    asked_ns: int
+    answered_ns: int
+    """The cluster had `revision` at some time between these two."""
     cluster_id: str
     revision: int
     term: int
@@ -43,24 +47,24 @@ class Position:
     drops_deletions: bool
     """Whether a watch can miss deletions made at exactly the compacted revision."""
 
-    def check_continues(self, saved: Header) -> None:
-        """Raise HistoryBroken if this position cannot come after the saved one."""
+    def break_from(self, saved: Header) -> str:
+        """Return why this position cannot come after the saved one, or ""."""
         if self.cluster_id != saved.timeline.cluster_id:
-            raise HistoryBroken("another cluster")
-        if (
-            self.revision < saved.revision
-            or self.term < saved.term
-            or self.index_lead_max < saved.index_lead
-        ):
-            raise HistoryBroken(RESTORED)
+            return "another cluster"
+        is_behind = self.revision < saved.revision or self.term < saved.term
+        return RESTORED if is_behind or self.index_lead_max < saved.index_lead else ""
+
+    def check_continues(self, saved: Header) -> None:
+        if reason := self.break_from(saved):
+            raise HistoryBroken(reason)
 
 
 class Member:
     """A session with a single endpoint. Methods raise ClientError and MemberFailed."""
 
-    def __init__(self, endpoint: str, login: Mapping[str, Any], message_bytes_max: int) -> None:
-        self.options = Options(
-            endpoint, **login, keepalive_s=KEEPALIVE_MIN_S, recv_max_bytes=message_bytes_max
+    def __init__(self, endpoint: str, options: Options, message_bytes_max: int) -> None:
+        self.options = options.replace(
+            endpoints=endpoint, keepalive_s=KEEPALIVE_MIN_S, recv_max_bytes=message_bytes_max
         )
         self.session = Session(self.options)
 
@@ -69,9 +73,13 @@ class Member:
 
     def position(self) -> Position:
         before = self.session.call(methods.STATUS, rpc.StatusRequest())
+        asked_ns = time.time_ns()
         read = self.session.call(methods.RANGE, rpc.RangeRequest(key=b"\0", count_only=True)).header
+        answered_ns = time.time_ns()
         after = self.session.call(methods.STATUS, rpc.StatusRequest())
         return Position(
+            asked_ns,
+            answered_ns,
             f"{read.cluster_id:x}",
             read.revision,
             after.raftTerm,

@@ -4,22 +4,38 @@ from __future__ import annotations
 
 import time
 
+from corum.apps.backup import completeness
+from corum.apps.backup.log import Header
 from corum.apps.http_server import Reply, Request
+from corum.common.values import NS_PER_S
 from corum.telemetry.prometheus import Registry
 
 
 class Metrics:
-    def __init__(self) -> None:
+    """Reports what the store's newest header says, not what the agent hopes to save."""
+
+    def __init__(self, interval_s: float) -> None:
         self._registry = registry = Registry()
         self._started_s = time.time()
-        self.complete_at_s = 0.0
-        """The time up to which all changes of the cluster are known to be saved."""
+        self._grace_s = 2 * interval_s
+        self.newest: Header | None = None
         age = registry.gauge(
-            "corum_backup_age_seconds", "Age of the newest state of the cluster that is saved."
+            "corum_backup_age_seconds", "Time since the moment up to which the store is complete."
         )
-        age.source = lambda: time.time() - (self.complete_at_s or self._started_s)
+        age.source = lambda: (
+            completeness.age_s(self.newest) if self.newest else time.time() - self._started_s
+        )
+        incomplete = registry.gauge(
+            "corum_backup_incomplete", "1 while the store lacks changed users, or the v2 keys."
+        )
+        incomplete.source = lambda: int(
+            completeness.is_incomplete(self.newest) if self.newest else 0
+        )
+        self._kept = registry.gauge(
+            "corum_backup_kept_timelines", "Replaced timelines whose end does not expire."
+        )
         self.revision = registry.gauge("corum_backup_revision", "Newest saved revision.")
-        self.snapshot_time = registry.gauge(
+        self._snapshot_time = registry.gauge(
             "corum_backup_snapshot_timestamp_seconds", "Time of the newest full snapshot."
         )
         self.standby = registry.gauge(
@@ -32,9 +48,24 @@ class Metrics:
             "corum_backup_gaps_total", "Timelines begun because the history did not continue."
         )
 
+    def note(self, saved: Header) -> None:
+        self.newest = saved
+        self._kept.set(len(saved.kept))
+        self._snapshot_time.set(saved.snapshot.time_ns / NS_PER_S)
+        self.revision.set(saved.revision)
+
+    def problem(self) -> str:
+        """Return why the backup is not healthy, or ""."""
+        if (newest := self.newest) is None:
+            return "nothing is saved yet"
+        if completeness.is_behind(newest, self._grace_s):
+            return "; ".join([completeness.summary(newest), *completeness.omissions(newest)])
+        return ""
+
     async def answer(self, request: Request) -> Reply:
         if request.path == "/metrics":
             return Reply(self._registry.text().encode(), "text/plain; version=0.0.4")
         if request.path == "/health":
-            return Reply(b"ok\n")
+            problem = self.problem()
+            return Reply(f"{problem or 'ok'}\n".encode(), status=503 if problem else 200)
         return Reply(b"not found: try /metrics or /health\n", status=404)

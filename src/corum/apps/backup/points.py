@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from itertools import pairwise
 from typing import Final
 
 from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.log import Header, Log, Snapshot
+from corum.apps.backup.times import format_time
 from corum.common.values import NS_PER_S, value
 
 NO_LIMIT: Final = 2**63 - 1
@@ -21,6 +21,11 @@ class Span:
 
     first: Header
     last: Header
+
+    @property
+    def complete_ns(self) -> int:
+        """The end of the times that the timeline is known to hold completely."""
+        return max(self.first.time_ns, self.last.complete_ns)
 
 
 @value
@@ -40,13 +45,15 @@ def spans(log: Log) -> list[Span]:
     if not end:
         raise BackupError("the store holds no backup: check its name, or start `corum backup run`")
     last = log.at_or_before(end) or log.header(end)
-    oldest = last.oldest
+    oldest, ends = last.oldest, [kept for kept in last.kept if kept.last < last.oldest]
     found: list[Span] = []
     while last:
         first = log.at_or_after(max(last.timeline.sequence, oldest), last.sequence)
         found.append(Span(first or last, last))
         last = log.at_or_before(last.timeline.sequence - 1, oldest)
-    return found[::-1]
+    lasts = filter(None, (log.at_or_before(kept.last, kept.first) for kept in ends))
+    held = [Span(log.at_or_after(one.snapshot.sequence, one.sequence) or one, one) for one in lasts]
+    return held + found[::-1]
 
 
 def snapshots(log: Log, span: Span, newest: Snapshot | None = None) -> Iterator[Snapshot]:
@@ -99,7 +106,8 @@ def _at_revision(log: Log, chosen: list[Span], revision: int) -> Point:
 
 def _at_time(log: Log, chosen: list[Span], time_ns: int) -> Point:
     span = next((span for span in reversed(chosen) if span.first.time_ns <= time_ns), None)
-    if span is None or time_ns > span.last.time_ns + (QUIET_NS if span is chosen[-1] else 0):
+    grace_ns = QUIET_NS if span is chosen[-1] else 0  # the restore warns about these times
+    if span is None or time_ns > max(span.last.time_ns, span.complete_ns + grace_ns):
         _check_edges(log, chosen)
         raise _not_saved(f"the time {format_time(time_ns)}", chosen)
     if time_ns > span.last.time_ns:
@@ -113,12 +121,13 @@ def _at_time(log: Log, chosen: list[Span], time_ns: int) -> Point:
 def _check_end(log: Log, span: Span) -> None:
     """Raise Damaged if unreadable files may hide the true end of the timeline."""
     log.head()
-    if span.last.sequence < log.end():
+    newest = log.newest()
+    if (newest.oldest if newest else 0) <= span.last.sequence < log.end():
         log.header(span.last.sequence + 1)
 
 
 def _check_edges(log: Log, chosen: list[Span]) -> None:
-    oldest = log.head().oldest
+    oldest = (log.newest() or log.head()).oldest
     for span in chosen:
         log.header(max(span.first.timeline.sequence, oldest))
         _check_end(log, span)
@@ -128,7 +137,7 @@ def _not_saved(what: str, chosen: list[Span]) -> BackupError:
     lines = [
         f"  timeline {span.last.timeline.number}: "
         f"revisions {span.first.revision} to {span.last.revision}, "
-        f"{format_time(span.first.time_ns)} to {format_time(span.last.time_ns)}"
+        f"{format_time(span.first.time_ns)} to {format_time(span.complete_ns)}"
         for span in chosen
     ]
     return BackupError("\n".join([f"{what} is not in the backup, which holds:", *lines]))
@@ -138,11 +147,11 @@ def replaced_history(log: Log) -> Iterator[str]:
     """Yield a warning if the cluster's data was replaced, as when all members start empty."""
     for older, newer in reversed(list(pairwise(spans(log)))):
         timeline = newer.first.timeline
-        if not timeline.reason.startswith("gap"):
+        if not timeline.follows_gap:
             yield (
                 f"timeline {timeline.number} does not continue the one before it "
                 f"({timeline.reason}). Timeline {older.last.timeline.number} ends with revision "
-                f"{older.last.revision} at {format_time(older.last.time_ns)}; --timeline chooses it"
+                f"{older.last.revision} at {format_time(older.complete_ns)}; --timeline chooses it"
             )
             return
 
@@ -187,9 +196,3 @@ def first_to_replay(span: Span, snapshot: Snapshot) -> int:
     The first file of a timeline is skipped, because it has no records.
     """
     return max(snapshot.replay_from, span.first.timeline.sequence + 1)
-
-
-def format_time(time_ns: int) -> str:
-    """Format a time, rounded up to milliseconds so that `--time` with the result includes it."""
-    seconds, milliseconds = divmod(-(-time_ns // 1_000_000), 1000)
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{milliseconds:03}Z"

@@ -10,6 +10,7 @@ from collections import deque
 from threading import Event
 from typing import Final
 
+from corum.apps.backup.errors import MemberFailed
 from corum.apps.backup.member import Member, Position
 from corum.apps.backup.records import ALL_LEASES, INT, LEASE, LEASE_ENDED, Record
 
@@ -18,15 +19,17 @@ _PAUSE_S: Final = 0.05
 _LOOKUPS_PER_ROUND: Final = 200
 _LISTED_LEASES_PER_S: Final = 5_000  # long lists are fetched less often
 _POSITIONS_MAX: Final = 3_600
+_INTERVAL_MAX_S: Final = 5.0
 
 
 class Poller:
     """`run` fills `records` and `positions`; the recorder's thread empties them."""
 
-    def __init__(self, member: Member, interval_s: float) -> None:
+    def __init__(self, member: Member, position: Position, interval_s: float) -> None:
         self.records: deque[Record] = deque()
-        self.positions: deque[tuple[float, Position]] = deque(maxlen=_POSITIONS_MAX)
-        self.auth_state: tuple[int, str] = (0, "")  # (time of the request in ns, state)
+        self.positions = deque([position], maxlen=_POSITIONS_MAX)
+        self.newest = position
+        self.auth_state = (0.0, "")  # the monotonic time of the request, and its answer
         self.stopped = Event()
         self._member = member
         self._interval_s = interval_s
@@ -45,13 +48,21 @@ class Poller:
         poll_at_s = 0.0
         while not self.stopped.wait(_PAUSE_S):
             if time.monotonic() >= poll_at_s:
-                self.positions.append((time.time(), self._member.position()))
-                self.auth_state = time.time_ns(), self._member.auth_state()
-                poll_at_s = time.monotonic() + self._interval_s
+                self.poll_position()
+                self.auth_state = time.monotonic(), self._member.auth_state()
+                poll_at_s = time.monotonic() + min(self._interval_s, _INTERVAL_MAX_S)
             if len(self.records) < QUEUE_MAX:
                 if time.monotonic() >= self._list_at_s:
                     self._list_leases()
                 self._look_up_leases()
+
+    def poll_position(self) -> None:
+        previous, position = self.newest, self._member.position()
+        # Calls reconnect silently, and another history proves nothing about the watched one.
+        if position.cluster_id != previous.cluster_id or position.revision < previous.revision:
+            raise MemberFailed("the endpoint has begun to answer with another history")
+        self.newest = position
+        self.positions.append(position)
 
     def _list_leases(self) -> None:
         used = {self._used.popleft() for _ in range(len(self._used))}

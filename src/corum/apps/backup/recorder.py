@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import time
+from concurrent.futures import Future, wait
+from contextlib import closing, suppress
 from dataclasses import replace
 from threading import Event
 from typing import Final
@@ -14,13 +16,15 @@ from corum.apps.backup.metrics import Metrics
 from corum.apps.backup.poller import Poller
 from corum.apps.backup.records import CHANGE, INT, TIME, Batch, fingerprint
 from corum.apps.backup.settings import Settings
-from corum.apps.backup.upkeep import Upkeep, in_thread
+from corum.apps.backup.upkeep import Upkeep, UserChanges, in_thread
 from corum.client.errors import ClientError
-from corum.common.values import NS_PER_S
 from corum.mvcc.revision import stored_key, stored_tombstone
 from corum.pb import kv
+from corum.telemetry import logs
 
 _WAIT_S: Final = 0.05
+_WARNING_INTERVAL_S: Final = 60
+_LAST_POLL_S: Final = 1.0
 
 
 class Recorder:
@@ -30,6 +34,10 @@ class Recorder:
     just taken from this member (`is_proven`). It starts the watch one revision early and compares
     that revision with the saved fingerprint. If the saved revision has no change, as after a
     restore with --bump-revision, it must still be the cluster's oldest revision.
+
+    Another thread writes one file at a time while the next batch gathers, so a slow store gets
+    fewer and larger files. The stream itself does not tell how far behind it is. The poller's
+    positions do: once the stream has reached one, the log is complete up to the time of that poll.
     """
 
     def __init__(
@@ -57,14 +65,19 @@ class Recorder:
             raise HistoryBroken(COMPACTED)
         first = saved.revision + 1 if self._is_proven else saved.revision
         self._stream = ChangeStream(member, first, fragments=fragments)
-        self._poller = Poller(member, settings.interval_s)
+        self._poller = Poller(member, self._position, settings.interval_s)
         self._upkeep = Upkeep(log, member, settings, metrics)
+        self._users = UserChanges(member, metrics)
+        self._writing: Future[None] = Future()
+        self._writing.set_result(None)
         self._batch = Batch()
         self._batch_leases: set[int] = set()
         self._revision, self._sub = saved.revision, 0
         self._checked, self._check_at_s = saved.revision, 0.0
         self._last_change = (b"", b"")
-        self._time_ns = saved.time_ns
+        self._time_ns, self._complete_ns = saved.time_ns, saved.complete_ns
+        self._is_settled = False  # whether a header says that the last change is the last
+        self._warn_at_s = 0.0
         self._saved_at_s = self._heard_at_s = time.monotonic()
 
     def run(self, stopped: Event) -> None:
@@ -79,35 +92,41 @@ class Recorder:
                 if now_s >= self._check_at_s:
                     self._check_deletions()
                 is_full = self._batch.size_bytes >= self._settings.file_bytes
-                if (is_full or now_s >= save_at_s) and self._save():
-                    save_at_s = now_s + self._settings.interval_s
-                    self._look_after_store()
-                if polling.done():
-                    polling.result()
-        except (ClientError, MemberFailed, HistoryBroken):
-            self._save()  # the cluster may be lost, so save what has arrived
-            raise
-        else:
+                is_due = now_s >= save_at_s and self._writing.done()
+                if (is_full or is_due) and self._is_whole():
+                    self._writing.result()
+                    self._upkeep.step(self._saved)
+                    self._write()
+                    save_at_s = time.monotonic() + self._settings.interval_s
+                for job in (polling, self._writing):
+                    if job.done():
+                        job.result()
             self._drain()
-            self._save()
+            if self._is_whole():
+                self._write(is_last=True)
+                self._writing.result()
+        except (ClientError, MemberFailed, HistoryBroken):
+            if self._is_whole():
+                self._write()  # the cluster may be lost, so save what has arrived
+            raise
         finally:
             self._poller.stopped.set()
+            wait([self._writing])
             self._batch.close()
 
     def _drain(self) -> None:
         """Receive the changes that are still in transit, for at most one interval."""
+        wait([in_thread(self._poller.poll_position)], _LAST_POLL_S)
         end_s = time.monotonic() + self._settings.interval_s
-        try:
+        with suppress(ClientError, MemberFailed, HistoryBroken):  # the next run handles these
             while self._receive() and time.monotonic() < end_s:
                 pass
-        except (ClientError, MemberFailed, HistoryBroken):
-            pass  # the next run detects and handles the problem
 
     def _receive(self) -> bool:
         """Add the next message and the poller's records to the batch; False without a message."""
         message, records = self._stream.receive(_WAIT_S), self._poller.records
         if (message or records) and self._stream.is_between_revisions:
-            self._batch.add(TIME, INT.pack(self._now_ns()))
+            self._add_time()
             while records:
                 self._batch.add(*records.popleft())
         if message is None:
@@ -131,7 +150,9 @@ class Recorder:
                 and self._revision > self._saved.revision
             ):
                 self._write()  # Go's etcd sends up to 1,000 revisions of any size in one response
-                self._batch.add(TIME, INT.pack(self._now_ns()))
+                self._add_time()
+            elif (positions := self._poller.positions) and positions[0].revision <= self._revision:
+                self._add_time()
             self._revision, self._sub = pair.mod_revision, 0
         if event.type == kv.Event.DELETE:
             stored, pair = stored_tombstone(self._revision, self._sub), kv.KeyValue(key=pair.key)
@@ -168,58 +189,69 @@ class Recorder:
             raise HistoryBroken(COMPACTED)
         self._checked, self._check_at_s = self._revision, time.monotonic() + _WAIT_S
 
-    def _save(self) -> bool:
-        """Write the batch between two responses. Returns False if it is too early."""
-        if not (self._is_proven and self._stream.is_between_revisions):
-            return False
-        self._write()
-        return True
+    def _is_whole(self) -> bool:
+        """Whether the batch is proven to continue the log, and ends with a whole revision."""
+        return self._is_proven and self._stream.is_between_revisions
 
-    def _write(self) -> None:
-        """Write a log file if there is anything to record. The last revision must be whole."""
+    def _write(self, *, is_last: bool = False) -> None:
+        """Begin to write a log file if there is anything to record.
+
+        It waits for the previous file. The last revision must be whole.
+        """
+        self._writing.result()
         saved, batch = self._saved, self._batch
         self._check_deletions()
-        complete_at_s = self._take_positions()
+        time_ns = self._now_ns()
         plain = replace(
             saved,
             sequence=saved.sequence + 1,
             revision=self._revision,
-            time_ns=self._now_ns(),
+            time_ns=time_ns,
+            complete_ns=self._complete_ns,
+            cluster_revision=self._poller.newest.revision,
             changes_bytes=saved.changes_bytes + batch.size_bytes,
             fingerprint=fingerprint(*self._last_change) if self._sub else saved.fingerprint,
             term=max(saved.term, self._position.term),
             index_lead=max(saved.index_lead, self._position.index_lead_min),
         )
-        header = self._upkeep.applied_to(plain)
+        header = self._users.step(self._upkeep.applied_to(plain), batch, *self._poller.auth_state)
+        if is_last:
+            header = replace(header, agent="")
         is_quiet = time.monotonic() - self._saved_at_s >= self._settings.heartbeat_s
-        if batch.size_bytes or header != plain or (is_quiet and complete_at_s):
-            self._log.append(header, batch.blocks())
-            batch.close()
+        is_news = self._complete_ns != saved.complete_ns and (is_quiet or not self._is_settled)
+        if batch.size_bytes or header != plain or is_news:
+            self._writing = in_thread(lambda: self._append(header, batch))
             self._batch, self._batch_leases = Batch(), set()
+            self._is_settled = header.revision == saved.revision
             self._saved, self._saved_at_s = header, time.monotonic()
-        self._metrics.complete_at_s = complete_at_s or self._metrics.complete_at_s
-        self._metrics.revision.set(header.revision)
-        self._metrics.snapshot_time.set(header.snapshot.time_ns / NS_PER_S)
 
-    def _take_positions(self) -> float:
-        """Return the time of the newest polled position that the stream has reached, or 0."""
-        positions, time_s = self._poller.positions, 0.0
-        while positions and positions[0][1].revision <= self._revision:
-            time_s, self._position = positions.popleft()
-            self._heard_at_s = time.monotonic()
-        return time_s
-
-    def _look_after_store(self) -> None:
-        (asked_ns, state), snapshot = self._poller.auth_state, self._saved.snapshot
-        users_changed = asked_ns > snapshot.time_ns and state != snapshot.auth_state
-        self._upkeep.step(self._saved, users_changed=users_changed)
+    def _append(self, header: Header, batch: Batch) -> None:
+        with closing(batch):
+            self._log.append(header, batch.blocks())
+        self._metrics.note(header)
+        if time.monotonic() >= self._warn_at_s and (problem := self._metrics.problem()):
+            logs.get().warn("the backup is behind or incomplete", state=problem)
+            self._warn_at_s = time.monotonic() + _WARNING_INTERVAL_S
 
     def _check_progress(self) -> None:
         silence_max_s = self._settings.stall_s + 2 * self._settings.interval_s
         if time.monotonic() - self._heard_at_s > silence_max_s:
             raise WatchStalled(f"no change after revision {self._revision} arrives")
 
+    def _add_time(self) -> None:
+        time_ns = self._now_ns()
+        self._batch.add(TIME, INT.pack(time_ns), INT.pack(self._complete_ns))
+
     def _now_ns(self) -> int:
-        """Return the current time. The result never decreases, even if the clock steps back."""
-        self._time_ns = max(self._time_ns, time.time_ns())
+        """Pass the positions that the stream has reached, and return the time of what comes next.
+
+        That is the present, unless a poll has seen the next revision earlier. The result never
+        decreases, even if the clock steps back. The last revision must be whole.
+        """
+        positions = self._poller.positions
+        while positions and positions[0].revision <= self._revision:
+            self._position = positions.popleft()
+            self._complete_ns, self._heard_at_s = self._position.asked_ns, time.monotonic()
+        time_ns = positions[0].answered_ns if positions else time.time_ns()
+        self._time_ns = max(self._time_ns, time_ns)
         return self._time_ns

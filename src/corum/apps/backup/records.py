@@ -1,4 +1,4 @@
-"""The records in a log file: changed keys, leases and times."""
+"""The records in a log file: changed keys, leases, users and times."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ Record: TypeAlias = tuple[int, bytes, bytes]
 """Kind, key and value."""
 
 CHANGE: Final = 1  # a row of etcd's bucket `key`
-TIME: Final = 2  # the key is the time at which the following records arrived
+TIME: Final = 2  # the time of the following records; the time up to which the log is complete
 LEASE: Final = 3  # id and granted TTL
 LEASE_ENDED: Final = 4  # id
 ALL_LEASES: Final = 5  # the value holds the ids of all leases
+USERS: Final = 6  # a Raft index, and all users and roles at that index
 
 INT: Final = Struct(">q")
 _HEAD: Final = Struct(">BBI")

@@ -2,34 +2,35 @@
 
 from __future__ import annotations
 
-import os
 import sqlite3
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
-from pathlib import Path
-from tempfile import NamedTemporaryFile, TemporaryFile
+from dataclasses import replace
+from tempfile import TemporaryFile
 from typing import IO, Final
 
-from corum.apps.backup import points, records
+from corum.apps.backup import completeness, points, records
 from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.key_table import KeyTable
-from corum.apps.backup.log import Log, Snapshot, log_name
+from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.points import Point
-from corum.apps.backup.records import ALL_LEASES, CHANGE, INT, LEASE, LEASE_ENDED, TIME, number
-from corum.apps.backup.snapshots import open_database
+from corum.apps.backup.records import INT, LEASE, LEASE_ENDED, number
+from corum.apps.backup.snapshots import RESTORED_FROM, open_database
+from corum.apps.backup.times import format_time
+from corum.apps.backup.users import decode_users
 from corum.apps.progress import Progress, no_progress
 from corum.backend import schema
 from corum.backend.bbolt import Database, Image, Row, Source, with_trailer
-from corum.common import system
 from corum.common.values import LeaseId
 from corum.lease import decode_lease, encode_lease
 from corum.mvcc.revision import main_of, stored_key
-from corum.wal.snapshot_files import sync_directory
 
 UNKNOWN_TTL_S: Final = 60
 """The TTL given to a lease that ended before the agent could look it up."""
+_META: Final = schema.META.encode()
 _LOOK_AHEAD_FILES: Final = 120
 _RELEASE_PAGES: Final = 64
+_ROUNDING_NS: Final = 1_000_000  # of `format_time`
 
 
 @contextmanager
@@ -45,19 +46,6 @@ def restored(log: Log, point: Point, progress: Progress = no_progress) -> Genera
         raise BackupError(f"temporary file: {error}. Set TMPDIR to a larger disk") from error
 
 
-def write_file(path: Path, chunks: Iterable[bytes]) -> None:
-    """Atomically write a file that only its owner can read."""
-    with NamedTemporaryFile(dir=path.parent, prefix=f"{path.name}.part", delete=False) as file:
-        try:
-            file.writelines(chunks)
-            file.flush()
-            system.sync(file.fileno())
-            os.replace(file.name, path)
-        finally:
-            Path(file.name).unlink(missing_ok=True)
-    sync_directory(path.parent)
-
-
 class State:
     """The database that a restore builds from a snapshot and the log."""
 
@@ -66,7 +54,7 @@ class State:
         self.snapshot = point.snapshot
         self.revision = 0
         self.time_ns = 0
-        """When the agent last saw this state, unless the point was chosen by revision."""
+        """The state holds every change made before this time."""
         self.warnings: list[str] = []
         self._log = log
         self._point = point
@@ -88,8 +76,8 @@ class State:
             self.snapshot, self.revision = snapshot, snapshot.revision
             self.time_ns = snapshot.time_ns
             self.warnings += [
-                f"{error}. The keys are complete, but users, roles and v2 keys are those of "
-                f"{points.format_time(snapshot.time_ns)}"
+                f"{error}. The keys are complete, but v2 keys and perhaps users are those of "
+                f"{format_time(snapshot.time_ns)}"
                 for error in damage
             ]
             return
@@ -122,7 +110,7 @@ class State:
     def replay(self) -> None:
         point, complete = self._point, self.revision
         first = points.first_to_replay(point.span, self.snapshot)
-        total = point.sequence - first + 1
+        total, applied = point.sequence - first + 1, point.span.first
         try:
             for header, blocks in self._log.files(point.span.last.timeline, first, point.sequence):
                 name = log_name(header.sequence)
@@ -131,20 +119,35 @@ class State:
                 if self.revision < header.revision:
                     raise Damaged(name, f"lacks revision {self.revision + 1}")
                 complete = self.revision
-                self._advance_to(header.time_ns)
+                self.time_ns, applied = max(self.time_ns, header.complete_ns), header
                 self._progress("Applying changes", header.sequence - first + 1, total)
         except Damaged as error:
             if complete != point.revision:
                 raise
             self.warnings.append(f"{error}. Revision {complete} does not need it")
-        if points.NO_LIMIT > point.time_ns > point.span.last.time_ns:
-            self.warnings.append(f"the backup ends {points.format_time(point.span.last.time_ns)}")
+        self.time_ns = min(self.time_ns, point.time_ns)
+        self._warn_if_incomplete(applied)
+
+    def _warn_if_incomplete(self, applied: Header) -> None:
+        """`applied` is the header of the last file that was replayed to its end."""
+        point, last = self._point, self._point.span.last
+        is_beyond = point.time_ns > point.span.complete_ns + _ROUNDING_NS
+        is_uncertain = is_beyond or point.time_ns - self.time_ns > points.QUIET_NS
+        if point.time_ns != points.NO_LIMIT and is_uncertain:
+            self.warnings.append(
+                f"this state is complete only up to {format_time(self.time_ns)}. Changes made "
+                "between then and the requested time may be missing"
+            )
+        is_newest = self.revision == last.revision and point.revision == points.NO_LIMIT
+        known = last.cluster_revision if is_newest else 0
+        applied = replace(applied, snapshot=self.snapshot, cluster_revision=known)
+        self.warnings += completeness.omissions(applied)
 
     def _apply(self, name: str, blocks: Iterable[bytes]) -> bool:
         """Apply the records of a log file. Returns False once the point is reached."""
         table, point, base = self.table, self._point, self.snapshot.revision
         for kind, key, value in records.decode(blocks):
-            if kind == CHANGE:
+            if kind == records.CHANGE:
                 revision = main_of(key)
                 if revision > point.revision:
                     return False
@@ -153,36 +156,30 @@ class State:
                         raise Damaged(name, f"does not continue revision {self.revision}")
                     self.revision = revision
                     table.add(key, value)
-            elif kind == TIME:
-                if not self._advance_to(number(key)):
+            elif kind == records.TIME:
+                is_past = number(key) > point.time_ns
+                if value or not is_past:  # format 1 has no value
+                    self.time_ns = max(self.time_ns, number(value or key))
+                if is_past:
                     return False
+            elif kind == records.USERS:
+                if key >= self._small_buckets[_META].get(schema.CONSISTENT_INDEX, b""):
+                    self._small_buckets.update(decode_users(value))
             elif kind == LEASE:
                 table.grant(number(key), number(value))
             elif kind == LEASE_ENDED:
                 table.end(number(key))
-            elif kind == ALL_LEASES:
+            elif kind == records.ALL_LEASES:
                 table.end_all_but(INT.iter_unpack(value))
         return True
-
-    def _advance_to(self, time_ns: int) -> bool:
-        """Note a time at which the agent ran. Returns False if it is after the point."""
-        if time_ns <= self._point.time_ns:
-            self.time_ns = max(self.time_ns, time_ns)
-            return True
-        if self._point.time_ns - self.time_ns > points.QUIET_NS:
-            self.warnings.append(
-                f"the agent saved nothing between {points.format_time(self.time_ns)} and "
-                f"{points.format_time(time_ns)}. If it was interrupted, changes that were made "
-                "before the requested time are missing"
-            )
-        return False
 
     def etcd_snapshot(self) -> Iterator[bytes]:
         """Yield a file as `etcdctl snapshot save` writes it, compacted at the revision."""
         self._complete_leases()
+        meta = self._small_buckets[_META]
+        meta[RESTORED_FROM] = self._point.span.last.timeline.id.encode()
         if self.revision > 1:
             marks = (schema.SCHEDULED_COMPACT, schema.FINISHED_COMPACT)
-            meta = self._small_buckets[schema.META.encode()]
             meta.update(dict.fromkeys(marks, stored_key(self.revision, 0)))
         large = [
             Source(schema.KEY.encode(), lambda: self.table.rows(self.revision)),

@@ -3,22 +3,49 @@
 from __future__ import annotations
 
 import re
-from itertools import chain, islice, takewhile
+import time
+from dataclasses import replace
+from itertools import chain, islice, pairwise, takewhile
 from typing import Final
 
+from corum.apps.backup import points
 from corum.apps.backup.errors import Damaged
-from corum.apps.backup.log import Header, Log, Snapshot, log_name
+from corum.apps.backup.log import Header, Kept, Log, Snapshot, log_name
+from corum.apps.backup.settings import Settings
 from corum.apps.backup.snapshots import SNAPSHOT_NAME
+from corum.common.values import NS_PER_S
 
+DEFAULT_NS: Final = 7 * 86_400 * NS_PER_S
 _DELETIONS_PER_CALL: Final = 1_000
 _NUMBER: Final = re.compile(r"\d{12}")  # in the name of a log file or a snapshot
 
 
-def oldest_needed(log: Log, newest: Header, cutoff_ns: int) -> Snapshot | None:
-    """Return the snapshot that a restore to `cutoff_ns` starts from, if older files can be deleted.
+def with_policy(log: Log, header: Header, settings: Settings) -> Header:
+    """Return the header with the retention that the settings name, or else the recorded one."""
+    if not header.retention_ns:
+        # Format 1 does not record it. It was at least about as long as the store reaches back.
+        spans = points.spans(log)
+        reach_ns = header.time_ns - spans[0].first.time_ns
+        replaced = (old.last for old, new in pairwise(spans) if not new.last.timeline.follows_gap)
+        kept = tuple(map(end_of, replaced))
+        header = replace(header, retention_ns=max(DEFAULT_NS, reach_ns), kept=kept)
+    if settings.retention_s is not None:
+        header = replace(header, retention_ns=max(int(settings.retention_s * NS_PER_S), 1))
+    kept = (one for one in header.kept if one.timeline not in settings.forgotten_timelines)
+    return replace(header, kept=tuple(kept))
+
+
+def end_of(last: Header) -> Kept:
+    """Return the files that a restore of this header's state needs."""
+    return Kept(last.timeline.number, last.snapshot.replay_from, last.sequence)
+
+
+def oldest_needed(log: Log, newest: Header) -> Snapshot | None:
+    """Return the snapshot that the oldest retained point needs, if older files can be deleted.
 
     Raises Damaged if that snapshot cannot be read: then the older ones are still needed.
     """
+    cutoff_ns = time.time_ns() - newest.retention_ns
     header = log.search(newest.oldest, newest.sequence, lambda found: found.time_ns <= cutoff_ns)
     if header is None:
         return None
@@ -27,27 +54,32 @@ def oldest_needed(log: Log, newest: Header, cutoff_ns: int) -> Snapshot | None:
     return header.snapshot
 
 
-def delete_before(log: Log, kept: Snapshot) -> None:
-    """Delete older snapshots and the log files that lead up to `kept`."""
-    snapshots = (
+def delete_before(log: Log, oldest: Snapshot, kept: tuple[Kept, ...]) -> None:
+    """Delete older snapshots and the log files that lead up to `oldest`, except for `kept`."""
+    snapshots = filter(SNAPSHOT_NAME.fullmatch, log.store.names("snapshots"))
+    sequences = takewhile(lambda sequence: sequence < oldest.replay_from, log.sequences())
+    names = (
         name
-        for name in log.store.names("snapshots")
-        if (found := SNAPSHOT_NAME.fullmatch(name)) and int(found[1]) < kept.replay_from
+        for name in chain(snapshots, map(log_name, sequences))
+        if _is_before(name, oldest.replay_from, kept)
     )
-    sequences = takewhile(lambda sequence: sequence < kept.replay_from, log.sequences())
-    names = chain(snapshots, map(log_name, sequences))
     while batch := list(islice(names, _DELETIONS_PER_CALL)):
         log.store.delete(batch)
 
 
-def first_kept(log: Log) -> int:
-    """Return the number of the oldest log file that retention keeps; 0 if it is unknown."""
+def first_retained(log: Log) -> int:
+    """Return the number of the first log file of the retention period; 0 if it is unknown."""
     try:
-        return log.header(log.head().oldest).snapshot.replay_from
+        return log.header(newest.oldest).snapshot.replay_from if (newest := log.newest()) else 0
     except Damaged:
         return 0
 
 
 def has_expired(log: Log, name: str) -> bool:
-    found = _NUMBER.search(name)
-    return found is not None and int(found[0]) < first_kept(log)
+    newest = log.newest()
+    return newest is not None and _is_before(name, first_retained(log), newest.kept)
+
+
+def _is_before(name: str, first: int, kept: tuple[Kept, ...]) -> bool:
+    number = int(found[0]) if (found := _NUMBER.search(name)) else first
+    return number < first and not any(one.first <= number <= one.last for one in kept)

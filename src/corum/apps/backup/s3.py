@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import io
 import os
+import re
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import timedelta
 from itertools import chain, islice
+from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
 from obstore.exceptions import AlreadyExistsError, BaseError
@@ -18,14 +20,18 @@ from corum.common.values import MIB
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer
+    from obstore.store import ClientConfig
 
 _PART_BYTES: Final = 5 * MIB  # S3's minimum; its 10,000 parts then hold 48 GiB
 _SMALL_CHUNKS_MAX: Final = 4
 _RETRIES_MAX: Final = 3
+_ENDPOINT_VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 
 
 class S3:
     """Implements `Store`. The server must support conditional writes (If-None-Match)."""
+
+    overwrite_interval_s = 900.0  # a versioned bucket keeps each write
 
     def __init__(self, url: str) -> None:
         self._url = url
@@ -33,14 +39,10 @@ class S3:
         if not bucket:
             raise BackupError(f"{url} names no bucket: write s3://bucket/prefix")
         self._prefix = prefix.strip("/") + "/" if prefix.strip("/") else ""
-        is_plain = any(
-            os.environ.get(name, "").startswith("http://")
-            for name in ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
-        )
         with self._translated():
             self._bucket = S3Store(
                 bucket,
-                client_options={"allow_http": is_plain},
+                client_options=_client_options(),
                 retry_config={"max_retries": _RETRIES_MAX, "retry_timeout": timedelta(seconds=60)},
             )
 
@@ -79,6 +81,12 @@ class S3:
                 self._bucket.put(self._prefix + name, data, mode="create", use_multipart=False)
             except AlreadyExistsError:
                 return False
+            except BaseError as error:
+                if "NotImplemented" in str(error):
+                    raise BackupError(
+                        "the S3 server refuses If-None-Match: upgrade it, or use a directory"
+                    ) from None
+                raise
         return True
 
     def write(self, name: str, chunks: Iterable[bytes]) -> None:
@@ -103,8 +111,38 @@ class S3:
         try:
             yield
         except (BaseError, OSError) as error:
-            cause = " ".join(str(error).partition("Debug source:")[0].split())
+            text, _, details = str(error).partition("Debug source:")
+            cause = " ".join(text.split())
+            if found := re.search(r"InvalidCertificate\(\s*(\w+)", details):
+                cause += (
+                    f": the server's certificate is not accepted ({found[1]}). "
+                    "Name the file of a private authority in AWS_CA_BUNDLE"
+                )
             raise StoreUnavailable(f"{self._url}: {cause}") from error
+        except BaseException as error:
+            # The library panics if a setting cannot be put into a request.
+            if "Panic" not in type(error).__name__:
+                raise
+            raise BackupError(
+                f"{self._url}: no request can be made ({error}). Look for spaces, quotes and line "
+                "ends in the bucket's name and in the AWS_* variables"
+            ) from None
+
+
+def _client_options() -> ClientConfig:
+    options: ClientConfig = {}
+    for name in _ENDPOINT_VARIABLES:
+        endpoint = os.environ.get(name)
+        if endpoint is not None and not re.fullmatch(r"https?://[^\s/]\S*", endpoint):
+            raise BackupError(f"{name}={endpoint!r} is not a URL such as https://s3.example.com")
+        if endpoint and endpoint.startswith("http://"):
+            options["allow_http"] = True
+    if bundle := os.environ.get("AWS_CA_BUNDLE"):
+        try:
+            options["root_certificate"] = Path(bundle).read_bytes()
+        except OSError as error:
+            raise BackupError(f"AWS_CA_BUNDLE={bundle}: {error.strerror}") from None
+    return options
 
 
 class _Download(io.RawIOBase):

@@ -9,7 +9,9 @@ from corum.common.values import GIB, MIB, value
 class Settings:
     interval_s: float = 1.0  # time between log files
     snapshot_interval_s: float = 6 * 3600.0
-    retention_s: float = 168 * 3600.0
+    retention_s: float | None = None  # None: as the store has recorded
+    forgotten_timelines: tuple[int, ...] = ()
+    skips_v2: bool = False
     accepts_new_cluster: bool = False
     heartbeat_s: float = 10.0  # time between log files while nothing changes
     takeover_s: float = 15.0  # a standby agent takes over after this long without a log file
@@ -19,3 +21,8 @@ class Settings:
     file_bytes: int = 8 * MIB  # a log file is written early at this size
     changes_bytes: int = GIB  # log growth that forces a snapshot (at least 4x the last one)
     message_bytes_max: int = 16 * MIB  # larger watch responses are requested in fragments
+
+    @property
+    def silence_max_s(self) -> float:
+        """The time without a new log file after which an agent counts as gone."""
+        return self.takeover_s + self.interval_s

@@ -10,44 +10,87 @@ import hashlib
 import re
 import secrets
 import time
-from collections.abc import Iterator
-from http.client import HTTPException
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Final
 
-from corum.apps.backup.errors import MemberFailed
+from corum.apps.backup.errors import MemberFailed, StoreUnavailable
 from corum.apps.backup.frames import BLOCK_BYTES
 from corum.apps.backup.log import Log, Snapshot
 from corum.apps.backup.member import Member
 from corum.apps.backup.records import fingerprint
+from corum.apps.backup.users import Users, read_users
 from corum.apps.backup.v2_keys import V2Keys
 from corum.backend import schema
 from corum.backend.bbolt import Database
+from corum.backend.bbolt_read import Bucket
+from corum.client.errors import ClientError
+from corum.common.values import value
 from corum.mvcc.revision import main_of
 from corum.telemetry import logs
 
 SNAPSHOT_NAME: Final = re.compile(r"snapshots/(\d{12})-[0-9a-f]{8}\.corum-(?:snapshot|v2)")
+RESTORED_FROM: Final = b"corumRestoredFrom"
+"""The row of the bucket `meta` in which a restore notes the id of its timeline."""
 _CHECKSUM_BYTES: Final = 32
 
 
-def save_snapshot(log: Log, member: Member, sequence: int) -> tuple[Snapshot, str]:
-    """Save a snapshot, and return it with the fingerprint of its last change.
+@value
+class Copy:
+    """A member's database in a temporary file."""
 
-    `sequence` is the next log file. The snapshot counts only once a header names it.
-    """
-    stem = f"snapshots/{sequence:012}-{secrets.token_hex(4)}"
-    name, auth_state = f"{stem}.corum-snapshot", member.auth_state()
+    file: IO[bytes]
+    size_bytes: int
+    time_ns: int
+    revision: int
+    last_change: str  # its fingerprint; empty if it is compacted
+    origin: str  # the id of the timeline that the cluster was restored from, if any
+    users: Users
+
+
+@contextmanager
+def downloaded(member: Member, revision_min: int) -> Generator[Copy]:
     with TemporaryFile() as file:
         time_ns = _download(member, file)
-        size_bytes = file.tell()
         with open_database(file) as database:
-            revision, last_change = _newest(database)
-        log.write(name, _blocks(file))
-    v2_name = _save_v2_keys(log, member, f"{stem}.corum-v2")
-    saved = Snapshot(name, v2_name, revision, time_ns, size_bytes, auth_state, sequence, sequence)
+            keys, meta = database.bucket(schema.KEY.encode()), database.bucket(schema.META.encode())
+            if keys is None or meta is None:
+                raise MemberFailed("the member's snapshot is not an etcd database")
+            revision, last_change = _newest(keys, meta)
+            origin = (meta.get(RESTORED_FROM) or b"").decode(errors="replace")
+            users = read_users(database, meta.get(schema.CONSISTENT_INDEX) or b"")
+        if revision < revision_min:
+            raise MemberFailed("the snapshot came from a member that lags behind")
+        yield Copy(file, file.tell(), time_ns, revision, last_change, origin, users)
+
+
+def save_snapshot(
+    log: Log, member: Member, copy: Copy, sequence: int, *, skips_v2: bool
+) -> Snapshot:
+    """Save a copy and the v2 keys. They count only once a header names them.
+
+    `sequence` was the next log file when the copy was requested.
+    """
+    stem = f"snapshots/{sequence:012}-{secrets.token_hex(4)}"
+    name = f"{stem}.corum-snapshot"
+    with TemporaryFile() as file:
+        has_v2_keys, v2_error = (False, "") if skips_v2 else read_v2_keys(member, file)
+        v2_name = f"{stem}.corum-v2" if has_v2_keys else ""
+        log.write(name, _blocks(copy.file))
+        try:
+            if v2_name:
+                log.write(v2_name, _blocks(file))
+        except StoreUnavailable:
+            log.store.delete([name])
+            raise
+    revision, size_bytes = copy.revision, copy.size_bytes
     logs.get().info("saved a snapshot", file=name, revision=revision, size_bytes=size_bytes)
-    return saved, last_change
+    return Snapshot(
+        name, v2_name, revision, copy.time_ns, size_bytes, copy.users.state, sequence, sequence,
+        v2_error,
+    )  # fmt: skip
 
 
 def open_database(file: IO[bytes]) -> Database:
@@ -73,11 +116,8 @@ def _download(member: Member, file: IO[bytes]) -> int:
     return time_ns
 
 
-def _newest(database: Database) -> tuple[int, str]:
+def _newest(keys: Bucket, meta: Bucket) -> tuple[int, str]:
     """Return the revision, and the fingerprint of its last change unless that is compacted."""
-    keys, meta = database.bucket(schema.KEY.encode()), database.bucket(schema.META.encode())
-    if keys is None or meta is None:
-        raise MemberFailed("the member's snapshot is not an etcd database")
     last = keys.last()
     marks = [meta.get(schema.SCHEDULED_COMPACT), meta.get(schema.FINISHED_COMPACT)]
     compacted = max([1, *(main_of(mark) for mark in marks if mark)])
@@ -87,17 +127,13 @@ def _newest(database: Database) -> tuple[int, str]:
     return compacted, ""
 
 
-def _save_v2_keys(log: Log, member: Member, name: str) -> str:
-    with TemporaryFile() as file:
-        try:
-            if not V2Keys(member.options).download(file):
-                return ""
-        # V2 has its own users and may refuse; v3 must still be saved.
-        except (OSError, HTTPException) as error:
-            logs.get().warn("cannot read the v2 keys; this snapshot has none", error=str(error))
-            return ""
-        log.write(name, _blocks(file))
-    return name
+def read_v2_keys(member: Member, file: IO[bytes]) -> tuple[bool, str]:
+    """Download the v2 keys. Returns whether there are any, and the error if that is unknown."""
+    try:
+        return V2Keys(member.options).download(file), ""
+    # V2 has its own users and may refuse; v3 must still be saved.
+    except ClientError as error:
+        return False, str(error)
 
 
 def _blocks(file: IO[bytes]) -> Iterator[bytes]:

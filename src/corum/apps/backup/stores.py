@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 import time
@@ -16,10 +17,14 @@ from corum.wal.snapshot_files import sync_directory
 
 _PART: Final = ".corum-part"
 _PART_AGE_MAX_S: Final = 600
+_NO_HARD_LINKS: Final = (errno.EPERM, errno.ENOTSUP, errno.ENOSYS, errno.EMLINK)
 
 
 class Store(Protocol):
     """Stores named files atomically. Every method may raise StoreUnavailable."""
+
+    overwrite_interval_s: float
+    """The time that should pass before the same file is written again."""
 
     def open(self, name: str) -> AbstractContextManager[IO[bytes]]:
         """Open a file for reading. Raises Damaged if it is missing."""
@@ -65,6 +70,8 @@ def open_store(location: str, *, create: bool = False) -> Store:
 class Directory:
     """A store on a file system that has hard links."""
 
+    overwrite_interval_s = 0.0
+
     def __init__(self, root: Path) -> None:
         self._root = root
 
@@ -86,6 +93,13 @@ class Directory:
                 os.link(part, self._root / name)
             except FileExistsError:
                 return False
+            except OSError as error:
+                if error.errno in _NO_HARD_LINKS:
+                    raise BackupError(
+                        f"{self._root} refuses hard links ({error.strerror}): put the store on "
+                        "another file system, or in S3"
+                    ) from None
+                raise
         return True
 
     def write(self, name: str, chunks: Iterable[bytes]) -> None:

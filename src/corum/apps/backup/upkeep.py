@@ -1,4 +1,4 @@
-"""Background jobs of the backup agent: periodic snapshots and retention."""
+"""Background jobs of the backup agent: snapshots, retention, and copies of changed users."""
 
 from __future__ import annotations
 
@@ -6,16 +6,19 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import replace
+from tempfile import TemporaryFile
 from threading import Thread
 from typing import Final, TypeVar
 
 from corum.apps.backup import retention
-from corum.apps.backup.errors import BackupError, MemberFailed
+from corum.apps.backup.errors import BackupError
 from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.member import Member
 from corum.apps.backup.metrics import Metrics
+from corum.apps.backup.records import USERS, Batch
 from corum.apps.backup.settings import Settings
-from corum.apps.backup.snapshots import save_snapshot
+from corum.apps.backup.snapshots import downloaded, read_v2_keys, save_snapshot
+from corum.apps.backup.users import Users
 from corum.client.errors import ClientError
 from corum.common.values import NS_PER_S
 from corum.telemetry import logs
@@ -23,6 +26,7 @@ from corum.telemetry import logs
 T = TypeVar("T")
 
 _REST_FACTOR: Final = 10  # snapshots take at most about a tenth of the time
+_USERS_REST_MAX_S: Final = 30.0
 
 
 def in_thread(work: Callable[[], T]) -> Future[T]:
@@ -32,11 +36,60 @@ def in_thread(work: Callable[[], T]) -> Future[T]:
     def run() -> None:
         try:
             future.set_result(work())
-        except Exception as error:
+        except BaseException as error:  # a panic of an extension is not an Exception
             future.set_exception(error)
 
     Thread(target=run, daemon=True).start()
     return future
+
+
+def _outcome(job: Future[T], what: str, metrics: Metrics) -> T | None:
+    """Return the result of a finished job, or report its failure."""
+    try:
+        return job.result()
+    except (BackupError, ClientError, OSError) as error:
+        metrics.errors.add()
+        logs.get().warn(f"{what} failed and will be retried", error=str(error))
+        return None
+
+
+class UserChanges:
+    """Saves changed users and roles in the log, without waiting for a snapshot's upload."""
+
+    def __init__(self, member: Member, metrics: Metrics) -> None:
+        self._member = member
+        self._metrics = metrics
+        self._job: Future[Users] | None = None
+        self._copied_at_s = self._copy_at_s = 0.0
+
+    def step(self, header: Header, batch: Batch, asked_s: float, state: str) -> Header:
+        """Add a finished copy to the batch, or start one if the polled `state` is not saved.
+
+        Returns the header of that batch.
+        """
+        if self._job and self._job.done():
+            users, self._job = _outcome(self._job, "saving the users", self._metrics), None
+            if users:
+                batch.add(USERS, users.index, users.encoded)
+                header = replace(header, auth_state=users.state, users_changed_ns=0)
+                self._copied_at_s = time.monotonic()
+        if asked_s <= self._copied_at_s or not state:
+            return header
+        if state == header.auth_state:
+            return replace(header, users_changed_ns=0)
+        if not self._job and time.monotonic() >= self._copy_at_s:
+            self._job = in_thread(lambda: self._copy(header))
+        return replace(header, users_changed_ns=header.users_changed_ns or time.time_ns())
+
+    def _copy(self, header: Header) -> Users:
+        began_s, rest_s = time.monotonic(), _USERS_REST_MAX_S
+        try:
+            with downloaded(self._member, header.revision) as copy:
+                self._member.position().check_continues(header)
+            rest_s = min(rest_s, _REST_FACTOR * (time.monotonic() - began_s))
+            return copy.users
+        finally:
+            self._copy_at_s = time.monotonic() + rest_s
 
 
 class Upkeep:
@@ -50,7 +103,7 @@ class Upkeep:
         self._job: Future[None] | None = None
         self._new: Snapshot | None = None
         self._oldest: Snapshot | None = None
-        self._lost: Snapshot | None = None
+        self._lacking: Snapshot | None = None
         self._snapshot_at_s = self._retention_at_s = 0.0
 
     def applied_to(self, header: Header) -> Header:
@@ -63,68 +116,61 @@ class Upkeep:
             header = replace(header, oldest=oldest.sequence)
         return header
 
-    def step(self, saved: Header, *, users_changed: bool) -> None:
+    def step(self, saved: Header) -> None:
         """Start the next job that is due."""
         if self._job and not self._job.done():
             return
-        self._collect()
+        if self._job:
+            _outcome(self._job, "a snapshot or retention", self._metrics)
+            self._job = None
         now_s, oldest = time.monotonic(), self._oldest
         if self._new and self._new.name == saved.snapshot.name:
             self._new = None
         # a saved header no longer refers to the files
         if oldest and oldest.sequence <= saved.oldest:
             self._oldest = None
-            self._job = in_thread(lambda: retention.delete_before(self._log, oldest))
-        elif (
-            not self._new
-            and now_s >= self._snapshot_at_s
-            and (users_changed or self._is_snapshot_due(saved))
-        ):
+            self._job = in_thread(lambda: retention.delete_before(self._log, oldest, saved.kept))
+        elif not self._new and now_s >= self._snapshot_at_s and self._is_snapshot_due(saved):
             self._job = in_thread(lambda: self._save_snapshot(saved))
         elif now_s >= self._retention_at_s:
-            self._retention_at_s = now_s + min(
-                self._settings.inspection_s, self._settings.retention_s
-            )
+            pause_s = min(self._settings.inspection_s, saved.retention_ns / NS_PER_S)
+            self._retention_at_s = now_s + pause_s
             self._job = in_thread(lambda: self._inspect_store(saved))
-
-    def _collect(self) -> None:
-        job, self._job = self._job, None
-        try:
-            if job:
-                job.result()
-        except (BackupError, ClientError, OSError) as error:
-            self._metrics.errors.add()
-            logs.get().warn("a snapshot or retention failed and will be retried", error=str(error))
 
     def _is_snapshot_due(self, saved: Header) -> bool:
         snapshot, settings = saved.snapshot, self._settings
         age_s = (time.time_ns() - snapshot.time_ns) / NS_PER_S
         return (
-            snapshot == self._lost
+            snapshot == self._lacking
+            or (settings.skips_v2 and bool(snapshot.v2_error))
             or age_s >= settings.snapshot_interval_s
-            or age_s < 0  # the clock was set back, so changes of users could go unnoticed
+            or age_s < 0  # the clock was set back
             or saved.changes_bytes >= max(settings.changes_bytes, 4 * snapshot.size_bytes)
         )
 
     def _save_snapshot(self, saved: Header) -> None:
-        began_s = time.monotonic()
+        began_s, member = time.monotonic(), self._member
         try:
-            snapshot, _ = save_snapshot(self._log, self._member, saved.sequence + 1)
+            with downloaded(member, saved.revision) as copy:
+                # Check the history again: the copy used a different connection than the watch.
+                member.position().check_continues(saved)
+                self._new = save_snapshot(
+                    self._log, member, copy, saved.sequence + 1, skips_v2=self._settings.skips_v2
+                )
         finally:
             self._snapshot_at_s = began_s + _REST_FACTOR * (time.monotonic() - began_s)
-        # Check the history again: the snapshot used a different connection than the watch.
-        self._member.position().check_continues(saved)
-        if snapshot.revision < saved.revision:
-            raise MemberFailed("the snapshot came from a member that lags behind")
-        self._new = snapshot
 
     def _inspect_store(self, saved: Header) -> None:
         if name := self._lost_file(saved):
-            self._lost = saved.snapshot
+            self._lacking = saved.snapshot
             self._metrics.errors.add()
             logs.get().warn("a file has disappeared from the store; taking a snapshot", file=name)
-        cutoff_ns = time.time_ns() - int(self._settings.retention_s * NS_PER_S)
-        self._oldest = retention.oldest_needed(self._log, saved, cutoff_ns)
+        self._oldest = retention.oldest_needed(self._log, saved)
+        if not saved.snapshot.v2_name and not self._settings.skips_v2:
+            with TemporaryFile() as file:
+                has_keys, error = read_v2_keys(self._member, file)
+            if has_keys or (saved.snapshot.v2_error and not error):
+                self._lacking = saved.snapshot
 
     def _lost_file(self, saved: Header) -> str:
         """Return the name of a missing file that a restore of the newest point needs, or ""."""

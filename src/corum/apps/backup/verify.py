@@ -26,15 +26,16 @@ def missing_files(log: Log, spans: list[Span]) -> Iterator[Damaged]:
             read()
         except Damaged as error:
             yield error
-    expected = _first_needed(spans)
-    for sequence in chain(takewhile(end.__ge__, log.sequences(expected)), [end + 1]):
-        if sequence > expected:
-            expected = max(expected, retention.first_kept(log))
-        if sequence == expected + 1:
-            yield Damaged(log_name(expected))
-        elif sequence > expected:
-            yield Damaged(log_name(expected), f"to {log_name(sequence - 1)} are missing")
-        expected = sequence + 1
+    for first, last in _needed(spans, end):
+        expected = first
+        for sequence in chain(takewhile(last.__ge__, log.sequences(expected)), [last + 1]):
+            if sequence > expected and retention.has_expired(log, log_name(expected)):
+                expected = retention.first_retained(log)
+            if sequence == expected + 1:
+                yield Damaged(log_name(expected))
+            elif sequence > expected:
+                yield Damaged(log_name(expected), f"to {log_name(sequence - 1)} are missing")
+            expected = sequence + 1
     for name in _snapshot_files(log, spans):
         if not log.store.exists(name) and not retention.has_expired(log, name):
             yield Damaged(name)
@@ -52,15 +53,20 @@ def verify(log: Log, spans: list[Span], progress: Progress = no_progress) -> Ite
 
 
 def _unreadable(log: Log, spans: list[Span], progress: Progress) -> Iterator[Damaged]:
-    first, end = _first_needed(spans), log.end()
-    log_files = map(log_name, takewhile(end.__ge__, log.sequences(first)))
+    needed = _needed(spans, log.end())
+    log_files = (
+        log_name(sequence)
+        for first, last in needed
+        for sequence in takewhile(last.__ge__, log.sequences(first))
+    )
     snapshots = list(_snapshot_files(log, spans))
+    total = sum(last - first + 1 for first, last in needed) + len(snapshots)
     for done, check in enumerate(read_ahead(log.check, chain(log_files, snapshots)), 1):
         try:
             check.result()
         except Damaged as error:
             yield error
-        progress("Checking files", done, end - first + 1 + len(snapshots))
+        progress("Checking files", done, total)
 
 
 def _unrestorable(log: Log, spans: list[Span], progress: Progress) -> Iterator[Damaged]:
@@ -75,8 +81,12 @@ def _unrestorable(log: Log, spans: list[Span], progress: Progress) -> Iterator[D
                 yield error
 
 
-def _first_needed(spans: list[Span]) -> int:
-    return min(spans[0].first.snapshot.replay_from, spans[-1].last.oldest)
+def _needed(spans: list[Span], end: int) -> list[tuple[int, int]]:
+    """Return the first and last number of each run of log files that must exist."""
+    newest = spans[-1].last
+    retained = next(span for span in spans if span.last.sequence >= newest.oldest)
+    ends = [(kept.first, kept.last) for kept in newest.kept if kept.last < newest.oldest]
+    return [*ends, (min(retained.first.snapshot.replay_from, newest.oldest), end)]
 
 
 def _snapshot_files(log: Log, spans: list[Span]) -> Iterator[str]:

@@ -1,5 +1,6 @@
 """`corum doctor`: finds what is wrong with a cluster, or soon will be.
 
 `facts` queries the members, using `pages`, `samples`, `certificates` and `live_data`. `rules` turns
-the facts into `findings`, using `member_rules`, `space_rules` and `machine_rules`.
+the facts into `findings`, using `member_rules`, `space_rules`, `machine_rules` and
+`data_rules`.
 """

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 import ssl
 import time
 from collections.abc import Sequence
@@ -14,8 +13,8 @@ from typing import Any, Final, Literal
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
-from corum.apps.credentials import ssl_context
-from corum.client.options import DIAL_TIMEOUT_S, Tls
+from corum.client.options import Tls
+from corum.client.sockets import handshake
 from corum.common.addresses import parse
 from corum.common.values import value
 
@@ -48,15 +47,11 @@ def presented(url: str, tls: Tls | None) -> list[x509.Certificate]:
     With TLS 1.3 this works even if the port then refuses this client, as peer ports do.
     """
     with suppress(OSError, ValueError):
-        scheme, host, port = parse(url)
-        if scheme != "https":
+        if parse(url).scheme not in ("https", "unixs"):
             return []
         own = tls or Tls()
-        context = ssl_context(Tls(cert_file=own.cert_file, key_file=own.key_file, skip_verify=True))
-        with (
-            socket.create_connection((host, port), DIAL_TIMEOUT_S) as plain,
-            context.wrap_socket(plain, server_hostname=host) as secure,
-        ):
+        trusting = Tls(cert_file=own.cert_file, key_file=own.key_file, skip_verify=True)
+        with handshake(url, trusting) as secure:
             return [x509.load_der_x509_certificate(der) for der in _chain(secure)]
     return []
 

@@ -10,19 +10,20 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from corum import Client
-from corum.apps.credentials import with_token
+from corum.apps.backup import log
 from corum.apps.doctor import certificates, live_data
 from corum.apps.doctor.certificates import Expiry, Use
-from corum.apps.doctor.pages import Page, connect_error, read_page
+from corum.apps.doctor.pages import Page, read_page
 from corum.apps.doctor.samples import Samples
-from corum.client import methods, results
+from corum.client import methods, results, with_token
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
-from corum.client.options import Tls, target
+from corum.client.options import Options, Tls, target
 from corum.client.results import Header, Member, Status
-from corum.common.addresses import parse, split
+from corum.client.sockets import connect_error
+from corum.common.addresses import parse
 from corum.common.plain_text import printable
 from corum.common.values import value
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER
@@ -70,6 +71,15 @@ class Answer:
 
 
 @value
+class Backup:
+    """The newest header of a backup store, or the reason why it cannot be read."""
+
+    store: str
+    newest: log.Header | None
+    error: str = ""
+
+
+@value
 class Cluster:
     """The facts about a cluster. `members` is empty if no endpoint returned the member list."""
 
@@ -79,6 +89,7 @@ class Cluster:
     live: live_data.LiveData | None = None
     """Like `largest_prefix`, this is measured only if space is short."""
     largest_prefix: str = ""
+    backup: Backup | None = None
 
     @property
     def statuses(self) -> list[tuple[Answer, Status]]:
@@ -112,18 +123,16 @@ class Cluster:
 
 
 def look(
-    arguments: dict[str, Any], metrics_port: int | None = None, peer_ca_file: str | None = None
+    options: Options, metrics_port: int | None = None, peer_ca_file: str | None = None
 ) -> Cluster:
-    """Ask the endpoints in `arguments` (of `corum.Client`), then all other members.
+    """Ask the endpoints in `options`, then all other members.
 
     `metrics_port` is the plain HTTP port of the members' metrics, if the client URLs do not serve
     them.
     """
-    given = split(arguments["endpoints"])
-    if not given:
-        raise ValueError("no endpoints: give HOST:PORT of at least one member")
+    given = options.endpoints
     asked = {parse(endpoint)[1:] for endpoint in given}
-    ask = partial(_ask, arguments, metrics_port)
+    ask = partial(_ask, options, metrics_port)
     with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
         answers = list(pool.map(ask, given))
         for _ in range(2):  # the first member list may be outdated
@@ -139,9 +148,9 @@ def look(
             answers += pool.map(ask, further)
     known = _reached(answers)
     answers = [one for one in answers if not (one.is_balancer and one.member_id in known)]
-    cluster = Cluster(_best_list(answers), _ask_learners(answers, arguments, metrics_port))
-    expiries = _expiries(cluster, arguments["tls"], peer_ca_file)
-    return _with_sizes(replace(cluster, expiries=expiries), arguments)
+    cluster = Cluster(_best_list(answers), _ask_learners(answers, options, metrics_port))
+    expiries = _expiries(cluster, options.tls, peer_ca_file)
+    return _with_sizes(replace(cluster, expiries=expiries), options)
 
 
 def _reached(answers: Sequence[Answer]) -> set[int]:
@@ -153,8 +162,8 @@ def _best_list(answers: Sequence[Answer]) -> tuple[Member, ...]:
     return max(answers, key=lambda answer: (answer.has_quorum, bool(answer.members))).members
 
 
-def _ask(arguments: dict[str, Any], metrics_port: int | None, endpoint: str) -> Answer:
-    answer = _ask_endpoint(arguments, metrics_port, endpoint)
+def _ask(options: Options, metrics_port: int | None, endpoint: str) -> Answer:
+    answer = _ask_endpoint(options, metrics_port, endpoint)
     if answer.status and _metrics_id(answer.metrics) not in (0, answer.member_id):
         return replace(answer, page=Page(), is_balancer=True)
     return answer
@@ -164,15 +173,15 @@ def _metrics_id(metrics: Samples) -> int:
     return max(metrics.ids("etcd_server_id", "server_id"), default=0)
 
 
-def _ask_endpoint(arguments: dict[str, Any], metrics_port: int | None, endpoint: str) -> Answer:
+def _ask_endpoint(options: Options, metrics_port: int | None, endpoint: str) -> Answer:
     if reason := connect_error(endpoint):
         return Answer(endpoint, None, (), Page(), reason)
-    page = read_page(endpoint, arguments["tls"], metrics_port)
-    arguments = {**arguments, "endpoints": endpoint}
+    page = read_page(endpoint, options.tls, metrics_port)
+    options = options.replace(endpoints=endpoint)
     if page.has_no_leader:
-        arguments |= {"user": None, "password": None}
+        options = options.anonymous()
     try:
-        with Client(**arguments) as client:
+        with Client.from_options(options) as client:
             status = client.status()
             if status.is_learner:
                 return Answer(endpoint, status, (), page)
@@ -208,7 +217,7 @@ def _derived_status(page: Page, is_learner: bool) -> Status:
 
 
 def _ask_learners(
-    answers: Sequence[Answer], arguments: dict[str, Any], metrics_port: int | None
+    answers: Sequence[Answer], options: Options, metrics_port: int | None
 ) -> tuple[Answer, ...]:
     """Retry the learners that refused the login, with a token issued by a voting member."""
     voter = next((answer for answer in answers if answer.has_quorum), None)
@@ -216,7 +225,7 @@ def _ask_learners(
     def again(answer: Answer) -> Answer:
         if voter and answer.error and answer.status and answer.status.is_learner:
             with suppress(ClientError):
-                login = with_token({**arguments, "endpoints": voter.endpoint})
+                login = with_token(options.replace(endpoints=voter.endpoint))
                 second = _ask(login, metrics_port, answer.endpoint)
                 return answer if second.error else second
         return answer
@@ -244,13 +253,13 @@ def _expiries(cluster: Cluster, tls: Tls | None, peer_ca_file: str | None) -> tu
     return tuple({(expiry.use, expiry.owner): expiry for expiry in found}.values())
 
 
-def _with_sizes(cluster: Cluster, arguments: dict[str, Any]) -> Cluster:
+def _with_sizes(cluster: Cluster, options: Options) -> Cluster:
     if not cluster.is_short_of_space or not cluster.serving:
         return cluster
     follower = cluster.serving[-1]
     assert follower.status is not None
-    arguments = {**arguments, "endpoints": follower.endpoint}
-    with Client(**arguments) as client:
+    options = options.replace(endpoints=follower.endpoint)
+    with Client.from_options(options) as client:
         live = live_data.measure(client, follower.status, int(follower.metrics.total(COMPACTED)))
-    prefix = live_data.largest_prefix(arguments, follower.endpoint, follower.status)
+    prefix = live_data.largest_prefix(options, follower.endpoint, follower.status)
     return replace(cluster, live=live, largest_prefix=prefix)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Any, Final
+from typing import Final
 
 from corum import Client
 from corum.apps.progress import no_progress
@@ -70,15 +70,15 @@ def _size_at(client: Client, revision: int) -> int:
     return size
 
 
-def largest_prefix(arguments: dict[str, Any], endpoint: str, status: Status) -> str:
+def largest_prefix(options: Options, endpoint: str, status: Status) -> str:
     """Return a sentence about the prefix that fills the database, or "" if it is unknown."""
     try:
         try:
-            report = Members(Options(**arguments)).fetch(endpoint, "/corum/usage", USAGE_TIMEOUT_S)
+            report = Members(options).fetch(endpoint, "/corum/usage", USAGE_TIMEOUT_S)
         except ReportError:
             if status.db_size > SNAPSHOT_BYTES_MAX:
                 return ""
-            with Client(**arguments) as client:
+            with Client.from_options(options) as client:
                 report = usage.of_snapshot(client, Query(), no_progress)
     except (ReportError, ClientError):
         return ""

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import Final
 
+from corum.apps.doctor.data_rules import compared_with_backup
 from corum.apps.doctor.facts import STARTED, Answer, Cluster
 from corum.apps.doctor.findings import Finding, Shell
 
@@ -79,7 +80,8 @@ def lost_quorum(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         return  # a member that refused this user must have a quorum
     count = sum(not status.is_learner for _, status in survivors)
     voters = [member for member in cluster.members if not member.is_learner]
-    newest = max(survivors, key=lambda pair: (pair[1].raft_index, not pair[1].is_learner))[0]
+    newest, _ = max(survivors, key=lambda pair: (pair[1].raft_index, not pair[1].is_learner))
+    revision = max(status.header.revision for _, status in survivors)
     steps = [CHECK_PEERS]
     if voters:
         needed = len(voters) // 2 + 1
@@ -95,9 +97,10 @@ def lost_quorum(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
         steps += (
             "# Start the members that are down: that restores the quorum and loses nothing.",
             f"# Only if they are lost for good, go on with {name}. It has the newest data of "
-            "those that answer; a backup is older.",
-            f"# Then stop all members, copy the data directory of {name}, and start it once with "
-            "--force-new-cluster.",
+            "those that answer.",
+            *compared_with_backup(cluster, revision),
+            f"# To keep the survivor's data, stop all members, copy the data directory of {name}, "
+            "and start it once with --force-new-cluster.",
             f"# For each other member, {REJOIN}",
         )
     meaning = "These members accept no writes and no linearizable reads."

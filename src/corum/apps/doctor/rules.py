@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
+from corum.apps.doctor import data_rules as data
 from corum.apps.doctor import machine_rules as machines
 from corum.apps.doctor import member_rules as members
 from corum.apps.doctor import space_rules as space
 from corum.apps.doctor.facts import Cluster
 from corum.apps.doctor.findings import Finding, Shell
 
-ALWAYS: Final = (members.unreachable, machines.certificates, machines.disks)
+ALWAYS: Final = (
+    *(members.unreachable, data.all_down, machines.certificates, machines.disks),
+    *(data.backup, data.scrubs, data.repairs),
+)
 FOR_ONE_CLUSTER: Final = (
     *(members.lost_quorum, members.cut_off, members.reserve, members.corruption, space.quota),
     *(members.not_started, members.lagging, machines.leader_changes, machines.network),

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from corum import Client
 from corum.apps.edits.plans import CHANGED, LEASE_ENDED, TXN_KEYS_MAX, Edit
 from corum.client import requests
-from corum.client._sync.client import Client
 from corum.client.errors import ResourceExhausted
 from corum.common.values import MIB
 from corum.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE, TOO_MANY_OPS

@@ -1,27 +1,43 @@
-"""The files of `corum export` and `corum import`: one JSON object for each key."""
+"""The files of `corum export` and `corum import`: one JSON object for each key.
+
+An export of several keys marks its first and its last line, so that a file that was cut off at the
+end of a line is recognised.
+"""
 
 from __future__ import annotations
 
 import json
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import chain, pairwise
 from typing import Final, cast
 
 from corum.client.results import KeyValue
 from corum.common import textfiles
 from corum.common.values import JsonObject
 
-_FIELDS: Final = ("key", "key_base64", "value", "value_base64", "lease")
+_FIELDS: Final = ("key", "key_base64", "value", "value_base64", "lease", "export")
+_PARTIAL: Final = "To import the keys that are there, add --partial"
 _BETWEEN: Final = re.compile(rf"(?:[\s,{textfiles.ODD_BLANKS}]|(?:#|//|```).*|\x1a)*+")
 _BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1f\x7f]")
 
 
-def format_line(pair: KeyValue) -> str:
+def format_lines(pairs: Iterable[KeyValue]) -> Iterator[bytes]:
+    for number, (pair, following) in enumerate(pairwise(chain(pairs, [None]))):
+        is_first, is_last = number == 0, following is None
+        mark = "" if is_first == is_last else "begin" if is_first else "end"
+        if pair:
+            yield f"{format_line(pair, mark)}\n".encode()
+
+
+def format_line(pair: KeyValue, mark: str = "") -> str:
     fields = _encoded("key", pair.key) | _encoded("value", pair.value)
     if pair.lease:
         fields["lease"] = f"{pair.lease:x}"
+    if mark:
+        fields["export"] = mark
     line = json.dumps(fields, ensure_ascii=False)
     if line.isprintable():
         return line
@@ -36,11 +52,16 @@ def _encoded(name: str, data: bytes) -> dict[str, str]:
     return {f"{name}_base64": b64encode(data).decode()}
 
 
-def parse(data: bytes) -> list[KeyValue]:
+def parse(data: bytes, *, may_be_partial: bool = False) -> list[KeyValue]:
     """Return all keys of a file. Raises ValueError, whose text names the line."""
     found: dict[bytes, tuple[int, KeyValue]] = {}
+    unfinished = 0  # exports whose end has not come yet
     for line, document in documents(data):
         try:
+            for fields in _objects(document):
+                unfinished += (fields.get("export") == "begin") - (fields.get("export") == "end")
+                if fields.get("more") and not may_be_partial:
+                    raise ValueError(f'"more": true says that --limit left out keys. {_PARTIAL}')
             for pair in _pairs(document):
                 if not pair.key:
                     raise ValueError("the key is empty")
@@ -50,6 +71,8 @@ def parse(data: bytes) -> list[KeyValue]:
                     raise ValueError(f"{key} has another value in line {first_line}: remove one")
         except ValueError as error:
             raise ValueError(f"line {line}: {error}") from None
+    if unfinished > 0 and not may_be_partial:
+        raise ValueError(f'the export is cut off: no line has "export": "end". {_PARTIAL}')
     return [pair for _, pair in found.values()]
 
 

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import groupby
 from typing import Final, cast
 
+from corum import Client
 from corum.apps.edits.history import History
 from corum.apps.progress import Progress, no_progress
 from corum.client import requests
-from corum.client._sync.client import Client
 from corum.client.results import KeyValue, RangeResult
 from corum.common.values import value
 from corum.errors import TOO_MANY_OPS
 
 CHANGED: Final = "changed since"
+REUSED: Final = f"{CHANGED}, and deleted again (undo a range that includes those revisions)"
 LEASE_ENDED: Final = "its lease has ended"
+HELD: Final = "a running client holds it with a lease (--include-leased overrides this)"
+RELEASED: Final = "it is a lock that its owner has given up (--include-leased overrides this)"
 EXISTS: Final = "exists"
 TXN_KEYS_MAX: Final = 100  # servers allow 128 operations by default
 
@@ -33,7 +36,8 @@ class Edit:
 class Plan:
     """The edits to make, and the keys that are left alone, each with the reason."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, *, includes_leased: bool) -> None:
+        self._includes_leased = includes_leased
         self.edits: list[Edit] = []
         self.skipped: list[tuple[bytes, str]] = []
         self._client = client
@@ -49,42 +53,76 @@ class Plan:
         lease = edit.wanted.lease if edit.wanted else 0
         if lease not in self._is_alive:
             self._is_alive[lease] = self._client.time_to_live(lease).left_s >= 0
-        if obstacle or not self._is_alive[lease]:
-            self.skipped.append((edit.key, obstacle or LEASE_ENDED))
+        if not obstacle and not self._is_alive[lease]:
+            obstacle = LEASE_ENDED
+        if not obstacle and not self._includes_leased:
+            obstacle = _lock_conflict(edit)
+        if obstacle:
+            self.skipped.append((edit.key, obstacle))
         else:
             self.edits.append(edit)
 
 
+def _lock_conflict(edit: Edit) -> str:
+    """Return why an edit could give a lock two holders, or a holder that never releases it."""
+    current, wanted = edit.current, edit.wanted
+    if current and current.lease and (wanted is None or wanted.lease not in (0, current.lease)):
+        return HELD
+    # Locks and elections name each key after its lease.
+    is_queued = wanted and wanted.lease and b"%x" % wanted.lease in edit.key.rpartition(b"/")[2]
+    return RELEASED if is_queued and current is None else ""
+
+
 def plan_undo(
-    client: Client, history: History, revision: int, progress: Progress = no_progress
+    client: Client,
+    history: History,
+    revisions: tuple[int, int],
+    progress: Progress = no_progress,
+    *,
+    includes_leased: bool = False,
 ) -> Plan:
-    """Revert the changes of one revision, except for keys that were changed since."""
-    plan, changes = Plan(client), history.changes_of(revision)
+    """Revert the changes from the first to the last revision, except for keys changed since.
+
+    Contents are compared, not revisions: after the undo of a later change, a key counts as
+    unchanged again.
+    """
+    plan = Plan(client, includes_leased=includes_leased)
+    changes = [c for c in history.changes_of(*revisions) if _content(c.before) != _content(c.after)]
     # A key that was created and deleted again looks untouched; only the history shows otherwise.
     deleted = {change.key for change in changes if change.after is None}
-    reused = deleted.intersection(history.keys_changed_after(revision) if deleted else ())
+    reused = deleted.intersection(history.keys_changed_after(revisions[1]) if deleted else ())
     now = _read(client, [change.key for change in changes], progress)
     for change, current in zip(changes, now, strict=True):
-        is_changed = current != change.after or change.key in reused
-        plan.add(Edit(change.key, current, change.before), CHANGED if is_changed else "")
+        obstacle = CHANGED if _content(current) != _content(change.after) else ""
+        if not obstacle and change.key in reused:
+            obstacle = REUSED
+        plan.add(Edit(change.key, current, change.before), obstacle)
     return plan
 
 
-def plan_rollback(client: Client, history: History, prefix: bytes, revision: int) -> Plan:
-    """Plan the edits that reset all keys below `prefix` to their state at `revision`."""
-    plan = Plan(client)
-    then = ((pair.key, "then", pair) for pair in history.keys_at(revision))
+def plan_rollback(
+    client: Client, pairs: Iterable[KeyValue], prefix: bytes, *, includes_leased: bool = False
+) -> Plan:
+    """Plan the edits that leave exactly `pairs`, which are sorted, below `prefix`."""
+    plan = Plan(client, includes_leased=includes_leased)
+    then = ((pair.key, "then", pair) for pair in pairs)
     now = ((pair.key, "now", pair) for pair in client.scan(prefix, prefix=True))
     for key, same in groupby(merge(then, now), lambda item: item[0]):
-        pairs = {when: pair for _, when, pair in same}
-        plan.add(Edit(key, pairs.get("now"), pairs.get("then")))
+        states = {when: pair for _, when, pair in same}
+        plan.add(Edit(key, states.get("now"), states.get("then")))
     return plan
 
 
 def plan_import(
-    client: Client, pairs: Sequence[KeyValue], progress: Progress, *, keep_existing: bool
+    client: Client,
+    pairs: Sequence[KeyValue],
+    progress: Progress,
+    *,
+    keep_existing: bool,
+    includes_leased: bool = False,
 ) -> Plan:
-    plan, now = Plan(client), _read(client, [pair.key for pair in pairs], progress)
+    plan = Plan(client, includes_leased=includes_leased)
+    now = _read(client, [pair.key for pair in pairs], progress)
     for pair, current in zip(pairs, now, strict=True):
         plan.add(Edit(pair.key, current, pair), EXISTS if current and keep_existing else "")
     return plan

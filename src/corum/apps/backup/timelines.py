@@ -1,0 +1,153 @@
+"""Begins timelines, and keeps other clusters out of a store.
+
+The cluster id does not identify a cluster: clusters that are set up alike share one, and a restore
+changes it. So a history that is not proven to continue the saved one is accepted only at the
+same endpoints, and never while another agent writes. --new-cluster lifts the first rule.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from dataclasses import replace
+from threading import Event
+from typing import Final
+
+from corum.apps.backup import points, retention
+from corum.apps.backup.errors import BackupError, Superseded
+from corum.apps.backup.log import Header, Log, Snapshot, Timeline
+from corum.apps.backup.member import Member
+from corum.apps.backup.settings import Settings
+from corum.apps.backup.snapshots import Copy, downloaded, save_snapshot
+from corum.common.addresses import parse
+
+_PAUSE_MAX_S: Final = 60.0
+
+
+class Timelines:
+    """Methods raise BackupError, ClientError and OSError."""
+
+    def __init__(
+        self, log: Log, endpoints: tuple[str, ...], settings: Settings, stopped: Event
+    ) -> None:
+        self._log = log
+        self._endpoints = tuple("{1}:{2}".format(*parse(endpoint)) for endpoint in endpoints)
+        self._settings = settings
+        self._stopped = stopped
+        self._agent = secrets.token_hex(8)
+        self._pause_s = 0.0
+        self._unnamed: Snapshot | None = None  # saved for a header whose write has failed
+
+    def as_own(self, header: Header) -> Header:
+        """Return the header with this agent's identity and settings."""
+        header = retention.with_policy(self._log, header, self._settings)
+        return replace(header, agent=self._agent, endpoints=self._endpoints)
+
+    def has_moved(self, last: Header) -> bool:
+        """Whether `last` was saved through other endpoints than this agent's."""
+        return bool(last.endpoints) and set(last.endpoints).isdisjoint(self._endpoints)
+
+    def begin(self, member: Member, last: Header | None, sequence: int, reason: str) -> Header:
+        """Save a snapshot, and write the log file `sequence` as the first of a timeline."""
+        self._stopped.wait(self._pause_s)
+        position = member.position()
+        reason = (last and position.break_from(last)) or reason
+        timeline = Timeline(
+            last.timeline.number + 1 if last else 1,
+            secrets.token_hex(8),
+            position.cluster_id,
+            sequence,
+            reason,
+        )
+        if last:
+            self._check_successor(last, timeline)
+        # Back off, so that a full store does not make the member send snapshots continuously.
+        self._pause_s = min(2 * self._pause_s or self._settings.retry_s, _PAUSE_MAX_S)
+        self._delete_unnamed(last)
+        with downloaded(member, position.revision) as copy:
+            is_loss = last is not None and self._is_loss(last, timeline, copy)
+            self._unnamed = snapshot = save_snapshot(
+                self._log, member, copy, sequence, skips_v2=self._settings.skips_v2
+            )
+        last = last and self.as_own(last)
+        header = Header(
+            sequence=sequence,
+            oldest=last.oldest if last else sequence,
+            timeline=timeline,
+            snapshot=snapshot,
+            revision=snapshot.revision,
+            time_ns=max(snapshot.time_ns, last.time_ns if last else 0),
+            changes_bytes=0,
+            fingerprint=copy.last_change,
+            term=position.term,
+            index_lead=position.index_lead_min,
+            complete_ns=position.asked_ns,
+            auth_state=snapshot.auth_state,
+            retention_ns=last.retention_ns if last else retention.DEFAULT_NS,
+            kept=(*last.kept, *[retention.end_of(last)] * is_loss) if last else (),
+        )
+        self._append(header := self.as_own(header))
+        return header
+
+    def _append(self, header: Header) -> None:
+        try:
+            self._log.append(header)
+        except Superseded:
+            self._delete_unnamed(None)
+            raise
+        self._unnamed, self._pause_s = None, 0.0
+
+    def _delete_unnamed(self, last: Header | None) -> None:
+        """Delete the snapshot of the previous attempt, unless its header was written after all."""
+        if (unnamed := self._unnamed) and not (last and last.sequence >= unnamed.sequence):
+            self._log.store.delete([name for name in (unnamed.name, unnamed.v2_name) if name])
+        self._unnamed = None
+
+    def _check_successor(self, last: Header, timeline: Timeline) -> None:
+        has_moved = self.has_moved(last)
+        if has_moved and not self._settings.accepts_new_cluster:
+            raise _other_cluster(last, timeline)
+        if (has_moved or not timeline.follows_gap) and self.has_other_writer(last):
+            raise BackupError(
+                f"another agent is saving the cluster at {','.join(last.endpoints)} to this "
+                "store, and this cluster has another history. Use another store"
+            )
+
+    def has_other_writer(self, last: Header) -> bool:
+        """Wait to see whether another agent continues the timeline of `last`.
+
+        Raises Superseded if the log has changed in another way, or this agent is stopped.
+        """
+        if last.agent in ("", self._agent):
+            return False
+        end, end_s = self._log.end(), time.monotonic() + self._settings.silence_max_s
+        while time.monotonic() < end_s:
+            if self._stopped.wait(self._settings.retry_s):
+                raise Superseded
+            if (newest := self._log.newest()) and newest.sequence > end:
+                if newest.timeline != last.timeline or not newest.agent:
+                    raise Superseded
+                return True
+        return False
+
+    def _is_loss(self, last: Header, timeline: Timeline, copy: Copy) -> bool:
+        """Whether the cluster's data was replaced by anything but a restore from this store.
+
+        Raises BackupError if that is another cluster, and nobody has allowed it.
+        """
+        timelines = [span.last.timeline.id for span in points.spans(self._log)]
+        if timeline.follows_gap or copy.origin in timelines:
+            return self.has_moved(last)  # elsewhere, it may be a copy for tests
+        is_other = timeline.cluster_id != last.timeline.cluster_id
+        if is_other and not self._settings.accepts_new_cluster:
+            raise _other_cluster(last, timeline)
+        return True
+
+
+def _other_cluster(last: Header, timeline: Timeline) -> BackupError:
+    place = f" at {','.join(last.endpoints)}" if last.endpoints else ""
+    return BackupError(
+        f"the store holds backups of cluster {last.timeline.cluster_id}{place}, but the endpoint "
+        f"belongs to cluster {timeline.cluster_id} and does not continue them. "
+        "Use another store, or add --new-cluster if this cluster replaces the old one"
+    )

@@ -1,0 +1,40 @@
+"""Takes users and roles from a copy of the database: the API does not return password hashes."""
+
+from __future__ import annotations
+
+import json
+from typing import Final
+
+from corum.backend import schema
+from corum.backend.bbolt import Database
+from corum.common.values import value
+
+_BUCKETS: Final = (schema.AUTH, schema.AUTH_ROLES, schema.AUTH_USERS)
+
+
+@value
+class Users:
+    state: str  # as `Member.auth_state` reports it
+    index: bytes  # the copy's Raft index, big endian; it orders copies and snapshots
+    encoded: bytes
+
+
+def read_users(database: Database, index: bytes) -> Users:
+    buckets: dict[str, dict[bytes, bytes]] = {}
+    for name in _BUCKETS:
+        bucket = database.bucket(name.encode())
+        buckets[name] = dict(row for rows in (bucket.scan() if bucket else ()) for row in rows)
+    is_on = buckets[schema.AUTH].get(b"authEnabled") == b"\1"
+    revision = int.from_bytes(buckets[schema.AUTH].get(b"authRevision", b""))
+    in_hex = {
+        name: {key.hex(): row.hex() for key, row in rows.items()} for name, rows in buckets.items()
+    }
+    return Users(f"{'on' if is_on else 'off'}/{revision}", index, json.dumps(in_hex).encode())
+
+
+def decode_users(encoded: bytes) -> dict[bytes, dict[bytes, bytes]]:
+    """Return the rows of each bucket."""
+    return {
+        name.encode(): {bytes.fromhex(key): bytes.fromhex(row) for key, row in rows.items()}
+        for name, rows in json.loads(encoded).items()
+    }

@@ -1,0 +1,136 @@
+"""Rules about the safety of the data: scrubs, repairs and the backup."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from corum.apps.backup import completeness
+from corum.apps.doctor.facts import STARTED, Cluster
+from corum.apps.doctor.findings import Finding, Shell
+from corum.apps.doctor.samples import Samples
+from corum.common.gotext import format_duration
+from corum.common.values import NS_PER_S
+
+SCRUBBED: Final = "corum_scrub_last_success_timestamp_seconds"
+SCRUB_INTERVAL: Final = "corum_scrub_interval_seconds"
+REPAIRED: Final = "corum_last_repair_timestamp_seconds"
+SCRUB_GRACE_S: Final = 3_600
+RECENT_REPAIR_S: Final = 7 * 86_400
+REPAIRS: Final = {
+    "check": "checked its files after a crash",
+    "index": "rebuilt its index",
+    "rejoin": "fetched its data from the other members",
+    "restore": "was restored from a backup",
+}
+NAME_STORE: Final = "# To see how recent your backup is, run this command with --store STORE."
+
+
+def details(cluster: Cluster) -> Iterator[tuple[str, str]]:
+    """Yield a subject and a description for each member and the backup, problem or not."""
+    for answer, status in cluster.statuses:
+        metrics = answer.metrics
+        builds = [f"corum {build}" for build in metrics.by_label("corum_build_info", "version")]
+        parts = builds or [f"version {status.version or 'unknown'}"]
+        if SCRUB_INTERVAL in metrics:
+            parts.append(_last_scrub(metrics))
+        parts += [text for _, text in _repairs(metrics)]
+        yield cluster.name_of(answer), "; ".join(parts)
+    if (backup := cluster.backup) and backup.newest:
+        yield "backup", f"{backup.store} is {completeness.summary(backup.newest)}"
+
+
+def _ago(time_s: float) -> str:
+    return f"{format_duration(round(time.time() - time_s) * NS_PER_S)} ago"
+
+
+def _last_scrub(metrics: Samples) -> str:
+    if time_s := metrics.total(SCRUBBED):
+        return f"last scrub {_ago(time_s)}"
+    return "no scrub since its start" if metrics.total(SCRUB_INTERVAL) else "scrubs are off"
+
+
+def _repairs(metrics: Samples) -> Iterator[tuple[str, str]]:
+    for kind, time_s in metrics.by_label(REPAIRED, "kind").items():
+        if time_s:
+            yield kind, f"{REPAIRS.get(kind, kind)} {_ago(time_s)}"
+
+
+def scrubs(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Report members that have missed two scrubs."""
+    for answer in cluster.answers:
+        metrics = answer.metrics
+        interval_s = metrics.total(SCRUB_INTERVAL)
+        waited_s = time.time() - max(metrics.total(SCRUBBED), metrics.total(STARTED))
+        if interval_s and waited_s > 2 * interval_s + SCRUB_GRACE_S:
+            yield Finding(
+                "warning", "scrub", cluster.name_of(answer), f"is overdue: {_last_scrub(metrics)}",
+                "Damage to data that nobody reads goes unnoticed.",
+                ("# Read its log, and check whether its disk is overloaded.",),
+            )  # fmt: skip
+
+
+def repairs(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Report members that have had to repair their data recently."""
+    for answer in cluster.answers:
+        times_s = answer.metrics.by_label(REPAIRED, "kind")
+        for kind, text in _repairs(answer.metrics):
+            if kind != "restore" and time.time() - times_s[kind] < RECENT_REPAIR_S:
+                yield Finding(
+                    "note", "repair", cluster.name_of(answer), text,
+                    "It serves again, but a disk that has damaged data may do so again.",
+                    ("# Its log names the cause. On its machine: dmesg; smartctl -a DISK",),
+                )  # fmt: skip
+
+
+def backup(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Report a backup that cannot be read, is behind, or is of another cluster."""
+    if (saved := cluster.backup) is None:
+        return
+    steps = ("# Check --store and --key-file, and read the log of corum backup run.",)
+    meaning = "If all members are lost, so is everything that the backup lacks."
+    ids = {f"{status.header.cluster_id:x}" for _, status in cluster.statuses} - {"0"}
+    if (newest := saved.newest) is None:
+        fact = f"cannot be used: {saved.error}"
+    elif ids and newest.timeline.cluster_id not in ids:
+        fact = f"ends with another cluster, {newest.timeline.cluster_id}"
+    elif cluster.serving and completeness.is_behind(newest):
+        fact = f"is {'; '.join([completeness.summary(newest), *completeness.omissions(newest)])}"
+    else:
+        return
+    yield Finding("warning", "backup", "", f"{saved.store} {fact}", meaning, steps)
+
+
+def all_down(cluster: Cluster, _shell: Shell) -> Iterator[Finding]:
+    """Name the backup and its age if no member answers."""
+    if cluster.statuses or any(answer.is_refused for answer in cluster.answers):
+        return
+    fact, steps = "no member answers", [NAME_STORE, restore_step(cluster)]
+    if (saved := cluster.backup) and saved.newest:
+        fact += f"; the backup {saved.store} is {completeness.summary(saved.newest)}"
+        steps[:1] = [f"# Note that {text}." for text in completeness.omissions(saved.newest)]
+    yield Finding(
+        "critical", "recovery", "", fact,
+        "Members that still have their data only need to be started; that loses nothing.",
+        tuple(steps),
+    )  # fmt: skip
+
+
+def restore_step(cluster: Cluster) -> str:
+    store = shlex.quote(cluster.backup.store) if cluster.backup else "STORE"
+    return (
+        "# To restore the backup, stop all members and run on each machine: "
+        f"corum member run --restore-from {store} -- ITS-FLAGS"
+    )
+
+
+def compared_with_backup(cluster: Cluster, revision: int) -> list[str]:
+    """Return the advice on whether a survivor at `revision` or the backup has the newer data."""
+    if not (saved := cluster.backup) or not saved.newest:
+        return [f"# A continuous backup may have revisions after its {revision}.", NAME_STORE]
+    fact = f"# The backup {saved.store} is {completeness.summary(saved.newest)}"
+    if saved.newest.revision > revision:
+        return [f"{fact}, but the survivor only up to {revision}.", restore_step(cluster)]
+    return [f"{fact}; the survivor, at {revision}, has all of that."]

@@ -1,0 +1,152 @@
+"""A small S3 server on loopback that can be slow, fail, and count versions.
+
+It keeps the objects in a directory, so a test reads the store without passing through the faults.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import ssl
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from threading import Lock
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+from corum.apps.backup.stores import Directory
+from support.waiting import beside
+
+STORE = "s3://bucket"
+Fault = Callable[[str, str], int]
+"""Gets the verb and the object's name. It may sleep, and returns an error status or 0."""
+
+
+class Bucket(ThreadingHTTPServer):
+    def __init__(self, folder: Path, tls: ssl.SSLContext | None) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+        folder.mkdir(parents=True, exist_ok=True)
+        self.folder, self.files, self.lock = folder, Directory(folder), Lock()
+        self.before: Fault = lambda *_: 0
+        self.after: Fault = lambda *_: 0
+        """Runs when a write has taken effect; an error stands for a lost response."""
+        self.has_conditions = True
+        self.versions: Counter[str] = Counter()
+        self.written_ns: dict[str, int] = {}
+        self.parts: dict[str, dict[int, bytes]] = {}
+        # With an endpoint and credentials, the library looks for neither anywhere else.
+        self.environment = {
+            "AWS_ENDPOINT_URL": f"http{'s' if tls else ''}://127.0.0.1:{self.server_port}",
+            "AWS_REGION": "us-east-1",
+            "AWS_ACCESS_KEY_ID": "tester",
+            "AWS_SECRET_ACCESS_KEY": "test-secret",
+        }
+
+    def handle_error(self, *_: object) -> None:
+        """Clients that are killed or refuse the certificate are expected."""
+
+
+def is_s3_setting(name: str) -> bool:
+    """Whether this environment variable could send S3 requests elsewhere."""
+    return name.startswith("AWS_") or name.lower().endswith("_proxy")
+
+
+@contextmanager
+def serving(folder: Path, tls: ssl.SSLContext | None = None) -> Iterator[Bucket]:
+    with Bucket(folder, tls) as bucket:
+        beside(lambda: bucket.serve_forever(0.02))
+        try:
+            yield bucket
+        finally:
+            bucket.shutdown()
+
+
+class _Handler(BaseHTTPRequestHandler):
+    protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+    server: Bucket
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+    def _serve(self) -> None:
+        url, size = urlsplit(self.path), int(self.headers.get("Content-Length", 0))
+        name = unquote(url.path).removeprefix("/bucket").lstrip("/")
+        query, body = dict(parse_qsl(url.query, keep_blank_values=True)), self.rfile.read(size)
+        if len(body) < size:
+            raise ConnectionError
+        if status := self.server.before(self.command, name):
+            self._fail(status)
+        elif "list-type" in query:
+            self._list(query["prefix"], query.get("start-after", ""))
+        elif "delete" in query or self.command == "DELETE":
+            self._delete(name, query, body)
+        elif self.command in ("PUT", "POST"):
+            self._write(name, query, body)
+        else:
+            self._read(name)
+
+    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _serve
+
+    def _list(self, prefix: str, after: str) -> None:
+        rest = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>"
+        names = self.server.files.names(prefix.rstrip("/"), after)
+        rows = "".join(f"<Contents><Key>{name}</Key>{rest}</Contents>" for name in names)
+        self._answer(200, f"<ListBucketResult>{rows}</ListBucketResult>".encode())
+
+    def _delete(self, name: str, query: dict[str, str], body: bytes) -> None:
+        names = re.findall("<Key>(.*?)</Key>", body.decode()) if "delete" in query else [name]
+        with self.server.lock:
+            self.server.files.delete(names)
+        rows = "".join(f"<Deleted><Key>{one}</Key></Deleted>" for one in names)
+        self._answer(200, f"<DeleteResult>{rows}</DeleteResult>".encode())
+
+    def _write(self, name: str, query: dict[str, str], body: bytes) -> None:
+        bucket, path, result = self.server, self.server.folder / name, "<R><ETag>1</ETag></R>"
+        if "uploads" in query:
+            return self._answer(200, b"<R><UploadId>1</UploadId></R>")
+        if "partNumber" in query:
+            bucket.parts.setdefault(name, {})[int(query["partNumber"])] = body
+            return self._answer(200)
+        if "uploadId" in query:
+            body = b"".join(part for _, part in sorted(bucket.parts[name].items()))
+        with bucket.lock:
+            if bucket.has_conditions and "If-None-Match" in self.headers and path.exists():
+                return self._fail(412)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            (bucket.folder / "upload").write_bytes(body)
+            os.rename(bucket.folder / "upload", path)
+            bucket.versions[name] += 1
+            bucket.written_ns[name] = time.time_ns()
+        status = bucket.after(self.command, name)
+        return self._fail(status) if status else self._answer(200, result.encode())
+
+    def _read(self, name: str) -> None:
+        try:
+            data = (self.server.folder / name).read_bytes()
+        except FileNotFoundError:
+            return self._fail(404)
+        if "Range" not in self.headers:
+            return self._answer(200, data)
+        first, last = map(int, re.findall(r"\d+", self.headers["Range"]))
+        part = data[first : last + 1]
+        return self._answer(206, part, f"bytes {first}-{first + len(part) - 1}/{len(data)}")
+
+    def _fail(self, status: int) -> None:
+        code = self.responses[status][0].replace(" ", "")
+        self._answer(status, f"<Error><Code>{code}</Code></Error>".encode())
+
+    def _answer(self, status: int, body: bytes = b"", span: str = "") -> None:
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.send_header("ETag", '"1"')
+        self.send_header("Last-Modified", self.date_time_string())
+        if span:
+            self.send_header("Content-Range", span)
+        self.end_headers()
+        if self.command != "HEAD":
+            self.wfile.write(body)
