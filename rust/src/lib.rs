@@ -6,6 +6,7 @@
 //! | part | contents |
 //! |---|---|
 //! | `log` | writes, syncs and checksums of the write-ahead log |
+//! | `pages` | checked reads of the database file |
 //! | `transport` | the object that Python holds |
 //! | `client`, `server` | outgoing and incoming calls |
 //! | `tls` | TLS settings and certificate files |
@@ -16,6 +17,7 @@
 
 mod client;
 mod log;
+mod pages;
 mod python;
 mod runtime;
 mod server;
@@ -67,6 +69,9 @@ fn _transport(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<transport::Transport>()?;
     module.add_class::<log::writer::LogWriter>()?;
     module.add_class::<python::records::Records>()?;
+    module.add("PageDamage", module.py().get_type::<pages::python::PageDamage>())?;
+    module.add_class::<pages::python::Pages>()?;
+    module.add_class::<pages::python::Table>()?;
     module.add_function(wrap_pyfunction!(log::crc::crc32c, module)?)?;
     module.add_function(wrap_pyfunction!(log::crc::crc32c_chain, module)?)?;
     module.add_function(wrap_pyfunction!(log::crc::log_records, module)?)?;

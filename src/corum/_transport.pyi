@@ -58,8 +58,9 @@ Units are in the names: `_ms` milliseconds, `_ns` nanoseconds, `_bytes` bytes. 0
 "unlimited" where a docstring says so, nowhere else. A default `...` is empty.
 """
 
-from collections.abc import Sequence
-from typing import Any, Final, Literal, final
+import os
+from collections.abc import Callable, Sequence
+from typing import Any, ClassVar, Final, Literal, final
 
 __all__ = [
     "CANCELLED",
@@ -640,6 +641,82 @@ class Records:
         Each record is a tuple in the order of `fields`, with b"" or 0 for absent ones. Raises
         ValueError for a malformed message.
         """
+
+class PageDamage(Exception):
+    """A page of a database file is damaged."""
+
+@final
+class Pages:
+    """An LMDB file and the checksums of its pages. Methods raise PageDamage and OSError.
+
+    A *tree* is LMDB's record of one, or b"" for none. A *fingerprint* stands for a set of pages;
+    fingerprints add up modulo 2**64. A *digest* is a checksum of a tree's keys and values.
+    """
+
+    GROUP_PAGES: ClassVar[int]
+    """The number of consecutive pages whose checksums are stored together."""
+
+    def __new__(cls, path: os.PathLike[str], direct_flag: int) -> Pages: ...
+    @property
+    def page_bytes(self) -> int: ...
+    def meta(self, number: int, from_disk: bool = False) -> bytes:
+        """Return the used part of meta page 0 or 1. `from_disk` bypasses the kernel's cache."""
+
+    def table(self, tree: bytes, damaged: Callable[[str], Exception]) -> Table:
+        """Return a reader of the tree. For a damaged page it raises `damaged(text)`."""
+
+    def adopt(self, tree: bytes, is_free_list: bool) -> tuple[int, int]:
+        """Check a tree's structure and compute its checksums. Returns fingerprint and digest.
+
+        The fingerprint of the free list includes the pages that it lists.
+        """
+
+    def follow(self, old: bytes, new: bytes) -> int:
+        """Check the pages only in `old`, then compute the checksums of those only in `new`.
+
+        Returns the change of the fingerprint.
+        """
+
+    def check(
+        self, tree: bytes, start: bytes, bytes_max: int, from_disk: bool
+    ) -> tuple[bytes | None, int, int]:
+        """Check about `bytes_max` bytes of pages from the key `start` on.
+
+        Returns the key to continue at (None at the end), the bytes read, and the digest.
+        """
+
+    def load_group(self, group: int, stored: bytes) -> None:
+        """Take stored checksums for those pages of the group that have none yet."""
+
+    def take_groups(self) -> list[tuple[int, bytes]]:
+        """Return the groups of checksums that have changed since the last call."""
+
+    def close(self) -> None:
+        """Close the file as soon as its tables are closed."""
+
+    @staticmethod
+    def fingerprint(first: int, pages: int) -> int: ...
+
+@final
+class Table:
+    """The rows of one version of a tree, as a `backend.layers.Base` that any thread may read.
+
+    A read releases the GIL unless its pages are cached.
+    """
+
+    def get(self, key: bytes, /) -> bytes | None: ...
+    def get_many(self, keys: Sequence[bytes], /) -> list[bytes | None]: ...
+    def range(
+        self, start: bytes, end: bytes | None, limit: int, /
+    ) -> list[tuple[bytes, bytes]]: ...
+    def keys(self, start: bytes, end: bytes | None, limit: int, /) -> list[bytes]: ...
+    def values(
+        self, start: bytes, end: bytes | None, limit: int, /
+    ) -> tuple[list[bytes], bytes | None]: ...
+    def last(self) -> tuple[bytes, bytes] | None: ...
+    def entries(self) -> int: ...
+    def pages(self) -> int: ...
+    def close(self) -> None: ...
 
 def check_key_pair(cert_file: str, key_file: str) -> None:
     """Raise ValueError, with the file and the cause, unless the pair can be used."""

@@ -132,9 +132,11 @@ def test_a_view_is_isolated_from_later_writes(backend: Backend) -> None:
 
 
 def test_the_reported_size_grows_with_the_data(backend: Backend) -> None:
-    """A fresh store is some 10 to 30 kB, and grows with what is in it."""
+    """A fresh store uses 10 to 30 kB, besides the free pages of its first commits, and it
+    grows with what is in it."""
     commit(backend, 1)
-    assert 8_000 < backend.size_in_use <= backend.size < 32_000
+    assert 8_000 < backend.size_in_use < 32_000
+    assert backend.size_in_use <= backend.size < 64_000
     for number in range(100):
         backend.put(schema.AUTH, b"%d" % number, bytes(4_000))
     commit(backend, 2)

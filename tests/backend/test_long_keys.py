@@ -59,7 +59,6 @@ def test_long_names_survive_a_bbolt_file_and_are_read_offline(tmp_path):
         for key in KEYS:
             backend.put(ROLES, key, key)
         view = backend.view()
-        assert view.open_file() is None, "an earlier release would lose them in a copy"
         (tmp_path / "bbolt").write_bytes(b"".join(image_of(view).chunks()))
     with open_saved(tmp_path / "bbolt") as saved, closing(LmdbBackend(tmp_path / "two")) as backend:
         load(saved, backend, consistent_index=1, term=1)
@@ -74,7 +73,7 @@ def test_long_index_keys_keep_data_format_1(tmp_path):
         write.put(key, b"v")
         write.end()
         expected = {birth: backend.get(schema.CURRENT, key) + key}
-        assert dict(backend.view().above())["_long"] == expected
+        assert dict(backend.view()._above())["_long"] == expected
         commit(backend, 1, 1)
         with backend.env.begin() as txn:
             assert dict(txn.cursor(backend.databases["_long"])) == expected

@@ -9,8 +9,7 @@ import pytest
 from corum.backend import schema
 from corum.backend.backend import BadCopy
 from corum.backend.bbolt import BboltError, commit, image_of
-from corum.backend.copying import copy_of
-from corum.backend.lmdb_backend import LmdbBackend, LmdbView
+from corum.backend.lmdb_backend import LmdbBackend
 from corum.common.values import ClusterId, LeaseId, MemberId
 from corum.daemon.boot import join, restart
 from corum.daemon.received_databases import Received, consistent_index, take_over, whole_of
@@ -110,10 +109,9 @@ def test_a_copy_includes_uncommitted_layers(tmp_path: Path) -> None:
     change(b"pending 6")
     expected = content(backend)
     view = backend.view()
-    assert isinstance(view, LmdbView)
-    file = view.open_file()
+    file = view.open_copy()
     assert file is not None
-    copy = copy_of(view, file, {schema.CONF_STATE: b"{}"})
+    copy = file.chunks({schema.CONF_STATE: b"{}"})
     begun = next(copy)
     assert batch.write() is None
     backend.committed(batch)
@@ -138,13 +136,12 @@ def test_no_raw_copy_is_made_without_free_descriptors(
     """The loop gets a result instead of an exception, and a bbolt file is sent."""
     backend = filled(tmp_path / "source")
     view = backend.view()
-    assert isinstance(view, LmdbView)
 
     def none_left(*about: object) -> int:
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
     patch_io.setattr(os, "open", none_left)
-    assert view.open_file() is None
+    assert view.open_copy() is None
     patch_io.undo()
     view.close()
     backend.close()
@@ -154,10 +151,9 @@ def test_a_damaged_copy_is_refused(tmp_path: Path) -> None:
     """LMDB would not detect the damage. No file is left."""
     backend = filled(tmp_path / "source")
     view = backend.view()
-    assert isinstance(view, LmdbView)
-    whole = view.open_file()
+    whole = view.open_copy()
     assert whole is not None
-    image = b"".join(copy_of(view, whole, {}))
+    image = b"".join(whole.chunks({}))
     whole.close()
     view.close()
     backend.close()
@@ -278,7 +274,7 @@ def test_a_swap_interrupted_by_a_crash_is_finished_at_startup(tmp_path: Path, im
         keeper.prepare(file, index, TERM)
     again = Received(data)  # the process died, and another one starts
     backend = LmdbBackend(data.backend)
-    missing = tmp_path / "missing"
+    missing = data.snap / "missing"
     take_over(missing, backend, Snapshot(INDEX, TERM, ConfState((1,)), b""))
     again.forget()
     source = LmdbBackend(tmp_path / "source")

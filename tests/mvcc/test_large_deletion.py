@@ -9,8 +9,8 @@ from random import Random
 import pytest
 
 from corum.backend import Backend, schema
-from corum.backend.copying import Copy, copy_of
-from corum.backend.lmdb_backend import LmdbBackend, LmdbView
+from corum.backend.copying import Copy
+from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
 from corum.backend.thresholds import SMALL
 from corum.mvcc.reads import RangeOptions
@@ -163,15 +163,15 @@ def test_a_copy_of_the_backend_holds_a_large_deletion(tmp_path: Path) -> None:
     assert write.delete_all(b"k01", b"k30") == 30
     write.end()
     view = backend.view()
-    assert isinstance(view, LmdbView)
-    file = view.open_file()
+    file = view.open_copy()
     assert file is not None
     copy = Copy(tmp_path / "two")
-    copy.feed(list(copy_of(view, file, {})))
+    copy.feed(list(file.chunks({})))
     file.close()
     view.close()
-    copy.finish(2, 1)
+    rows = copy.finish()
     other = LmdbBackend(tmp_path / "two")
+    other.write_stored(rows)
     assert Store(other).range(b"\0", b"\0") == store.range(b"\0", b"\0")
     for name in (schema.KEY, schema.CURRENT, schema.DEAD, schema.HISTORY):
         assert other.range(name) == backend.range(name)

@@ -87,7 +87,7 @@ def complaints(offers: dict[str, Any]) -> Iterator[str]:
                     yield f"{path}{signature}: {given} has another place"
 
 
-@pytest.fixture(params=["f8ca777", "758bc3a"])
+@pytest.fixture(params=["f8ca777", "758bc3a", "3ecc3da"])
 def offers(request: pytest.FixtureRequest) -> dict[str, Any]:
     return json.loads(Path(__file__).with_name(f"{request.param}-offers.json").read_text())
 

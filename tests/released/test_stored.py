@@ -96,7 +96,7 @@ def unpacked(sample: str, program: servers.Program, folder: Path) -> servers.Ser
     return server
 
 
-@pytest.mark.parametrize("release", ["f8ca777", "758bc3a"])
+@pytest.mark.parametrize("release", ["f8ca777", "758bc3a", "3ecc3da"])
 @pytest.mark.parametrize("end", ["killed", "stopped"])
 def test_clients_see_what_was_stored(
     our_program: servers.Program, tmp_path: Path, end: str, release: str

@@ -13,11 +13,15 @@ starting at the consistent index that every committed batch records.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Protocol
+from typing import Final, Protocol
 
 from corum.backend.layers import Bucket, Overlay, Reader, Row
+
+ScrubPlace = tuple[str, bytes]
+"""The table and the key at which a scrub continues."""
+SCRUB_START: Final[ScrubPlace] = ("", b"")
 
 
 class BackendError(Exception):
@@ -52,10 +56,20 @@ class Batch(Protocol):
     def write(self) -> BackendError | None:
         """Write and sync the batch as one transaction, in a worker. Return None on success.
 
-        An error leaves the file as it was; the batch stays sealed (and readable on the loop), and
-        may be written again.
+        After an error the file holds all of the batch or none of it. The batch stays sealed (and
+        readable on the loop), and may be written again.
         """
         ...
+
+
+class ViewCopy(Protocol):
+    """A view in its backend's own format (`Backend.copies_as`). Valid while the view is open."""
+
+    def chunks(self, meta: Mapping[bytes, bytes]) -> Iterator[bytes]:
+        """Yield the copy in a worker, with `meta` added to its meta bucket. Raises OSError."""
+        ...
+
+    def close(self) -> None: ...
 
 
 class View(Protocol):
@@ -67,6 +81,10 @@ class View(Protocol):
     """
 
     def bucket(self, name: str, /) -> Reader: ...
+
+    def open_copy(self) -> ViewCopy | None:
+        """Begin a copy, or return None if there can be none. Call it right after `view`."""
+        ...
 
     def renew(self, on_expiry: Callable[[], None]) -> None:
         """Report the progress of a remote reader. Call it on the loop, for each piece.
@@ -204,6 +222,24 @@ class Backend(Protocol):
         """Replace the old file with the rewritten one, or give up if `run` failed.
 
         Open views keep the old file, which is freed when the last of them closes.
+        """
+        ...
+
+    def adopt(self, path: Path) -> None:
+        """Replace the database with a closed file of this backend's kind.
+
+        Pending writes are dropped. No batch or defragmentation may be in progress. Open views keep
+        the old file, which is freed when the last of them closes.
+        """
+        ...
+
+    def scrub(
+        self, place: ScrubPlace, bytes_max: int
+    ) -> Callable[[], tuple[ScrubPlace | None, int]] | None:
+        """Return a job that checks about `bytes_max` bytes on the disk, or None without a disk.
+
+        Run it once, in a worker. It returns the place to continue at (None at the end) and the
+        bytes it has read. It raises BackendCorrupt, OSError.
         """
         ...
 

@@ -4,11 +4,13 @@ Converting to bbolt and back and rebuilding the index is most of the cost of add
 corum members can skip all of that (docs/decisions/0011-database-copies.md).
 
 A copy is a marker followed by frames: pieces of the file, rows by database, and an end frame. Each
-frame has a checksum, because LMDB does not validate its file.
+frame has a checksum against damage on the way. The file carries the checksums of its pages, with
+which the receiver finds damage from the sender's disk.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from struct import Struct
@@ -16,11 +18,9 @@ from typing import Final
 
 from corum._transport import crc32c
 from corum.backend import schema
-from corum.backend.backend import BadCopy
-from corum.backend.bbolt_transfer import commit
+from corum.backend.backend import BackendCorrupt, BadCopy
 from corum.backend.layers import Data
-from corum.backend.lmdb_backend import LmdbBackend
-from corum.backend.lmdb_view import CommittedFile, LmdbView
+from corum.backend.lmdb_checksums import Checksums, Meta, check_file
 from corum.common.values import GIB
 
 MARK: Final = b"corum: a backend as it is, 1\n"
@@ -34,20 +34,36 @@ _ROW: Final = Struct("<Hi")
 """Lengths of a key and of its value; -1: the row is deleted."""
 
 
-def copy_of(view: LmdbView, file: CommittedFile, meta: Mapping[bytes, bytes]) -> Iterator[bytes]:
-    """Yield a copy of the view, with `meta` added to its meta bucket.
+class Sending:
+    """The `ViewCopy` of an LMDB file as of one commit, which must be held until `close`.
 
-    Runs in a worker thread. Raises OSError.
+    LMDB copies pages on write and does not reuse those that a reader may need. Only the two meta
+    pages are overwritten in place, so the commit's own meta page stands in for both.
     """
-    yield MARK
-    while piece := file.read(PIECE_BYTES):
-        yield _HEAD.pack(_FILE, len(piece), crc32c(piece))
-        yield piece
-    for name, rows in (*view.above(), (schema.META, meta)):
-        for body in _packed(name, rows.items()):
-            yield _HEAD.pack(_ROWS, len(body), crc32c(body))
-            yield body
-    yield _HEAD.pack(_END, 0, 0)
+
+    def __init__(self, file: Checksums, meta: Meta, above: Iterable[tuple[str, Data]]) -> None:
+        """`above` yields the uncommitted rows. Raises OSError."""
+        self._fd = os.open(file.path, os.O_RDONLY | os.O_CLOEXEC)
+        self._size = os.fstat(self._fd).st_size
+        self._first = 2 * meta.head.ljust(file.pages.page_bytes, b"\0")
+        self._above = above
+
+    def chunks(self, meta: Mapping[bytes, bytes]) -> Iterator[bytes]:
+        yield MARK
+        yield from _frame(_FILE, self._first)
+        for at in range(len(self._first), self._size, PIECE_BYTES):
+            yield from _frame(_FILE, os.pread(self._fd, min(PIECE_BYTES, self._size - at), at))
+        for name, rows in (*self._above, (schema.META, meta)):
+            for body in _packed(name, rows.items()):
+                yield from _frame(_ROWS, body)
+        yield _HEAD.pack(_END, 0, 0)
+
+    def close(self) -> None:
+        os.close(self._fd)
+
+
+def _frame(kind: int, body: bytes) -> tuple[bytes, bytes]:
+    return _HEAD.pack(kind, len(body), crc32c(body)), body
 
 
 def _packed(name: str, rows: Iterable[tuple[bytes, bytes | None]]) -> Iterator[bytes]:
@@ -144,17 +160,16 @@ class Copy:
             self._above.append(_unpacked(b"".join(self._rows)))
             self._rows = []
 
-    def finish(self, index: int, term: int) -> None:
-        """Commit the complete copy with this index and term. Raises BackendError, OSError."""
+    def finish(self) -> list[tuple[str, Data]]:
+        """Check the complete file, and return the rows to write to it. Raises BadCopy, OSError."""
         self.close()
         if self._kind != _END or self._head:
             raise BadCopy("a copy of a backend does not end where it says")
-        backend = LmdbBackend(self._path, durable=False)
         try:
-            backend.write_stored(self._above)
-            commit(backend, index, term)
-        finally:
-            backend.close()
+            check_file(self._path)
+        except BackendCorrupt as error:
+            raise BadCopy(f"the sender's database is damaged: {error.cause}") from None
+        return self._above
 
     def close(self) -> None:
         """Abandon an incomplete copy. Idempotent."""

@@ -1,30 +1,32 @@
 """The backend on disk: one LMDB file, one named database per bucket.
 
-Why LMDB: a commit is one write and two syncs, readers never wait for the writer, and opening takes
-constant time. The file is memory-mapped read-only, so cached data lives in the kernel's page cache
-instead of the heap. py-lmdb manages the GIL in each call, and this module needs no lock.
+Why LMDB: readers never wait for the writer, and opening does not read the rows. Cached data lives
+in the kernel's page cache instead of the heap. LMDB only writes the file; `lmdb_checksums` reads
+it. Both release the GIL while they wait, and this module needs no lock.
 """
 
 from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from pathlib import Path
 from stat import S_IMODE
 from time import perf_counter_ns
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import lmdb
 
 from corum.backend import paced_files, schema
 from corum.backend.backend import (
     Backend,
+    BackendCorrupt,
     BackendError,
     BackendFull,
     Batch,
     DefragmentJob,
+    ScrubPlace,
     View,
 )
 from corum.backend.layered import LayeredBackend, operations
@@ -33,28 +35,30 @@ from corum.backend.layers import (
     Bucket,
     Data,
     Overlay,
+    Row,
     rows_of,
 )
+from corum.backend.lmdb_checksums import FORMAT, SUMS, Checksums
 from corum.backend.lmdb_errors import as_error, is_broken
 from corum.backend.lmdb_long_keys import DATABASES, SIDE_DATABASES, LongKeys
 from corum.backend.lmdb_map import MAP_BYTES, check_mappable, open_mapped
-from corum.backend.lmdb_rows import CommittedRows, write_rows
-from corum.backend.lmdb_view import LmdbView
+from corum.backend.lmdb_view import Committed, LmdbView
 from corum.backend.thresholds import DEFAULT, Thresholds
-from corum.common import system
+from corum.common.files import sync_directory
 from corum.common.values import MIB
 
 if TYPE_CHECKING:
     from lmdb import Environment, Transaction
 
-COPIES_AS: Final = f"lmdb-{lmdb.version()[0]}.{lmdb.version()[1]}-{sys.byteorder}-{sys.maxsize:x}"
+COPIES_AS: Final = f"lmdb-format{FORMAT}-{sys.byteorder}-{sys.maxsize:x}"
 """The format name for copies. It includes the platform, because LMDB files are not portable."""
-_PINNING_COMMITS: Final = 4
-"""If the file grows while a reader is this many commits behind, that reader is the cause."""
+_PINNING_COMMITS: Final = 8
+"""If the file grows while a reader is this many commits behind, that reader is the cause. A batch
+takes two commits."""
 
 
 class _Batch:
-    __slots__ = ("_backend", "_data", "_overlays", "long_keys", "operations")
+    __slots__ = ("_backend", "_data", "_is_written", "_overlays", "long_keys", "operations")
 
     def __init__(
         self, backend: LmdbBackend, data: Mapping[str, Data], overlays: Sequence[Overlay]
@@ -62,8 +66,9 @@ class _Batch:
         self._backend = backend
         self._data = data
         self._overlays = overlays
+        self._is_written = False
         self.long_keys = backend.long_keys
-        """The long keys as of this batch. They are set before its transaction becomes visible."""
+        """The long keys as of this batch."""
         self.operations = operations(data)
 
     def write(self) -> BackendError | None:
@@ -71,34 +76,40 @@ class _Batch:
         started = perf_counter_ns()
         try:
             backend.env.reader_check()  # a reader that was killed would pin its pages for ever
-            self.long_keys = backend.long_keys.copy()
-            with backend.env.begin(write=True) as txn:
-                for name, data in self._rows(txn):
-                    for database, rows in self.long_keys.store(name, data):
-                        write_rows(txn, backend.databases[database], rows)
+            if not self._is_written:
+                self.long_keys = backend.long_keys.copy()
+                backend.commit_rows(self._rows())
+                self._is_written = True
+            backend.save_checksums()
         except lmdb.Error as error:
             if is_broken(backend.env):
                 return BackendError(f"{backend.path}: {error}")
             return as_error(error, backend.path, MIB + self._bytes())
+        except BackendError as error:
+            return error
+        except OSError as error:
+            return BackendError(f"{backend.path}: {error}")
         backend.commit_ns = perf_counter_ns() - started
         return None
 
-    def _rows(self, txn: Transaction) -> Iterator[tuple[str, Data]]:
+    def _rows(self) -> Iterator[tuple[str, Data]]:
         if self._overlays:
             for name in schema.BUCKETS:
-                for data in rows_of(self._overlays, name, self._backend.base(name, txn)):
-                    yield name, data
-        yield from self._data.items()
+                for data in rows_of(self._overlays, name, self._backend.base(name)):
+                    yield from self.long_keys.store(name, data)
+        for name, data in self._data.items():
+            yield from self.long_keys.store(name, data)
 
     def _bytes(self) -> int:
         return sum(len(k) + len(v or b"") for data in self._data.values() for k, v in data.items())
 
 
 class _DefragmentJob:
-    __slots__ = ("_env", "_old", "copied", "copy", "is_old_unused")
+    __slots__ = ("_checksums", "_env", "_old", "copied", "copy", "is_old_unused")
 
-    def __init__(self, env: Environment, copy: Path) -> None:
+    def __init__(self, env: Environment, checksums: Checksums, copy: Path) -> None:
         self._env = env
+        self._checksums = checksums
         self._old: int | None = None
         """Keeps the old file open, so that its blocks are freed by `free` and not on the loop."""
         self.copy = copy
@@ -107,6 +118,7 @@ class _DefragmentJob:
 
     def run(self) -> BackendError | None:
         try:
+            digests = self._checksums.check_all(self._checksums.trees)
             self._old = os.open(self._env.path(), os.O_RDWR | os.O_CLOEXEC)
             self.copy.unlink(missing_ok=True)
             fd = os.open(self.copy, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -116,7 +128,8 @@ class _DefragmentJob:
             finally:
                 os.close(fd)
             check_mappable(self.copy)
-        except BackendFull as error:
+            finish_copy(self.copy, digests)
+        except BackendError as error:
             return error
         except lmdb.Error as error:
             return as_error(error, self.copy)
@@ -129,6 +142,7 @@ class _DefragmentJob:
         if self._old is not None:
             if self.is_old_unused:
                 self._env.close()
+                self._checksums.pages.close()
                 with suppress(OSError):  # closing the file frees any remaining blocks
                     paced_files.free(self._old)
             os.close(self._old)
@@ -156,6 +170,7 @@ class LmdbBackend(LayeredBackend):
         self.path: Final = Path(path)
         self.databases: dict[str, Any] = {}
         self.buckets = {}
+        self._scrubs: set[object] = set()
         self._map_bytes = map_bytes
         self._durable = durable
         self._copy = self.path.with_name(self.path.name + ".tmp")
@@ -171,42 +186,65 @@ class LmdbBackend(LayeredBackend):
         assert isinstance(batch, _Batch)
         self._finish_batch(batch)
         self.long_keys = batch.long_keys
-        self._txn.abort()
-        self._txn = self.env.begin()
+        self._committed.release(self)
+        self._committed = Committed(self.env, self.checksums, self)
         size = self._measure()
         if size > self._size:
-            self._size, self._grown_at = size, self._txn.id()
+            self._size, self._grown_at = size, self._committed.meta.commit
         self._rebase()
 
+    def commit_rows(self, rows: Iterable[tuple[str, Data]]) -> None:
+        """Commit rows by database. They are durable after `save_checksums`."""
+        with self.checksums.committing(self.env, self.databases[SUMS]) as txn:
+            for database, data in rows:
+                _write_rows(txn, self.databases[database], data)
+
+    def save_checksums(self) -> None:
+        self.checksums.save(self.env, self.databases[SUMS])
+
     def write_stored(self, rows: Iterable[tuple[str, Data]]) -> None:
-        """Commit the rows of another backend's `LmdbView.above`. Raises BackendError."""
+        """Commit the uncommitted rows of another member's copy. Raises BackendError."""
         try:
-            with self.env.begin(write=True) as txn:
-                for database, data in rows:
-                    write_rows(txn, self.databases[database], data)
+            self.commit_rows(rows)
+            self.save_checksums()
         except lmdb.Error as error:
             raise as_error(error, self.path) from error
-        self._txn.abort()
+        self._committed.release(self)
         self._load()
         self._read_index()
 
-    def base(self, name: str, txn: Transaction) -> Base:
-        """Return the rows of a bucket in a transaction that began at the last commit."""
-        return self.long_keys.over(name, CommittedRows(txn, self.databases[name]))
+    def base(self, name: str) -> Base:
+        """Return the committed rows of a bucket, without those of a batch in flight."""
+        return self.long_keys.over(name, self._committed.tables[name])
 
     # ---- views, sizes, maintenance
 
     def view(self) -> View:
         self._views.check_capacity()
-        txn = self.env.begin()
-        # The batch in flight may already be in the file before `committed` is called.
-        if isinstance(self._in_flight, _Batch) and txn.id() != self._txn.id():
-            long_keys, overlays = self._in_flight.long_keys, [*self._overlays]
-        else:
-            long_keys, overlays = self.long_keys, [*self._sealed_overlays, *self._overlays]
-        return LmdbView(
-            self._views, self.env, txn, self.databases, long_keys, overlays, self.buckets
-        )
+        overlays = [*self._sealed_overlays, *self._overlays]
+        return LmdbView(self._views, self._committed, self.long_keys, overlays, self.buckets)
+
+    def scrub(
+        self, place: ScrubPlace, bytes_max: int
+    ) -> Callable[[], tuple[ScrubPlace | None, int]]:
+        committed, holder = self._committed, object()
+        committed.hold(holder)
+        self._scrubs.add(holder)
+
+        def run() -> tuple[ScrubPlace | None, int]:
+            try:
+                if not self.path.exists():
+                    raise BackendCorrupt(self.path, "the file was deleted while it was in use")
+                return committed.scrub(place, bytes_max)
+            finally:
+                committed.release(holder)
+                self._scrubs.discard(holder)
+
+        return run
+
+    @property
+    def _has_readers(self) -> bool:
+        return bool(self._views.open or self._scrubs)
 
     @property
     def size_reusable(self) -> int:
@@ -224,22 +262,20 @@ class LmdbBackend(LayeredBackend):
 
     @property
     def size_in_use(self) -> int:
-        stats = [self._txn.stat(db) for db in (None, *self.databases.values())]
-        used = [s["branch_pages"] + s["leaf_pages"] + s["overflow_pages"] for s in stats]
-        pages = 2 + sum(used)  # 2: the meta pages
-        return min(pages * self._page_bytes, self.size)
+        pages = 2 + sum(table.pages() for table in self._committed.tables.values())  # 2 meta pages
+        return min(pages * self.checksums.pages.page_bytes, self.size)
 
     def defragment(self) -> DefragmentJob | None:
         if self._is_busy:
             return None
-        self._defragmenting = _DefragmentJob(self.env, self._copy)
+        self._defragmenting = _DefragmentJob(self.env, self.checksums, self._copy)
         return self._defragmenting
 
     def defragmented(self, job: DefragmentJob) -> None:
         assert job is self._defragmenting, "not the rewrite in progress"
         assert isinstance(job, _DefragmentJob)
         if job.copied:
-            job.is_old_unused = not self._views.open
+            job.is_old_unused = not self._has_readers
             self._replace(job.copy)
             self._open()
         else:
@@ -248,14 +284,9 @@ class LmdbBackend(LayeredBackend):
         self._defragmenting = None
 
     def adopt(self, path: Path) -> None:
-        """Replace the database with another closed file that `LmdbBackend` created.
-
-        Pending writes are dropped. No batch or defragmentation may be in progress. Open views keep
-        the old file, which is freed when the last of them closes.
-        """
         assert self._in_flight is None, "a batch is being written"
         assert self._defragmenting is None, "the file is being rewritten"
-        old = None if self._views.open else self.env
+        old = None if self._has_readers else self.env
         self._replace(path)
         if old is not None:
             old.close()
@@ -268,12 +299,12 @@ class LmdbBackend(LayeredBackend):
 
         The old file stays mapped, because unmapping gigabytes is slow.
         """
-        self._txn.abort()
+        self._committed.release(self)
         os.replace(path, self.path)
         # The old file's lock table must not be shared with the new one.
         for lock in (path, self.path):
-            lock.with_name(lock.name + "-lock").unlink(missing_ok=True)
-        self._sync_directory()
+            _remove_lock(lock)
+        sync_directory(self.path.parent)
 
     def close(self) -> None:
         self._views.close_all()
@@ -282,62 +313,105 @@ class LmdbBackend(LayeredBackend):
                 self.env.sync(True)
             except lmdb.Error as error:
                 raise as_error(error, self.path) from error
-        self._shut()
+        self._committed.release(self)
+        self.env.close()
+        self.checksums.pages.close()
 
     # ---- the file
 
     def _open(self) -> None:
-        fresh = not self.path.exists()
+        is_new = not self.path.exists() or not self.path.stat().st_size
+        if is_new:
+            open_mapped(self.path, self._map_bytes, durable=self._durable).close()
+        # LMDB gets the file only after the check of everything that it reads at the start.
+        self.checksums = checksums = Checksums(self.path)
+        checksums.load(checksums.meta)
+        if checksums.is_saved:
+            checksums.check_free_list()
+        self.adopted = checksums.digests
+        """If the file had no valid checksums: a checksum of the rows of each table."""
         self.env = open_mapped(self.path, self._map_bytes, durable=self._durable)
         try:
-            with self.env.begin(write=True) as txn:
-                for name in DATABASES:
-                    self.databases[name] = self.env.open_db(name.encode(), txn=txn)
-        except lmdb.Error as error:
+            self._open_tables()
+            if is_new:
+                sync_directory(self.path.parent)
+            self._load()
+        except BaseException:
             self.env.close()
+            raise
+
+    def _open_tables(self) -> None:
+        try:
+            with self.env.begin(write=True) as txn:
+                for name in (*DATABASES, SUMS):
+                    self.databases[name] = self.env.open_db(name.encode(), txn=txn)
+            self.checksums.follow()
+        except lmdb.Error as error:
             raise as_error(error, self.path) from error
-        if fresh:
-            self._sync_directory()
-        self._page_bytes = self.env.stat()["psize"]
-        self._load()
+        try:
+            self.save_checksums()
+        except lmdb.Error as error:
+            failure = as_error(error, self.path, MIB)
+            if not isinstance(failure, BackendFull):  # on a full disk, the first batch saves them
+                raise failure from error
 
     def _load(self) -> None:
-        """Start a read transaction and point the buckets at it."""
-        self._txn: Transaction = self.env.begin()
+        """Point the buckets at the last commit."""
+        self._committed = Committed(self.env, self.checksums, self)
         self._size = self._measure()
         self._grown_at = 0
         """The number of the last commit that made the file grow."""
         self.long_keys = LongKeys()
         for name in SIDE_DATABASES:
-            rows = CommittedRows(self._txn, self.databases[name]).range(b"", None, 0)
-            self.long_keys.load(name, rows)
+            self.long_keys.load(name, self._committed.tables[name].range(b"", None, 0))
         if self.buckets:
             self._rebase()
         else:
             for name in schema.BUCKETS:
-                self.buckets[name] = Bucket(self.base(name, self._txn), {}, {})
+                self.buckets[name] = Bucket(self.base(name), {}, {})
             self._read_index()
 
     def _measure(self) -> int:
-        return (self.env.info()["last_pgno"] + 1) * self._page_bytes
+        return (self._committed.meta.last_page + 1) * self.checksums.pages.page_bytes
 
     def _rebase(self) -> None:
         for name, bucket in self.buckets.items():
-            bucket.committed(self._overlaid(name, self.base(name, self._txn)))
+            bucket.committed(self._overlaid(name, self.base(name)))
 
-    def _shut(self) -> None:
-        self._txn.abort()
-        self.env.close()
 
-    def _sync_directory(self) -> None:
-        directory = os.open(self.path.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            system.sync(directory)
-        except OSError as error:
-            error.filename = os.fspath(self.path.parent)
-            raise
-        finally:
-            os.close(directory)
+def finish_copy(path: Path, digests: Mapping[str, int]) -> None:
+    """Give checksums to a compacted copy, whose pages LMDB has read and renumbered unchecked.
+
+    `digests` are the checksums of the original's rows. Raises BackendError, OSError.
+    """
+    try:
+        with closing(LmdbBackend(path)) as copy:
+            is_same = all(copy.adopted.get(name, 0) == digests[name] for name in DATABASES)
+    except BackendCorrupt:
+        is_same = False
+    finally:
+        _remove_lock(path)
+    if not is_same:
+        raise BackendError(f"{path} differs from the database that it is a copy of")
+
+
+def _remove_lock(path: Path) -> None:
+    path.with_name(path.name + "-lock").unlink(missing_ok=True)
+
+
+def _write_rows(txn: Transaction, db: Any, data: Data) -> None:
+    """Write rows in key order, for page locality. Appends if all come after the last key."""
+    keys = sorted(data)  # takes a third of the time of sorting the items
+    if None in data.values():
+        for key in keys:
+            if data[key] is None:
+                txn.delete(key, db=db)
+        keys = [key for key in keys if data[key] is not None]
+    if keys:
+        # Not a list: a batch is too large for the processor's caches, so each pass over it is slow.
+        rows = cast("Iterator[Row]", zip(keys, map(data.__getitem__, keys), strict=True))
+        with txn.cursor(db) as cursor:
+            cursor.putmulti(rows, append=not cursor.last() or bytes(cursor.key()) < keys[0])
 
 
 if TYPE_CHECKING:

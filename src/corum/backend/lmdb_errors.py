@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from lmdb import Environment
 
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+_DAMAGE: Final = (lmdb.CorruptedError, lmdb.PanicError, lmdb.InvalidError, lmdb.PageNotFoundError)
 _PROBE_BYTES: Final = MIB
 
 
@@ -27,7 +28,7 @@ def as_error(error: lmdb.Error, path: Path, size: int = 0) -> BackendError:
         return BackendFull(f"{path}: {words}")
     if size and os.strerror(errno.EIO) in words and not _can_grow(path, size):
         return BackendFull(f"{path}: {os.strerror(errno.ENOSPC)}")
-    if isinstance(error, lmdb.CorruptedError | lmdb.PanicError | lmdb.InvalidError):
+    if isinstance(error, _DAMAGE):
         return BackendCorrupt(path, words)
     return BackendError(f"{path}: {words}")
 

@@ -42,10 +42,11 @@ def open_mapped(path: Path, wanted_bytes: int, *, durable: bool) -> Environment:
                 os.fspath(path),
                 subdir=False,
                 map_size=size,
-                max_dbs=len(DATABASES),
+                max_dbs=len(DATABASES) + 1,  # and the checksums
                 max_readers=READERS_MAX,
                 mode=0o600,
                 sync=durable,
+                metasync=False,  # see `Checksums.save`
                 readahead=False,  # reads are scattered, so readahead would only fill the memory
             )
         except lmdb.MemoryError:  # some kernels give a process only 512 GiB of addresses

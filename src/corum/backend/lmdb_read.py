@@ -7,126 +7,117 @@ buckets are shown; corum's are derived from them.
 from __future__ import annotations
 
 import os
-from collections import deque
+import time
 from collections.abc import Iterator
-from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
 from corum.backend import schema
-from corum.backend.backend import BackendCorrupt, BackendError, Row
+from corum.backend.backend import BackendError, Row
 from corum.backend.layers import Base
+from corum.backend.lmdb_backend import finish_copy
+from corum.backend.lmdb_checksums import Checksums, Meta, check_file
+from corum.backend.lmdb_errors import as_error
 from corum.backend.lmdb_long_keys import DATABASES, OF_OTHERS, LongKeys
-from corum.backend.lmdb_rows import CommittedRows
 from corum.common import system
 
 if TYPE_CHECKING:
     from lmdb import Environment
 
 _MAGIC: Final = (0xBEEFC0DE).to_bytes(4, "little")
-_MAGIC_AT: Final = 16  # offset just after the first page's header
+_MAGIC_AT: Final = (16, 24)  # just after the head of the first page, in LMDB 0.9 and 1.0
 _BATCH_ROWS: Final = 1_000
+_PIN_ATTEMPTS: Final = 100
+_PIN_PAUSE_S: Final = 0.01
 
 
 def is_lmdb(path: Path) -> bool:
     """Whether the file begins like an LMDB file. Raises OSError."""
     with path.open("rb") as file:
-        head = file.read(_MAGIC_AT + len(_MAGIC))
-    return head[_MAGIC_AT:] == _MAGIC
+        head = file.read(_MAGIC_AT[-1] + len(_MAGIC))
+    return any(head.startswith(_MAGIC, at) for at in _MAGIC_AT)
 
 
 def check_database(path: Path) -> None:
     """Read all of a database that no process writes. No damage can crash the caller.
 
-    Raises BackendCorrupt, OSError.
+    Raises BackendCorrupt, BackendError (a later format), OSError.
     """
-    from lmdb.verify import VerifyError, verify
-
-    try:
-        findings = verify(os.fspath(path), subdir=False)
-    except VerifyError as error:
-        findings = [str(error)]
-    if findings:
-        raise BackendCorrupt(path, findings[0])
-
-
-def check_rows(path: Path, rows_max: int) -> None:
-    """Walk over the last rows of each database in a file that no process writes.
-
-    Raises BackendCorrupt, or BackendError for a failure that is not damage. Damage can also
-    crash the process.
-    """
-    size, count = path.stat().st_size, len(DATABASES)
-    try:
-        env = lmdb.open(str(path), size, subdir=False, readonly=True, lock=False, max_dbs=count)
-        with env, env.begin() as txn:
-            for name in DATABASES:
-                try:
-                    database = env.open_db(name.encode(), txn=txn, create=False)
-                except lmdb.NotFoundError:
-                    continue
-                deque(islice(txn.cursor(database).iterprev(values=False), rows_max), maxlen=0)
-    except (lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError) as error:
-        raise BackendCorrupt(path, str(error)) from error
-    except lmdb.Error as error:
-        raise BackendError(str(error)) from error
+    if hasattr(os, "posix_fadvise"):
+        with path.open("rb") as file:  # make the kernel read the disk again
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    check_file(path)
 
 
 class LmdbFile:
     """A point-in-time, read-only view of the file at `path`. A context manager.
 
-    Raises BackendError when it cannot be read.
+    Raises BackendError, OSError when it cannot be read.
     """
 
     def __init__(self, path: Path) -> None:
-        self.path = path
+        self.path = path = path.resolve()  # the lock file is beside the file, not beside a link
+        self._checksums = Checksums(path)
         try:
             self._env = _open(path)
-            self._txn = self._env.begin()
         except lmdb.Error as error:
-            raise BackendCorrupt(path, str(error)) from error
+            raise as_error(error, path) from error
+        try:
+            self._checksums.load(self._pin())
+        except BaseException:
+            self._env.close()
+            raise
+
+    def _pin(self) -> Meta:
+        """Begin a read transaction on the last commit, and return that commit's meta page."""
+        for _ in range(_PIN_ATTEMPTS):
+            try:
+                self._txn = self._env.begin()
+            except lmdb.Error as error:
+                raise as_error(error, self.path) from error
+            meta = self._checksums.newest_meta()
+            if meta.commit == self._txn.id():
+                return meta
+            self._txn.abort()
+            time.sleep(_PIN_PAUSE_S)
+        raise BackendError(f"{self.path} was replaced while it was being opened; try again")
 
     @property
     def size(self) -> int:
         """Bytes of pages in use or free; the file may be longer."""
-        return (self._env.info()["last_pgno"] + 1) * self._env.stat()["psize"]
+        return (self._checksums.meta.last_page + 1) * self._checksums.pages.page_bytes
 
     def buckets(self) -> Iterator[LmdbBucket]:
         """Yield the file's etcd buckets, sorted by name."""
-        long_keys = LongKeys()
-        if (side := self._rows(OF_OTHERS)) is not None:
-            long_keys.load(OF_OTHERS, side.range(b"", None, 0))
+        long_keys, table = LongKeys(), self._checksums.table
+        long_keys.load(OF_OTHERS, table(OF_OTHERS).range(b"", None, 0))
         for name in schema.ETCD_BUCKETS:
-            if (rows := self._rows(name)) is not None:
-                yield LmdbBucket(name.encode(), long_keys.over(name, rows))
-
-    def _rows(self, name: str) -> CommittedRows | None:
-        try:
-            database = self._env.open_db(name.encode(), txn=self._txn, create=False)
-        except lmdb.NotFoundError:
-            return None
-        return CommittedRows(self._txn, database)
+            if name in self._checksums.trees:
+                yield LmdbBucket(name.encode(), long_keys.over(name, table(name)))
 
     def copy_to(self, path: Path) -> None:
-        """Write a compacted, synced copy of all buckets, with mode 0600.
+        """Write a checked, compacted, synced copy with mode 0600.
 
-        The copy may include commits made after this file was opened. Raises BackendError, OSError.
+        Raises BackendError, OSError.
         """
+        digests = self._checksums.check_all(DATABASES)
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:
-            self._env.copyfd(fd, compact=True)
+            self._env.copyfd(fd, compact=True, txn=self._txn)
             system.sync(fd)
         except lmdb.Error as error:
             raise BackendError(f"{path}: {error}") from error
         finally:
             os.close(fd)
+        finish_copy(path, digests)
 
     def close(self) -> None:
         """Close the file, which invalidates its buckets."""
         self._txn.abort()
         self._env.close()
+        self._checksums.pages.close()
 
     def __enter__(self) -> LmdbFile:
         return self
@@ -160,7 +151,7 @@ def _open(path: Path) -> Environment:
         "subdir": False,
         "readonly": True,
         "create": False,
-        "max_dbs": len(DATABASES),
+        "max_dbs": 1,
         "map_size": max(path.stat().st_size, 1),
     }
     try:
@@ -169,3 +160,8 @@ def _open(path: Path) -> Environment:
         if os.access(path.parent, os.W_OK):
             raise
         return lmdb.open(os.fspath(path), lock=False, **words)
+
+
+def check_rows(path: Path, rows_max: int) -> None:
+    """Check a file that no process writes. Raises BackendCorrupt."""
+    check_database(path)

@@ -1,83 +1,87 @@
-"""A view of an LMDB backend, and the parts of it that `copying` sends to another member."""
+"""One commit of an LMDB file, and the views on it."""
 
 from __future__ import annotations
 
-import os
-import sys
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-from corum.backend import schema
-from corum.backend.layers import Bucket, Data, Overlay, overlaid, rows_of
-from corum.backend.lmdb_long_keys import LongKeys, all_fit
-from corum.backend.lmdb_rows import CommittedRows
+from corum.backend.backend import ScrubPlace
+from corum.backend.copying import Sending
+from corum.backend.layers import Base, Bucket, Data, Overlay, overlaid, rows_of
+from corum.backend.lmdb_checksums import CATALOG, FREE_LIST, SUMS, UNLIMITED, Checksums
+from corum.backend.lmdb_long_keys import DATABASES, LongKeys
 from corum.backend.views import LayeredView, Views
 
 if TYPE_CHECKING:
     from lmdb import Environment, Transaction
 
-_META_BYTES: Final = 200
-"""Bytes at the start of a meta page that are searched for the transaction id."""
 
+class Committed:
+    """The tables as of the last commit. LMDB reuses none of their pages while anyone holds them."""
 
-class CommittedFile:
-    """The bytes of an LMDB file as a read transaction sees them. Valid while it is open.
+    def __init__(self, env: Environment, checksums: Checksums, holder: object) -> None:
+        self._pin: tuple[Environment, Transaction, Checksums] | None = env, env.begin(), checksums
+        self._holders = {id(holder)}
+        self._trees = checksums.trees
+        self.meta: Final = checksums.meta
+        self.tables: Final = {name: checksums.table(name) for name in (*DATABASES, SUMS, CATALOG)}
 
-    LMDB copies pages on write and does not reuse those that a reader may need. Only the two meta
-    pages are overwritten in place, alternately. This transaction's meta page is therefore read
-    immediately and used for both.
-    """
+    @property
+    def checksums(self) -> Checksums:
+        assert self._pin is not None, "nobody holds this commit"
+        return self._pin[2]
 
-    def __init__(self, fd: int, first: bytes, size: int) -> None:
-        self._fd = fd
-        self._first = first
-        self._left = size - len(first)
-        os.lseek(fd, len(first), os.SEEK_SET)
+    def hold(self, holder: object) -> None:
+        """Add a holder. Only the loop may call this, while it is a holder itself."""
+        self._holders.add(id(holder))
 
-    @classmethod
-    def of(cls, env: Environment, txn: Transaction) -> CommittedFile | None:
-        """Open the file. Returns None if its layout is unexpected or it cannot be opened."""
-        page_bytes, number = env.stat()["psize"], txn.id()
-        try:
-            fd = os.open(env.path(), os.O_RDONLY | os.O_CLOEXEC)
-        except OSError:
-            return None
-        meta = os.pread(fd, page_bytes, number % 2 * page_bytes)
-        if number.to_bytes(8, sys.byteorder) not in meta[:_META_BYTES]:
-            os.close(fd)
-            return None
-        return cls(fd, 2 * meta, os.fstat(fd).st_size)
+    def release(self, holder: object) -> None:
+        """Remove a holder, in any thread. The last one frees the reader slot."""
+        self._holders.discard(id(holder))
+        if not self._holders:
+            # A replaced file is unmapped and closed with its last reference.
+            pin, self._pin = self._pin, None
+            for table in self.tables.values():
+                table.close()
+            if pin is not None:
+                pin[1].abort()
 
-    def read(self, size: int) -> bytes:
-        """Return the next bytes; empty at the end. Raises OSError."""
-        first, self._first = self._first, b""
-        found = os.read(self._fd, min(size - len(first), self._left))
-        self._left -= len(found)
-        return first + found if first else found
-
-    def close(self) -> None:
-        os.close(self._fd)
+    def scrub(self, place: ScrubPlace, bytes_max: int) -> tuple[ScrubPlace | None, int]:
+        """See `Backend.scrub`."""
+        total = 0
+        for name in sorted(name for name in self._trees if name >= place[0]):
+            start = place[1] if name == place[0] else b""
+            if total >= bytes_max:
+                return (name, start), total
+            # The free list is small, and not in the order of its keys' bytes.
+            left = UNLIMITED if name == FREE_LIST else bytes_max - total
+            rest, size, _ = self.checksums.check(
+                name, self._trees[name], start, left, from_disk=True
+            )
+            total += size
+            if rest is not None:
+                return (name, rest), total
+        return None, total
 
 
 class LmdbView(LayeredView):
-    """A `View` on a read transaction, which it owns."""
+    """A `View` that holds one commit."""
 
     def __init__(
         self,
         views: Views,
-        env: Environment,
-        txn: Transaction,
-        databases: Mapping[str, Any],
+        committed: Committed,
         long_keys: LongKeys,
         overlays: Sequence[Overlay],
         buckets: Mapping[str, Bucket],
     ) -> None:
-        """Create a view. `long_keys` must match `txn`; `overlays` are those not committed in it."""
-        self._source: tuple[Environment, Transaction] | None = env, txn
+        """`long_keys` must match the commit; `overlays` are those that are not in it."""
+        committed.hold(self)
+        self._committed = committed
         self._long_keys = long_keys
         self._overlays = overlays
-        self._bases = {
-            name: long_keys.over(name, CommittedRows(txn, databases[name])) for name in buckets
+        self._bases: dict[str, Base] = {
+            name: long_keys.over(name, committed.tables[name]) for name in buckets
         }
         frozen = {
             name: bucket.frozen(overlaid(overlays, name, self._bases[name]))
@@ -85,19 +89,13 @@ class LmdbView(LayeredView):
         }
         super().__init__(views, frozen)
 
-    def open_file(self) -> CommittedFile | None:
-        """Open the file of committed rows. Call it on the loop, right after making the view.
+    def open_copy(self) -> Sending | None:
+        try:
+            return Sending(self._committed.checksums, self._committed.meta, self._above())
+        except OSError:
+            return None
 
-        Returns None if etcd's buckets have long keys: an earlier release would not find them in the
-        copy.
-        """
-        assert self._source is not None, "the view is closed"
-        for name in schema.ETCD_BUCKETS:
-            if self._long_keys.has_any(name) or not all(map(all_fit, self.bucket(name).layers)):
-                return None
-        return CommittedFile.of(*self._source)
-
-    def above(self) -> Iterator[tuple[str, Data]]:
+    def _above(self) -> Iterator[tuple[str, Data]]:
         """Yield the uncommitted rows as a commit would write them, by database, oldest first."""
         long_keys = self._long_keys.copy()
         for name, bucket in self._buckets.items():
@@ -107,8 +105,6 @@ class LmdbView(LayeredView):
                 yield from long_keys.store(name, layer)
 
     def close(self) -> None:
-        # The reader slot, and the map of a replaced file, are freed with the last reference.
-        source, self._source, self._bases = self._source, None, {}
-        if source is not None:
-            source[1].abort()
+        self._bases = {}
+        self._committed.release(self)
         super().close()

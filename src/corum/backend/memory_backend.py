@@ -7,10 +7,11 @@ dicts. To simulate a crash, create a new `MemoryBackend` on the old one's `Memor
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corum.backend import schema
-from corum.backend.backend import Backend, BackendError, Batch, DefragmentJob, View
+from corum.backend.backend import Backend, BackendError, Batch, DefragmentJob, ScrubPlace, View
 from corum.backend.layered import LayeredBackend, operations
 from corum.backend.layers import Base, Bucket, Data, Overlay, rows_of
 from corum.backend.sorted_rows import SortedRows
@@ -134,6 +135,12 @@ class MemoryBackend(LayeredBackend):
         assert job is self._defragmenting, "not the rewrite in progress"
         self._defragmenting = None
         self._size = self.size_in_use
+
+    def adopt(self, path: Path) -> None:
+        raise BackendError(f"{path}: a backend in memory cannot take a file")
+
+    def scrub(self, place: ScrubPlace, bytes_max: int) -> None:
+        return None
 
     def close(self) -> None:
         self._views.close_all()

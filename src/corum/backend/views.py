@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from corum import errors
+from corum.backend.backend import ViewCopy
 from corum.backend.layers import Reader
 from corum.backend.thresholds import Thresholds
 
@@ -26,6 +27,9 @@ class LayeredView:
 
     def bucket(self, name: str) -> Reader:
         return self._buckets[name]
+
+    def open_copy(self) -> ViewCopy | None:
+        return None
 
     def renew(self, on_expiry: Callable[[], None]) -> None:
         self._on_expiry, self._idle_since_ns = on_expiry, None

@@ -4,8 +4,9 @@ snap/tmp*               a database that is being received
 snap/<index>.snap.db    a complete database; its snapshot may not be in the log yet
 db.lmdb.received*       a backend being built, from a complete database or from incoming data
 db.lmdb.whole-<index>   a backend built on the fly; its snapshot may not be in the log yet
-snap/db                 the database of a Go etcd that used this directory before
-snap/db.taken-over      that database, renamed after the import
+snap/db                 a link to db.lmdb, a copy of it, or the database of a Go etcd
+snap/db.taken-over      Go etcd's database, renamed after the import
+snap/db.unused          any other file that was found in the place of the link
 """
 
 from __future__ import annotations
@@ -16,27 +17,41 @@ import os
 import tempfile
 import time
 from collections.abc import Generator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-from corum.backend import schema
-from corum.backend.bbolt import HEAD_BYTES, Arrival, Filling, commit, spans_of
+from corum.backend import BackendError, schema
+from corum.backend.bbolt import (
+    HEAD_BYTES,
+    Arrival,
+    BboltError,
+    Database,
+    Filling,
+    commit,
+    load,
+    spans_of,
+)
 from corum.backend.copying import MARK, Copy
+from corum.backend.layers import Data
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_read import is_lmdb
+from corum.backend.saved import open_saved, value_in
 from corum.common import system
+from corum.common.files import sync_directory
 from corum.raft import Snapshot
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, DataDirLocked, SnapshotFiles
-from corum.wal.snapshot_files import sync_directory
+from corum.wal.datadir import BACKEND_NAME
 
 if TYPE_CHECKING:
     from corum.backend.backend import Backend
     from corum.backend.bbolt_stream import Span
-    from corum.backend.lmdb_backend import LmdbBackend
 
 SUFFIX: Final = ".received"
 TAKEN_OVER: Final = "db.taken-over"
 """The name of Go etcd's database after its import. Only its consistent index is still read."""
+_UNUSED: Final = "db.unused"
 
 
 class Received:
@@ -52,7 +67,8 @@ class Received:
         because the leader resends snapshots that it considers lost."""
         for left in data.backend.parent.glob(f"{self._ready.name}*"):
             left.unlink()  # left by an earlier start
-        self._etcd = data.snap / "db"
+        self._data = data
+        data.link_database()
 
     def create(self) -> Arriving:
         """Create a temporary file for an incoming database. Raises OSError."""
@@ -96,7 +112,7 @@ class Received:
             _remove(before)
         return took_ns
 
-    def install(self, backend: Any, snapshot: Snapshot) -> None:
+    def install(self, backend: Backend, snapshot: Snapshot) -> None:
         """Replace the active backend with the one prepared for this snapshot."""
         backend.adopt(self._prepared.pop(snapshot.index))
 
@@ -115,21 +131,35 @@ class Received:
                 left.unlink(missing_ok=True)
 
     def take_over_etcd(self, logger: Logger) -> None:
-        """Import Go etcd's database at the start, if it is newer than the backend.
+        """Import the file `snap/db` at the start, if it is newer than the backend.
 
         The file is kept but renamed, so that Go etcd cannot start on the outdated data. Raises
         DataDirLocked if a Go etcd is using it.
         """
-        if not self._etcd.exists():
+        found = self._data.bbolt
+        if found.is_symlink() and _is_bbolt(
+            self._backend
+        ):  # someone has copied it through the link
+            os.rename(self._backend, found)
+        if not self._data.has_other_database():
             return
-        with _bbolt_locked(self._etcd):
-            if not self._backend.exists() or _index_in(self._etcd) > _index_of(self._backend):
-                logger("info", "taking over the backend of another etcd", path=str(self._etcd))
-                make(self._etcd, self._ready, None, 0)
+        with _bbolt_locked(found):
+            name = _UNUSED if is_lmdb(found) else TAKEN_OVER
+            try:
+                index = _index_in(found) if self._backend.exists() else None
+            except (BboltError, BackendError) as error:
+                # If the backend is too old for the log, the start fails later.
+                logger("warn", "ignoring an unreadable database", error=str(error))
+                index, name = 0, _UNUSED
+            if index is None or index > _index_of(self._backend):
+                logger("info", "taking over the backend of another etcd", path=str(found))
+                make(found, self._ready, None, 0)
                 os.rename(self._ready, self._backend)
                 _lock_of(self._ready).unlink(missing_ok=True)
                 sync_directory(self._backend.parent)
-            os.rename(self._etcd, self._etcd.with_name(TAKEN_OVER))
+            os.rename(found, found.with_name(name))
+        _lock_of(found).unlink(missing_ok=True)
+        self._data.link_database()
 
 
 class Arriving:
@@ -181,7 +211,10 @@ class Arriving:
         assert building is not None, "it is a file"
         self.close()
         try:
-            building.finish(index, term)
+            if isinstance(building, Copy):
+                _complete_copy(self._backend, building.finish(), index, term)
+            else:
+                building.finish(index, term)
             os.rename(self._backend, path)
         finally:
             _remove(self._backend)
@@ -197,11 +230,17 @@ class Arriving:
             _remove(self._backend)
 
 
+def _complete_copy(path: Path, rows: list[tuple[str, Data]], index: int, term: int) -> None:
+    """Add the sender's uncommitted rows to its file, and commit with this index and term."""
+    with closing(LmdbBackend(path, durable=False)) as backend:
+        backend.write_stored(rows)
+        commit(backend, index, term)
+
+
 class Building:
     """Builds a backend from a database as it arrives. It is valid only after `finish`."""
 
     def __init__(self, path: Path, spans: Sequence[Span]) -> None:
-        from corum.backend.lmdb_backend import LmdbBackend
         from corum.mvcc.rebuild import Indexing
 
         _remove(path)
@@ -250,20 +289,26 @@ def _bbolt_locked(path: Path) -> Generator[None]:
 def taken_over_index(data: DataDir) -> int:
     """Return the consistent index of the database imported from Go etcd, or 0 without one."""
     path = data.bbolt.with_name(TAKEN_OVER)
-    return _index_in(path) if path.exists() else 0
+    # An earlier release gives this name to the link.
+    return _index_in(path) if path.exists() and not is_lmdb(path) else 0
+
+
+def _is_bbolt(path: Path) -> bool:
+    try:
+        Database(path).close()
+    except (BboltError, FileNotFoundError):
+        return False
+    return True
 
 
 def _index_in(database: Path) -> int:
-    """Return the consistent index of a bbolt file."""
-    from corum.backend.saved import open_saved, value_in
-
+    """Return the consistent index of a database file."""
     with open_saved(database) as saved:
         return schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))
 
 
 def _index_of(path: Path) -> int:
     """Return the consistent index of a corum backend that is not open."""
-    from corum.backend.lmdb_backend import LmdbBackend
 
     backend = LmdbBackend(path)
     try:
@@ -293,22 +338,19 @@ def _lock_of(path: Path) -> Path:
 
 
 def make(database: Path, path: Path, index: int | None, term: int) -> None:
-    """Convert a bbolt file to a backend at `path`.
+    """Convert a database file to a backend at `path`.
 
     If `index` is None, the file's own index and term are used.
 
     Raises BboltError, BackendError, OSError.
     """
-    from corum.backend.bbolt import Database, load
-    from corum.backend.lmdb_backend import LmdbBackend
     from corum.mvcc.rebuild import rebuild_index
 
     _remove(path)
-    with Database(database) as source:
+    with open_saved(database) as source:
         if index is None:
-            meta = next((b for b in source.buckets() if b.name == schema.META.encode()), None)
-            index = schema.from_u64(meta and meta.get(schema.CONSISTENT_INDEX))
-            term = schema.from_u64(meta and meta.get(schema.TERM))
+            index = schema.from_u64(value_in(source, schema.META, schema.CONSISTENT_INDEX))
+            term = schema.from_u64(value_in(source, schema.META, schema.TERM))
         backend = LmdbBackend(path, durable=False)
         try:
             load(source, backend, consistent_index=index, term=term)
@@ -327,15 +369,15 @@ def take_over(database: Path, backend: Backend, snapshot: Snapshot) -> None:
 
     Raises FileNotFoundError when the database is not there.
     """
-    lmdb: LmdbBackend = backend  # type: ignore[assignment]  # memory has no snapshots to miss
-    whole = whole_of(lmdb.path, snapshot.index)
+    path = database.with_name(BACKEND_NAME)
+    whole = whole_of(path, snapshot.index)
     if whole.exists():
-        lmdb.adopt(whole)
+        backend.adopt(whole)
         return
     if not database.exists():
         raise FileNotFoundError(
             f"snapshot at index {snapshot.index} is newer than the backend, and {database} is gone"
         )
-    ready = made_of(lmdb.path)
+    ready = made_of(path)
     make(database, ready, snapshot.index, snapshot.term)
-    lmdb.adopt(ready)
+    backend.adopt(ready)

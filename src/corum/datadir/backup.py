@@ -78,6 +78,7 @@ def backup(source: DataDir, target: DataDir, *, with_v3: bool, timeout_s: float)
         log = read_log(source)
         if source.backend.exists() or not source.bbolt.exists():
             index = _copy_lmdb(source, target, who, with_v3=with_v3)
+            target.link_database()
         else:
             index = _copy_bbolt(source, target, who, with_v3=with_v3, timeout_s=timeout_s)
         _write_log(target, read_log(source) if _grew(log, index) else log, who, index, with_v3)

@@ -4,20 +4,37 @@ from __future__ import annotations
 
 import os
 import tempfile
+from collections import deque
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 from corum.backend import schema
 from corum.backend.bbolt import Database, load
 from corum.backend.lmdb_backend import LmdbBackend
-from corum.backend.lmdb_read import LmdbFile
+from corum.backend.lmdb_read import LmdbFile, check_database
 from corum.backend.saved import open_saved, value_in
+from corum.common.files import sync_directory
 from corum.datadir.rewriting import NOTHING, bbolt_locked, member_locked, rewrite_bbolt
+from corum.datadir.stopped import read_log, v2_store_of
 from corum.mvcc.hashing import HashKv
 from corum.mvcc.rebuild import rebuild_index
 from corum.mvcc.store import Store
 from corum.wal import DataDir
-from corum.wal.snapshot_files import sync_directory
+
+
+def check_files(data: DataDir) -> None:
+    """Read all that a start of the member would read, and all of its database.
+
+    Go etcd's database has no checksums, so only its structure is checked.
+    Raises BackendError, BboltError, WalError, ValueError, OSError.
+    """
+    v2_store_of(read_log(data).snapshot)
+    if data.backend.exists() or not data.bbolt.exists():
+        check_database(data.backend)
+        return
+    with Database(data.bbolt) as saved:
+        for bucket in saved.buckets():
+            deque(bucket.scan(), maxlen=0)
 
 
 def repair_index(data: DataDir) -> None:

@@ -129,6 +129,7 @@ def write_member(data: DataDir, first: FirstList, snapshot: Path, bump_revision:
     Raises BboltError, BackendError, WalError, OSError.
     """
     _write_backend(data, first, snapshot, bump_revision)
+    data.link_database()
     index = len(first.members)
     conf_state = ConfState(voters=tuple(member.id for member in first.members))
     SnapshotFiles(data.snap).save(Snapshot(index, TERM, conf_state, v2_members(first)))

@@ -18,9 +18,9 @@ from corum.backend.backend import Backend, Row
 from corum.backend.bbolt import Image, Source, commit, write_database
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.saved import Saved, SavedBucket
+from corum.common.files import sync_directory
 from corum.common.values import value
 from corum.wal import DataDir, DataDirLocked
-from corum.wal.snapshot_files import sync_directory
 
 _POLL_S: Final = 0.1
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 from corum.backend import schema
 from corum.backend.backend import Row, View
@@ -24,7 +24,7 @@ from corum.server.cluster.reconfiguration import conf_state_json
 from corum.server.ports import Jobs
 
 if TYPE_CHECKING:
-    from corum.backend.lmdb_view import CommittedFile, LmdbView
+    from corum.backend.backend import ViewCopy
     from corum.peer.links import Peer
     from corum.peer.port import Port
 
@@ -174,11 +174,11 @@ class Transfer:
         self.call = self.channel.http_request("POST", "/raft/snapshot", headers, None)
         peers.calls[self.call] = self
 
-    def _open_file(self) -> CommittedFile | None:
+    def _open_file(self) -> ViewCopy | None:
         theirs = self.peer.copies_as
         if not theirs or theirs != self._peers.identity.copies_as:
             return None
-        return cast("LmdbView", self._view).open_file()
+        return self._view.open_copy()
 
     def work(self) -> None:
         """Produce the next chunk in a worker, unless the receiver is behind."""
@@ -206,10 +206,8 @@ class Transfer:
         self._head = frame(encode(replace(self._message, snapshot=snapshot)))
         yield self._head
         if self.file is not None:
-            from corum.backend.copying import copy_of  # imported only for this backend
-
             meta = {schema.CONF_STATE: conf_state_json(snapshot.conf_state)}
-            yield from copy_of(cast("LmdbView", self._view), self.file, meta)
+            yield from self.file.chunks(meta)
         else:
             yield from image_at(self._view, snapshot).chunks(PIECE_BYTES)
 

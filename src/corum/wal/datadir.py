@@ -1,7 +1,7 @@
 """A member's data directory: its layout, file modes, lock and purging.
 
 <data-dir>/member/wal/    segments of the log (or elsewhere: `--wal-dir`)
-<data-dir>/member/snap/   *.snap, *.snap.db, db.lmdb (corum), db (Go etcd's bbolt file)
+<data-dir>/member/snap/   *.snap, *.snap.db, db.lmdb, db (a link to it, or Go etcd's bbolt file)
 <data-dir>/proxy/         a v2 proxy's state, in place of member/
 """
 
@@ -15,11 +15,12 @@ from enum import Enum
 from pathlib import Path
 from typing import Final
 
+from corum.common.files import make_directories, sync_directory
 from corum.common.system import try_lock
 from corum.wal.errors import DataDirLocked
-from corum.wal.snapshot_files import sync_directory
 
 DIRECTORY_MODE: Final = 0o700
+BACKEND_NAME: Final = "db.lmdb"
 
 
 class Contents(Enum):
@@ -40,9 +41,9 @@ class DataDir:
         self.member = path / "member"
         self.snap = self.member / "snap"
         self.wal = wal_dir if wal_dir is not None else self.member / "wal"
-        self.backend = self.snap / "db.lmdb"
+        self.backend = self.snap / BACKEND_NAME
         self.bbolt = self.snap / "db"
-        """The database file left by a Go etcd that used this directory before."""
+        """etcd's name for the database: the file of a Go etcd, or a link to `backend`."""
         self._lock_fd: int | None = None
 
     def contents(self) -> Contents:
@@ -67,6 +68,21 @@ class DataDir:
         except FileNotFoundError:
             return False
 
+    def has_other_database(self) -> bool:
+        """Whether `bbolt` is a file of its own, which the next start may import."""
+        return self.bbolt.exists() and not (
+            self.backend.exists() and self.bbolt.samefile(self.backend)
+        )
+
+    def link_database(self) -> None:
+        """Give the backend etcd's name too, unless that is taken: scripts look for it and copy it.
+
+        Go etcd cannot read the file, so it refuses the directory.
+        """
+        with suppress(OSError):  # some file systems have no links, and the member needs none
+            self.bbolt.symlink_to(BACKEND_NAME)
+            sync_directory(self.snap)
+
     def create(self) -> None:
         """Create the folders down to `member/snap` with mode 0700; `Wal.create` makes `wal`.
 
@@ -74,10 +90,10 @@ class DataDir:
         a Kubernetes volume does. Raises OSError.
         """
         for directory in (self.path, self.member, self.snap):
-            directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
+            make_directories(directory, DIRECTORY_MODE)
             with suppress(PermissionError):
                 os.chmod(directory, DIRECTORY_MODE)
-        self.wal.parent.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
+        make_directories(self.wal.parent, DIRECTORY_MODE)
 
     def lock(self) -> None:
         """Keep other corum processes out until `unlock`. Raises DataDirLocked.

@@ -4,6 +4,7 @@ import fcntl
 import json
 import os
 import stat
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -236,6 +237,7 @@ def test_restore_leaves_private_files_and_no_temporary_ones(
     files += sorted(p.relative_to(tmp_path) for p in (tmp_path / "w").rglob("*"))
     assert [str(path) for path in files] == [
         "n/member/snap/0000000000000001-0000000000000001.snap",
+        "n/member/snap/db",
         "n/member/snap/db.lmdb",
         "n/member/snap/db.lmdb-lock",
         "w/0000000000000000-0000000000000000.wal",
@@ -381,3 +383,64 @@ def test_defrag_reports_a_missing_backend(run, tmp_path: Path) -> None:
     assert ran.code == 1
     assert "no such file or directory" in ran.err
     assert not (tmp_path / "n").exists()
+
+
+# --- check files -------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def restored(run, deep: Path, tmp_path: Path) -> DataDir:
+    assert run("snapshot", "restore", deep, "--data-dir", tmp_path / "n").code == 0
+    return DataDir(tmp_path / "n")
+
+
+def alter_a_row(data: DataDir, bucket: str) -> None:
+    with closing(LmdbBackend(data.backend)) as backend:
+        value = backend.bucket(bucket).last()[1]
+    altered = value[:-1] + bytes([value[-1] ^ 1])
+    data.backend.write_bytes(data.backend.read_bytes().replace(value, altered))
+
+
+def test_check_files_repairs_an_index_only_when_asked(run, restored: DataDir) -> None:
+    words = ("check", "files", "--data-dir", restored.path)
+    assert run(*words).out == f"No damage found in {restored.path}\n"
+    before = run("hashkv", restored.backend).out
+    alter_a_row(restored, schema.CURRENT)
+    ran = run(*words)
+    assert ran.code == 1
+    assert "db.lmdb is damaged: table _current: page" in ran.err
+    assert "--repair-index" in ran.err
+    assert run(*words, "--repair-index").code == 0
+    assert run(*words).code == 0
+    with closing(LmdbBackend(restored.backend)) as backend:
+        assert before.startswith(f"{Store(backend).hash_kv().run().hash}, ")
+
+
+@pytest.mark.parametrize("command", ["check", "defrag", "export", "backup", "restore", "hashkv"])
+def test_no_command_accepts_a_damaged_value(
+    run, restored: DataDir, tmp_path: Path, command: str
+) -> None:
+    alter_a_row(restored, schema.KEY)
+    source, out = ("--data-dir", restored.path), tmp_path / "out"
+    words = {
+        "check": ("check", "files", *source, "--repair-index"),
+        "defrag": ("defrag", *source),
+        "export": ("export", *source, "--output-dir", out),
+        "backup": ("backup", *source, "--with-v3", "--backup-dir", out),
+        "restore": ("snapshot", "restore", restored.bbolt, "--skip-hash-check", "--data-dir", out),
+        "hashkv": ("hashkv", restored.bbolt),
+    }
+    ran = run(*words[command])
+    assert ran.code == 1
+    assert "db.lmdb is damaged: table key: page" in ran.err
+    assert not (out / "member").exists()
+
+
+def test_check_files_reads_the_log(run, restored: DataDir) -> None:
+    (segment,) = restored.wal.glob("*.wal")
+    with segment.open("r+b") as file:
+        file.seek(40)
+        file.write(b"\xff\xff")
+    ran = run("check", "files", "--data-dir", restored.path)
+    assert ran.code == 1
+    assert segment.name in ran.err

@@ -1,19 +1,42 @@
-"""`etcdutl check v2store`: looks for v2 keys in a data directory, which etcd 3.6 refuses.
+"""`etcdutl check`: looks for damage, or for v2 keys, which etcd 3.6 refuses.
 
-Checks the newest `.snap` file and the log after it. (etcd: etcdutl at v3.5.32)
+`v2store` checks the newest `.snap` file and the log after it. (etcd: etcdutl at v3.5.32)
 """
 
 from __future__ import annotations
 
 import sys
 
+from corum.backend import BackendCorrupt
 from corum.cli.command import EXIT_ERROR, ExitError, Invocation
-from corum.cli.etcdutl.output import data_dir, require, told
+from corum.cli.etcdutl.output import data_dir, require, timeout_s, told
+from corum.datadir.database import check_files, repair_index
+from corum.datadir.rewriting import member_locked
 from corum.datadir.stopped import read_log, v2_requests, v2_store_of
 from corum.server.v2 import AUTH_PREFIX
 from corum.v2store import CLUSTER_PREFIX, KEYS_PREFIX
 from corum.v2store.store import Store
 from corum.v2store.tree import Node
+
+
+def run_files(invocation: Invocation) -> int:
+    """Run `etcdutl check files --data-dir D [--wal-dir W] [--repair-index]`."""
+    require(invocation, "data-dir")
+    data = data_dir(invocation)
+    with told("open"), member_locked(data, timeout_s(invocation)):
+        try:
+            check_files(data)
+        except BackendCorrupt as error:
+            if not error.is_index_only:
+                raise
+            if not invocation.values.boolean("repair-index"):
+                text = f"{error}; all keys are intact: run this command with --repair-index"
+                raise ExitError(EXIT_ERROR, text) from None
+            repair_index(data)
+            sys.stdout.write(f"Rebuilt the index: {error}\n")
+            check_files(data)
+    sys.stdout.write(f"No damage found in {data.path}\n")
+    return 0
 
 
 def run_v2store(invocation: Invocation) -> int:

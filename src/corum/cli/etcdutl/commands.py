@@ -82,6 +82,16 @@ PROGRAM = Command(
             "Checks a data directory",
             commands=(
                 Command(
+                    "files",
+                    "Checks the database, the log and the snapshot of a stopped member for damage",
+                    run="corum.cli.etcdutl.check:run_files",
+                    flags=(
+                        flags.text("data-dir", "", "Required. A data directory not in use by etcd"),
+                        flags.text("wal-dir", "", "Path to the WAL directory"),
+                        flags.boolean("repair-index", "Rebuild the index if only it is damaged"),
+                    ),
+                ),
+                Command(
                     "v2store",
                     "Tells whether there are v2 keys, which etcd 3.6 does not take over",
                     run="corum.cli.etcdutl.check:run_v2store",

@@ -36,7 +36,7 @@ class ImageDatabase(Database):
 class SimBackend(MemoryBackend):
     """A backend in memory whose content can be replaced, as a `LmdbBackend`'s file is."""
 
-    def adopt(self, received: MemoryDisk) -> None:
+    def replace_content(self, received: MemoryDisk) -> None:
         """Replace this database with the received one, and drop pending writes."""
         assert self._in_flight is None, "a batch is being written"
         assert self._defragmenting is None, "the backend is being rewritten"
@@ -138,7 +138,7 @@ class MemoryFiles:
         return found
 
     def install(self, backend: Any, snapshot: Snapshot) -> None:
-        backend.adopt(self._disk.received.pop(snapshot.index))
+        backend.replace_content(self._disk.received.pop(snapshot.index))
 
     def release(self, index: int) -> None:
         for kept in (self._disk.databases, self._disk.received):
@@ -146,7 +146,7 @@ class MemoryFiles:
                 del kept[each]
 
     def take_over(self, backend: Any, snapshot: Snapshot) -> None:
-        backend.adopt(self._load(snapshot.index, snapshot.term))
+        backend.replace_content(self._load(snapshot.index, snapshot.term))
 
     def close(self) -> None:
         pass

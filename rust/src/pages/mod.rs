@@ -1,0 +1,14 @@
+//! Reads the trees of an LMDB file, and checks each page against its checksum.
+//!
+//! LMDB trusts its file, so a damaged page makes it crash or answer wrongly. It therefore only
+//! writes, and this code reads. It never maps the file, and copies a page before it checks it.
+//! Python decides where the checksums are stored (`src/corum/backend/lmdb_checksums.py`).
+//!
+//! Read `format` (the bytes), `file` (checked reads and their cache), `rows` (look-ups and ranges),
+//! `walks` (computing and checking the checksums of whole trees), then `python`.
+
+mod file;
+mod format;
+pub mod python;
+mod rows;
+mod walks;

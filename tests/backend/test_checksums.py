@@ -1,0 +1,337 @@
+"""Damage to an LMDB file is harmless or raises BackendCorrupt. It never changes what is read."""
+
+import os
+import random
+import re
+import shutil
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import lmdb
+import pytest
+
+from corum.backend import BackendCorrupt, BackendError, BackendFull, lmdb_checksums, schema
+from corum.backend.backend import SCRUB_START, BadCopy
+from corum.backend.bbolt_transfer import commit
+from corum.backend.copying import Copy
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_checksums import SUMS, Checksums
+from corum.backend.lmdb_read import LmdbFile, check_database
+
+PAGE = os.sysconf("SC_PAGE_SIZE")
+NAMES = (schema.KEY, schema.LEASE, schema.CURRENT)
+Content = dict[str, list[tuple[bytes, bytes]]]
+
+
+def change(backend: LmdbBackend, rng: random.Random, rows: int = 60) -> None:
+    for _ in range(rows):
+        name, number = rng.choice(NAMES), rng.randrange(400)
+        size = rng.choice((10, 100, 100, 100, 300, 100, 100, 6_000))
+        value = b"value of %s %d " % (name.encode(), number) + rng.randbytes(size)
+        backend.bucket(name).pending[b"row %03d" % number] = value if rng.random() < 0.8 else None
+    commit(backend, 1, 1)
+
+
+def content(backend: LmdbBackend) -> Content:
+    found = {name: backend.range(name) for name in schema.BUCKETS}
+    for name in NAMES:
+        keys = [key for key, _ in found[name]]
+        assert list(zip(keys, backend.bucket(name).get_many(keys), strict=True)) == found[name]
+        assert backend.bucket(name).entries() == len(keys)
+    return found
+
+
+def read(path: Path) -> Content:
+    with closing(LmdbBackend(path, durable=False)) as backend:
+        return content(backend)
+
+
+def fill(path: Path, batches: int = 12) -> list[bytes]:
+    """Return the file's bytes after each batch."""
+    rng, versions = random.Random(1), []
+    with closing(LmdbBackend(path, durable=False)) as backend:
+        for _ in range(batches):
+            change(backend, rng)
+            versions.append(path.read_bytes())
+    return versions
+
+
+def damage(path: Path, name: str) -> tuple[bytes, int]:
+    """Flip a bit in the key of one row of this bucket. Return the key and the bit's offset."""
+    before, checksums = path.read_bytes(), Checksums(path)
+    checksums.load(checksums.meta)
+    # The file also has outdated copies of rows, in free pages and in the gaps of other pages.
+    for found in re.finditer(rb"(?s)(row \d{3}).?value of " + name.encode(), before):
+        toggle(path, found.start())
+        try:
+            checksums.check_all([name])
+        except BackendCorrupt:
+            return found[1], found.start()
+        toggle(path, found.start())
+    raise AssertionError(f"no row of {name}")
+
+
+def toggle(path: Path, offset: int) -> None:
+    with path.open("r+b") as file:
+        old = os.pread(file.fileno(), 1, offset)[0]
+        os.pwrite(file.fileno(), bytes([old ^ 1]), offset)
+
+
+@pytest.fixture
+def path(tmp_path: Path) -> Path:
+    fill(tmp_path / "db.lmdb")
+    return tmp_path / "db.lmdb"
+
+
+@pytest.fixture
+def backend(path: Path) -> Iterator[LmdbBackend]:
+    with closing(LmdbBackend(path)) as backend:
+        yield backend
+
+
+def damages(versions: list[bytes], rng: random.Random) -> Iterator[bytes]:
+    """Yield the last version with each page damaged in each way, and with many flipped bits."""
+    last = versions[-1]
+    for at in range(0, len(last), PAGE):
+        other = rng.randrange(len(last) // PAGE) * PAGE
+        pages = [bytes(PAGE), last[other : other + PAGE], rng.choice(versions)[at : at + PAGE]]
+        yield from (last[:at] + page + last[at + PAGE :] for page in pages if page)
+        yield last[: at + rng.randrange(1, PAGE)]
+        for within in (rng.randrange(64), PAGE - 1 - rng.randrange(300)):
+            place = at + within
+            yield last[:place] + bytes([last[place] ^ 1 << rng.randrange(8)]) + last[place + 1 :]
+    for place in (*range(160), *range(PAGE, PAGE + 160)):  # the meta pages
+        yield last[:place] + bytes([last[place] ^ 1 << rng.randrange(8)]) + last[place + 1 :]
+
+
+@pytest.mark.slow
+def test_no_damage_changes_a_row_now_or_after_further_commits(tmp_path: Path) -> None:
+    """The full check finds exactly the damage that makes a read or a commit fail."""
+    path = tmp_path / "db.lmdb"
+    versions = fill(path, 4)
+    with closing(LmdbBackend(path, durable=False)) as backend:
+        before = content(backend)
+        change(backend, random.Random(2), 10)
+        after = content(backend)
+    refused = 0
+    for damaged in damages(versions, random.Random(0)):
+        path.write_bytes(damaged)
+        try:
+            check_database(path)
+        except BackendCorrupt:
+            refused += 1
+            with pytest.raises(BackendCorrupt):
+                read(path)
+            continue
+        with closing(LmdbBackend(path, durable=False)) as backend:
+            assert content(backend) == before
+            change(backend, random.Random(2), 10)
+            assert content(backend) == after
+    assert refused > 100
+
+
+def test_rows_are_read_as_lmdb_reads_them(backend: LmdbBackend) -> None:
+    with backend.env.begin() as txn:
+        for name in NAMES:
+            assert backend.range(name) == list(txn.cursor(backend.databases[name]))
+
+
+def test_a_damaged_key_is_not_reported_as_absent(path: Path, backend: LmdbBackend) -> None:
+    key, _ = damage(path, schema.LEASE)
+    with pytest.raises(BackendCorrupt, match=r"db.lmdb is damaged: table lease: page \d+ does not"):
+        backend.get(schema.LEASE, key)
+
+
+@pytest.mark.parametrize(("name", "is_index_only"), [(schema.CURRENT, True), (schema.KEY, False)])
+def test_the_check_tells_whether_only_the_index_is_damaged(
+    path: Path, name: str, is_index_only: bool
+) -> None:
+    damage(path, schema.CURRENT)
+    if not is_index_only:
+        damage(path, name)
+    with pytest.raises(BackendCorrupt) as raised:
+        check_database(path)
+    assert (raised.value.path, raised.value.is_index_only) == (path, is_index_only)
+
+
+def test_a_commit_gives_no_checksum_to_damage_that_it_has_copied(
+    path: Path, backend: LmdbBackend
+) -> None:
+    """The commit is undone, so nothing is lost if the disk reads the page correctly later."""
+    before = content(backend)
+    key, offset = damage(path, schema.LEASE)
+    backend.put(schema.LEASE, key + b" and a neighbour", b"v")
+    batch = backend.seal(2, 1)
+    assert isinstance(batch.write(), BackendCorrupt)
+    assert isinstance(batch.write(), BackendCorrupt)
+    backend.close()
+    with pytest.raises(BackendCorrupt):
+        read(path)
+    toggle(path, offset)
+    assert read(path) == before
+
+
+def test_a_scrub_finds_damage_that_the_cache_hides(path: Path, backend: LmdbBackend) -> None:
+    def scrub() -> tuple[int, int]:
+        place, steps, total, rng = SCRUB_START, 0, 0, random.Random(3)
+        while place is not None:
+            place, size = backend.scrub(place, 4 * PAGE)()
+            steps, total = steps + 1, total + size
+            backend.put(schema.AUTH, b"k", rng.randbytes(9))
+            commit(backend, 1, 1)
+        return steps, total
+
+    steps, total = scrub()
+    assert steps > 10
+    assert total >= backend.size_in_use - 4 * PAGE
+    before = content(backend)
+    damage(path, schema.KEY)
+    assert content(backend) == before
+    with pytest.raises(BackendCorrupt, match="table key"):
+        scrub()
+
+
+def test_a_scrub_notices_that_the_file_is_gone(path: Path, backend: LmdbBackend) -> None:
+    path.unlink()
+    with pytest.raises(BackendCorrupt, match="was deleted"):
+        backend.scrub(SCRUB_START, PAGE)()
+
+
+def test_damage_is_not_copied(path: Path, backend: LmdbBackend) -> None:
+    """Neither by a defragmentation, nor to another member, nor by `etcdutl backup`."""
+    damage(path, schema.KEY)
+    job = backend.defragment()
+    assert isinstance(job.run(), BackendCorrupt)
+    backend.defragmented(job)
+    job.free()
+    view, copy = backend.view(), Copy(path.with_name("received"))
+    with closing(view), closing(view.open_copy()) as sending:
+        copy.feed(list(sending.chunks({})))
+    with pytest.raises(BadCopy, match="the sender's database is damaged"):
+        copy.finish()
+    backend.close()
+    with LmdbFile(path) as saved, pytest.raises(BackendCorrupt):
+        saved.copy_to(path.with_name("backup"))
+
+
+def test_a_compacted_copy_that_differs_is_not_used(
+    path: Path, backend: LmdbBackend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The damage comes after the check of the original."""
+
+    def alter(copy: Path) -> None:
+        copy.write_bytes(copy.read_bytes().replace(b"value of lease", b"value of leasd"))
+
+    before = content(backend)
+    monkeypatch.setattr("corum.backend.lmdb_backend.check_mappable", alter)
+    job = backend.defragment()
+    error = job.run()
+    backend.defragmented(job)
+    job.free()
+    assert type(error) is BackendError
+    assert content(backend) == before
+    assert sorted(one.name for one in path.parent.iterdir()) == ["db.lmdb", "db.lmdb-lock"]
+
+
+def test_a_crash_between_the_two_commits_keeps_the_rows_and_the_older_checksums(
+    path: Path, backend: LmdbBackend
+) -> None:
+    _, offset = damage(path, schema.KEY)
+    toggle(path, offset)
+    backend.commit_rows([(schema.AUTH, {b"k": b"v"})])
+    backend.close()
+    crashed = shutil.copy(path, path.with_name("crashed"))
+    assert read(path)[schema.AUTH] == [(b"k", b"v")]
+    check_database(path)
+    toggle(crashed, offset)
+    with pytest.raises(BackendCorrupt):
+        read(crashed)
+
+
+def test_a_disk_that_fills_between_the_two_commits_loses_nothing(
+    path: Path, backend: LmdbBackend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def full(self: LmdbBackend) -> None:
+        raise lmdb.MapFullError("full")
+
+    backend.put(schema.AUTH, b"k", b"v")
+    batch = backend.seal(2, 1)
+    with monkeypatch.context() as patch:
+        patch.setattr(LmdbBackend, "save_checksums", full)
+        assert isinstance(batch.write(), BackendFull)
+        restarted = LmdbBackend(shutil.copy(path, path.with_name("restarted")), durable=False)
+    assert batch.write() is None
+    backend.committed(batch)
+    with closing(restarted):
+        for one in (backend, restarted):
+            one.put(schema.AUTH, b"l", b"w")
+            commit(one, 3, 1)
+            check_database(one.path)
+            assert one.range(schema.AUTH) == [(b"k", b"v"), (b"l", b"w")]
+
+
+@pytest.mark.parametrize("commits", [1, 2, 5])
+def test_the_checksums_are_renewed_after_an_earlier_release_has_written(
+    path: Path, commits: int
+) -> None:
+    with lmdb.open(str(path), subdir=False, max_dbs=20, map_size=1 << 30) as env:
+        for number in range(commits):
+            with env.begin(write=True) as txn:
+                txn.put(b"earlier", b"%d" % number, db=env.open_db(b"auth", txn=txn))
+    check_database(path)
+    assert read(path)[schema.AUTH] == [(b"earlier", b"%d" % (commits - 1))]
+    damage(path, schema.LEASE)
+    with pytest.raises(BackendCorrupt):
+        read(path)
+
+
+@pytest.mark.parametrize("step", ["load", "follow", "save"])
+def test_the_migration_from_format_1_can_end_at_any_step(
+    path: Path, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    """Each step is at most one commit, which is atomic."""
+    before = read(path)
+    with lmdb.open(str(path), subdir=False, max_dbs=20, map_size=1 << 30) as env:
+        sums = env.open_db(SUMS.encode())
+        with env.begin(write=True) as txn:
+            txn.drop(sums)
+    original = getattr(Checksums, step)
+
+    def killed(*arguments: object) -> None:
+        original(*arguments)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Checksums, step, killed)
+        with pytest.raises(KeyboardInterrupt):
+            LmdbBackend(path)
+    assert read(path) == before
+    damage(path, schema.LEASE)
+    with pytest.raises(BackendCorrupt):
+        read(path)
+
+
+def test_a_later_format_is_refused_but_not_as_damage(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lmdb_checksums, "FORMAT", 1)
+    with pytest.raises(BackendError, match="has format 2: use the release") as raised:
+        LmdbBackend(path)
+    assert not isinstance(raised.value, BackendCorrupt)
+
+
+def test_a_file_of_lmdb_1_0_is_read_and_checked(tmp_path: Path) -> None:
+    path = tmp_path / "new"
+    lmdb.open(str(path), subdir=False, lib_version=1).close()
+    fill(path)
+    fill(tmp_path / "old")
+    with closing(LmdbBackend(path)) as backend:
+        job = backend.defragment()
+        assert job.run() is None
+        backend.defragmented(job)
+        job.free()
+    assert read(path) == read(tmp_path / "old")
+    damage(path, schema.LEASE)
+    with pytest.raises(BackendCorrupt):
+        check_database(path)

@@ -1,0 +1,92 @@
+"""Scripts look for `member/snap/db`, copy it, and put copies back."""
+
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from corum.backend import schema
+from corum.backend.bbolt import commit
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.cli import command
+from corum.cli.etcdutl.commands import PROGRAM
+from corum.daemon.received_databases import Received, consistent_index, taken_over_index
+from corum.wal import DataDir
+from support import servers
+from support.go_files import golden
+
+
+def start(data: DataDir, writes_index: int = 0) -> int:
+    """Open the database as a member does. Return its index, and then raise that."""
+    Received(data).take_over_etcd(lambda *words, **fields: None)
+    with closing(LmdbBackend(data.backend, durable=False)) as backend:
+        found = consistent_index(backend)
+        if writes_index:
+            backend.put(schema.AUTH, b"k", b"v")
+            commit(backend, writes_index, 1)
+    assert data.bbolt.is_symlink()
+    assert not data.has_other_database()
+    return found
+
+
+@pytest.fixture
+def data(tmp_path: Path) -> DataDir:
+    data = DataDir(tmp_path / "data")
+    data.create()
+    start(data, 5)
+    return data
+
+
+@pytest.mark.parametrize("keeps_ours", [True, False])
+def test_a_copy_in_the_place_of_the_link_is_used_if_it_is_newer(
+    data: DataDir, tmp_path: Path, keeps_ours: bool
+) -> None:
+    copy = shutil.copy(data.bbolt, tmp_path / "copy")
+    start(data, 9)
+    shutil.move(copy, data.bbolt)
+    if not keeps_ours:
+        data.backend.unlink()
+    assert start(data) == (9 if keeps_ours else 5)
+    assert taken_over_index(data) == 0
+
+
+def test_an_unreadable_file_in_the_place_of_the_link_is_set_aside(data: DataDir) -> None:
+    data.bbolt.unlink()
+    data.bbolt.write_bytes(bytes(20_000))
+    assert start(data) == 5
+    assert (data.snap / "db.unused").stat().st_size == 20_000
+
+
+def test_a_database_of_go_etcd_that_is_copied_through_the_link_is_imported(data: DataDir) -> None:
+    data.bbolt.write_bytes(golden("go-3.5.1-deep.db"))
+    assert start(data) == taken_over_index(data) > 400
+
+
+def test_the_link_that_an_earlier_release_has_renamed_excuses_no_short_log(data: DataDir) -> None:
+    data.bbolt.rename(data.snap / "db.taken-over")
+    assert start(data) == 5
+    assert taken_over_index(data) == 0
+
+
+@pytest.mark.process
+@pytest.mark.slow
+def test_a_copy_restores_and_go_etcd_refuses_the_directory(
+    our_program: servers.Program, go_program: servers.Program, tmp_path: Path
+) -> None:
+    with servers.running(our_program, tmp_path / "member") as server:
+        assert server.http("POST", "/v3/kv/put", b'{"key":"aw==","value":"dg=="}')[0] == 200
+        data = DataDir(server.data_dir)
+        assert command.run(PROGRAM, ["snapshot", "status", str(data.bbolt)]) == 0
+        server.stop()
+        before = data.backend.read_bytes()
+        server.program = go_program
+        assert server.spawn().wait() != 0
+        assert data.backend.read_bytes() == before
+    copy = shutil.copy(data.bbolt, tmp_path / "copy")
+    restored = servers.Server(our_program, tmp_path / "restored")
+    words = ["snapshot", "restore", str(copy), "--skip-hash-check"]
+    assert command.run(PROGRAM, [*words, f"--data-dir={restored.data_dir}"]) == 0
+    assert DataDir(restored.data_dir).bbolt.is_file()
+    with servers.running(our_program, restored.folder) as server:
+        assert b'"value":"dg=="' in server.http("POST", "/v3/kv/range", b'{"key":"aw=="}')[1]

@@ -1,0 +1,81 @@
+"""A cluster moves from an earlier release to this one and back, one member at a time."""
+
+import signal
+from pathlib import Path
+
+import pytest
+
+from corum.backend.lmdb_read import check_database
+from support import servers
+from support.clusters import Cluster, call
+from support.moving import Load, add, same_hash
+from support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+FLAGS = ("--snapshot-count=20", "--snapshot-catchup-entries=5", "--strict-reconfig-check=false")
+
+
+def released(commit: str) -> servers.Program:
+    built = servers.REPOSITORY / ".build" / "releases" / commit / ".venv" / "bin" / "etcd"
+    if not built.exists():
+        pytest.skip(f"release {commit} is not built; `make chaos` builds it")
+    return servers.Program(commit, (str(built),))
+
+
+def database(member: servers.Server) -> Path:
+    return member.data_dir / "member" / "snap" / "db.lmdb"
+
+
+def write(load: Load) -> None:
+    before = sum(load.tried.values())
+    until(lambda: sum(load.tried.values()) >= before + 30)
+
+
+@pytest.mark.parametrize(
+    "commit",
+    [
+        "3ecc3da",
+        pytest.param("758bc3a", marks=pytest.mark.long),
+        pytest.param("f8ca777", marks=pytest.mark.long),
+    ],
+)
+def test_members_upgrade_go_back_and_upgrade_again(
+    cluster: Cluster, our_program: servers.Program, commit: str
+) -> None:
+    """The earlier release writes and defragments without renewing the checksums."""
+    earlier = released(commit)
+    for name in "abc":
+        cluster.add(earlier, name, *FLAGS)
+    cluster.start("abc")
+    with Load(cluster) as load:
+        for program in (our_program, earlier, our_program):
+            for name, member in cluster.members.items():
+                write(load)
+                member.stop(signal.SIGKILL if name == "b" else signal.SIGTERM)
+                check_database(database(member))
+                member.program = program
+                member.start()
+            until(lambda: call(cluster.members["c"], "maintenance/defragment", {}))
+    same_hash(cluster)
+    for member in cluster.members.values():
+        load.check(member)
+        assert "damaged" not in member.log()
+        assert database(member).with_name("db").samefile(database(member))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("leader_is_earlier", [True, False])
+def test_a_new_member_gets_the_database_of_the_other_release(
+    cluster: Cluster, our_program: servers.Program, leader_is_earlier: bool
+) -> None:
+    first, second = (released("3ecc3da"), our_program)[:: 1 if leader_is_earlier else -1]
+    leader = cluster.add(first, "a", *FLAGS)
+    cluster.start("a")
+    with Load(cluster) as load:
+        write(load)
+        write(load)
+    joined = add(cluster, second, "b", *FLAGS)
+    same_hash(cluster)
+    load.check(joined)
+    assert '"bbolt"' in leader.log()
