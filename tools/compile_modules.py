@@ -59,10 +59,9 @@ def build(cc: Sequence[str], out: Path) -> None:
         made = Path("made")
         made.mkdir()
         _compile(cc, _translate(sources), made)
-        (made / native.MANIFEST).write_text(manifest)
         shutil.rmtree(out, ignore_errors=True)
-        out.parent.mkdir(parents=True, exist_ok=True)
-        shutil.move(made, out)
+        shutil.copytree(made, out)
+        (out / native.MANIFEST).write_text(manifest)  # last, so that a partial copy is never used
 
 
 def _inputs(sources: Sequence[str]) -> list[str]:
@@ -103,9 +102,7 @@ def _compile(cc: Sequence[str], libraries: Sequence[Any], out: Path) -> None:
     files = [file for library in libraries for file in library.sources]
     commands = [[*cc, *flags, "-c", file, "-o", f"{file}.o"] for file in files]
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        for done, _ in enumerate(pool.map(subprocess.check_call, commands), 1):
-            if sys.stderr.isatty():
-                print(f"{done} of {len(files)} files", end="\r", file=sys.stderr)
+        list(pool.map(subprocess.check_call, commands))
     for library in libraries:
         objects = [f"{file}.o" for file in library.sources]
         subprocess.check_call([*cc, *LINK_FLAGS, *objects, "-o", out / f"{library.name}.so"])
@@ -116,8 +113,11 @@ def main() -> None:
     parser.add_argument("--out", type=Path, default=PACKAGE / "_compiled", help="another folder")
     parser.add_argument("--force", action="store_true", help="even if no source has changed")
     parser.add_argument("--optional", action="store_true", help="only warn if compiling fails")
+    parser.add_argument("--check", action="store_true", help="only exit with 1 if there is work")
     given = parser.parse_args()
     out = given.out.resolve() / Path(native.FOLDER).name
+    if given.check:
+        sys.exit(not native.is_current(out))
     if native.is_current(out) and not given.force:
         return
     try:

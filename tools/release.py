@@ -1,7 +1,7 @@
 """Build the files of a release into dist/: an sdist, wheels and Debian packages (`make dist`).
 
-Zig, a package of PyPI, links the wheels, so one machine builds for every target, and the wheels
-run on systems older than the one that built them. `--target` limits the targets.
+Zig, a package of PyPI, links the wheels, so that they run on systems older than the one that built
+them. `--target` names other targets than this machine with glibc.
 
 The glibc wheel for this machine also gets the compiled modules, for every supported Python.
 """
@@ -133,10 +133,10 @@ def _maturin(command: Sequence[str], out: Path) -> None:
 def main(words: Sequence[str] | None = None) -> int:
     """Build everything; returns the exit status."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--target", action="append", choices=TARGETS, help="default: all of them")
+    parser.add_argument("--target", action="append", choices=TARGETS, help="default: this machine")
     parser.add_argument("--out", type=Path, default=ROOT / "dist", help="default: dist")
     given = parser.parse_args(words)
-    targets = given.target or list(TARGETS)
+    targets = given.target or [f"{os.uname().machine}-unknown-linux-gnu"]
     if missing := missing_tools(targets):
         print("\n".join(missing), file=sys.stderr)
         return 1

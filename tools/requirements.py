@@ -8,9 +8,13 @@ from pathlib import Path
 SETTINGS = tomllib.loads((Path(__file__).parent.parent / "pyproject.toml").read_text())
 
 
+def group(name: str) -> list[str]:
+    return SETTINGS["dependency-groups"][name]
+
+
 def requirements(groups: Sequence[str]) -> list[str]:
     found = SETTINGS["build-system"]["requires"] + SETTINGS["project"]["dependencies"]
-    return found + [line for group in groups for line in SETTINGS["dependency-groups"][group]]
+    return found + [line for name in groups for line in group(name)]
 
 
 def lowest() -> list[str]:

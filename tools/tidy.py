@@ -77,7 +77,7 @@ def long_functions(name: str, source: str) -> Iterator[str]:
 
 
 def impure_imports(name: str, source: str) -> Iterator[str]:
-    """Imports of a core that would let time, chance or the world in."""
+    """Imports of clocks, randomness, threads or I/O in a module that must be pure."""
     inside = name.removeprefix("src/corum/")
     if inside == name or not any(inside == core or inside.startswith(f"{core}/") for core in CORES):
         return

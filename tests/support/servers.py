@@ -76,7 +76,7 @@ def ours() -> Program:
         return Program("replaced", (replaced,))
     script = Path(sys.executable).with_name("etcd")
     if not script.exists() or "corum" not in script.read_text(errors="replace"):
-        raise RuntimeError(f"{script} is not corum's: remove .venv/.built and run `make dev`")
+        raise RuntimeError(f"{script} is not corum's: remove .venv/.corum.stamp and run `make dev`")
     return Program("corum", (str(script),))
 
 
