@@ -1,0 +1,40 @@
+"""Start-up is mostly imports, so these tests name the expensive modules that it avoids."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from support import servers
+
+pytestmark = pytest.mark.process
+IMPORT_TIMES = {"PYTHONPROFILEIMPORTTIME": "1"}
+NEVER = {
+    *("asyncio", "click", "cryptography", "dns", "jwt", "logging", "rich", "ssl", "yaml"),
+    *("google.protobuf.descriptor_pb2", "google.protobuf.internal.well_known_types"),
+}
+NOT_IN_ETCDCTL = {"dataclasses", "datetime", "inspect", "json", "pathlib", "socket", "urllib"}
+
+
+def imported(log: str) -> set[str]:
+    return set(re.findall(r"^import time:.*\| +(\S+)$", log, re.MULTILINE))
+
+
+def test_a_member_and_etcdctl_import_no_expensive_module(our_program, tmp_path):
+    with servers.running(our_program, tmp_path, environment=IMPORT_TIMES) as member:
+        modules = imported(member.log_path.read_text())
+        assert "corum.daemon.runtime" in modules
+        assert modules & NEVER == set()
+        for words in (("put", "k", "v"), ("get", "k"), ("del", "k")):
+            done = subprocess.run(
+                [Path(sys.executable).with_name("etcdctl"), "--endpoints", member.endpoint, *words],
+                env=servers.plain_environment(IMPORT_TIMES),
+                capture_output=True,
+                text=True,
+                check=True,
+            )
+            modules = imported(done.stderr)
+            assert "corum.pb.rpc" in modules
+            assert modules & (NEVER | NOT_IN_ETCDCTL) == set(), words
