@@ -1,6 +1,9 @@
 """`corum`: what all of its commands have in common."""
 
+import os
 import re
+import subprocess
+import sys
 
 import click
 import pytest
@@ -32,8 +35,26 @@ def test_every_command_reports_its_version():
         assert (ran.exit_code, ran.output.split()[-1]) == (0, BUILD_VERSION), words
 
 
+def test_help_groups_the_commands_and_cuts_no_description():
+    for words, command in every_command():
+        if isinstance(command, click.Group):
+            text = " ".join(CliRunner().invoke(program, [*words, "--help"]).output.split())
+            for name, below in command.commands.items():
+                assert f" {name} {below.short_help.split()[0]}" in text
+            assert "..." not in text.rpartition("this message and exit.")[2], words
+    assert "Examine a cluster:\n  doctor" in CliRunner().invoke(program, ["--help"]).output
+
+
+@pytest.mark.process
+def test_bash_completes_commands():
+    typed = "source <(corum completion bash); COMP_WORDS=(corum doc) COMP_CWORD=1"
+    script = f'{typed}; _corum_completion corum; echo "${{COMPREPLY[@]}}"'
+    path = {"PATH": f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}"}
+    assert subprocess.check_output(["bash", "-c", script], env=path, text=True) == "doctor\n"
+
+
 def test_every_command_that_talks_to_a_cluster_takes_the_flags_of_etcdctl():
-    without = {("cluster",), ("version",), ("run",)}
+    without = {("cluster",), ("version",), ("completion",), ("run",)}
     without |= {("backup", offline) for offline in ("list", "restore", "verify")}
     for words, command in every_command():
         if isinstance(command, click.Group) and not command.invoke_without_command:

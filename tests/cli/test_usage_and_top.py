@@ -1,6 +1,10 @@
 """`corum usage` and `corum top` on one member. The console's test_incident.py has a cluster."""
 
 import json
+import os
+import subprocess
+import sys
+import termios
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.error import HTTPError
@@ -10,8 +14,12 @@ import pytest
 from click.testing import CliRunner
 
 import corum
+from corum.apps.reports.members import ReportError
+from corum.apps.reports.top import Traffic
 from corum.cli.corum import program
+from corum.client.options import Options
 from support import servers
+from support.waiting import WAIT_S, until
 
 ODD = b"/[red]\x1b[2J\n\xff\xe2\x80\xae/"
 ODD_TEXT = r"/[red]\x1b[2J\n\xff\xe2\x80\xae/"
@@ -66,6 +74,45 @@ def test_keys_cannot_control_the_terminal(endpoint: str, command: str) -> None:
     with corum.Client(endpoint) as client:
         client.get(ODD + b"k")
     assert ODD_TEXT in run(command, "--endpoints", endpoint)
+
+
+def test_tables_shorten_long_keys_and_name_the_range_of_all_keys() -> None:
+    key = "start" + "x" * 500 + "end"
+    with corum.Member() as member, corum.Client(member.endpoint) as client:
+        client.put(key, "v")
+        client.range("", prefix=True)
+        usage, top = (run(name, "--endpoints", member.endpoint) for name in ("usage", "top"))
+        assert key in run("usage", "--json", "--endpoints", member.endpoint)
+    assert "xend\n" in usage
+    assert max(map(len, (usage + top).splitlines())) < 140
+    assert "(all keys)" in top
+    assert r"\x00" not in top
+
+
+def test_top_reports_a_stopped_member_without_an_error_number() -> None:
+    with corum.Member() as member:
+        traffic = Traffic(Options(member.endpoint))
+    with pytest.raises(ReportError, match=r"[Cc]onnection refused") as raised:
+        traffic.read()
+    assert "Errno" not in str(raised.value)
+
+
+@pytest.mark.process
+def test_top_quits_on_q_and_restores_the_terminal(endpoint: str) -> None:
+    screen, terminal = os.openpty()
+    before = termios.tcgetattr(terminal)
+    command = [sys.executable, "-m", "corum", "top", "--limit=1", "--endpoints", endpoint]
+    environment = servers.plain_environment({"TERM": "xterm"})
+    with subprocess.Popen(command, stdin=terminal, stdout=terminal, env=environment) as top:
+        try:
+            until(lambda: termios.tcgetattr(terminal) != before)
+            os.write(screen, b"xq")
+            assert top.wait(WAIT_S) == 0
+            assert termios.tcgetattr(terminal) == before
+        finally:
+            top.kill()
+            os.close(screen)
+            os.close(terminal)
 
 
 def test_usage_accepts_another_separator(endpoint: str) -> None:

@@ -73,8 +73,9 @@ def test_members_are_stopped_partitioned_and_healed_by_name(tmp_path: Path) -> N
     where = ["--directory", str(folder)]
     with on_a_terminal(tmp_path, *where, "--free-ports", "--names", "a,b,c", "--logs") as terminal:
         until(lambda: (folder / "control.sock").exists())
-        until(lambda: " leads" in ask(folder, ["status"]))
+        until(lambda: "  leader, term" in ask(folder, ["status"]))
         leader = ask(folder, ["leader"])
+        until(lambda: ask(folder, ["status"]).count(f"follower of {leader},") == 2)
         assert leader in ("a", "b", "c")
         console = re.compile(r"^corum +\|   console +http://127.0.0.1:\d+/console/", re.M)
         until(lambda: console.search(terminal.shown()))

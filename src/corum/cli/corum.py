@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from itertools import chain
+from typing import Final
+
 import click
-from rich.console import Console
-from rich.table import Table
 
 from corum.cli.backup import backup
 from corum.cli.cluster import cluster
@@ -20,19 +21,44 @@ from corum.cli.usage import usage
 from corum.cli.v2_commands import copy_v2, discovery
 from corum.common.versions import BUILD_VERSION
 
+SENTENCE_CHARS_MAX: Final = 200
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+
+class _Program(click.Group):
+    """Lists its commands under the headings of `SECTIONS`."""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, self.commands))
+        for title, commands in SECTIONS.items():
+            with formatter.section(title):
+                rows = [(f"{one.name:{width}}", one.short_help or "") for one in commands]
+                formatter.write_dl(rows)
+
+
+@click.group(cls=_Program, context_settings={"help_option_names": ["-h", "--help"]})
 def program() -> None:
     """Run and examine clusters, and programs that use them, beyond etcd's own commands."""
 
 
-for command in (cluster, confd, copy_v2, discovery, dns, doctor, member, metadata, run):
-    program.add_command(command)
-for command in (backup, export, history, import_keys, rollback, top, undo, usage):
-    program.add_command(command)
+@click.command()
+@click.argument("shell", type=click.Choice(("bash", "zsh", "fish")))
+def completion(shell: str) -> None:
+    """Print the completion script for a shell.
+
+    \b
+    Load it with:
+      source <(corum completion bash)
+      source <(corum completion zsh)
+      corum completion fish | source
+    """
+    from click.shell_completion import get_completion_class
+
+    kind = get_completion_class(shell)
+    assert kind is not None
+    click.echo(kind(program, {}, "corum", "_CORUM_COMPLETE").source())
 
 
-@program.command()
+@click.command()
 def version() -> None:
     """Print the installed versions, and the version of etcd that corum reports."""
     import platform
@@ -41,28 +67,41 @@ def version() -> None:
 
     from corum.common.versions import DEFAULT, EMULATED
 
-    table = Table(show_header=False, box=None, pad_edge=False)
-    table.add_row("corum", BUILD_VERSION)
-    table.add_row("etcd", EMULATED[DEFAULT].server)
-    table.add_row("Python", platform.python_version())
+    rows = {
+        "corum": BUILD_VERSION,
+        "etcd": EMULATED[DEFAULT].server,
+        "Python": platform.python_version(),
+    }
     for package in ("lmdb", "protobuf"):
         try:
-            table.add_row(package, installed(package))
+            rows[package] = installed(package)
         except PackageNotFoundError:
-            table.add_row(package, "missing")
-    Console().print(table)
+            rows[package] = "missing"
+    click.echo("\n".join(f"{name:10}{text}" for name, text in rows.items()))
 
 
-def _take_version(command: click.Command, name: str) -> None:
-    """Add --version to `command` and all its subcommands."""
+SECTIONS: Final[dict[str, tuple[click.Command, ...]]] = {
+    "Run members": (run, cluster, member, discovery),
+    "Examine a cluster": (doctor, top, usage, history),
+    "Save and change keys": (backup, undo, rollback, export, import_keys, copy_v2),
+    "Serve keys to other programs": (confd, dns, metadata),
+    "About corum": (version, completion),
+}
+
+
+def _finish(command: click.Command, name: str) -> None:
+    """Give `command` and its subcommands --version, and a summary that click does not cut."""
+    command.short_help = command.get_short_help_str(SENTENCE_CHARS_MAX)
     if not any("--version" in parameter.opts for parameter in command.params):
         click.version_option(BUILD_VERSION, prog_name=name)(command)
     if isinstance(command, click.Group):
         for below in command.commands.values():
-            _take_version(below, f"{name} {below.name}")
+            _finish(below, f"{name} {below.name}")
 
 
-_take_version(program, "corum")
+for command in chain(*SECTIONS.values()):
+    program.add_command(command)
+_finish(program, "corum")
 
 
 def main() -> int:

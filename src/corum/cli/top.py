@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import json
+import os
+import select
 import sys
+import termios
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+import tty
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 import click
 
 from corum.cli.connection import cluster_options, connection_of
 from corum.common.gotext import human_bytes
+from corum.common.plain_text import printable, shortened
 from corum.common.values import JsonObject
 
 REFRESH_S: Final = 2.0
@@ -34,7 +39,7 @@ def top(by: str, once: bool, as_json: bool, **options: Any) -> None:
     """Show requests, bytes, time and watchers by client over the last minute.
 
     One endpoint is enough: the command asks all members. It needs the role root.
-    On a terminal it refreshes until you press Ctrl-C.
+    On a terminal it refreshes until you press q.
     """
     from corum.apps.reports.members import ReportError
     from corum.apps.reports.top import Traffic, grouped
@@ -71,14 +76,45 @@ def _show_live(first: str, refresh: Callable[[], str]) -> None:
     from rich.live import Live
     from rich.text import Text  # unlike str, it is not parsed as markup
 
-    with suppress(KeyboardInterrupt), Live(Text(first), auto_refresh=False) as live:
-        while True:
-            time.sleep(REFRESH_S)
-            live.update(Text(refresh()), refresh=True)
+    def screen(text: str) -> Text:
+        return Text(f"{text}\n\nPress q to quit.")
+
+    live = Live(screen(first), auto_refresh=False)
+    with suppress(KeyboardInterrupt), _keyboard() as keyboard, live:
+        while not _wait_for_quit(keyboard):
+            live.update(screen(refresh()), refresh=True)
+
+
+@contextmanager
+def _keyboard() -> Generator[list[int]]:
+    """Deliver keys without Enter or echo. Yields the terminal's descriptor, if there is one."""
+    if not os.isatty(0):
+        yield []
+        return
+    before = termios.tcgetattr(0)
+    try:
+        tty.setcbreak(0, termios.TCSANOW)
+        yield [0]
+    finally:
+        termios.tcsetattr(0, termios.TCSAFLUSH, before)
+
+
+def _wait_for_quit(keyboard: list[int]) -> bool:
+    """Wait until the next refresh is due. Returns True at q, or if the terminal is gone."""
+    due = time.monotonic() + REFRESH_S
+    while select.select(keyboard, [], [], max(due - time.monotonic(), 0))[0]:
+        if os.read(0, 1) in (b"q", b"Q", b""):
+            return True
+    return False
+
+
+def _cell(name: str, text: str) -> str:
+    """A request for all keys starts at the key \\0."""
+    return "(all keys)" if (name, text) == ("prefix", printable(b"\0")) else shortened(text)
 
 
 def _lines(report: JsonObject, columns: Sequence[str]) -> Iterator[str]:
-    rows = report["rows"]
+    rows = [row | {name: _cell(name, row[name]) for name in columns} for row in report["rows"]]
     widths = {name: max([len(name), *(len(row[name]) for row in rows)]) for name in columns}
 
     def names(row: JsonObject) -> str:

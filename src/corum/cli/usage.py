@@ -14,6 +14,7 @@ from corum.cli.connection import cluster_options, connection_of
 from corum.cli.progress import progress_bar
 from corum.client.options import Options
 from corum.common.gotext import human_bytes
+from corum.common.plain_text import shortened
 from corum.common.values import JsonObject
 
 _AMOUNTS: Final = ("keys", "live_bytes", "history_bytes")
@@ -80,14 +81,14 @@ def _lines(report: JsonObject) -> Iterator[str]:
             human_bytes(node["live_bytes"]),
             human_bytes(node["history_bytes"]) if report["has_history"] else "-",
             f"{(node['live_bytes'] + node['history_bytes']) / total:.0%}",
-            "  " * level + (node["prefix"] or "(all keys)"),
+            "  " * level + (shortened(node["prefix"]) or "(all keys)"),
         )
     if largest := report["largest_keys"]:
         yield f"\n{'SIZE':>11}  LARGEST KEYS"
-        yield from (f"{human_bytes(one['bytes']):>11}  {one['key']}" for one in largest)
+        yield from (f"{human_bytes(one['bytes']):>11}  {shortened(one['key'])}" for one in largest)
     if rewritten := report["most_rewritten_keys"]:
         yield f"\n{'VERSIONS':>11}  MOST REWRITTEN KEYS"
-        yield from (f"{one['versions']:>11,}  {one['key']}" for one in rewritten)
+        yield from (f"{one['versions']:>11,}  {shortened(one['key'])}" for one in rewritten)
     if not report["has_history"]:
         yield "\nHistory was not measured: that needs the role root, without --no-history."
     if not report["is_exact"]:

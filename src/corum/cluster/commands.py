@@ -10,7 +10,7 @@ from corum.cluster.cluster import LocalCluster
 from corum.cluster.process import ClusterError
 
 HELP: Final = """\
-status                    show the state of each member
+status                    show the state and the leader of each member
 leader                    print the name of the leader
 stop NAME...              stop members with SIGTERM; `all` stands for every member in all commands
 start NAME...             start stopped members
@@ -58,15 +58,17 @@ def _restart(cluster: LocalCluster, *names: str) -> None:
 
 
 def _status(cluster: LocalCluster, rest: list[str]) -> str:
+    statuses = {name: cluster.status(name) for name in cluster.members}
+    names = {status["header"]["member_id"]: name for name, status in statuses.items() if status}
     lines: list[str] = []
-    for name, member in cluster.members.items():
-        status = cluster.status(name)
+    for name, status in statuses.items():
+        member = cluster.members[name]
         words = [f"{name:8}", member.endpoint, member.state]
         if status:
-            mine = status["header"]["member_id"]
-            role = "leads" if status.get("leader") == mine else "follows"
-            if status.get("isLearner"):
-                role = "learns"
+            leader = names.get(status.get("leader"), "a member that does not answer")
+            role = f"{'learner' if status.get('isLearner') else 'follower'} of {leader}"
+            if leader == name:
+                role = "leader"
             if status.get("leader", "0") == "0":
                 role = "knows no leader"
             words.append(f"{role}, term {status['raftTerm']}, index {status['raftIndex']}")

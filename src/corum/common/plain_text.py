@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+KEY_CHARS_MAX: Final = 60
 _ESCAPES: Final = {"\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
 
@@ -13,6 +14,12 @@ def printable(name: bytes | str) -> str:
     if text.isprintable() and "\\" not in text:
         return text
     return "".join(_ESCAPES.get(char) or _visible(char) for char in text)
+
+
+def shortened(key: str) -> str:
+    """Leave out the middle of a long key, so that it fits into a table's row."""
+    half = (KEY_CHARS_MAX - 3) // 2
+    return key if len(key) <= KEY_CHARS_MAX else f"{key[:half]}...{key[-half:]}"
 
 
 def _visible(char: str) -> str:
