@@ -14,6 +14,7 @@ debian=(
   strace
 )
 conda=(
+  actionlint
   kubernetes-helm
   kubernetes-server
   minio-server

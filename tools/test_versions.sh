@@ -7,7 +7,7 @@ wheel=$1 quick=$2
 newest=$(PYTHONPATH=tools .venv/bin/python -c 'from release import PYTHONS; print(PYTHONS[-1])')
 work=$PWD/.build/versions
 
-check() { # Python, name, constraints
+check() { # Python, name, constraints, more options for the quick tests
   local bin=$work/$2/bin
   "$1" -m venv "$work/$2"
   local install=("$bin/python" -m pip install -q --disable-pip-version-check)
@@ -15,7 +15,7 @@ check() { # Python, name, constraints
   "$bin/python" tools/requirements.py test | sed 's/^grpcio-tools/grpcio/' |
     xargs -d '\n' "${install[@]}" -c "$3" ruff
   "${install[@]}" --no-deps --force-reinstall "$wheel"
-  "$bin/python" -m pytest -q -n 2 --dist=loadfile -m "$quick" --ignore tests/recipes \
+  "$bin/python" -m pytest -q -n 2 --dist=loadfile -m "$quick" --ignore tests/recipes "${@:4}" \
     --ignore tests/test_import_cycles.py # needs import-linter
   "$bin/python" -m pytest -q -n 2 --dist=loadfile tests/recipes tests/install/test_commands.py
 }
@@ -26,4 +26,5 @@ check "$work/$newest/bin/python" newest tools/constraints.txt
 
 .venv/bin/python tools/requirements.py --lowest > "$work/lowest.txt"
 grep -iE '^(pytest|hypothesis|ruff)' tools/constraints.txt >> "$work/lowest.txt"
-check .venv/bin/python lowest "$work/lowest.txt"
+# Raft and the Rust transport use no Python package, and have run on this Python already.
+check .venv/bin/python lowest "$work/lowest.txt" --ignore tests/raft --ignore tests/transport

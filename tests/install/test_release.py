@@ -1,10 +1,16 @@
-"""`make dist` says what it lacks before it builds anything."""
+"""The tools and the workflow that build a release."""
 
+import runpy
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+from support.installations import output
 from support.servers import REPOSITORY
+from support.tools import need
 
 
 def test_a_build_without_rust_fails_with_a_hint(tmp_path: Path) -> None:
@@ -20,3 +26,29 @@ def test_a_build_without_rust_fails_with_a_hint(tmp_path: Path) -> None:
     )
     assert (done.returncode, done.stderr) == (1, "Rust is missing: install it with rustup.\n")
     assert not out.exists()
+
+
+def test_the_github_workflow_passes_actionlint() -> None:
+    actionlint = need("actionlint")
+    workflows = list((REPOSITORY / ".github/workflows").glob("*.yml"))
+    assert workflows
+    subprocess.run([actionlint, *workflows], check=True)
+
+
+@pytest.mark.process
+def test_a_build_records_its_commit_and_an_sdist_keeps_it(tmp_path: Path) -> None:
+    record = runpy.run_path(str(REPOSITORY / "tools/record_commit.py"))["record_commit"]
+    recorded, source = tmp_path / "src/corum/_commit.txt", tmp_path / "source"
+    recorded.parent.mkdir(parents=True)
+    source.touch()
+    git = ("git", "-c", "user.name=t", "-c", "user.email=t@example.com", "-c", "commit.gpgsign=0")
+    for words in (["init"], ["add", "source"], ["commit", "--message=first"]):
+        output((*git, *words), tmp_path)
+    commit = output((*git, "rev-parse", "HEAD"), tmp_path)[:8]
+    record(tmp_path)
+    assert recorded.read_text() == f"{commit}\n"
+    source.write_text("changed")
+    record(tmp_path)
+    shutil.rmtree(tmp_path / ".git")
+    record(tmp_path)
+    assert recorded.read_text() == f"{commit}.dirty\n"

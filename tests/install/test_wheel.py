@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+import corum
 from corum import native
 from support import installations
 from support.servers import REPOSITORY
@@ -50,6 +51,7 @@ def test_the_wheel_contains_all_required_files(tmp_path: Path) -> None:
     installations.check(commands, tmp_path / "work")
     version = installations.output((commands / "etcd", "--version"), tmp_path)
     assert ("-compiled" in version) == native.is_used()
+    assert f"corum-{corum.__version__}\n" in version
 
 
 @pytest.mark.long
@@ -70,7 +72,10 @@ def test_pip_installs_a_working_package(source: str, tmp_path: Path) -> None:
         [commands / "pip", "install", "--quiet", wanted, "pytest"], cwd=tmp_path, check=True
     )
     installations.check(commands, tmp_path / "work")
-    assert "-compiled" in installations.output((commands / "etcd", "--version"), tmp_path)
+    version = installations.output((commands / "etcd", "--version"), tmp_path)
+    assert "-compiled" in version
+    commit = installations.output(("git", "rev-parse", "HEAD"), REPOSITORY)[:8]
+    assert f"+{commit}" in version
 
 
 @pytest.mark.process
