@@ -6,7 +6,6 @@ Out: `Address`, or `BadAddress` with a sentence that says what is wrong.
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
@@ -16,8 +15,6 @@ AROUND: Final = " \t\r\n\v\f\xa0\u200b\ufeff\"'\u201c\u201d\u201e\u2018\u2019"
 """Characters that files, shells and editors leave around an address."""
 USUAL_PORT: Final = 2379
 PORT_MAX: Final = 65_535
-_BETWEEN: Final = re.compile(r"[,;\s]+")
-_SCHEME: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*(?=://|:/)|[uU][nN][iI][xX][sS]?(?=:)")
 _SCHEMES: Final = ("", "http", "https", "unix", "unixs")
 
 
@@ -52,11 +49,20 @@ def bracketed(host: str) -> str:
     return f"[{host}]" if ":" in host else host
 
 
+def _scheme(text: str) -> str:
+    """Return the scheme as typed, or "". Compiling a pattern would add 1 ms to each command."""
+    name, colon, rest = text.partition(":")
+    if colon and name.lower() in ("unix", "unixs"):
+        return name
+    is_name = name[:1].isalpha() and all(char.isalnum() or char in "+.-" for char in name)
+    return name if is_name and name.isascii() and rest.startswith("/") else ""
+
+
 def tidied(text: str) -> str:
     """Strip the address and put its scheme in lower case."""
     text = text.strip(AROUND)
-    scheme = _SCHEME.match(text)
-    return text if scheme is None else scheme[0].lower() + text[scheme.end() :]
+    scheme = _scheme(text)
+    return scheme.lower() + text[len(scheme) :]
 
 
 def split(given: str | Iterable[str]) -> list[str]:
@@ -65,7 +71,7 @@ def split(given: str | Iterable[str]) -> list[str]:
     words: list[str] = []
     for text in texts:
         is_path = tidied(text).startswith("unix")  # a socket's path may contain spaces
-        words += text.split(",") if is_path else _BETWEEN.split(text)
+        words += text.split(",") if is_path else text.replace(",", " ").replace(";", " ").split()
     return [found for found in map(tidied, words) if found]
 
 
@@ -75,9 +81,8 @@ def parse(text: str, usual_port: int = 0) -> Address:
     A path after the port is dropped, as addresses are often copied from URLs.
     """
     typed = tidied(text)
-    found = _SCHEME.match(typed)
-    scheme = found[0] if found else ""
-    rest = typed[len(scheme) + 1 :] if found else typed
+    scheme = _scheme(typed)
+    rest = typed[len(scheme) + 1 :] if scheme else typed
     if scheme not in _SCHEMES:
         raise BadAddress(f"{typed}: {scheme}:// is no way to etcd; write http:// or https://")
     if scheme.startswith("unix"):
@@ -94,7 +99,7 @@ def parse(text: str, usual_port: int = 0) -> Address:
 
 def _host_and_port(typed: str, place: str, usual_port: int) -> tuple[str, int]:
     host, port = _parted(place)
-    if (":" in host and not is_ipv6(host)) or re.search(r"[\s\[\]]", host):
+    if (":" in host and not is_ipv6(host)) or any(char.isspace() or char in "[]" for char in host):
         raise BadAddress(f"{typed}: no address of a server; write HOST:PORT or [IPV6]:PORT")
     if not port and usual_port:
         return host, usual_port
@@ -108,9 +113,9 @@ def _host_and_port(typed: str, place: str, usual_port: int) -> tuple[str, int]:
 
 def _parted(place: str) -> tuple[str, str]:
     """Return host and port; a missing part is "". An IPv6 address may lack its brackets."""
-    inside = re.fullmatch(r"\[([^\[\]]*)\](?::(.*))?", place)
-    if inside is not None:
-        return inside[1], inside[2] or ""
+    inside, bracket, after = place[1:].partition("]")
+    if place[:1] == "[" and bracket and "[" not in inside and after[:1] in ("", ":"):
+        return inside, after[1:]
     host, _, port = place.partition(":") if place.count(":") < 2 else place.rpartition(":")
     return (place, "") if ":" in host and not is_ipv6(host) else (host, port)
 

@@ -17,7 +17,7 @@ GROUP_END: Final = 4
 FIXED32: Final = 5
 
 _MASK64: Final = (1 << 64) - 1
-_SURROGATES: Final = re.compile(r"[\ud800-\udfff]")
+_SURROGATES: Final = r"[\ud800-\udfff]"  # compiled at its first use, to keep imports short
 
 
 def _encode(number: int) -> bytes:
@@ -135,4 +135,4 @@ def bytes_of(text: str) -> bytes:
 
 def without_surrogates(text: str) -> str:
     """Replace surrogates with U+FFFD, as Go's JSON encoder does for invalid UTF-8."""
-    return text if text.isascii() else _SURROGATES.sub("\ufffd", text)
+    return text if text.isascii() else re.sub(_SURROGATES, "\ufffd", text)

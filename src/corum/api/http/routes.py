@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import platform
+import socket
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, replace
@@ -117,7 +117,7 @@ class HttpRouter:
         self._rules = rules
         self._metrics_listeners = metrics_listeners
         self._origin_policy = OriginPolicy(
-            rules.cors, rules.host_whitelist, services.cluster.client_urls, platform.node()
+            rules.cors, rules.host_whitelist, services.cluster.client_urls, socket.gethostname()
         )
         self._cors = canonical(cors_headers(rules.cors, None))
         self._cors_lines = lines_of(self._cors)
