@@ -166,7 +166,7 @@ def _check_ports(port: int | None) -> None:
             why = "is in use, perhaps by another etcd" if is_taken else "cannot be used"
             other = 22379 if client == 12379 else 12379
             advice = f"To use two other ports, run:\n\n    make run PORT={other}"
-            raise StepFailed(f"Port {number} {why}. {advice}") from None
+            sys.exit(f"Port {number} {why}. {advice}")
 
 
 def _address_flags(port: int | None) -> list[str]:
