@@ -102,8 +102,9 @@ RELEASES ?= f8ca777 758bc3a 3ecc3da
 	@echo "building release $*" && mkdir -p .build/releases/$* && git archive $* | tar -x -C .build/releases/$*
 	@$(MAKE) --no-print-directory -C .build/releases/$* build
 
-chaos: dev native .build/.go $(RELEASES:%=.build/releases/%/.venv/.built) ## real clusters under faults (needs Go); MINUTES=10 SEEDS=1-5
+chaos: dev native .build/.go $(RELEASES:%=.build/releases/%/.venv/.built) ## real clusters under faults (needs Go); MINUTES=10 SEEDS=1-5 COMPARE=all
 	@PYTHONPATH=tests $(BIN)/python -m chaos $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) \
+	  $(if $(COMPARE),--compare$(if $(filter-out all,$(COMPARE)),=$(COMPARE))) \
 	  $(foreach name,$(RELEASES),--release=$(name)=.build/releases/$(name)/.venv/bin) $(CHAOS)
 
 fuzz: ## fuzz the parsers of network input (needs a C++ compiler); FUZZ="60 http2"
