@@ -34,6 +34,8 @@ def main(
     if argv is None:  # scripts find a member with `pidof etcd`
         is_script = os.path.basename(sys.argv[0]) == "etcd"
         rename_process([sys.argv[0] if is_script else "etcd", *words])
+    elif os.path.basename(sys.argv[0]) == "corum":  # `corum run` and `corum member run`
+        rename_process(["etcd", *sys.argv])
     if words[:1] in (["gateway"], ["grpc-proxy"]):
         from corum.cli import proxies
 

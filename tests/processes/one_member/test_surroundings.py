@@ -33,6 +33,16 @@ def test_pidof_finds_a_member(
         assert shown[1:] == server.argv()[len(server.program.argv) :]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="the name is changed through /proc")
+def test_pidof_finds_a_member_of_corum_run(tmp_path: Path) -> None:
+    program = servers.Program("run", (str(Path(sys.executable).with_name("corum")), "run"))
+    with servers.running(program, tmp_path) as server:
+        assert (
+            str(server.pid) in subprocess.check_output([need("pidof"), "etcd"], text=True).split()
+        )
+        assert "corum\0run\0" in Path(f"/proc/{server.pid}/cmdline").read_text()
+
+
 def test_the_storage_version_follows_a_downgrade(our_server: servers.Server) -> None:
     with Client(our_server.endpoint) as client:
 
