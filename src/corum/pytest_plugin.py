@@ -8,6 +8,7 @@ these.
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -200,7 +201,15 @@ def etcd_async_client(etcd: Etcd) -> Iterator[AsyncClient]:
     try:
         yield client
     finally:
-        asyncio.run(client.aclose())  # the test's loop has ended by now
+        # A loop of a wider scope is still open. `asyncio.run` would unset it for later tests.
+        loop = client.session.network.loop
+        if loop is None or loop.is_closed():
+            with closing(asyncio.new_event_loop()) as spare:
+                spare.run_until_complete(client.aclose())
+        elif loop.is_running():  # on another thread
+            asyncio.run_coroutine_threadsafe(client.aclose(), loop).result()
+        else:
+            loop.run_until_complete(client.aclose())
 
 
 @pytest.fixture

@@ -215,16 +215,34 @@ def test_a_malformed_event_is_an_error() -> None:
 
 def test_a_lease_is_renewed_after_a_third_of_its_ttl_and_lost_after_all_of_it() -> None:
     """Both times count from when the renewal was sent, not from its response."""
-    clock = LeaseClock(9, now_ns=0)
+    clock = LeaseClock(9, 0)
     assert clock.wait_ns(0) == 3 * S
     assert clock.wait_ns(4 * S) == 0
     assert not clock.is_lost(9 * S - 1)
-    assert clock.is_lost(9 * S)
     clock.renewed(9, sent_ns=4 * S)
     assert clock.wait_ns(5 * S) == 2 * S
     assert not clock.is_lost(12 * S)
     clock.renewed(0, sent_ns=5 * S)
     assert clock.is_lost(5 * S)
+
+
+def test_a_late_answer_does_not_revive_a_lost_lease() -> None:
+    clock = LeaseClock(9, 0)
+    assert clock.is_lost(9 * S)
+    clock.renewed(9, sent_ns=8 * S)
+    assert clock.is_lost(10 * S)
+
+
+def test_a_short_lease_asks_elsewhere_in_time_and_still_takes_the_slow_answer() -> None:
+    plan, clock = RenewalPlan(), LeaseClock(3, 0)
+    plan.add(1, clock)
+    slow = plan.new_stream()
+    assert plan.due(1 * S) == ([1], [], False)
+    assert plan.due(2 * S) == ([], [], True)
+    plan.new_stream()
+    assert plan.due(2 * S) == ([1], [], False)
+    assert plan.renewed(1, 3, slow)
+    assert clock.lost_ns == 4 * S
 
 
 @pytest.mark.parametrize(
@@ -261,17 +279,18 @@ def test_errors_have_etcds_names_too() -> None:
 def test_a_lease_has_at_most_one_pending_renewal() -> None:
     """A renewal is due after a third of the TTL, but not before the previous one is answered."""
     plan = RenewalPlan()
-    plan.add(1, LeaseClock(9, now_ns=0))
-    plan.add(2, LeaseClock(30, now_ns=0))
+    plan.add(1, LeaseClock(9, 0))
+    plan.add(2, LeaseClock(30, 0))
+    asked = plan.new_stream()
     assert plan.due(0) == ([], [], False)
     assert plan.wait_ns(0) == 3 * S
     assert plan.due(3 * S) == ([1], [], False)
     assert plan.due(4 * S) == ([], [], False)
-    assert plan.renewed(1, 9)
+    assert plan.renewed(1, 9, asked)
     plan.due(5 * S)
     assert plan.wait_ns(5 * S) == 1 * S
     assert plan.due(6 * S) == ([1], [], False)
-    assert plan.renewed(1, 0) is False
+    assert plan.renewed(1, 0, asked) is False
     assert len(plan) == 1
     plan.remove(2)
     assert plan.due(100 * S) == ([], [], False)
@@ -283,7 +302,7 @@ def test_overdue_answers_break_the_stream_and_lost_leases_are_reported() -> None
     lost.
     """
     plan = RenewalPlan()
-    plan.add(1, LeaseClock(9, now_ns=0))
+    plan.add(1, LeaseClock(9, 0))
     plan.due(0)
     assert plan.due(3 * S) == ([1], [], False)
     assert plan.due(5 * S) == ([], [], True)

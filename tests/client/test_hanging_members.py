@@ -61,6 +61,15 @@ def test_a_call_does_not_wait_beyond_its_deadline_for_the_login_of_another() -> 
         assert isinstance(waiting.exception(WAIT_S), DeadlineExceeded)
 
 
+def test_a_watch_keeps_its_timeout_while_the_login_hangs() -> None:
+    with (
+        serving({"Auth/Authenticate": Hang().handler}) as hanging,
+        corum.Client(hanging, user="u", password="pw", timeout_s=None) as client,
+    ):
+        waiting = beside(client.watch("k", revision=1).receive, 0.01)
+        assert isinstance(waiting.exception(WAIT_S), TimeoutError)
+
+
 def grant(delay_s: float) -> grpc.RpcMethodHandler:
     def answer(*_: object) -> bytes:
         time.sleep(delay_s)

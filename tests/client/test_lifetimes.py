@@ -12,12 +12,11 @@ import pytest
 import corum
 from corum.client import methods, requests, retry
 from corum.client._async import runtime as async_runtime
-from corum.client._async.runtime import Mailbox, RpcError
+from corum.client._async.runtime import Mailbox, Notifier, RpcError, shielded
 from corum.client._sync import runtime
 from corum.client._sync.watches import Watches
 from corum.client.errors import Unavailable
 from corum.pb import rpc
-from corum.recipes._async.runtime import Notifier, shielded
 from support.waiting import WAIT_S, beside, run, until, until_async
 
 

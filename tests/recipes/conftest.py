@@ -48,3 +48,10 @@ def stm_client(endpoint: str) -> Iterator[corum.Client]:
     """For properties: their examples share it."""
     with corum.Client(endpoint, timeout_s=20) as client:
         yield client
+
+
+@pytest.fixture
+def quick_sweeps(patch_io: pytest.MonkeyPatch) -> None:
+    """Sessions look for leftover keys without long pauses."""
+    for name in ("SWEEP_MIN_S", "SWEEP_MAX_S"):
+        patch_io.setattr(f"corum.client._sync.tenure.{name}", 0.01)

@@ -125,7 +125,7 @@ def test_a_late_deletion_does_not_release_the_next_hold(
     """A paused member applies the first attempt to release after the lock was taken again."""
     delayed: list[bytes] = []
 
-    def delay(key: bytes) -> None:
+    def delay(key: bytes, **_: object) -> None:
         patch_io.undo()
         delayed.append(key)
         raise failure("no answer")
@@ -134,7 +134,7 @@ def test_a_late_deletion_does_not_release_the_next_hold(
         mutex = Mutex(session, name)
         with mutex:
             patch_io.setattr(client, "delete", delay)
-        until(lambda: not session._numbers)
+        until(lambda: not keys(client, name))
         with mutex:
             client.delete(delayed[0])
             assert Mutex(other, name).try_acquire() is None

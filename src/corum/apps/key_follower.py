@@ -18,7 +18,7 @@ from corum.telemetry import logs
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from corum.client._async.client import AsyncClient
+    from corum import AsyncClient
     from corum.client.results import KeyValue
     from corum.recipes import Change
 

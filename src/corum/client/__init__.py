@@ -5,8 +5,9 @@ events, and raise the exceptions in `errors`. `Client` is synchronous and may be
 `AsyncClient` is for asyncio. `tools/unasync.py` generates `_sync` from `_async`.
 
 Reading order: `options` (how to connect), `methods` (what can be called), `balancer` and `retry`
-(the decisions), `_async.session` (calls), then `_async.client` and the pure `watch_state` and
-`lease_clock`. HTTP has its own stack: `sockets`, `http_pool`, `http`, and `v2` on top.
+(the decisions), `_async.session` (calls), then `_async.keys` and `_async.client`. Locks are three
+state machines, one on the other: `lease_clock`, `_async.tenure`, `_async.holds`.
+HTTP has its own stack: `sockets`, `http_pool`, `http`, and `v2` on top.
 
 Other packages import the names below from here. Each is loaded at its first use.
 """
@@ -14,26 +15,40 @@ Other packages import the names below from here. Each is loaded at its first use
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from corum.client._async import session as _session
+    from corum.client._async.holds import AsyncHold as AsyncHold
     from corum.client._async.leases import AsyncLease as AsyncLease
     from corum.client._async.watch import AsyncWatch as AsyncWatch
     from corum.client._sync.downloads import Download as Download
     from corum.client._sync.downloads import pages as pages
+    from corum.client._sync.holds import Hold as Hold
+    from corum.client._sync.holds import Line as Line
+    from corum.client._sync.keys import Keys as Keys
     from corum.client._sync.leases import Lease as Lease
     from corum.client._sync.runtime import are_greenlets as are_greenlets
     from corum.client._sync.session import Session as Session
     from corum.client._sync.session import with_token as with_token
+    from corum.client._sync.tenure import Tenure as Tenure
     from corum.client._sync.watch import Watch as Watch
     from corum.client._sync.watching import Watching as Watching
+
+    AsyncSession = _session.Session
 else:
     _WHERE = {
+        "AsyncHold": "_async.holds",
         "AsyncLease": "_async.leases",
+        "AsyncSession": "_async.session",
         "AsyncWatch": "_async.watch",
         "Download": "_sync.downloads",
         "pages": "_sync.downloads",
+        "Hold": "_sync.holds",
+        "Line": "_sync.holds",
+        "Keys": "_sync.keys",
         "Lease": "_sync.leases",
         "are_greenlets": "_sync.runtime",
         "Session": "_sync.session",
         "with_token": "_sync.session",
+        "Tenure": "_sync.tenure",
         "Watch": "_sync.watch",
         "Watching": "_sync.watching",
     }
@@ -41,4 +56,5 @@ else:
     def __getattr__(name):
         if name not in _WHERE:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(__import__(f"{__name__}.{_WHERE[name]}", fromlist=[name]), name)
+        module = __import__(f"{__name__}.{_WHERE[name]}", fromlist=["*"])
+        return getattr(module, "Session" if name == "AsyncSession" else name)

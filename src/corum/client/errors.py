@@ -1,4 +1,4 @@
-"""Errors of the client: one class per gRPC code, all below `ClientError`.
+"""Errors of the client: one class per gRPC code, all below `ClientError`, and those of locks.
 
 `code` is the gRPC code, and `text` the server's message ("etcdserver: permission denied"). An error
 that etcd has a name for also derives from the class of that name: `except errors.LEASE_NOT_FOUND`
@@ -9,7 +9,7 @@ that etcd has a name for also derives from the class of that name: `except error
 from __future__ import annotations
 
 from functools import cache
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from corum.errors import EtcdError, by_text, code_name
 
@@ -33,6 +33,7 @@ UNAUTHENTICATED = 16
 
 COMPACTED_TEXT = "etcdserver: mvcc: required revision has been compacted"
 DEADLINE_TEXT = "context deadline exceeded"
+CLOSED_TEXT = "the client is closed"
 _INTERRUPTED = (
     "stream terminated by RST_STREAM",
     "server closed the stream without sending trailers",
@@ -50,6 +51,16 @@ class ClientError(EtcdError):
 
     def __str__(self) -> str:
         return f"{self.text} ({self.detail})" if self.detail else self.text
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle by category and text, because the classes of `_named` cannot be imported."""
+        kind = type(self)
+        is_named = by_text(self.text) in kind.__bases__
+        return (
+            _unpickled,
+            (kind.__bases__[0] if is_named else kind, is_named, self.text),
+            vars(self),
+        )
 
     @property
     def code_name(self) -> str:
@@ -141,6 +152,18 @@ class WatchCanceled(ClientError):
     code = CANCELED
 
 
+class RecipeError(Exception):
+    """Base class of the errors of locks and other recipes."""
+
+
+class SessionExpired(RecipeError):
+    """The session's lease is gone, along with its locks, leaderships and other keys."""
+
+
+class NotHeld(RecipeError):
+    """The operation needs a lock, leadership or claim that the caller does not hold."""
+
+
 _BY_CODE: dict[int, type[ClientError]] = {
     c.code: c
     for c in (
@@ -172,6 +195,10 @@ def compacted(revision: int = 0) -> Compacted:
     error = _named(Compacted, by_text(COMPACTED_TEXT))(COMPACTED_TEXT)
     error.revision = revision
     return error
+
+
+def _unpickled(category: type[ClientError], is_named: bool, text: str) -> ClientError:
+    return _named(category, by_text(text) if is_named else None)(text)
 
 
 _E = TypeVar("_E", bound=ClientError)

@@ -1,53 +1,80 @@
 """Tracks when leases are due for renewal or lost. Pure: the caller passes in the time.
 
-A lease is renewed when a third of its TTL has passed. It counts as lost when its TTL has passed
-since the last renewal was *sent*: the server may have expired it by then.
+A lease is renewed when a third of its TTL has passed. It has two states:
+
+    alive --(a member says that it is gone; or it is overdue when looked at)--> lost
+
+It is overdue when its TTL has passed since the last answered renewal was *sent*: the server may
+have expired it by then. Lost is final, whatever answers arrive later, because a holder may have
+acted on it.
 """
 
 from __future__ import annotations
 
 from heapq import heappop, heappush
 
-NS_PER_S = 1_000_000_000
+from corum.common.values import NS_PER_S
+
 RENEW_MIN_NS = NS_PER_S // 2
-ANSWER_NS = 2 * NS_PER_S  # renewal timeout, after which another endpoint is tried
+ANSWER_MAX_NS = 2 * NS_PER_S  # the longest wait for a renewal before another endpoint is asked
+NEVER_NS = 1 << 62
 
 
 class LeaseClock:
-    """The deadlines of one lease."""
+    """The state and the deadlines of one lease."""
 
-    __slots__ = ("_lost_ns", "_renew_ns", "ttl_s")
+    __slots__ = ("_is_lost", "_overdue_ns", "renew_ns", "trusts_server", "ttl_s")
 
-    def __init__(self, ttl_s: int, now_ns: int) -> None:
+    def __init__(self, ttl_s: int, sent_ns: int) -> None:
+        """Begin with a grant that was requested at `sent_ns`. A TTL of 0 means unknown."""
         self.ttl_s = ttl_s
-        self._renew_ns = self._lost_ns = now_ns
-        self.renewed(ttl_s, now_ns)
+        self.trusts_server = False
+        """Whether only a member's word makes the lease lost, however long it is overdue."""
+        self.renew_ns = self._overdue_ns = sent_ns
+        self._is_lost = False
+        if ttl_s > 0:
+            self.renewed(ttl_s, sent_ns)
 
     def renewed(self, ttl_s: int, sent_ns: int) -> None:
         """Record the response to a renewal sent at `sent_ns`.
 
         A TTL of 0 or less means that the lease is gone.
         """
+        if ttl_s <= 0:
+            self.lose()
+            return
         self.ttl_s = ttl_s
-        self._lost_ns = sent_ns + max(ttl_s, 0) * NS_PER_S
-        self._renew_ns = sent_ns + max(ttl_s * NS_PER_S // 3, RENEW_MIN_NS)
+        self._overdue_ns = max(self._overdue_ns, sent_ns + ttl_s * NS_PER_S)
+        self.renew_ns = max(self.renew_ns, sent_ns + self._third_ns)
+
+    def lose(self) -> None:
+        self._is_lost = True
 
     def wait_ns(self, now_ns: int) -> int:
         """Return the nanoseconds until the next renewal, or 0 if it is due."""
-        return max(self._renew_ns - now_ns, 0)
+        return max(self.renew_ns - now_ns, 0)
+
+    def is_overdue(self, now_ns: int) -> bool:
+        return now_ns >= self._overdue_ns
 
     def is_lost(self, now_ns: int) -> bool:
-        return now_ns >= self._lost_ns
+        if now_ns >= self.lost_ns:
+            self._is_lost = True
+        return self._is_lost
 
     @property
     def lost_ns(self) -> int:
         """The time at which the lease is lost unless it is renewed."""
-        return self._lost_ns
+        return NEVER_NS if self.trusts_server else self._overdue_ns
 
     @property
-    def renew_ns(self) -> int:
-        """When the next renewal is due."""
-        return self._renew_ns
+    def answer_ns(self) -> int:
+        """How long to wait for a renewal, so that there is time left to ask another endpoint."""
+        return min(self._third_ns, ANSWER_MAX_NS) if self.ttl_s else ANSWER_MAX_NS
+
+    @property
+    def _third_ns(self) -> int:
+        return max(self.ttl_s * NS_PER_S // 3, RENEW_MIN_NS)
 
 
 class RenewalPlan:
@@ -73,11 +100,15 @@ class RenewalPlan:
         self._clocks.pop(lease_id, None)
         self._asked_ns.pop(lease_id, None)
 
-    def new_stream(self) -> None:
-        """Reschedule the renewals that were still unanswered on the previous stream."""
+    def new_stream(self) -> dict[int, int]:
+        """Reschedule the renewals that were still unanswered on the previous stream.
+
+        Returns the new stream's table of unanswered renewals, for `renewed`.
+        """
         asked, self._asked_ns = self._asked_ns, {}
         self._heap = [(0 if i in asked else when, i) for when, i in self._heap]
         self._heap.sort()
+        return self._asked_ns
 
     def due(self, now_ns: int) -> tuple[list[int], list[int], bool]:
         """Return (leases to renew, lost leases, whether a response is overdue).
@@ -101,17 +132,20 @@ class RenewalPlan:
             if asked_ns is None and clock.wait_ns(now_ns) == 0:
                 renew.append(lease_id)
                 asked_ns = self._asked_ns[lease_id] = now_ns
-            elif asked_ns is not None and now_ns - asked_ns >= ANSWER_NS:
+            elif asked_ns is not None and now_ns - asked_ns >= clock.answer_ns:
                 overdue = True
-                asked_ns = now_ns  # check again after another ANSWER_NS
-            look_ns = clock.renew_ns if asked_ns is None else asked_ns + ANSWER_NS
+                asked_ns = now_ns  # check again after the same time
+            look_ns = clock.renew_ns if asked_ns is None else asked_ns + clock.answer_ns
             heappush(heap, (min(look_ns, clock.lost_ns), lease_id))
         return renew, lost, overdue
 
-    def renewed(self, lease_id: int, ttl_s: int) -> bool:
-        """Record a renewal response. If the lease is gone, remove it and return False."""
+    def renewed(self, lease_id: int, ttl_s: int, asked_ns: dict[int, int]) -> bool:
+        """Record a response on the stream with that table. Removes a lease that is gone.
+
+        Returns False if it did.
+        """
         clock = self._clocks.get(lease_id)
-        sent_ns = self._asked_ns.pop(lease_id, None)
+        sent_ns = asked_ns.pop(lease_id, None)
         if clock is None or sent_ns is None:
             return True
         clock.renewed(ttl_s, sent_ns)

@@ -9,9 +9,11 @@ from corum.common.addresses import Address, parse, split
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+    from datetime import timedelta
     from typing import TypedDict, Unpack
 
     Path = str | os.PathLike[str]
+    Seconds = float | timedelta
 
     class Changes(TypedDict, total=False):
         """The arguments of `Options`."""
@@ -21,12 +23,13 @@ if TYPE_CHECKING:
         password: str | None
         token: str | None
         tls: Tls | None
-        timeout_s: float | None
-        dial_timeout_s: float
-        keepalive_s: float
-        keepalive_timeout_s: float
+        timeout_s: Seconds | None
+        dial_timeout_s: Seconds
+        keepalive_s: Seconds
+        keepalive_timeout_s: Seconds
         recv_max_bytes: int
         prefer_leader: bool
+        namespace: str | bytes
 
 
 DEFAULT_ENDPOINT = "127.0.0.1:2379"
@@ -41,6 +44,11 @@ FLAGS = (
     "insecure_skip_tls_verify", "insecure_transport", "command_timeout", "dial_timeout",
 )  # fmt: skip
 """The flags of etcdctl that `Options.from_flags` understands."""
+
+
+def seconds(duration: Seconds) -> float:
+    """Convert a `timedelta` to seconds. A number stays as it is."""
+    return duration.total_seconds() if hasattr(duration, "total_seconds") else duration  # type: ignore[return-value,union-attr]
 
 
 class Tls:
@@ -80,11 +88,13 @@ class Options:
 
     prefer_leader: send calls to the leader's endpoint. The client looks up the leader at the start,
     after failures, and before a call if the last lookup is more than ten seconds old.
+
+    namespace: a prefix that is added to all keys in requests, and removed in results and events.
     """
 
     __slots__ = (
-        "dial_timeout_s", "endpoints", "keepalive_s", "keepalive_timeout_s", "password",
-        "prefer_leader", "recv_max_bytes", "timeout_s", "tls", "token", "user",
+        "dial_timeout_s", "endpoints", "keepalive_s", "keepalive_timeout_s", "namespace",
+        "password", "prefer_leader", "recv_max_bytes", "timeout_s", "tls", "token", "user",
     )  # fmt: skip
 
     def __init__(
@@ -95,12 +105,13 @@ class Options:
         password: str | None = None,
         token: str | None = None,
         tls: Tls | None = None,
-        timeout_s: float | None = TIMEOUT_S,
-        dial_timeout_s: float = DIAL_TIMEOUT_S,
-        keepalive_s: float = 0,
-        keepalive_timeout_s: float = 6,
+        timeout_s: Seconds | None = TIMEOUT_S,
+        dial_timeout_s: Seconds = DIAL_TIMEOUT_S,
+        keepalive_s: Seconds = 0,
+        keepalive_timeout_s: Seconds = 6,
         recv_max_bytes: int = RECV_MAX_BYTES,
         prefer_leader: bool = False,
+        namespace: str | bytes = b"",
     ) -> None:
         self.endpoints = tuple(split(endpoints))
         if not self.endpoints:
@@ -111,19 +122,20 @@ class Options:
         self.password = password
         self.token = token
         self.tls = tls
-        self.timeout_s = timeout_s
-        self.dial_timeout_s = dial_timeout_s
-        self.keepalive_s = keepalive_s and max(keepalive_s, KEEPALIVE_MIN_S)
-        self.keepalive_timeout_s = keepalive_timeout_s
+        self.timeout_s = None if timeout_s is None else seconds(timeout_s)
+        self.dial_timeout_s = seconds(dial_timeout_s)
+        self.keepalive_s = max(seconds(keepalive_s), KEEPALIVE_MIN_S) if keepalive_s else 0
+        self.keepalive_timeout_s = seconds(keepalive_timeout_s)
         self.recv_max_bytes = recv_max_bytes
         self.prefer_leader = prefer_leader
+        self.namespace = namespace.encode() if isinstance(namespace, str) else namespace
 
     @classmethod
     def from_flags(cls, flags: Mapping[str, str | None]) -> Options:
         """Read the texts of `FLAGS`. Missing and empty ones get defaults. Raises ValueError."""
         from corum.common.gotext import parse_bool, parse_duration
 
-        def seconds(name: str, default: float) -> float:
+        def duration_s(name: str, default: float) -> float:
             return parse_duration(text) / 1e9 if (text := flags.get(name)) else default
 
         user, password = flags.get("user") or "", flags.get("password")
@@ -142,8 +154,8 @@ class Options:
             password=password or None,
             token=flags.get("auth_jwt_token") or None,
             tls=tls,
-            timeout_s=seconds("command_timeout", TIMEOUT_S),
-            dial_timeout_s=seconds("dial_timeout", DIAL_TIMEOUT_S),
+            timeout_s=duration_s("command_timeout", TIMEOUT_S),
+            dial_timeout_s=duration_s("dial_timeout", DIAL_TIMEOUT_S),
             keepalive_s=KEEPALIVE_MIN_S,
         )
 

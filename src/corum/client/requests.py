@@ -12,7 +12,8 @@ written with Python's operators:
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
+from operator import index
+from typing import TYPE_CHECKING, Any, Literal, SupportsIndex, TypedDict, Unpack
 
 from corum.pb import rpc
 from corum.pb.wire import int_field, varint
@@ -91,7 +92,7 @@ class RangeOptions(TypedDict, total=False):
 class PutOptions(TypedDict, total=False):
     """See `put_request`."""
 
-    lease: int
+    lease: SupportsIndex
     prev_kv: bool
     ignore_value: bool
     ignore_lease: bool
@@ -159,7 +160,7 @@ def put_request(
     key: Bytes,
     value: Bytes = b"",
     *,
-    lease: int = 0,
+    lease: SupportsIndex = 0,
     prev_kv: bool = False,
     ignore_value: bool = False,
     ignore_lease: bool = False,
@@ -167,7 +168,7 @@ def put_request(
     return rpc.PutRequest(
         key=to_bytes(key),
         value=b"" if value is None else to_bytes(value),  # pyright: ignore[reportUnnecessaryComparison]
-        lease=lease,
+        lease=index(lease),
         prev_kv=prev_kv,
         ignore_value=ignore_value,
         ignore_lease=ignore_lease,
@@ -304,6 +305,8 @@ class Target:
 
     def _compare(self, result: int, other: object) -> Condition:
         operand = other.encode() if isinstance(other, str) else other
+        if self._field == "lease" and isinstance(other, SupportsIndex):
+            operand = index(other)
         made: dict[str, Any] = {self._field: operand}
         return Condition(
             rpc.Compare(

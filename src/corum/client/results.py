@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from itertools import chain, repeat
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar, cast, overload
 
 from corum._transport import Records
 from corum.common.values import value
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from corum.pb import kv as kvpb
     from corum.pb import rpc
 
+T = TypeVar("T")
 Fields: TypeAlias = "tuple[Any, ...]"  # the fields of a KeyValue
 RawEvent: TypeAlias = "tuple[int, bytes, bytes]"  # type, kv and prev_kv of an Event (mvccpb)
 
@@ -48,6 +49,19 @@ class KeyValue(NamedTuple):
     def text(self) -> str:
         """The value as UTF-8."""
         return self.value.decode()
+
+    @overload
+    def json(self) -> Any: ...
+    @overload
+    def json(self, kind: type[T]) -> T: ...
+    def json(self, kind: Any = object) -> Any:
+        """Decode the value as JSON of a type such as `list[int]`, a dataclass or a pydantic model.
+
+        Raises ValueError if it is no JSON or has another type.
+        """
+        from corum.client.codec import from_json
+
+        return from_json(self.value, kind)
 
 
 class RangeResult:
@@ -276,14 +290,19 @@ class Events:
 
     __slots__ = ("_deleted", "_found", "_previous")
 
-    def __init__(self, raw: Sequence[RawEvent]) -> None:
-        """Raises ValueError for an invalid Event."""
+    def __init__(self, raw: Sequence[RawEvent], prefix_bytes: int = 0) -> None:
+        """Decode events, without the first `prefix_bytes` of each key. Raises ValueError."""
         # The decoder handles repeated fields, so the keys are framed as in a RangeResponse.
         kvs = [kv for _, kv, _ in raw]
         pairs = chain.from_iterable(zip(map(_tag, map(len, kvs)), kvs, strict=True))
         self._found, _ = _PAIRS.decode(b"".join(pairs))
         self._deleted = [kind == _DELETE for kind, _, _ in raw]
         self._previous = [decoded_pair(_tag(len(kv)) + kv) if kv else None for _, _, kv in raw]
+        if prefix_bytes:
+            self._found = [(key[prefix_bytes:], *rest) for key, *rest in self._found]
+            self._previous = [
+                kv and kv._replace(key=kv.key[prefix_bytes:]) for kv in self._previous
+            ]
 
     @property
     def revision(self) -> int:

@@ -39,9 +39,10 @@ class Response(NamedTuple):
 class WatchState:
     """Tracks the progress of one watch across reconnections."""
 
-    __slots__ = ("_first", "_next", "_pieces", "created", "seen_revision")
+    __slots__ = ("_first", "_next", "_pieces", "_prefix_bytes", "created", "seen_revision")
 
-    def __init__(self, request: rpc.WatchCreateRequest) -> None:
+    def __init__(self, request: rpc.WatchCreateRequest, namespace: bytes = b"") -> None:
+        self._prefix_bytes = len(namespace)
         self._first = request
         self._next = request.start_revision
         self._pieces: list[RawEvent] = []
@@ -90,7 +91,7 @@ class WatchState:
             if head.fragment:
                 return None
             raw, self._pieces = self._pieces, []
-        events = Events(raw)
+        events = Events(raw, self._prefix_bytes)
         if raw:
             self._next = max(self._next, events.revision + 1)
         elif head.watch_id >= 0:  # stream-wide progress may overtake this watch's events

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import os
 import random
@@ -13,8 +12,14 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Sequence
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, cast
+
+from corum.client.errors import ClientError
+from corum.client.http import Http
+from corum.client.http_pool import Answer
+from corum.client.options import Options
 
 LOOPBACK: Final = "127.0.0.1"
 PORTS: Final = range(20_000, 32_000)
@@ -258,30 +263,28 @@ class LocalMember:
 
     def ask(self, path: str, request: Json, timeout_s: float = ANSWER_TIMEOUT_S) -> Json:
         """Call the JSON gateway at /v3/`path` and return the response. Raises ClusterError."""
-        status, body = self._http("POST", f"/v3/{path}", json.dumps(request).encode(), timeout_s)
-        if status != http.client.OK:
-            raise ClusterError(f"{self.name}: {path}: {body.decode(errors='replace').strip()}")
-        return json.loads(body)
+        answer = self._http("POST", f"/v3/{path}", json.dumps(request), timeout_s)
+        if answer.status != HTTPStatus.OK:
+            text = answer.body.decode(errors="replace").strip()
+            raise ClusterError(f"{self.name}: {path}: {text}")
+        return answer.json()
 
     def is_healthy(self) -> bool:
         """Whether `/health` succeeds, which requires a leader and a linearizable read."""
         try:
-            status, body = self._http("GET", "/health", None, ANSWER_TIMEOUT_S)
+            answer = self._http("GET", "/health", None, ANSWER_TIMEOUT_S)
         except ClusterError:
             return False
-        return status == http.client.OK and b'"health":"true"' in body
+        return answer.status == HTTPStatus.OK and b'"health":"true"' in answer.body
 
-    def _http(
-        self, verb: str, target: str, body: bytes | None, timeout_s: float
-    ) -> tuple[int, bytes]:
-        connection = http.client.HTTPConnection(LOOPBACK, self.client_port, timeout=timeout_s)
-        with contextlib.closing(connection):
-            try:
-                connection.request(verb, target, body, {"Content-Type": "application/json"})
-                answer = connection.getresponse()
-                return answer.status, answer.read()
-            except (OSError, http.client.HTTPException) as error:
-                raise ClusterError(f"{self.name} does not answer: {error}") from None
+    def _http(self, verb: str, path: str, body: str | None, timeout_s: float) -> Answer:
+        options = Options(
+            f"{LOOPBACK}:{self.client_port}", timeout_s=timeout_s, dial_timeout_s=timeout_s
+        )
+        try:
+            return Http(options).request(verb, path, body)
+        except ClientError as error:
+            raise ClusterError(f"{self.name} does not answer: {error}") from None
 
 
 def _environment() -> dict[str, str]:

@@ -11,16 +11,18 @@ because the others may rely on its data.
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeVar
 from urllib.parse import quote, urlsplit
 
+from corum.client.errors import ClientError
 from corum.client.http_pool import FAILURES, FORM, Answer, Connections, system_proxy
 from corum.common.values import value
 from corum.membership.bootstrap import BootstrapError, ClusterFull
 from corum.membership.members import member_id
 from corum.telemetry.logger import Logger
 
+T = TypeVar("T")
 TIMEOUT_S: Final = 5.0
 WAIT_S: Final = 60.0
 """Timeout of one long poll."""
@@ -30,6 +32,19 @@ BACKOFF_EXPONENT_MAX: Final = 8
 def failed(reason: str) -> BootstrapError:
     """Build etcd's error for a failed discovery."""
     return BootstrapError(f"failed to join discovery cluster ({reason})")
+
+
+def persisting(call: Callable[[], T], logger: Logger, message: str, **fields: object) -> T:
+    """Repeat `call` with exponential backoff until the service answers. Logs each failure."""
+    attempt = 0
+    while True:
+        try:
+            return call()
+        except (ClientError, *FAILURES) as error:
+            attempt = min(attempt + 1, BACKOFF_EXPONENT_MAX)
+            problem = str(error) or repr(error)
+            logger("warn", message, **fields, error=problem, retry_interval=f"{2**attempt}s")
+            time.sleep(2**attempt)
 
 
 @value
@@ -108,25 +123,15 @@ class Discovery:
 
     def _ask(self, verb: str, path: str, body: str = "") -> Answer:
         """Repeat a request until the service answers or the member is stopped."""
-        attempt = 0
-        while True:
-            try:
-                answer = self._once(verb, path, body, TIMEOUT_S)
-                problem = f"status {answer.status}"
-                if answer.status < 500:
-                    return answer
-            except FAILURES as error:
-                problem = str(error) or repr(error)
-            attempt = min(attempt + 1, BACKOFF_EXPONENT_MAX)
-            self._logger(
-                "warn",
-                "failed to get from discovery server",
-                discovery_url=self._token,
-                path=path,
-                error=problem,
-                retry_interval=f"{2**attempt}s",
-            )
-            time.sleep(2**attempt)
+
+        def ask() -> Answer:
+            answer = self._once(verb, path, body, TIMEOUT_S)
+            if answer.status >= 500:
+                raise ConnectionError(f"status {answer.status}")
+            return answer
+
+        message = "failed to get from discovery server"
+        return persisting(ask, self._logger, message, discovery_url=self._token, path=path)
 
     def _once(self, verb: str, path: str, body: str, timeout_s: float) -> Answer:
         headers = FORM if body else {}

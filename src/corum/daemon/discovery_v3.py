@@ -10,23 +10,27 @@ does not need the service afterwards.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from corum.client import methods, requests
-from corum.client._sync.session import Session
-from corum.client._sync.watching import Watching
+from corum.client import Session, Watching, methods, requests
 from corum.client.errors import ClientError
 from corum.client.options import Options, Tls
 from corum.client.watch_state import WatchState
 from corum.common.values import NS_PER_S, value
-from corum.daemon.discovery import BACKOFF_EXPONENT_MAX, entry, failed, full
+from corum.daemon.discovery import entry, failed, full, persisting
 from corum.membership.members import member_id
 from corum.pb import rpc
 from corum.telemetry.logger import Logger
 
 if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
+    from corum.client.methods import Method
     from corum.config import Config
+
+T = TypeVar("T", bound="Message")
 
 WAIT_S: Final = 60.0
 """Interval at which the list is read again: a watch that lost its server may miss changes."""
@@ -53,7 +57,7 @@ class Registry:
     def size(self) -> int:
         """Return the expected cluster size. Raises BootstrapError."""
         request = requests.range_request(self._size)
-        found = self._ask("get the cluster size", lambda: self._call(methods.RANGE, request))
+        found = self._ask("get the cluster size", methods.RANGE, request)
         if not found.kvs:
             raise failed("discovery: size key not found")
         try:
@@ -67,12 +71,12 @@ class Registry:
     def register(self, member: int, config: str) -> None:
         """Register this member, retrying until there is an answer; the request is idempotent."""
         request = rpc.PutRequest(key=f"{self._members}/{member:x}".encode(), value=config.encode())
-        self._ask("register", lambda: self._call(methods.PUT, request))
+        self._ask("register", methods.PUT, request)
 
     def registered(self) -> Registered:
         """Return all registered members, in the order of registration."""
         request = requests.range_request(self._members, prefix=True)
-        found = self._ask("list members", lambda: self._call(methods.RANGE, request))
+        found = self._ask("list members", methods.RANGE, request)
         ids: list[int] = []
         for kv in sorted(found.kvs, key=lambda one: one.create_revision):
             try:
@@ -95,25 +99,11 @@ class Registry:
                 self._logger("warn", "lost the watch of the discovery service", error=str(error))
                 time.sleep(1)
 
-    def _call(self, method: Any, request: Any) -> Any:
-        return self._session.call(method, request)
-
-    def _ask(self, what: str, call: Callable[[], Any]) -> Any:
-        """Retry `call` with exponential backoff until it succeeds."""
-        attempt = 0
-        while True:
-            try:
-                return call()
-            except (ClientError, OSError) as error:
-                attempt = min(attempt + 1, BACKOFF_EXPONENT_MAX)
-                self._logger(
-                    "warn",
-                    "failed to reach the discovery service",
-                    operation=what,
-                    error=str(error),
-                    retry_interval=f"{2**attempt}s",
-                )
-                time.sleep(2**attempt)
+    def _ask(self, what: str, method: Method[T], request: Message) -> T:
+        call = partial(self._session.call, method, request)
+        return persisting(
+            call, self._logger, "failed to reach the discovery service", operation=what
+        )
 
 
 def options_of(config: Config) -> Options:

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final
 
-from corum.client._sync.runtime import are_greenlets
+from corum.client import are_greenlets
 from corum.daemon.settings import Settings
 from corum.server.ports import NodeConfig
 

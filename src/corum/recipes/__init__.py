@@ -4,9 +4,10 @@ Each recipe takes a client or a session, and a name. Every class states what it 
 it does not. The same names with `Async` in front are for asyncio. `tools/unasync.py` generates
 `_sync` from `_async`.
 
-Reading order: `session`, `wait_queue`, `locks`, `election`; `mirror` (a range kept current) and the
-recipes built on it: `config`, `discovery`, `liveness`; `standing`, `queues`, `tasks`, `signals`,
-`barriers`, `counter`, `stm`. Pure parts are here: `balance`, `stm_sets`, `range_state`.
+Reading order: `session`, `locks`, `election` (on the client's tenures and holds); `mirror` (a
+range kept current) and the recipes built on it: `config`, `discovery`, `liveness`; `standing`,
+`queues`, `tasks`, `signals`, `barriers`, `counter`, `stm`. Pure parts are here: `balance`,
+`stm_sets`, `range_state`.
 """
 
 from __future__ import annotations
@@ -107,7 +108,7 @@ _FUNCTIONS = {
 }
 
 
-def __getattr__(name: str) -> Any:
+def _load(name: str) -> Any:
     plain, colour = name, "_sync"
     if name.startswith("Async"):
         plain, colour = name.removeprefix("Async"), "_async"
@@ -120,3 +121,7 @@ def __getattr__(name: str) -> Any:
 
     inside = plain if plain in _FUNCTIONS else name
     return getattr(import_module(f"{__name__}.{colour}.{where}"), inside)
+
+
+if not TYPE_CHECKING:  # so that a type checker reports a misspelt name
+    __getattr__ = _load

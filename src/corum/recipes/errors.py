@@ -2,17 +2,9 @@
 
 from __future__ import annotations
 
+from corum.client.errors import NotHeld, RecipeError, SessionExpired
 
-class RecipeError(Exception):
-    """Base class of the recipes' errors."""
-
-
-class SessionExpired(RecipeError):
-    """The session's lease is gone, along with its locks, leaderships and other keys."""
-
-
-class NotHeld(RecipeError):
-    """The operation needs a lock, leadership or claim that the caller does not hold."""
+__all__ = ["AlreadyThere", "NotHeld", "RecipeError", "SessionExpired", "TooMany"]
 
 
 class AlreadyThere(RecipeError):

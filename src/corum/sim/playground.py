@@ -197,7 +197,12 @@ class SimulatedEtcd:
         return found.kvs[0] if found.kvs else None
 
     def range(
-        self, key: Bytes, end: Bytes | None = None, **options: Unpack[RangeOptions]
+        self,
+        key: Bytes,
+        end: Bytes | None = None,
+        *,
+        timeout_s: object = None,
+        **options: Unpack[RangeOptions],
     ) -> results.RangeResult:
         request = requests.range_request(key, end, **options)
         return results.range_result(self._call("KV/Range", request, rpc.RangeResponse()))

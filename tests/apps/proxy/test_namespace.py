@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from corum import errors
-from corum.apps.proxy.grpc.namespace import Namespace
+from corum.client.namespace import Namespace
 from corum.pb import kv, rpc
 
 KV = "/etcdserverpb.KV/"

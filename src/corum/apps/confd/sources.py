@@ -27,7 +27,7 @@ from corum.v2 import (
 
 if TYPE_CHECKING:
     from corum import Client
-    from corum.client._sync.client import Watch
+    from corum.client import Watch
     from corum.v2 import Client as V2Client
 
 RANGES_MAX: Final = 100

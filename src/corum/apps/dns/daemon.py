@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
     from dns.name import Name
 
+    from corum import AsyncClient
     from corum.apps.http_server import Request
-    from corum.client._async.client import AsyncClient
     from corum.recipes import Change
 
 NOT_FOUND: Final = Reply(b"there are /health and /metrics\n", status=404)

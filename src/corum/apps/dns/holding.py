@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corum import Client
-    from corum.client._sync.leases import Lease
+    from corum.client import Lease
 
 LOOK_S: Final = 5.0
 """Maximum time between two checks of the key."""

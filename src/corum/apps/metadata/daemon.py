@@ -16,9 +16,9 @@ from corum.telemetry import logs, process_metrics
 from corum.telemetry.prometheus import CONTENT_TYPE, Registry
 
 if TYPE_CHECKING:
+    from corum import AsyncClient
     from corum.apps.http_server import Request
     from corum.apps.metadata.tree import Found
-    from corum.client._async.client import AsyncClient
 
 GATHER_S: Final = 0.1
 """Delay between a change and the answers to waiters, so related writes arrive together."""

@@ -13,9 +13,9 @@ from corum.common import browsers
 from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
+    from corum import AsyncClient
     from corum.apps.http_server import Reply, Request
     from corum.apps.metadata.state import State
-    from corum.client._async.client import AsyncClient
 
 PAGES_TYPES: Final = ("text/plain", "multipart/form-data")
 """Content types of HTML forms, which are rejected.

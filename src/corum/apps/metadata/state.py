@@ -14,8 +14,8 @@ from corum.telemetry import logs
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from corum import AsyncClient
     from corum.apps.metadata.tree import Node
-    from corum.client._async.client import AsyncClient
     from corum.recipes import Change
 
 OWN: Final = "/_metad/"

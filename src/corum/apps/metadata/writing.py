@@ -15,9 +15,9 @@ from corum.client.results import DeleteResult, PutResult
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from corum import AsyncClient
     from corum.apps.metadata.edits import PathRule
     from corum.apps.metadata.state import State
-    from corum.client._async.client import AsyncClient
     from corum.client.requests import Operation
 
 OPERATIONS_MAX: Final = 128

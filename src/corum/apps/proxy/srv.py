@@ -7,10 +7,10 @@ host below it. With a CA file, any host with a certificate from that CA is accep
 
 from __future__ import annotations
 
-import socket
-import ssl
 from typing import Final
 
+from corum.client import sockets
+from corum.client.options import Tls
 from corum.common.srv import Record, members
 from corum.telemetry.logger import Logger
 
@@ -46,20 +46,16 @@ def _proves_itself(one: Record, domain: str, ca_file: str, problems: list[str]) 
     if one.scheme != "https":
         problems.append(f'"{one.url}" is insecure')
         return False
+    belongs = ca_file or one.host.lower().endswith(f".{domain.lower()}")
     why = ""
-    try:
-        context = ssl.create_default_context(cafile=ca_file or None)
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        belongs = ca_file or one.host.lower().endswith(f".{domain.lower()}")
-        for name in (domain, one.host) if belongs else (domain,):
-            with socket.create_connection((one.host, one.port), CHECK_S) as sock:
-                try:
-                    context.wrap_socket(sock, server_hostname=name).close()
-                except ssl.SSLCertVerificationError as error:
-                    why = error.verify_message
-                else:
-                    return True
-    except OSError as error:  # includes TLS errors and an unreadable CA file
-        why = str(error)
+    for name in (domain, one.host) if belongs else (domain,):
+        try:
+            sockets.handshake(one.url, Tls(ca_file=ca_file, server_name=name), CHECK_S).close()
+        except OSError as error:  # includes TLS errors and an unreadable CA file
+            why = sockets.reason(error)
+            if not isinstance(error, ValueError):  # only a refused certificate depends on the name
+                break
+        else:
+            return True
     problems.append(f'"{one.url}" cannot be verified ({why})')
     return False

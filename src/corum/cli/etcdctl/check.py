@@ -20,11 +20,10 @@ from corum.cli.command import (
     EXIT_INVALID_INPUT,
     ExitError,
 )
-from corum.cli.etcdctl.context import Context, prefix_end, to_bytes
-from corum.client import methods
-from corum.client._async.session import Session
+from corum.cli.etcdctl.context import Context, to_bytes
+from corum.client import AsyncSession, methods
 from corum.client.errors import ClientError
-from corum.client.requests import put_bytes
+from corum.client.requests import prefix_end, put_bytes
 from corum.pb import rpc
 
 if TYPE_CHECKING:
@@ -103,7 +102,7 @@ class Writers:
     ) -> None:
         work: asyncio.Queue[bool] = asyncio.Queue(self._load.clients)  # False stops a writer
         bar = ProgressBar(total)
-        async with Session(self._options) as session:
+        async with AsyncSession(self._options) as session:
             writers = [self._write(session, work) for _ in range(self._load.clients)]
             everything = asyncio.gather(*writers, self._offer(work, allowed, begin, end_s, total))
             while not everything.done():
@@ -130,7 +129,7 @@ class Writers:
         for _ in range(self._load.clients):
             await work.put(False)
 
-    async def _write(self, session: Session, work: asyncio.Queue[bool]) -> None:
+    async def _write(self, session: AsyncSession, work: asyncio.Queue[bool]) -> None:
         while await work.get():
             request = put_bytes(self._prefix + os.urandom(KEY_BYTES), VALUE)
             begin = monotonic()
@@ -264,27 +263,14 @@ def _tidy(context: Context, prefix: bytes) -> None:
 
 def _memory_bytes(endpoint: str, context: Context) -> float:
     """Return the server's resident memory, from its /metrics."""
-    import ssl
-    from urllib.error import URLError
-    from urllib.request import urlopen
+    from corum.client.http import Http
 
-    values = context.values
-    skip = values.boolean("insecure-skip-tls-verify")
-    secure = bool(values.string("cacert") or skip or not values.boolean("insecure-transport"))
-    url = endpoint if "://" in endpoint else f"{'https' if secure else 'http'}://{endpoint}"
-    tls = None
-    if url.startswith("https"):
-        tls = ssl.create_default_context(cafile=values.string("cacert") or None)
-        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        if skip:
-            tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
-        if values.string("cert"):
-            tls.load_cert_chain(values.string("cert"), values.string("key"))
+    http = Http(context.session.options.anonymous().replace(endpoints=endpoint))
     try:
-        with urlopen(f"{url}/metrics", timeout=context.timeout_s, context=tls) as answer:
-            for line in answer.read().decode().splitlines():
-                if line.startswith("process_resident_memory_bytes "):
-                    return float(line.split()[1])
-    except (URLError, OSError) as error:
-        raise ExitError(EXIT_ERROR, f"{url}/metrics: {error}") from None
-    raise ExitError(EXIT_ERROR, f"{url}/metrics has no process_resident_memory_bytes")
+        page = http.request("GET", "/metrics").body.decode(errors="replace")
+    except ClientError as error:
+        raise ExitError(EXIT_ERROR, f"cannot read /metrics: {error}") from None
+    for line in page.splitlines():
+        if line.startswith("process_resident_memory_bytes "):
+            return float(line.split()[1])
+    raise ExitError(EXIT_ERROR, f"{http.endpoint}/metrics has no process_resident_memory_bytes")

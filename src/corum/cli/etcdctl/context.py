@@ -16,6 +16,7 @@ from corum.client.errors import DEADLINE_TEXT, ClientError
 from corum.client.options import DEFAULT, RECV_MAX_BYTES, Options, Tls
 from corum.common.addresses import BadAddress, split
 from corum.common.gotext import GoSyntaxError, parse_int, parse_uint
+from corum.common.values import NS_PER_S
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -23,12 +24,11 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from corum.cli.command import Invocation
-    from corum.client._sync.session import Session
+    from corum.client import Session
     from corum.client.methods import Method
 
     T = TypeVar("T", bound=Message)
 
-NS_PER_S = 1_000_000_000
 PREFIX = "ETCDCTL_"
 NOT_FLAGS = frozenset(("ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"))
 CONFLICT = (
@@ -87,7 +87,7 @@ class Context:
 
     def connect(self, endpoints: Sequence[str], *, timeout_s: float | None = None) -> Session:
         """Open a session with the global flags. A failed login exits with status 2."""
-        from corum.client._sync.session import Session
+        from corum.client import Session
 
         values = self.values
         user, password = self._credentials()
@@ -210,14 +210,6 @@ def member_id(text: str) -> int:
 def to_bytes(text: str) -> bytes:
     """Recover the original bytes of a command-line argument."""
     return text.encode("utf-8", "surrogateescape")
-
-
-def prefix_end(key: bytes) -> bytes:
-    """Return the range end for the prefix `key`. A single zero byte means no upper bound."""
-    for at in range(len(key) - 1, -1, -1):
-        if key[at] < 0xFF:
-            return key[:at] + bytes((key[at] + 1,))
-    return b"\0"
 
 
 # The environment -----------------------------------------------------------------------------

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
-    from corum.client._sync.session import Session
+    from corum.client import Session
     from corum.client.methods import T
 
 STATUS_COLUMNS = (

@@ -9,7 +9,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from corum.cli.command import EXIT_BAD_FEATURE, EXIT_ERROR, ExitError, bad_arguments
-from corum.cli.etcdctl.context import Context, lease_id, prefix_end, to_bytes
+from corum.cli.etcdctl.context import Context, lease_id, to_bytes
 from corum.client import methods
 from corum.client.options import DEFAULT
 from corum.common.gotext import GoSyntaxError, parse_int
@@ -158,6 +158,8 @@ def _range(values: Values, arguments: Sequence[str]) -> tuple[bytes, bytes]:
             raise bad_arguments(TOO_MANY)
         return key, to_bytes(arguments[1])
     if prefix:
+        from corum.client.requests import prefix_end
+
         return (key, prefix_end(key)) if key else (b"\0", FROM_KEY)
     if from_key:
         return key or b"\0", FROM_KEY

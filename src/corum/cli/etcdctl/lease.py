@@ -2,32 +2,23 @@
 
 from __future__ import annotations
 
-from time import monotonic_ns, sleep
+from time import monotonic_ns
 from typing import TYPE_CHECKING
 
 from corum.cli.command import EXIT_BAD_CONNECTION, ExitError, bad_arguments
-from corum.cli.etcdctl.context import Context, lease_id, log
+from corum.cli.etcdctl.context import Context, lease_id
 from corum.cli.etcdctl.printers import flat_header, go_json
 from corum.client import methods
-from corum.client._sync.runtime import RpcError
-from corum.client.causes import NO_ANSWER
-from corum.client.errors import UNAVAILABLE, ClientError
-from corum.client.lease_clock import NS_PER_S, LeaseClock
+from corum.client.errors import ClientError
 from corum.common.gotext import GoSyntaxError, parse_int
 from corum.pb import rpc
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from corum.cli.command import Invocation
     from corum.cli.etcdctl.printers import Printer
-    from corum.client._sync.runtime import Stream
 
 EXPIRED = -1
-ANSWER_MAX_S = 5.0
-RETRY_S = 0.5
-UNKNOWN_TTL_S = 1 << 32
-"""Until the first renewal, `keep-alive` waits for a member without a limit."""
+LOOK_UP_S = 0.25  # how often `keep-alive` checks for an outage
 
 
 def grant(invocation: Invocation) -> None:
@@ -157,12 +148,7 @@ def keep_alive(invocation: Invocation) -> None:
                 raise ExitError(EXIT_BAD_CONNECTION, "etcdserver: requested lease not found")
             _show_renewal(context.out, response)
             return
-        clock = LeaseClock(UNKNOWN_TTL_S, monotonic_ns())
-        for response in renewals(context, identity, clock):
-            if response is not None:
-                _show_renewal(context.out, response)
-            elif clock.is_lost(monotonic_ns()):
-                break
+        _keep_renewing(context, identity)
         context.out.line(f"lease {identity:016x} expired or revoked.")
 
 
@@ -174,55 +160,29 @@ def renew_once(context: Context, identity: int) -> rpc.LeaseKeepAliveResponse:
         raise context.failure(error) from None
 
 
-def renewals(
-    context: Context, identity: int, clock: LeaseClock
-) -> Iterator[rpc.LeaseKeepAliveResponse | None]:
-    """Renew a lease and update its `clock`, until a member says that the lease is gone.
+def _keep_renewing(context: Context, identity: int) -> None:
+    """Print each renewal until the lease is lost. Waits for the first one without a limit."""
+    from queue import Empty, SimpleQueue
 
-    Yields each response, and None after each failed connection or login. Raises ExitError if
-    renewals are refused.
-    """
-    session = context.session
-    while clock.ttl_s > 0:
+    from corum.client import Lease
+
+    renewals: SimpleQueue[rpc.LeaseKeepAliveResponse | None] = SimpleQueue()
+    lease = Lease(context.session, identity, 0)
+    lease.clock.trusts_server = True
+    lease.when_renewed = renewals.put
+    lease.keep_alive(lambda: renewals.put(None))
+    while lease.refusal is None:
         try:
-            stream = session.stream(methods.LEASE_KEEP_ALIVE)
-        except ClientError as error:
-            log("warn", "the login failed; trying again", error=str(error))
-            yield None
-            sleep(RETRY_S)
-            continue
-        try:
-            yield from _renewals_on(context, stream, identity, clock)
-        except RpcError as error:
-            if failure := session.stream_ended(stream, error):
-                raise context.failure(failure) from None
+            response = renewals.get(timeout=LOOK_UP_S)
+        except Empty:
             context.report_outage()
-            yield None
-        finally:
-            stream.cancel()
-
-
-def _renewals_on(
-    context: Context, stream: Stream, identity: int, clock: LeaseClock
-) -> Iterator[rpc.LeaseKeepAliveResponse]:
-    """Renew over one stream until it ends or the lease is gone. Raises RpcError."""
-    request = rpc.LeaseKeepAliveRequest(ID=identity).SerializeToString()
-    while True:
-        sent_ns = monotonic_ns()
-        stream.send(request)
-        try:
-            data = stream.receive(min(clock.ttl_s / 3, ANSWER_MAX_S))  # leave time to fail over
-        except TimeoutError:
-            raise RpcError(UNAVAILABLE, NO_ANSWER) from None
-        if data is None:
+            if lease.ttl_s and lease.clock.is_overdue(monotonic_ns()):
+                return
+            continue
+        if response is None:
             return
-        response = methods.LEASE_KEEP_ALIVE.decode(data)
-        context.session.works(stream.index)
-        clock.renewed(response.TTL, sent_ns)
-        if response.TTL <= 0:
-            return
-        yield response
-        sleep(clock.wait_ns(monotonic_ns()) / NS_PER_S)
+        _show_renewal(context.out, response)
+    raise context.failure(lease.refusal)
 
 
 def _show_renewal(out: Printer, response: rpc.LeaseKeepAliveResponse) -> None:

@@ -1,7 +1,6 @@
 """lock and elect: each contender creates a key below the name, and the oldest key wins.
 
-The key's lease is renewed while the command runs. Each waiter watches the key created just before
-its own, so a release wakes only one waiter.
+The key's lease is renewed while the command runs.
 """
 
 from __future__ import annotations
@@ -9,20 +8,18 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from threading import Thread
+from contextlib import suppress
 from time import monotonic_ns, sleep
 from typing import TYPE_CHECKING
 
-from corum._transport import TransportError
 from corum.cli.command import EXIT_ERROR, ExitError, bad_arguments
-from corum.cli.etcdctl.context import Context, log, prefix_end, to_bytes
+from corum.cli.etcdctl.context import Context, log, to_bytes
 from corum.cli.etcdctl.kv import show_get
-from corum.cli.etcdctl.lease import renew_once, renewals
 from corum.cli.etcdctl.streams import responses
-from corum.client import methods
-from corum.client._sync.watching import Watching
-from corum.client.errors import ClientError, Compacted
-from corum.client.lease_clock import LeaseClock
+from corum.client import Hold, Keys, Line, Tenure, Watching, methods
+from corum.client.deadline import Deadline
+from corum.client.errors import ClientError, Compacted, NotFound, SessionExpired
+from corum.client.requests import prefix_end
 from corum.client.watch_state import WatchState
 from corum.pb import rpc
 
@@ -45,109 +42,49 @@ class _Interrupted(KeyboardInterrupt):
 
 
 class Ownership:
-    """A key `<name>/<lease>` and its lease. Leaving the block revokes the lease."""
+    """A key `<name>/<lease>` and its lease. Leaving the block revokes the lease.
 
-    def __init__(self, context: Context, name: bytes, value: bytes, ttl_s: int) -> None:
+    The lease is renewed for as long as it may exist, so a command keeps its lock through an outage
+    that the lease survives.
+    """
+
+    def __init__(self, context: Context, name: bytes, ttl_s: int) -> None:
         self._context = context
-        self._prefix = name + b"/"
-        sent_ns = monotonic_ns()
-        granted = context.call(methods.LEASE_GRANT, rpc.LeaseGrantRequest(TTL=ttl_s))
-        self.lease = granted.ID
-        self._clock = LeaseClock(granted.TTL, sent_ns)
-        self._renewer = Thread(target=self._renew, daemon=True)
-        self._renewer.start()
-        self.key = self._prefix + f"{self.lease:x}".encode()
+        client = Keys(context.session)
         try:
-            self.revision, self.header_revision = self._put(value)
-        except BaseException:  # including interrupts: the key may already exist
-            self._revoke()
-            raise
+            self._lease = client.lease(ttl_s)
+        except ClientError as error:
+            raise context.failure(error) from None
+        self._lease.clock.trusts_server = True
+        self._tenure = Tenure(client, self._lease)
+        self.hold = Hold(self._tenure, Line(name + b"/", name + b"/"))
 
     def __enter__(self) -> Ownership:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._revoke()
+        if not self.is_lost:  # otherwise, waiting for an unreachable member would delay the exit
+            with suppress(ClientError):  # the lease expires anyway
+                self._tenure.close()
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease may have expired. Renewals go on while it may exist."""
-        return not self._renewer.is_alive() or self._clock.is_lost(monotonic_ns())
+        """Whether the lease may have expired."""
+        return self._tenure.is_over or self._lease.clock.is_overdue(monotonic_ns())
 
-    def _revoke(self) -> None:
-        if self._clock.is_lost(monotonic_ns()):
-            return  # waiting for an unreachable member would delay the exit
+    def wait(self, value: bytes) -> None:
+        """Create the key, and wait until all older keys below the prefix are gone."""
         try:
-            self._context.session.call(methods.LEASE_REVOKE, rpc.LeaseRevokeRequest(ID=self.lease))
-        except ClientError:
-            pass  # the lease expires anyway
-
-    def wait(self) -> None:
-        """Wait until all older keys below the prefix are gone."""
-        while True:
-            request = rpc.RangeRequest(
-                key=self._prefix,
-                range_end=prefix_end(self._prefix),
-                max_create_revision=self.revision - 1,
-                sort_order=rpc.RangeRequest.DESCEND,
-                sort_target=rpc.RangeRequest.CREATE,
-                limit=1,
-            )
-            response = self._context.call(methods.RANGE, request)
-            if not response.kvs:
-                self.header_revision = response.header.revision
-                self._confirm()
-                return
-            self._wait_deleted(response.kvs[0].key, response.header.revision)
-            if not self.held().kvs:
-                raise ExitError(EXIT_ERROR, EXPIRED)
-
-    def _confirm(self) -> None:
-        """Exit unless the lease is alive. After an outage or a slow start, only a member knows."""
-        if self.is_lost:
-            sent_ns = monotonic_ns()
-            self._clock.renewed(renew_once(self._context, self.lease).TTL, sent_ns)
-        if self.is_lost:
-            raise ExitError(EXIT_ERROR, EXPIRED)
-
-    def held(self) -> rpc.RangeResponse:
-        return self._context.call(methods.RANGE, rpc.RangeRequest(key=self.key))
-
-    def _put(self, value: bytes) -> tuple[int, int]:
-        """Create the key. Returns its create revision and the store's revision."""
-        absent = rpc.Compare(
-            target=rpc.Compare.CREATE, result=rpc.Compare.EQUAL, key=self.key, create_revision=0
-        )
-        put = rpc.RequestOp(request_put=rpc.PutRequest(key=self.key, value=value, lease=self.lease))
-        read = rpc.RequestOp(request_range=rpc.RangeRequest(key=self.key))
-        request = rpc.TxnRequest(compare=[absent], success=[put], failure=[read])
-        response = self._context.call(methods.TXN, request)
-        if response.succeeded:
-            return response.header.revision, response.header.revision
-        return response.responses[0].response_range.kvs[0].create_revision, response.header.revision
-
-    def _wait_deleted(self, key: bytes, revision: int) -> None:
-        state = WatchState(
-            rpc.WatchCreateRequest(
-                key=key, start_revision=revision + 1, filters=[rpc.WatchCreateRequest.NOPUT]
-            )
-        )
-        try:
-            with Watching(self._context.session, state) as watching:
-                for response in responses(self._context, watching):
-                    if response.events:
-                        return
-        except Compacted:
-            return  # the caller reads again
+            self.hold.enter(value, Deadline(None))
+            if self.is_lost:  # after an outage or a slow start, only a member knows
+                self._lease.renew()
+        except (SessionExpired, NotFound):
+            raise ExitError(EXIT_ERROR, EXPIRED) from None
         except ClientError as error:
             raise self._context.failure(error) from None
 
-    def _renew(self) -> None:
-        try:
-            for _ in renewals(self._context, self.lease, self._clock):
-                pass
-        except (ExitError, TransportError):  # refused, or the command has closed its session
-            pass
+    def held(self) -> rpc.RangeResponse:
+        return self._context.call(methods.RANGE, rpc.RangeRequest(key=self.hold.key))
 
 
 def lock(invocation: Invocation) -> int:
@@ -157,8 +94,8 @@ def lock(invocation: Invocation) -> int:
         name, command = to_bytes(context.arguments[0]), context.arguments[1:]
         _on_signals()
         try:
-            with Ownership(context, name, b"", context.values.integer("ttl")) as own:
-                own.wait()
+            with Ownership(context, name, context.values.integer("ttl")) as own:
+                own.wait(b"")
                 if command:
                     return _execute(own, command)
                 show_get(context.out, own.held())
@@ -171,8 +108,8 @@ def lock(invocation: Invocation) -> int:
 def _execute(own: Ownership, command: Sequence[str]) -> int:
     environment = {
         **os.environ,
-        "ETCD_LOCK_KEY": own.key.decode("utf-8", "surrogateescape"),
-        "ETCD_LOCK_REV": str(own.header_revision),
+        "ETCD_LOCK_KEY": own.hold.key.decode("utf-8", "surrogateescape"),
+        "ETCD_LOCK_REV": str(own.hold.revision),
     }
     sys.stdout.flush()
     try:
@@ -227,8 +164,8 @@ def elect(invocation: Invocation) -> int:
                 pass
             return 0
         try:
-            with Ownership(context, name, to_bytes(words[1]), ELECTION_TTL_S) as own:
-                own.wait()
+            with Ownership(context, name, ELECTION_TTL_S) as own:
+                own.wait(to_bytes(words[1]))
                 show_get(context.out, own.held())
                 _hold(own)
         except _Interrupted:

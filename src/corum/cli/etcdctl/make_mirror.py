@@ -7,12 +7,11 @@ from time import sleep
 from typing import TYPE_CHECKING
 
 from corum.cli.command import bad_arguments
-from corum.cli.etcdctl.context import Context, prefix_end, to_bytes
-from corum.client import methods
-from corum.client._sync.session import Session
-from corum.client._sync.watching import Watching
+from corum.cli.etcdctl.context import Context, to_bytes
+from corum.client import Session, Watching, methods, pages
 from corum.client.errors import ClientError
-from corum.client.options import Options, Tls
+from corum.client.options import Options
+from corum.client.requests import prefix_end
 from corum.client.watch_state import WatchState
 from corum.pb import rpc
 
@@ -20,10 +19,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from corum.cli.command import Invocation
-    from corum.pb import kv as kvpb
+    from corum.client.results import Event, KeyValue
 
 REPORT_S = 30
-PAGE_KEYS = 1_000
 BOTH = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"
 
 
@@ -46,19 +44,17 @@ def make_mirror(invocation: Invocation) -> int:
 
 def _destination(context: Context, endpoint: str) -> Session:
     values = context.values
-    files = [values.string(f"dest-{name}") or None for name in ("cacert", "cert", "key")]
-    tls = None
-    if any(files) or not values.boolean("dest-insecure-transport"):
-        try:
-            tls = Tls(ca_file=files[0], cert_file=files[1], key_file=files[2])
-        except ValueError as error:
-            raise bad_arguments(f"--dest-cert, --dest-key: {error}") from None
-    user, password = values.string("dest-user"), values.string("dest-password")
-    if user and not password:
-        user, _, password = user.partition(":")
-    options = Options(
-        [endpoint], user=user or None, password=password, tls=tls, timeout_s=context.timeout_s
-    )
+    flags = {
+        name: values.string(f"dest-{name}")
+        for name in ("cacert", "cert", "key", "user", "password")
+    }
+    flags["insecure_transport"] = str(values.boolean("dest-insecure-transport"))
+    try:
+        options = Options.from_flags(flags).replace(
+            endpoints=[endpoint], timeout_s=context.timeout_s
+        )
+    except ValueError as error:
+        raise bad_arguments(f"the destination: {error}") from None
     session = Session(options)
     try:
         session.login()
@@ -97,7 +93,7 @@ class Mirror:
         request.key, request.range_end = self._range()
         with Watching(self._source, WatchState(request)) as watching:
             for response in watching:
-                self._follow(response.message().events)
+                self._follow(response.events)
 
     def _range(self) -> tuple[bytes, bytes]:
         if self._prefix:
@@ -107,18 +103,13 @@ class Mirror:
     def _copy(self) -> int:
         """Copy all keys at one revision, and return that revision."""
         begin, end = self._range()
-        revision = 0
-        while True:
-            request = rpc.RangeRequest(key=begin, range_end=end, revision=revision, limit=PAGE_KEYS)
-            response = self._source.call(methods.RANGE, request)
-            revision = revision or response.header.revision
-            for pair in response.kvs:
+        request = rpc.RangeRequest(key=begin, range_end=end)
+        for page in pages(self._source, request):
+            for pair in page:
                 self._send([self._put(pair)])
-            if not response.more:
-                return revision
-            begin = response.kvs[-1].key + b"\0"
+        return request.revision
 
-    def _follow(self, events: Iterable[kvpb.Event]) -> None:
+    def _follow(self, events: Iterable[Event]) -> None:
         """Apply events in one transaction per revision, splitting it where necessary."""
         waiting: list[rpc.RequestOp] = []
         keys: set[bytes] = set()
@@ -131,16 +122,16 @@ class Mirror:
                 waiting, keys = [], set()
             revision = pair.mod_revision
             keys.add(pair.key)
-            waiting.append(self._delete(pair) if event.type else self._put(pair))
+            waiting.append(self._delete(pair) if event.deleted else self._put(pair))
         if waiting:
             self._send(waiting)
 
-    def _put(self, pair: kvpb.KeyValue) -> rpc.RequestOp:
+    def _put(self, pair: KeyValue) -> rpc.RequestOp:
         return rpc.RequestOp(
             request_put=rpc.PutRequest(key=self._renamed(pair.key), value=pair.value)
         )
 
-    def _delete(self, pair: kvpb.KeyValue) -> rpc.RequestOp:
+    def _delete(self, pair: KeyValue) -> rpc.RequestOp:
         return rpc.RequestOp(
             request_delete_range=rpc.DeleteRangeRequest(key=self._renamed(pair.key))
         )

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corum.cli.command import bad_arguments
-from corum.cli.etcdctl.context import Context, prefix_end, to_bytes
+from corum.cli.etcdctl.context import Context, to_bytes
 from corum.client import methods
+from corum.client.requests import prefix_end
 from corum.pb import authpb, rpc
 
 if TYPE_CHECKING:

@@ -19,11 +19,12 @@ from corum.cli.command import (
     ExitError,
     bad_arguments,
 )
-from corum.cli.etcdctl.context import Context, prefix_end, to_bytes
+from corum.cli.etcdctl.context import Context, to_bytes
 from corum.cli.etcdctl.printers import EVENT_NAMES, go_json, message_object
 from corum.cli.etcdctl.streams import responses
-from corum.client._sync.watching import Watching
+from corum.client import Watching
 from corum.client.errors import ClientError, Compacted, WatchCanceled
+from corum.client.requests import prefix_end
 from corum.client.watch_state import WatchState
 from corum.common import textfiles
 from corum.common.gotext import quote

@@ -13,7 +13,7 @@ from corum.client.errors import (
     ClientError,
     from_status,
 )
-from corum.client.options import DEFAULT
+from corum.client.options import DEFAULT, seconds
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from corum.client._async.runtime import Stream
     from corum.client._async.session import Session
     from corum.client.methods import Method
+    from corum.client.options import Seconds
     from corum.client.results import RangeResult
     from corum.pb import rpc
 
@@ -34,7 +35,7 @@ async def pages(
     session: Session,
     request: rpc.RangeRequest,
     page_keys: int = PAGE_KEYS,
-    timeout_s: float | None = DEFAULT,
+    timeout_s: Seconds | None = DEFAULT,
 ) -> AsyncIterator[RangeResult]:
     """Yield a range in pages from a single revision; at least one page. Raises ClientError.
 
@@ -94,8 +95,9 @@ class Download(Generic[T]):
             await self.aclose()
             self._stream = None
 
-    async def messages(self, silence_s: float | None) -> AsyncIterator[T]:
+    async def messages(self, silence_s: Seconds | None) -> AsyncIterator[T]:
         """Yield all messages. Raises ClientError, also if none comes for `silence_s` seconds."""
+        silence_s = None if silence_s is None else seconds(silence_s)
         try:
             while (data := await self.receive(silence_s)) is not None:
                 yield self._method.decode(data)

@@ -1,48 +1,64 @@
 """Leases that are kept alive in the background as long as they are held.
 
 One background job renews all leases of a session over one stream, and runs only while there are
-leases. `lease_clock.RenewalPlan` schedules the renewals.
+leases. `lease_clock.RenewalPlan` schedules the renewals. If a member is slow, another one is asked
+too, and the first answer counts.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from time import monotonic_ns
 from typing import TYPE_CHECKING
 
 from corum.client import methods
-from corum.client._async.runtime import Background, Guard, Mailbox, RpcError, sleep
+from corum.client._async.runtime import Background, Guard, Mailbox, RpcError, graced, sleep
 from corum.client.errors import NOT_FOUND, UNAVAILABLE, ClientError, from_status
-from corum.client.lease_clock import NS_PER_S, LeaseClock, RenewalPlan
+from corum.client.lease_clock import LeaseClock, RenewalPlan
 from corum.client.options import DEFAULT
+from corum.common.values import NS_PER_S
 from corum.errors import LEASE_NOT_FOUND
 from corum.pb import rpc
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from corum.client._async.runtime import Stream, Work
     from corum.client._async.session import Session
+    from corum.client.options import Seconds
 
 RETRY_S = 0.25  # delay after a stream fails to open
+STREAMS_MAX = 8  # open streams: the current one, and earlier ones whose answers may still come
 OVERDUE = "no answer to a lease's renewal"
 
 
 class AsyncLease:
     """A granted lease. As a context manager, it is kept alive in the block and then revoked.
 
-    `lost` becomes true if the lease could not be renewed: its keys are gone or soon will be.
+    `lost` becomes true if the lease could not be renewed: its keys are gone or soon will be. It
+    stays true. The lease can be passed wherever its id is expected.
 
     The parent process keeps the lease after a fork, so the child sees it as lost and does not
     revoke it. The child can take it over with `keep_alive` or `renew`.
     """
 
-    def __init__(self, session: Session, lease_id: int, ttl_s: int) -> None:
+    def __init__(self, session: Session, lease_id: int, ttl_s: int, sent_ns: int = 0) -> None:
         self.lease_id = lease_id
-        self.clock = LeaseClock(ttl_s, monotonic_ns())
+        self.clock = LeaseClock(ttl_s, sent_ns or monotonic_ns())
+        self.when_renewed: Callable[[rpc.LeaseKeepAliveResponse], None] | None = None
+        """Gets each response to a background renewal. It must not block."""
+        self.when_abandoned: Work | None = None
+        """Called if the client is closed while it renews the lease."""
+        self.refusal: ClientError | None = None
+        """Why renewals fail, if waiting is unlikely to help. They are still tried."""
         self._session = session
         self._life = session.life
         self._when_lost: Work | None = None
-        self._callback: Background | None = None
-        self._gone = False
+        self._is_revoked = False  # a member has confirmed that the lease is gone
+
+    def __index__(self) -> int:
+        return self.lease_id
 
     @property
     def ttl_s(self) -> int:
@@ -51,7 +67,7 @@ class AsyncLease:
 
     @property
     def lost(self) -> bool:
-        return self._gone or self.is_left or self.clock.is_lost(monotonic_ns())
+        return self.is_left or self.clock.is_lost(monotonic_ns())
 
     @property
     def is_left(self) -> bool:
@@ -64,9 +80,9 @@ class AsyncLease:
 
     async def __aexit__(self, *error: object) -> None:
         try:
-            await self.revoke()
+            await graced(self.revoke)
         except ClientError:
-            if not any(error):  # do not mask a cancellation; the lease expires anyway
+            if not any(error):  # do not mask the block's exception; the lease expires anyway
                 raise
 
     def keep_alive(self, when_lost: Work | None = None) -> None:
@@ -78,7 +94,7 @@ class AsyncLease:
         self._when_lost = when_lost or self._when_lost
         self._session.part(LeaseRenewer).keep(self)
 
-    async def renew(self, timeout_s: float | None = DEFAULT) -> int:
+    async def renew(self, timeout_s: Seconds | None = DEFAULT) -> int:
         """Renew the lease once, and return its remaining seconds. Raises NotFound if it is gone."""
         request = rpc.LeaseKeepAliveRequest(ID=self.lease_id)
         self._life = self._session.life
@@ -86,49 +102,49 @@ class AsyncLease:
         response = await self._session.call_stream(methods.LEASE_KEEP_ALIVE, request, timeout_s)
         self.clock.renewed(response.TTL, sent_ns)
         if response.TTL <= 0:
-            self._gone = True
+            self._is_revoked = True
             raise from_status(NOT_FOUND, LEASE_NOT_FOUND.text)
         return response.TTL
 
-    async def revoke(self, *, timeout_s: float | None = DEFAULT) -> None:
+    async def revoke(self, *, timeout_s: Seconds | None = DEFAULT) -> None:
         """End the lease and delete its keys. It is not an error if the lease is already gone.
 
-        Does nothing in a forked child; `client.revoke(lease.lease_id)` works there, too.
+        After a failure, call it again or let the lease expire. Does nothing in a forked child;
+        `client.revoke(lease)` works there, too.
         """
-        if self.is_left:
+        if self.is_left or self._is_revoked:
             return
         await self.release()
-        if not self._gone:
-            self._gone = True
-            try:
-                request = rpc.LeaseRevokeRequest(ID=self.lease_id)
-                await self._session.call(methods.LEASE_REVOKE, request, timeout_s=timeout_s)
-            except ClientError as error:
-                if error.text != LEASE_NOT_FOUND.text:
-                    raise
+        self.clock.lose()
+        request = rpc.LeaseRevokeRequest(ID=self.lease_id)
+        with suppress(LEASE_NOT_FOUND):
+            await self._session.call(methods.LEASE_REVOKE, request, timeout_s=timeout_s)
+        self._is_revoked = True
 
     async def release(self) -> None:
         """Stop renewing the lease, so that it ends after its TTL."""
         self._session.part(LeaseRenewer).release(self)
 
-    def mark_lost(self) -> None:
+    def mark_lost(self, *, is_gone: bool = False) -> None:
         """Mark the lease as lost and start its `when_lost` callback."""
-        self._gone = True
+        self.clock.lose()
+        self._is_revoked |= is_gone
         if self._when_lost is not None:
-            self._callback = Background(self._when_lost)
+            Background(self._when_lost)
 
 
 class LeaseRenewer:
     """Renews the leases of one session in the background."""
 
     def __init__(self, session: Session) -> None:
-        self._guard = Guard()  # protects the next four fields
+        self._guard = Guard()  # protects the next five fields
         self._plan = RenewalPlan()
         self._leases: dict[int, AsyncLease] = {}
+        self._streams: dict[Stream, dict[int, int]] = {}  # with their unanswered renewals
         self._background: Background | None = None
         self._closed = False
-        # Items are a stream with its message or error, or None to wake the renewal loop.
-        self._mailbox: Mailbox[tuple[Stream, bytes | RpcError] | None] = Mailbox()
+        # Items are a stream with its error (None: it has answered), or None to wake the loop.
+        self._mailbox: Mailbox[tuple[Stream, RpcError | None] | None] = Mailbox()
         session.before_closing(self.aclose)
 
     def keep(self, lease: AsyncLease) -> None:
@@ -152,11 +168,24 @@ class LeaseRenewer:
         background = self._background
         if background is not None:
             await background.aclose()
+        for lease in list(self._leases.values()):
+            if lease.when_abandoned is not None:
+                await lease.when_abandoned()
 
     # Called by the stream --------------------------------------------------------------------
 
     def received(self, stream: Stream, message: bytes) -> None:
-        self._mailbox.put((stream, message))
+        response = methods.LEASE_KEEP_ALIVE.decode(message)
+        with self._guard:
+            lease = self._leases.get(response.ID)
+            is_kept = self._plan.renewed(response.ID, response.TTL, self._streams.get(stream, {}))
+            if not is_kept:
+                self._leases.pop(response.ID, None)
+        if lease is not None and not is_kept:
+            lease.mark_lost(is_gone=True)
+        elif lease is not None and lease.when_renewed is not None:
+            lease.when_renewed(response)
+        self._mailbox.put((stream, None))
 
     def ended(self, stream: Stream, error: RpcError | None) -> None:
         self._mailbox.put((stream, error or RpcError(14, "the stream was closed")))
@@ -166,23 +195,29 @@ class LeaseRenewer:
     async def _run(self, session: Session) -> None:
         while True:
             with self._guard:
-                if self._closed or not self._leases:
+                is_done = self._closed or not self._leases
+                streams = list(self._streams)[: None if is_done else 1 - STREAMS_MAX]
+                for stream in streams:
+                    del self._streams[stream]
+                if is_done:
                     self._background = None
-                    return
-                self._plan.new_stream()
-                lost_ns = min(lease.clock.lost_ns for lease in self._leases.values())
+                lost_ns = min((lease.clock.lost_ns for lease in self._leases.values()), default=0)
+            for stream in streams:
+                stream.cancel()
+            if is_done:
+                return
             left_s = max(lost_ns - monotonic_ns(), 0) / NS_PER_S  # a loss is reported on time
             try:
                 await session.login(min(left_s, session.options.timeout_s or left_s))
                 stream = await session.stream(methods.LEASE_KEEP_ALIVE, self)
-            except ClientError:  # login failed
+            except ClientError as error:  # login failed
+                session.trouble.add("login", str(error))
                 self._due()
                 await sleep(RETRY_S)
                 continue
-            try:
-                await self._serve(session, stream)
-            finally:
-                stream.cancel()
+            with self._guard:
+                self._streams[stream] = self._plan.new_stream()
+            await self._serve(session, stream)
 
     async def _serve(self, session: Session, stream: Stream) -> None:
         """Renew over one stream until it breaks or nothing is left to do."""
@@ -200,14 +235,15 @@ class LeaseRenewer:
                 continue
             if item is None or item[0] is not stream:
                 continue
-            if isinstance(item[1], RpcError):
-                if session.stream_ended(stream, item[1]) is not None:
+            if item[1] is not None:
+                if refusal := session.stream_ended(stream, item[1]):
+                    for lease in list(self._leases.values()):
+                        lease.refusal = refusal
                     session.expire(stream.token)
                     await sleep(RETRY_S)
                 return
             session.works(stream.index)
             session.reaches_voters = True
-            self._renewed(item[1])
 
     def _due(self) -> tuple[list[int], bool]:
         with self._guard:
@@ -216,11 +252,3 @@ class LeaseRenewer:
         for lease in gone:
             lease.mark_lost()
         return renew, overdue
-
-    def _renewed(self, message: bytes) -> None:
-        response = methods.LEASE_KEEP_ALIVE.decode(message)
-        with self._guard:
-            kept = self._plan.renewed(response.ID, response.TTL)
-            lease = None if kept else self._leases.pop(response.ID, None)
-        if lease is not None:
-            lease.mark_lost()

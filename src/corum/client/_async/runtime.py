@@ -7,6 +7,7 @@ empties when the transport's descriptor becomes readable. Everything happens on 
 from __future__ import annotations
 
 import asyncio
+import sys
 from asyncio import Lock, sleep
 from collections import deque
 from contextlib import nullcontext as Guard
@@ -22,9 +23,10 @@ from corum._transport import (
     RpcError,
     Settings,
     Transport,
-    TransportError,
 )
+from corum.client.deadline import GRACE_S
 from corum.client.enterable import enterable
+from corum.client.errors import CLOSED_TEXT, Canceled
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -38,11 +40,15 @@ __all__ = [
     "Lock",
     "Mailbox",
     "Network",
+    "Notifier",
     "RpcError",
     "Sink",
     "Stream",
     "Work",
+    "begin",
     "enterable",
+    "graced",
+    "shielded",
     "sleep",
 ]  # Guard is a lock in the synchronous client and a no-op here
 
@@ -53,7 +59,6 @@ PENDING_BYTES_MAX = 64 * 1024 * 1024  # a stream with more unread data is cancel
 PATIENT_BYTES_MAX = 4 * 1024 * 1024  # polling pauses when a download has more unread data
 POLL_EVENTS_MAX = 1024
 BACKOFF_MAX_MS = 1_000  # longest delay between reconnection attempts
-CLOSED_TEXT = "the client is closed"
 TOO_SLOW_TEXT = "the stream was cancelled because its responses were not read"
 
 
@@ -101,9 +106,9 @@ class Network:
         return self._opened().connect(address, settings)
 
     def _opened(self) -> Transport:
+        if self._closed:
+            raise Canceled(CLOSED_TEXT)
         if self._transport is None:
-            if self._closed:
-                raise TransportError(CLOSED_TEXT)
             inbox_bytes = PATIENT_BYTES_MAX if self._patient else PENDING_BYTES_MAX
             self._transport = Transport(Settings(inbox_bytes_max=inbox_bytes))
         return self._transport
@@ -161,7 +166,7 @@ class Network:
             if not self._loop.is_closed():
                 self._pause()
             self._loop = None
-        gone = RpcError(1, "the client was closed")
+        gone = RpcError(1, CLOSED_TEXT)
         for future in self._calls.values():
             if not future.done() and not future.get_loop().is_closed():
                 future.set_exception(gone)
@@ -172,6 +177,11 @@ class Network:
         self._closed = True
         if self._transport is not None:
             self._transport.close()
+
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop | None:
+        """The event loop that the client belongs to, once it has been used."""
+        return self._loop
 
     def forget(self, call: int) -> None:
         self._streams.pop(call, None)
@@ -185,8 +195,8 @@ class Network:
     def _attach(self) -> asyncio.AbstractEventLoop:
         loop = asyncio.get_running_loop()
         if self._loop is None:
-            self._loop = loop
             loop.add_reader(self._opened().fileno(), self._readable)
+            self._loop = loop
         elif self._loop is not loop:
             raise RuntimeError("this client belongs to another event loop")
         return loop
@@ -281,6 +291,25 @@ class Waiters:
 def _resolve(future: asyncio.Future[None]) -> None:
     if not future.done():
         future.set_result(None)
+
+
+class Notifier:
+    """Wakes all tasks that wait for a change.
+
+    Read `version` before checking the state and pass it to `wait`: no change is missed.
+    """
+
+    def __init__(self) -> None:
+        self.version = 0
+        self._waiters = Waiters()
+
+    def notify(self) -> None:
+        self.version += 1
+        self._waiters.wake()
+
+    async def wait(self, seen: int, timeout_s: float | None = None) -> None:
+        """Wait until `version` exceeds `seen`. Raises TimeoutError."""
+        await self._waiters.wait_until(lambda: self.version > seen, timeout_s)
 
 
 class Mailbox(Generic[T]):
@@ -390,13 +419,65 @@ class Stream:
             self._sink.ended(self, error)
 
 
+_tasks: set[asyncio.Future[None]] = set()  # an event loop refers to its tasks only weakly
+
+
 class Background:
     """Runs a function in a background task."""
 
     def __init__(self, run: Callable[[], Awaitable[None]]) -> None:
         self._task = asyncio.ensure_future(run())
+        _tasks.add(self._task)
+        self._task.add_done_callback(_tasks.discard)
 
     async def aclose(self) -> None:
         """Wait for the task to finish. The caller must have told it to stop."""
         if not self._task.done():
             await asyncio.gather(self._task, return_exceptions=True)
+
+    async def wait(self, timeout_s: float | None) -> bool:
+        """Wait for the task, and return whether it has finished."""
+        if not self._task.done():
+            await asyncio.wait((self._task,), timeout=timeout_s)
+        return self._task.done()
+
+
+def begin(work: Work) -> Background | None:
+    """Start `work` for a caller that cannot await. Does nothing outside an event loop."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+    return Background(work)
+
+
+async def shielded(work: Callable[[], Awaitable[T]], grace_s: float | None = None) -> T:
+    """Run `work` to completion and return its result.
+
+    A cancellation is deferred until the work has ended, so the caller knows what to undo. With
+    `grace_s`, the work is cancelled, too, once the caller has been cancelled for that long.
+    """
+    task = asyncio.ensure_future(work())
+    handled, current = sys.exception(), asyncio.current_task()
+    is_clean_up = isinstance(handled, asyncio.CancelledError) and current and current.cancelling()
+    cancelled: BaseException | None = None
+    timer: asyncio.TimerHandle | None = None
+    while not task.done():
+        if (cancelled or is_clean_up) and grace_s is not None and timer is None:
+            timer = task.get_loop().call_later(grace_s, task.cancel)
+        try:
+            await asyncio.wait((task,))
+        except asyncio.CancelledError as error:
+            cancelled = error
+    if timer is not None:
+        timer.cancel()
+    if (task.cancelled() or task.exception() is not None) and is_clean_up and handled:
+        raise handled  # a clean-up that fails must not replace the cancellation that caused it
+    if cancelled is not None:
+        raise cancelled
+    return task.result()
+
+
+async def graced(work: Callable[[], Awaitable[T]]) -> T:
+    """Like `shielded`, for work that can be cut short in an outage."""
+    return await shielded(work, GRACE_S)

@@ -15,30 +15,34 @@ from corum.client._async.runtime import Guard, Lock, Network, RpcError, Stream, 
 from corum.client.balancer import Balancer
 from corum.client.causes import NO_ANSWER, Causes
 from corum.client.errors import (
+    CLOSED_TEXT,
     DEADLINE_EXCEEDED,
     DEADLINE_TEXT,
     UNAVAILABLE,
+    Canceled,
     ClientError,
     DeadlineExceeded,
     Unreachable,
     from_status,
 )
-from corum.client.options import DEFAULT, target
+from corum.client.options import DEFAULT, seconds, target
+from corum.common.values import NS_PER_S
+from corum.errors import EtcdError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from google.protobuf.message import Message
 
-    from corum.client._async.runtime import Channel, Sink, Work
+    from corum.client._async.runtime import Background, Channel, Sink, Work
     from corum.client.methods import Method
-    from corum.client.options import Options
+    from corum.client.namespace import Namespace
+    from corum.client.options import Options, Seconds
 
     P = TypeVar("P")
     T = TypeVar("T", bound=Message)
     Metadata = tuple[tuple[str, str], ...]
 
-NS_PER_S = 1_000_000_000
 ASK_LEADER_S = 1.0  # timeout per endpoint
 LOOK_AGAIN_NS = 10 * NS_PER_S  # interval between leader lookups
 LOGIN_POLL_S = 0.01
@@ -58,6 +62,11 @@ class Session:
         self.options = options
         self._endpoints: list[str | None] = list(options.endpoints)  # None: removed
         self.life = 0  # incremented in the child after each fork
+        self.namespace: Namespace | None = None
+        if options.namespace:
+            from corum.client import namespace
+
+            self.namespace = namespace.Namespace(options.namespace)
         self._begin()
         forks.register(self)
 
@@ -92,6 +101,8 @@ class Session:
         self._parts: dict[object, object] = {}
         self._closers: list[Work] = []
         self._making = Guard()  # protects the parts and the endpoints
+        self.starting: dict[object, Background] = {}
+        """The watches that are being created. Writes wait for them, so that they see the writes."""
         self.trouble = Causes()  # stream failures since the last success
         self.was_reached = False
         self.is_closed = False
@@ -104,15 +115,18 @@ class Session:
 
     async def aclose(self) -> None:
         self.is_closed = True
+        self._current = None
         for close in self._closers:
             await close()
         for network in [*self._downloads.values(), self._network]:
             await network.aclose()
+        for start in list(self.starting.values()):
+            await start.aclose()
 
     # Calls -----------------------------------------------------------------------------------
 
     async def call(
-        self, method: Method[T], request: Message, *, timeout_s: float | None = DEFAULT
+        self, method: Method[T], request: Message, *, timeout_s: Seconds | None = DEFAULT
     ) -> T:
         """Send `request` and return the response. Raises ClientError.
 
@@ -121,11 +135,30 @@ class Session:
         return method.decode(await self.call_bytes(method, request.SerializeToString(), timeout_s))
 
     async def call_bytes(
-        self, method: Method[T], request: bytes, timeout_s: float | None = DEFAULT
+        self, method: Method[T], request: bytes, timeout_s: Seconds | None = DEFAULT
     ) -> bytes:
         """Like `call`, with encoded messages."""
-        if timeout_s == DEFAULT:
-            timeout_s = self.options.timeout_s
+        timeout_s = self._or_default(timeout_s)
+        if self.starting and not method.repeatable:
+            timeout_s = await self._after_watches(timeout_s)
+        namespace = self.namespace
+        if namespace is None:
+            return await self._call(method, request, timeout_s)
+        try:
+            request = namespace.requests.get(method.path, bytes)(request)
+        except EtcdError as error:
+            raise from_status(error.code, error.text) from None
+        answer = await self._call(method, request, timeout_s)
+        return namespace.answers.get(method.path, bytes)(answer)
+
+    async def _after_watches(self, timeout_s: float | None) -> float | None:
+        """Wait for the starting watches, for half of a call's time at most. Returns the rest."""
+        end_ns, half_ns = _end_ns(timeout_s), _end_ns(timeout_s and timeout_s / 2)
+        for start in list(self.starting.values()):
+            await start.wait(_left_s(half_ns))
+        return _left_s(end_ns)
+
+    async def _call(self, method: Method[T], request: bytes, timeout_s: float | None) -> bytes:
         current = self._current
         begin_ns = monotonic_ns()
         if current is None or begin_ns > self._look_ns:
@@ -176,7 +209,7 @@ class Session:
                 return answer
 
     async def call_stream(
-        self, method: Method[T], request: Message, timeout_s: float | None = DEFAULT
+        self, method: Method[T], request: Message, timeout_s: Seconds | None = DEFAULT
     ) -> T:
         """Send one request on a new stream and return the first response. Raises ClientError."""
         end_ns = _end_ns(self._or_default(timeout_s))
@@ -223,13 +256,17 @@ class Session:
         """Have `close` run before the session closes its connections."""
         self._closers.append(close)
 
-    async def login(self, timeout_s: float | None = DEFAULT) -> None:
+    async def login(self, timeout_s: Seconds | None = DEFAULT) -> None:
         """Fetch a token ahead of the first call. Does nothing without credentials."""
         await self._login(_end_ns(self._or_default(timeout_s)))
 
     @property
     def token(self) -> str | None:
         return self._token
+
+    @property
+    def network(self) -> Network:
+        return self._network
 
     def expire(self, token: str | None) -> bool:
         """Mark a rejected token for replacement before the next attempt.
@@ -302,6 +339,7 @@ class Session:
 
     async def download(self, method: Method[T], request: Message) -> Stream:
         """Open the stream of a `Download`. `end_download` or `aclose` of the session ends it."""
+        self._check_open()
         await self.login()
         network = Network(self.options, patient=True)
         index, _ = self._balancer.pick(monotonic_ns())
@@ -404,6 +442,10 @@ class Session:
         causes.add(self._name(index), NO_ANSWER)
         return from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=str(causes))
 
+    def _check_open(self) -> None:
+        if self.is_closed:
+            raise Canceled(CLOSED_TEXT)
+
     def _name(self, index: int) -> str:
         return self._endpoints[index] or self.options.endpoints[0]  # may just have been removed
 
@@ -433,6 +475,7 @@ class Session:
 
     async def _endpoint(self, end_ns: int, causes: Causes) -> int:
         """Pick the endpoint for the next attempt and wait for its backoff to end."""
+        self._check_open()
         if monotonic_ns() > self._look_ns:
             await self.find_leader()
         now_ns = monotonic_ns()
@@ -485,8 +528,10 @@ class Session:
             else:
                 return methods.AUTHENTICATE.decode(answer).token
 
-    def _or_default(self, timeout_s: float | None) -> float | None:
-        return self.options.timeout_s if timeout_s == DEFAULT else timeout_s
+    def _or_default(self, timeout_s: Seconds | None) -> float | None:
+        if timeout_s == DEFAULT:
+            return self.options.timeout_s
+        return None if timeout_s is None else seconds(timeout_s)
 
 
 async def with_token(options: Options) -> Options:

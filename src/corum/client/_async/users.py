@@ -11,6 +11,7 @@ from corum.pb import authpb, rpc
 
 if TYPE_CHECKING:
     from corum.client._async.session import Session
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
 
 Access = Literal["read", "write", "readwrite"]
@@ -23,77 +24,81 @@ class AsyncUsers:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    async def enable(self, *, timeout_s: float | None = DEFAULT) -> None:
+    async def enable(self, *, timeout_s: Seconds | None = DEFAULT) -> None:
         """Turn authentication on. The user `root` with the role `root` must exist."""
         await self._session.call(methods.AUTH_ENABLE, rpc.AuthEnableRequest(), timeout_s=timeout_s)
 
-    async def disable(self, *, timeout_s: float | None = DEFAULT) -> None:
+    async def disable(self, *, timeout_s: Seconds | None = DEFAULT) -> None:
         await self._session.call(
             methods.AUTH_DISABLE, rpc.AuthDisableRequest(), timeout_s=timeout_s
         )
 
-    async def is_enabled(self, *, timeout_s: float | None = DEFAULT) -> bool:
+    async def is_enabled(self, *, timeout_s: Seconds | None = DEFAULT) -> bool:
         request = rpc.AuthStatusRequest()
         response = await self._session.call(methods.AUTH_STATUS, request, timeout_s=timeout_s)
         return response.enabled
 
     async def add_user(
-        self, name: str, password: str | None, *, timeout_s: float | None = DEFAULT
+        self, name: str, password: str | None, *, timeout_s: Seconds | None = DEFAULT
     ) -> None:
         """Add a user. Without a password (None) the user can log in by certificate only."""
         options = authpb.UserAddOptions(no_password=password is None)
         request = rpc.AuthUserAddRequest(name=name, password=password or "", options=options)
         await self._session.call(methods.USER_ADD, request, timeout_s=timeout_s)
 
-    async def delete_user(self, name: str, *, timeout_s: float | None = DEFAULT) -> None:
+    async def delete_user(self, name: str, *, timeout_s: Seconds | None = DEFAULT) -> None:
         await self._session.call(
             methods.USER_DELETE, rpc.AuthUserDeleteRequest(name=name), timeout_s=timeout_s
         )
 
     async def change_password(
-        self, name: str, password: str, *, timeout_s: float | None = DEFAULT
+        self, name: str, password: str, *, timeout_s: Seconds | None = DEFAULT
     ) -> None:
         request = rpc.AuthUserChangePasswordRequest(name=name, password=password)
         await self._session.call(methods.USER_CHANGE_PASSWORD, request, timeout_s=timeout_s)
 
-    async def users(self, *, timeout_s: float | None = DEFAULT) -> list[str]:
+    async def users(self, *, timeout_s: Seconds | None = DEFAULT) -> list[str]:
         response = await self._session.call(
             methods.USER_LIST, rpc.AuthUserListRequest(), timeout_s=timeout_s
         )
         return list(response.users)
 
-    async def roles_of(self, user: str, *, timeout_s: float | None = DEFAULT) -> list[str]:
+    async def roles_of(self, user: str, *, timeout_s: Seconds | None = DEFAULT) -> list[str]:
         response = await self._session.call(
             methods.USER_GET, rpc.AuthUserGetRequest(name=user), timeout_s=timeout_s
         )
         return list(response.roles)
 
-    async def grant_role(self, user: str, role: str, *, timeout_s: float | None = DEFAULT) -> None:
+    async def grant_role(
+        self, user: str, role: str, *, timeout_s: Seconds | None = DEFAULT
+    ) -> None:
         request = rpc.AuthUserGrantRoleRequest(user=user, role=role)
         await self._session.call(methods.USER_GRANT_ROLE, request, timeout_s=timeout_s)
 
-    async def revoke_role(self, user: str, role: str, *, timeout_s: float | None = DEFAULT) -> None:
+    async def revoke_role(
+        self, user: str, role: str, *, timeout_s: Seconds | None = DEFAULT
+    ) -> None:
         request = rpc.AuthUserRevokeRoleRequest(name=user, role=role)
         await self._session.call(methods.USER_REVOKE_ROLE, request, timeout_s=timeout_s)
 
-    async def add_role(self, role: str, *, timeout_s: float | None = DEFAULT) -> None:
+    async def add_role(self, role: str, *, timeout_s: Seconds | None = DEFAULT) -> None:
         await self._session.call(
             methods.ROLE_ADD, rpc.AuthRoleAddRequest(name=role), timeout_s=timeout_s
         )
 
-    async def delete_role(self, role: str, *, timeout_s: float | None = DEFAULT) -> None:
+    async def delete_role(self, role: str, *, timeout_s: Seconds | None = DEFAULT) -> None:
         await self._session.call(
             methods.ROLE_DELETE, rpc.AuthRoleDeleteRequest(role=role), timeout_s=timeout_s
         )
 
-    async def roles(self, *, timeout_s: float | None = DEFAULT) -> list[str]:
+    async def roles(self, *, timeout_s: Seconds | None = DEFAULT) -> list[str]:
         response = await self._session.call(
             methods.ROLE_LIST, rpc.AuthRoleListRequest(), timeout_s=timeout_s
         )
         return list(response.roles)
 
     async def permissions_of(
-        self, role: str, *, timeout_s: float | None = DEFAULT
+        self, role: str, *, timeout_s: Seconds | None = DEFAULT
     ) -> list[tuple[Access, bytes, bytes]]:
         """Return (access, key, end) for each permission of the role."""
         response = await self._session.call(
@@ -111,7 +116,7 @@ class AsyncUsers:
         *,
         prefix: bool = False,
         from_key: bool = False,
-        timeout_s: float | None = DEFAULT,
+        timeout_s: Seconds | None = DEFAULT,
     ) -> None:
         begin, stop = key_range(key, end, prefix=prefix, from_key=from_key)
         permission = authpb.Permission(permType=ACCESS[access], key=begin, range_end=stop)
@@ -126,7 +131,7 @@ class AsyncUsers:
         *,
         prefix: bool = False,
         from_key: bool = False,
-        timeout_s: float | None = DEFAULT,
+        timeout_s: Seconds | None = DEFAULT,
     ) -> None:
         """Remove the permission that was given for exactly this range."""
         begin, stop = key_range(key, end, prefix=prefix, from_key=from_key)

@@ -14,7 +14,7 @@ from corum.client.errors import (
     ClientError,
     from_status,
 )
-from corum.client.options import DEFAULT
+from corum.client.options import DEFAULT, seconds
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from corum.client._sync.runtime import Stream
     from corum.client._sync.session import Session
     from corum.client.methods import Method
+    from corum.client.options import Seconds
     from corum.client.results import RangeResult
     from corum.pb import rpc
 
@@ -35,7 +36,7 @@ def pages(
     session: Session,
     request: rpc.RangeRequest,
     page_keys: int = PAGE_KEYS,
-    timeout_s: float | None = DEFAULT,
+    timeout_s: Seconds | None = DEFAULT,
 ) -> Iterator[RangeResult]:
     """Yield a range in pages from a single revision; at least one page. Raises ClientError.
 
@@ -95,8 +96,9 @@ class Download(Generic[T]):
             self.close()
             self._stream = None
 
-    def messages(self, silence_s: float | None) -> Iterator[T]:
+    def messages(self, silence_s: Seconds | None) -> Iterator[T]:
         """Yield all messages. Raises ClientError, also if none comes for `silence_s` seconds."""
+        silence_s = None if silence_s is None else seconds(silence_s)
         try:
             while (data := self.receive(silence_s)) is not None:
                 yield self._method.decode(data)

@@ -14,9 +14,10 @@ import _thread
 import time
 from time import monotonic
 from types import BuiltinFunctionType
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
-from corum._transport import RpcError
+from corum._transport import RpcError, TransportError
+from corum.client.errors import CLOSED_TEXT, Canceled
 from corum.client.forks import Lock
 
 if TYPE_CHECKING:
@@ -42,11 +43,15 @@ __all__ = [
     "Lock",
     "Mailbox",
     "Network",
+    "Notifier",
     "RpcError",
     "Sink",
     "Stream",
     "Work",
+    "begin",
     "enterable",
+    "graced",
+    "shielded",
     "sleep",
 ]
 
@@ -63,7 +68,6 @@ before a wait starts does not interrupt it.
 PATIENT_BYTES_MAX = 4 * 1024 * 1024  # the pump waits when a download has more unread data
 POLL_EVENTS_MAX = 1024
 BACKOFF_MAX_MS = 1_000  # longest delay between reconnection attempts
-CLOSED_TEXT = "the client is closed"
 TOO_SLOW_TEXT = "the stream was cancelled because its responses were not read"
 
 
@@ -74,6 +78,19 @@ def sleep(seconds: float) -> None:
 def enterable(method: T) -> T:
     """Return `method`: its result works in a `with` statement as it is."""
     return method
+
+
+def begin(work: Work) -> Background | None:
+    """Run `work` at once: unlike a coroutine's caller, this one can wait."""
+    return work()
+
+
+def shielded(work: Callable[[], T]) -> T:
+    """Return the result of `work`; threads cannot be cancelled."""
+    return work()
+
+
+graced = shielded
 
 
 def are_greenlets() -> bool:
@@ -124,15 +141,27 @@ class Network:
             keepalive_time_ms=int(options.keepalive_s * 1000),
             keepalive_timeout_ms=int(options.keepalive_timeout_s * 1000),
         )
-        return self._opened().connect(address, settings)
+        transport = self._opened()
+        return self._unless_closed(lambda: transport.connect(address, settings))
+
+    def _unless_closed(self, call: Callable[[], T]) -> T:
+        """Report it as the client's error if another thread has just closed the transport."""
+        try:
+            return call()
+        except TransportError:
+            self._check_open()
+            raise
+
+    def _check_open(self) -> None:
+        if self._closed:
+            raise Canceled(CLOSED_TEXT)
 
     def _opened(self) -> Transport:
-        from corum._transport import Settings, Transport, TransportError
+        from corum._transport import Settings, Transport
 
         with self._lock:
+            self._check_open()
             if self._transport is None:
-                if self._closed:
-                    raise TransportError(CLOSED_TEXT)
                 inbox_bytes = PATIENT_BYTES_MAX if self._patient else PENDING_BYTES_MAX
                 self._transport = Transport(Settings(inbox_bytes_max=inbox_bytes))
                 self._is_green = are_greenlets()
@@ -149,7 +178,11 @@ class Network:
         """Make a unary call and return the response. Raises RpcError."""
         timeout_ms = 0 if timeout_s is None else int(timeout_s * 1000) + 1
         if not self._is_green:
-            return channel.unary(path, message, metadata, timeout_ms)
+            try:
+                return channel.unary(path, message, metadata, timeout_ms)
+            except TransportError:
+                self._check_open()
+                raise
         call = self._begin(
             channel, lambda: channel.start_unary(path, message, metadata, timeout_ms), None
         )
@@ -179,7 +212,7 @@ class Network:
         with self._lock:  # so that the pump knows the stream before its first event
             if self._pump is None and not self._closed:
                 self._start_pump(transport)
-            call = start()
+            call = self._unless_closed(start)
             stream = self._streams[call] = Stream(self, transport, channel, call, sink)
         return stream
 
@@ -193,7 +226,7 @@ class Network:
         if pump is not None:
             pump.join()
         for stream in list(self._streams.values()):
-            stream.ended(RpcError(1, "the client was closed"))
+            stream.ended(RpcError(1, CLOSED_TEXT))
 
     def abandon(self) -> None:
         """End the pump and the connections without taking a lock, as a finalizer must."""
@@ -248,6 +281,34 @@ class Network:
         elif pending > PENDING_BYTES_MAX:
             stream.ended(RpcError(14, TOO_SLOW_TEXT))  # first: a stream keeps its first error
             stream.cancel()
+
+
+class Notifier:
+    """Wakes all threads that wait for a change.
+
+    Read `version` before checking the state and pass it to `wait`: no change is missed.
+    """
+
+    def __init__(self) -> None:
+        from threading import Condition
+
+        self.version = 0
+        self._condition = Condition(cast("Any", Guard()))
+
+    def notify(self) -> None:
+        with self._condition:
+            self.version += 1
+            self._condition.notify_all()
+
+    def wait(self, seen: int, timeout_s: float | None = None) -> None:
+        """Wait until `version` exceeds `seen`. Raises TimeoutError."""
+        end = None if timeout_s is None else monotonic() + timeout_s
+        with self._condition:
+            while self.version <= seen:
+                left = None if end is None else end - monotonic()
+                if left is not None and left <= 0:
+                    raise TimeoutError
+                self._condition.wait(left)
 
 
 class Mailbox(Generic[T]):
@@ -365,3 +426,8 @@ class Background:
     def close(self) -> None:
         """Wait for the thread to finish. The caller must have told it to stop."""
         self._thread.join()
+
+    def wait(self, timeout_s: float | None) -> bool:
+        """Wait for the thread, and return whether it has finished."""
+        self._thread.join(timeout_s)
+        return not self._thread.is_alive()

@@ -12,6 +12,7 @@ from corum.pb import authpb, rpc
 
 if TYPE_CHECKING:
     from corum.client._sync.session import Session
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
 
 Access = Literal["read", "write", "readwrite"]
@@ -24,73 +25,73 @@ class Users:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    def enable(self, *, timeout_s: float | None = DEFAULT) -> None:
+    def enable(self, *, timeout_s: Seconds | None = DEFAULT) -> None:
         """Turn authentication on. The user `root` with the role `root` must exist."""
         self._session.call(methods.AUTH_ENABLE, rpc.AuthEnableRequest(), timeout_s=timeout_s)
 
-    def disable(self, *, timeout_s: float | None = DEFAULT) -> None:
+    def disable(self, *, timeout_s: Seconds | None = DEFAULT) -> None:
         self._session.call(methods.AUTH_DISABLE, rpc.AuthDisableRequest(), timeout_s=timeout_s)
 
-    def is_enabled(self, *, timeout_s: float | None = DEFAULT) -> bool:
+    def is_enabled(self, *, timeout_s: Seconds | None = DEFAULT) -> bool:
         request = rpc.AuthStatusRequest()
         response = self._session.call(methods.AUTH_STATUS, request, timeout_s=timeout_s)
         return response.enabled
 
     def add_user(
-        self, name: str, password: str | None, *, timeout_s: float | None = DEFAULT
+        self, name: str, password: str | None, *, timeout_s: Seconds | None = DEFAULT
     ) -> None:
         """Add a user. Without a password (None) the user can log in by certificate only."""
         options = authpb.UserAddOptions(no_password=password is None)
         request = rpc.AuthUserAddRequest(name=name, password=password or "", options=options)
         self._session.call(methods.USER_ADD, request, timeout_s=timeout_s)
 
-    def delete_user(self, name: str, *, timeout_s: float | None = DEFAULT) -> None:
+    def delete_user(self, name: str, *, timeout_s: Seconds | None = DEFAULT) -> None:
         self._session.call(
             methods.USER_DELETE, rpc.AuthUserDeleteRequest(name=name), timeout_s=timeout_s
         )
 
     def change_password(
-        self, name: str, password: str, *, timeout_s: float | None = DEFAULT
+        self, name: str, password: str, *, timeout_s: Seconds | None = DEFAULT
     ) -> None:
         request = rpc.AuthUserChangePasswordRequest(name=name, password=password)
         self._session.call(methods.USER_CHANGE_PASSWORD, request, timeout_s=timeout_s)
 
-    def users(self, *, timeout_s: float | None = DEFAULT) -> list[str]:
+    def users(self, *, timeout_s: Seconds | None = DEFAULT) -> list[str]:
         response = self._session.call(
             methods.USER_LIST, rpc.AuthUserListRequest(), timeout_s=timeout_s
         )
         return list(response.users)
 
-    def roles_of(self, user: str, *, timeout_s: float | None = DEFAULT) -> list[str]:
+    def roles_of(self, user: str, *, timeout_s: Seconds | None = DEFAULT) -> list[str]:
         response = self._session.call(
             methods.USER_GET, rpc.AuthUserGetRequest(name=user), timeout_s=timeout_s
         )
         return list(response.roles)
 
-    def grant_role(self, user: str, role: str, *, timeout_s: float | None = DEFAULT) -> None:
+    def grant_role(self, user: str, role: str, *, timeout_s: Seconds | None = DEFAULT) -> None:
         request = rpc.AuthUserGrantRoleRequest(user=user, role=role)
         self._session.call(methods.USER_GRANT_ROLE, request, timeout_s=timeout_s)
 
-    def revoke_role(self, user: str, role: str, *, timeout_s: float | None = DEFAULT) -> None:
+    def revoke_role(self, user: str, role: str, *, timeout_s: Seconds | None = DEFAULT) -> None:
         request = rpc.AuthUserRevokeRoleRequest(name=user, role=role)
         self._session.call(methods.USER_REVOKE_ROLE, request, timeout_s=timeout_s)
 
-    def add_role(self, role: str, *, timeout_s: float | None = DEFAULT) -> None:
+    def add_role(self, role: str, *, timeout_s: Seconds | None = DEFAULT) -> None:
         self._session.call(methods.ROLE_ADD, rpc.AuthRoleAddRequest(name=role), timeout_s=timeout_s)
 
-    def delete_role(self, role: str, *, timeout_s: float | None = DEFAULT) -> None:
+    def delete_role(self, role: str, *, timeout_s: Seconds | None = DEFAULT) -> None:
         self._session.call(
             methods.ROLE_DELETE, rpc.AuthRoleDeleteRequest(role=role), timeout_s=timeout_s
         )
 
-    def roles(self, *, timeout_s: float | None = DEFAULT) -> list[str]:
+    def roles(self, *, timeout_s: Seconds | None = DEFAULT) -> list[str]:
         response = self._session.call(
             methods.ROLE_LIST, rpc.AuthRoleListRequest(), timeout_s=timeout_s
         )
         return list(response.roles)
 
     def permissions_of(
-        self, role: str, *, timeout_s: float | None = DEFAULT
+        self, role: str, *, timeout_s: Seconds | None = DEFAULT
     ) -> list[tuple[Access, bytes, bytes]]:
         """Return (access, key, end) for each permission of the role."""
         response = self._session.call(
@@ -108,7 +109,7 @@ class Users:
         *,
         prefix: bool = False,
         from_key: bool = False,
-        timeout_s: float | None = DEFAULT,
+        timeout_s: Seconds | None = DEFAULT,
     ) -> None:
         begin, stop = key_range(key, end, prefix=prefix, from_key=from_key)
         permission = authpb.Permission(permType=ACCESS[access], key=begin, range_end=stop)
@@ -123,7 +124,7 @@ class Users:
         *,
         prefix: bool = False,
         from_key: bool = False,
-        timeout_s: float | None = DEFAULT,
+        timeout_s: Seconds | None = DEFAULT,
     ) -> None:
         """Remove the permission that was given for exactly this range."""
         begin, stop = key_range(key, end, prefix=prefix, from_key=from_key)

@@ -5,16 +5,20 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from time import monotonic_ns
+from contextlib import suppress
+from time import monotonic
 from typing import TYPE_CHECKING
 
+from corum.client._sync.runtime import begin
 from corum.client._sync.watching import Watching
+from corum.client.deadline import Deadline
 from corum.client.errors import DEADLINE_EXCEEDED, DEADLINE_TEXT, ClientError, from_status
-from corum.client.lease_clock import NS_PER_S
+from corum.client.options import TIMEOUT_S, seconds
 
 if TYPE_CHECKING:
     from corum.client._sync.runtime import Work
     from corum.client._sync.session import Session
+    from corum.client.options import Seconds
     from corum.client.results import Event
     from corum.client.watch_state import WatchState
 
@@ -22,9 +26,9 @@ if TYPE_CHECKING:
 class Watch:
     """An iterator of events that survives reconnections without losing or repeating any.
 
-    The watch starts on first use. As a context manager it starts on entry, so it sees all changes
-    made in the block. All watches of a client share one stream. Close it, or use it as a context
-    manager.
+    A watch without a revision starts at once, and sees all later writes of its client. Entering it
+    as a context manager makes sure that it has started, for the writes of all clients. All watches
+    of a client share one stream. Close it, or use it as a context manager.
 
     Raises Compacted if the next revision is gone, and WatchCanceled if the server cancels the
     watch. Raises DeadlineExceeded if the client has never reached its cluster and cannot do so
@@ -36,6 +40,9 @@ class Watch:
         self._session = session
         self._watching = Watching(session, state)
         self._events: deque[Event] = deque()
+        self._spent_s = 0.0  # how long the start has waited in vain
+        if state.next_revision == 0 and (start := begin(self._start)):
+            session.starting[self] = start
 
     def __del__(self) -> None:
         if not sys.is_finalizing():
@@ -53,12 +60,19 @@ class Watch:
 
     @property
     def next_revision(self) -> int:
-        """The revision at which another watch would continue this one."""
+        """The revision at which another watch would continue this one without a gap.
+
+        If only a part of a revision's events was read, that revision comes again.
+        """
+        with suppress(IndexError):
+            return self._events[0].kv.mod_revision
         return self._state.next_revision
 
     def __enter__(self) -> Watch:
+        timeout_s = self._session.options.timeout_s
         try:
-            self._open(self._session.options.timeout_s)
+            self._started(None)
+            self._open(timeout_s and max(timeout_s - self._spent_s, 0))
         except BaseException:
             self.close()
             raise
@@ -79,6 +93,7 @@ class Watch:
                 return self._events.popleft()
             except IndexError:
                 pass
+            self._started(None)
             if not self._session.was_reached:
                 self._open(self._session.options.timeout_s)
             response = self._watching.receive()
@@ -86,21 +101,22 @@ class Watch:
                 raise StopIteration
             self._events.extend(tuple(response.events))
 
-    def receive(self, timeout_s: float | None = None) -> tuple[Event, ...]:
+    def receive(self, timeout_s: Seconds | None = None) -> tuple[Event, ...]:
         """Return the next events; all events of a revision come together.
 
         Returns an empty tuple if the watch was closed. Raises TimeoutError if no event came within
         `timeout_s` seconds (None: wait for ever); the watch continues.
         """
-        end_ns = None if timeout_s is None else monotonic_ns() + int(timeout_s * NS_PER_S)
+        deadline = Deadline(timeout_s)
+        if not self._started(deadline.left_s()):
+            raise TimeoutError(self._nothing(timeout_s))
         if timeout_s is None and not self._session.was_reached:
             self._open(self._session.options.timeout_s)
         rest, self._events = self._events, deque()
         events = tuple(rest)
         while not events:
-            left_s = None if end_ns is None else max(end_ns - monotonic_ns(), 0) / NS_PER_S
             try:
-                response = self._watching.receive(left_s)
+                response = self._watching.receive(deadline.left_s())
             except ClientError:
                 raise
             except TimeoutError:
@@ -109,6 +125,22 @@ class Watch:
                 return ()
             events = tuple(response.events)
         return events
+
+    def _start(self) -> None:
+        """Try to create the watch for a few seconds. A failure is left to its reader."""
+        began_s = monotonic()
+        try:
+            self._watching.open(min(self._session.options.timeout_s or TIMEOUT_S, TIMEOUT_S))
+        except ClientError:
+            pass
+        except TimeoutError:
+            self._spent_s = monotonic() - began_s
+        finally:
+            self._session.starting.pop(self, None)
+
+    def _started(self, timeout_s: float | None) -> bool:
+        start = self._session.starting.get(self)
+        return start is None or start.wait(timeout_s)
 
     def _open(self, timeout_s: float | None) -> None:
         """Wait until the server creates or rejects the watch. Raises DeadlineExceeded."""
@@ -120,8 +152,8 @@ class Watch:
             why = self._session.why()
             raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=why) from None
 
-    def _nothing(self, timeout_s: float | None) -> str:
+    def _nothing(self, timeout_s: Seconds | None) -> str:
         key = self._state.key.decode(errors="backslashreplace")
         trouble = str(self._session.trouble)
-        message = f"waited {timeout_s:g} s for a change of {key}"
+        message = f"waited {seconds(timeout_s or 0):g} s for a change of {key}"
         return f"{message} ({trouble})" if trouble else message

@@ -56,6 +56,11 @@ class Watches:
         self._members: dict[int, Watching] = {}  # by the server's watch id
         self._numbers: dict[Watching, int] = {}
 
+    @property
+    def is_open(self) -> bool:
+        """Whether `join` returns without waiting."""
+        return self._stream is not None
+
     def join(self, session: Session, watching: Watching) -> str | None:
         """Send the watch's create request, opening the stream first if necessary.
 
@@ -67,7 +72,10 @@ class Watches:
                 stream = session.stream(methods.WATCH, self)
                 with self._guard:
                     self._stream = stream
-        request = rpc.WatchRequest(create_request=watching.state.request())
+        create = watching.state.request()
+        if session.namespace is not None:
+            create.key, create.range_end = session.namespace.interval(create.key, create.range_end)
+        request = rpc.WatchRequest(create_request=create)
         with self._guard:
             if self._stream is stream and not stream.is_over:
                 self._asked.append(watching)

@@ -7,12 +7,13 @@ fills, the watch leaves the stream. It rejoins at its next revision once the buf
 
 from __future__ import annotations
 
-from time import monotonic_ns
+from functools import partial
 from typing import TYPE_CHECKING
 
 from corum.client import methods, retry
-from corum.client._sync.runtime import Mailbox, sleep
+from corum.client._sync.runtime import Background, Mailbox, sleep
 from corum.client._sync.watches import Watches
+from corum.client.deadline import Deadline
 from corum.client.errors import (
     INTERNAL,
     ClientError,
@@ -25,7 +26,6 @@ from corum.client.errors import (
     compacted,
     from_status,
 )
-from corum.client.lease_clock import NS_PER_S
 from corum.errors import FUTURE_REV
 from corum.pb import rpc
 
@@ -78,6 +78,7 @@ class Watching:
         self._turn.put(None)
         self._kept_bytes = 0
         self._joined = False
+        self._attempt: Mailbox[Exception | bool] | None = None  # see `_resume`
 
     def __enter__(self) -> Watching:
         return self
@@ -91,6 +92,8 @@ class Watching:
             return  # the watch belongs to the parent process
         self._watches.leave(self)
         self._mailbox.put(None)
+        if (attempt := self._attempt) is not None:
+            attempt.put(False)
 
     def abandon(self) -> None:
         """End a watch that has no reader left. Safe in a finalizer."""
@@ -112,10 +115,10 @@ class Watching:
 
         Raises TimeoutError after `timeout_s` seconds (None: no timeout); the watch stays usable.
         """
-        end_ns = _end_ns(timeout_s)
+        deadline = Deadline(timeout_s)
         while not self.closed:
             response, self._first = self._first, None
-            response = response or self._step(end_ns)
+            response = response or self._step(deadline)
             if response is not None:
                 return response
         return None
@@ -126,10 +129,10 @@ class Watching:
         Raises TimeoutError when that takes more than `timeout_s`, and ClientError if the first
         connection or login fails for a reason that may pass. The watch stays usable after both.
         """
-        end_ns = _end_ns(timeout_s)
+        deadline = Deadline(timeout_s)
         while not (self.closed or self.state.created or self._first):
             try:
-                self._first = self._step(end_ns)
+                self._first = self._step(deadline)
             except ClientError as failure:
                 if not self._joined and not isinstance(failure, InvalidArgument):  # wrong password
                     raise
@@ -156,18 +159,18 @@ class Watching:
 
     # Internals -------------------------------------------------------------------------------
 
-    def _step(self, end_ns: int) -> Response | None:
+    def _step(self, deadline: Deadline) -> Response | None:
         """Process the next item in the mailbox. Returns a response if there is one."""
         if self._life != self._session.life:
             self._begin()
         turn = self._turn
-        turn.get(_left_s(end_ns))
+        turn.get(deadline.left_s())
         try:
             if self._failure is not None:
                 raise self._failure
-            if self.closed or not self._resume(end_ns):
+            if self.closed or not self._resume(deadline):
                 return None
-            return self._handle(self._mailbox.get(_left_s(end_ns)))
+            return self._handle(self._mailbox.get(deadline.left_s()))
         except ClientError as failure:
             if self._joined:  # a failed login may be tried again
                 self._failure = failure
@@ -176,8 +179,36 @@ class Watching:
         finally:
             turn.put(None)
 
-    def _resume(self, end_ns: int) -> bool:
-        """Join a stream and verify the cluster's history. Returns False if no member answers."""
+    def _resume(self, deadline: Deadline) -> bool:
+        """Join a stream and verify the cluster's history. Returns False if no member answers.
+
+        Logins and other calls run in the background. They then neither overrun the reader's
+        timeout nor start all over with each of its short waits.
+        """
+        if self._attempt is None:
+            if (self._joined or self._watches.is_open) and not self._needs_calls():
+                return self._rejoin()
+            self._attempt = Mailbox()
+            Background(partial(self._report_rejoin, self._attempt))
+        outcome = not self.closed and self._attempt.get(deadline.left_s())
+        self._attempt = None
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    def _needs_calls(self) -> bool:
+        if self._unverified is None:
+            return False
+        has_callback = self._was_interrupted and self.on_resume is not None
+        return has_callback or self._unverified < self.state.base_revision
+
+    def _report_rejoin(self, attempt: Mailbox[Exception | bool]) -> None:
+        try:
+            attempt.put(self._rejoin())
+        except Exception as error:  # raised again in the reader
+            attempt.put(error)
+
+    def _rejoin(self) -> bool:
         try:
             if not self._joined:
                 self._token = self._watches.join(self._session, self)
@@ -188,8 +219,6 @@ class Watching:
         except (Unavailable, DeadlineExceeded):
             if not self._session.was_reached:
                 raise
-            if monotonic_ns() >= end_ns:
-                raise TimeoutError from None
             sleep(RETRY_S)
             return False
         return True
@@ -242,11 +271,3 @@ class Watching:
         if self._session.options.user is None or not retry.may_need_token(reason):
             return False
         return self._logins < (LOGINS_MAX if retry.is_token_error(reason) else 1)
-
-
-def _end_ns(timeout_s: float | None) -> int:
-    return 1 << 62 if timeout_s is None else monotonic_ns() + int(timeout_s * NS_PER_S)
-
-
-def _left_s(end_ns: int) -> float | None:
-    return None if end_ns == 1 << 62 else max(end_ns - monotonic_ns(), 0) / NS_PER_S

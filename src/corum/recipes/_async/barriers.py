@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 from contextlib import aclosing
+from functools import partial
 from time import time_ns
 from typing import TYPE_CHECKING
 
+from corum.client._async.runtime import graced
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
 from corum.client.requests import create_revision, delete, get, put, to_bytes, version
 from corum.client.results import RangeResult
-from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._async.runtime import shielded
-from corum.recipes._async.session import retrying
 from corum.recipes._async.waiting import wait_change
-from corum.recipes.deadline import Deadline, shown
-from corum.recipes.errors import AlreadyThere, NotHeld, SessionExpired, TooMany
+from corum.recipes.errors import AlreadyThere, NotHeld, TooMany
 
 if TYPE_CHECKING:
     from corum.client._async.client import AsyncClient
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
     from corum.recipes._async.session import AsyncSession
@@ -44,11 +44,11 @@ class AsyncBarrier:
         """Open the barrier, which releases all waiters."""
         await self.client.delete(self._key)
 
-    async def wait(self, timeout_s: float | None = None) -> None:
+    async def wait(self, timeout_s: Seconds | None = None) -> None:
         """Wait until the barrier is open. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"the barrier {shown(self._key)} to open")
         while True:
-            found = await self.client.range(self._key)
+            found = await self.client.range(self._key, timeout_s=deadline.call_s(self.client))
             if not found.kvs:
                 return
             revision = found.header.revision
@@ -83,9 +83,9 @@ class AsyncDoubleBarrier:
         if kind is None or issubclass(kind, Exception):
             await self.leave()
         else:  # cancelled or interrupted: do not wait for the others
-            await shielded(self._withdraw)
+            await self._withdraw()
 
-    async def enter(self, timeout_s: float | None = None) -> None:
+    async def enter(self, timeout_s: Seconds | None = None) -> None:
         """Wait until all participants have entered.
 
         Raises TooMany, TimeoutError, SessionExpired.
@@ -93,7 +93,7 @@ class AsyncDoubleBarrier:
         assert self._key is None, "entered twice"
         deadline = Deadline(timeout_s, f"{self.count} participants at {shown(self._waiters)}")
         try:
-            revision = await shielded(self._arrive)
+            revision = await graced(lambda: self._arrive(deadline))
             rank = len(await self._present(revision))
             if rank > self.count:
                 raise TooMany(f"{self.count} have entered already")
@@ -102,10 +102,10 @@ class AsyncDoubleBarrier:
             else:
                 self._began = await self._wait(self._ready, revision, deadline, puts=True)
         except BaseException:
-            await shielded(self._withdraw)
+            await self._withdraw()
             raise
 
-    async def leave(self, timeout_s: float | None = None) -> None:
+    async def leave(self, timeout_s: Seconds | None = None) -> None:
         """Wait until all participants have called `leave`. Raises NotHeld, TimeoutError.
 
         After a TimeoutError it can be called again.
@@ -129,17 +129,17 @@ class AsyncDoubleBarrier:
                 await self._wait(lowest.key, lowest.mod_revision, deadline, puts=False)
         self._key = None
 
-    async def _arrive(self) -> int:
+    async def _arrive(self, deadline: Deadline) -> int:
         """Create this participant's key and return its revision."""
         session = self.session
         while True:
             key = self._key = b"%b/%d" % (self._waiters, time_ns())
             make = put(key, lease=session.lease_id)
             absent = create_revision(key) == 0
-            try:  # safe to retry: a repeat finds the key with this session's lease
-                done = await retrying(lambda: session.client.txn([absent], [make], [get(key)]))  # noqa: B023
-            except LEASE_NOT_FOUND:
-                raise SessionExpired("the session has ended") from None
+            # It is safe to retry: a repeat finds the key with this session's lease.
+            call_s = deadline.call_s(session.client)
+            arrive = partial(session.client.txn, [absent], [make], [get(key)], timeout_s=call_s)
+            done = await session.tenure.write(key, partial(self._repair, key), arrive, deadline)
             if done.succeeded:
                 return done.header.revision
             found = done.results[0]
@@ -177,5 +177,9 @@ class AsyncDoubleBarrier:
 
     async def _withdraw(self) -> None:
         key, self._key = self._key, None
-        if key is not None and not self.session.lost:
-            await retrying(lambda: self.session.client.delete(key))
+        if key is not None:
+            await self.session.tenure.undo(key, partial(self._repair, key), is_hurried=True)
+
+    async def _repair(self, key: bytes, timeout_s: float | None) -> None:
+        if key != self._key:
+            await self.session.client.delete(key, timeout_s=timeout_s)

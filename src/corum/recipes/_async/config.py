@@ -5,19 +5,22 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, TypeVar
 
+from corum.client.codec import from_text
+from corum.client.deadline import shown
 from corum.client.requests import delete, put, to_bytes
 from corum.client.results import DeleteResult
 from corum.recipes._async.mirror import AsyncMirror
-from corum.recipes.deadline import shown
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from corum.client._async.client import AsyncClient
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
 
 T = TypeVar("T")
+D = TypeVar("D")
 
 log = logging.getLogger("corum.recipes")
 
@@ -72,9 +75,16 @@ class AsyncConfig:
         return self._mirror.revision
 
     def get(self, name: str, default: str = "") -> str:
+        return self.get_as(name, str, default)
+
+    def get_as(self, name: str, kind: type[T], default: D) -> T | D:
+        """Return a setting as an int, float, bool, timedelta ("1m30s"), or from JSON as any type.
+
+        A value that does not fit is logged and treated as missing, so a typo stops no service.
+        """
         found = self._mirror.get(self._mirror.prefix + name.encode())
-        text = self._text(found) if found else None
-        return default if text is None else text
+        decoded = self._decoded(found, kind) if found else None
+        return default if decoded is None else decoded
 
     def settings(self) -> dict[str, str]:
         """Return all settings at one revision."""
@@ -87,12 +97,12 @@ class AsyncConfig:
         return revision
 
     async def wait_for(
-        self, look: Callable[[dict[str, str]], T | None], timeout_s: float | None = None
+        self, look: Callable[[dict[str, str]], T | None], timeout_s: Seconds | None = None
     ) -> T:
         """Wait until `look(settings)` is truthy and return its result. Raises TimeoutError."""
         return await self._mirror.wait_for(lambda kvs: look(self._readable(kvs)), timeout_s)
 
-    async def changed(self, timeout_s: float | None = None) -> dict[str, str | None]:
+    async def changed(self, timeout_s: Seconds | None = None) -> dict[str, str | None]:
         """Wait for changes since the last call, or since `open`, and return the new values.
 
         A deleted or non-UTF-8 value is None. Allows only one reader. Raises TimeoutError, or
@@ -100,7 +110,7 @@ class AsyncConfig:
         """
         changes = await self._changes.receive(timeout_s)
         return {
-            self._name(change.key): self._text(change.new) if change.new else None
+            self._name(change.key): self._decoded(change.new, str) if change.new else None
             for change in changes
         }
 
@@ -108,15 +118,16 @@ class AsyncConfig:
         return key[len(self._mirror.prefix) :].decode(errors="backslashreplace")
 
     def _readable(self, kvs: Mapping[bytes, KeyValue]) -> dict[str, str]:
-        texts = {self._name(key): self._text(kv) for key, kv in kvs.items()}
+        texts = {self._name(key): self._decoded(kv, str) for key, kv in kvs.items()}
         return {name: text for name, text in texts.items() if text is not None}
 
-    def _text(self, kv: KeyValue) -> str | None:
-        """Decode the value. If it is not UTF-8, log that once and return None."""
+    def _decoded(self, kv: KeyValue, kind: type[T]) -> T | None:
+        """Decode the value. If that fails, log it once and return None."""
         try:
-            return kv.text
-        except UnicodeDecodeError:
+            return from_text(kv.value, kind)
+        except ValueError as error:
             if self._unreadable.get(kv.key) != kv.mod_revision:
                 self._unreadable[kv.key] = kv.mod_revision
-                log.warning("%s is no UTF-8 text (revision %d)", shown(kv.key), kv.mod_revision)
+                wanted = "UTF-8 text" if isinstance(error, UnicodeError) else kind.__name__
+                log.warning("%s is no %s (revision %d)", shown(kv.key), wanted, kv.mod_revision)
             return None

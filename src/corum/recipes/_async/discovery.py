@@ -11,16 +11,17 @@ from collections import Counter
 from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from corum.client._async.runtime import Guard
 from corum.client.requests import to_bytes
 from corum.recipes._async.mirror import AsyncMirror
 from corum.recipes._async.presence import AsyncPresence
-from corum.recipes._async.runtime import Guard
 from corum.recipes.balance import Instance, RoundRobin, instance_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from corum.client._async.client import AsyncClient
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
     from corum.recipes._async.mirror import AsyncChanges
@@ -106,7 +107,7 @@ class AsyncServices:
         """Iterate over added, removed and updated instances. Decode them with `instance_of`."""
         return self._mirror.changes()
 
-    async def pick(self, timeout_s: float | None = None) -> Instance:
+    async def pick(self, timeout_s: Seconds | None = None) -> Instance:
         """Return the instance for the next request, waiting until there is one.
 
         Raises TimeoutError.
@@ -114,7 +115,7 @@ class AsyncServices:
         return await self._mirror.wait_for(self._choose, timeout_s, "an instance")
 
     async def wait_for(
-        self, look: Callable[[list[Instance]], T | None], timeout_s: float | None = None
+        self, look: Callable[[list[Instance]], T | None], timeout_s: Seconds | None = None
     ) -> T:
         """Wait until `look(instances)` is truthy and return its result.
 
@@ -122,7 +123,7 @@ class AsyncServices:
         """
         return await self._mirror.wait_for(lambda kvs: look(self._instances(kvs)), timeout_s)
 
-    def use(self, timeout_s: float | None = None) -> AsyncUse:
+    def use(self, timeout_s: Seconds | None = None) -> AsyncUse:
         """Return a context manager that picks an instance and counts it as busy in the block."""
         return AsyncUse(self, timeout_s)
 
@@ -161,7 +162,7 @@ class AsyncServices:
 class AsyncUse:
     """One request to an instance; see `AsyncServices.use`."""
 
-    def __init__(self, services: AsyncServices, timeout_s: float | None) -> None:
+    def __init__(self, services: AsyncServices, timeout_s: Seconds | None) -> None:
         self._services = services
         self._timeout_s = timeout_s
         self._instance: Instance | None = None

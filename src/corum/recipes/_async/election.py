@@ -4,21 +4,22 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from corum.client._async.holds import AsyncHold, Line
+from corum.client._async.runtime import Guard
+from corum.client._async.tenure import retrying
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
 from corum.client.requests import put, to_bytes
-from corum.recipes._async.runtime import Guard
-from corum.recipes._async.session import retrying
-from corum.recipes._async.wait_queue import AsyncWaitQueue
 from corum.recipes._async.waiting import require_real_time
-from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import NotHeld
 
 if TYPE_CHECKING:
-    from corum.client._async.client import AsyncClient, AsyncWatch
+    from corum.client._async.client import AsyncClient
+    from corum.client._async.watch import AsyncWatch
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes, Condition
     from corum.client.results import KeyValue
     from corum.recipes._async.session import AsyncSession
-    from corum.recipes._async.wait_queue import Place
 
 
 class AsyncElection:
@@ -36,41 +37,50 @@ class AsyncElection:
     def __init__(self, session: AsyncSession, name: Bytes) -> None:
         self.session = session
         self._prefix = to_bytes(name) + b"/"
+        self._line = Line(self._prefix, self._prefix)
         self.observer = AsyncObserver(session.client, name)
-        self._queue = AsyncWaitQueue(session, self._prefix, self._prefix)
         self._guard = Guard()
-        self._place: Place | None = None
+        self._hold: AsyncHold | None = None
 
-    async def campaign(self, value: Bytes, timeout_s: float | None = None) -> int:
+    async def campaign(self, value: Bytes, timeout_s: Seconds | None = None) -> int:
         """Wait to be elected, publishing `value`. Returns the fencing token.
 
         Raises TimeoutError, SessionExpired, ClientError; then the candidacy is withdrawn.
         A second campaign on an object that already leads waits behind the first.
         """
         deadline = Deadline(timeout_s, f"the leadership of {shown(self._prefix)}")
-        place = await self._queue.enter(to_bytes(value), deadline)
+        content, hold = to_bytes(value), AsyncHold(self.session.tenure, self._line)
+        await hold.enter(content, deadline)
         with self._guard:
-            self._place = place
-        return place.revision
+            earlier, self._hold = self._hold, hold
+        if earlier is not None:
+            await earlier.lose()  # or this one would not have been elected
+        return hold.token
 
     async def proclaim(self, value: Bytes) -> None:
         """Publish a new value without a new election. Raises NotHeld if not the leader."""
-        place = self._elected()
-        change = put(place.key, value, lease=place.lease_id)
-        if not await retrying(lambda: self.session.client.txn([place.condition()], [change])):
+        hold = self._elected()
+        change = put(hold.key, value, lease=hold.lease)
+        if not await retrying(lambda: self.session.client.txn([hold.condition()], [change])):
+            await hold.lose()
             raise NotHeld("not the leader any more")
 
     async def resign(self) -> None:
         """Give up the leadership. Does nothing if this candidate is not the leader."""
         with self._guard:
-            place, self._place = self._place, None
-        if place is not None:
-            await self._queue.leave(place)
+            hold, self._hold = self._hold, None
+        if hold is not None:
+            await hold.release()
 
     @property
     def is_leader(self) -> bool:
         """Whether this object leads, as far as this process can know."""
-        return (place := self._place) is not None and not place.is_lost
+        return (hold := self._hold) is not None and hold.held
+
+    async def wait_lost(self, timeout_s: Seconds | None = None) -> None:
+        """Wait until this object does not lead, whatever the reason. Raises TimeoutError."""
+        if (hold := self._hold) is not None:
+            await hold.wait_lost(timeout_s)
 
     def condition(self) -> Condition:
         """Return a transaction condition that holds while this candidate leads.
@@ -87,11 +97,11 @@ class AsyncElection:
         """See `AsyncObserver`."""
         return self.observer.observe()
 
-    def _elected(self) -> Place:
-        place = self._place
-        if place is None:
+    def _elected(self) -> AsyncHold:
+        hold = self._hold
+        if hold is None:
             raise NotHeld("not the leader")
-        return place
+        return hold
 
 
 class AsyncObserver:
@@ -151,12 +161,12 @@ class AsyncLeaders:
             raise StopAsyncIteration
         return found
 
-    async def receive(self, timeout_s: float | None = None) -> KeyValue | None:
+    async def receive(self, timeout_s: Seconds | None = None) -> KeyValue | None:
         """Return the next leader, or None when closed. May be called again after TimeoutError."""
         deadline = Deadline(timeout_s, f"news of the leader of {shown(self._prefix)}")
         while not self._pending and not self._closed:
             if self._watch is None:
-                await self._look()
+                await self._look(deadline.call_s(self._client))
                 continue
             try:
                 with deadline:
@@ -186,10 +196,15 @@ class AsyncLeaders:
         if watch is not None:
             await watch.aclose()
 
-    async def _look(self) -> None:
+    async def _look(self, timeout_s: Seconds | None) -> None:
         """Find the leader and watch its key; without a leader, watch all keys."""
         found = await self._client.range(
-            self._prefix, prefix=True, limit=1, order="ascend", sort_by="create"
+            self._prefix,
+            prefix=True,
+            limit=1,
+            order="ascend",
+            sort_by="create",
+            timeout_s=timeout_s,
         )
         self._of_leader = bool(found.kvs)
         self._pending = [kv for kv in found.kvs if kv != self._last]

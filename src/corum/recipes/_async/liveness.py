@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from corum.client._async.client import AsyncClient
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.recipes._async.session import AsyncSession
     from corum.recipes.range_state import Change
@@ -75,13 +76,13 @@ class AsyncMonitor:
         """Return the expected members that are not alive."""
         return set(expected) - self.alive().keys()
 
-    async def wait_alive(self, expected: Collection[str], timeout_s: float | None = None) -> None:
+    async def wait_alive(self, expected: Collection[str], timeout_s: Seconds | None = None) -> None:
         """Wait until all `expected` members are alive at the same time. Raises TimeoutError."""
         await self._mirror.wait_for(
             lambda kvs: all(self._prefix + name.encode() in kvs for name in expected), timeout_s
         )
 
-    async def wait_gone(self, names: Collection[str], timeout_s: float | None = None) -> None:
+    async def wait_gone(self, names: Collection[str], timeout_s: Seconds | None = None) -> None:
         """Wait until none of the named members is alive. Raises TimeoutError."""
         await self._mirror.wait_for(
             lambda kvs: not any(self._prefix + name.encode() in kvs for name in names), timeout_s

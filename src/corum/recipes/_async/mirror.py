@@ -7,23 +7,25 @@ from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakSet
 
+from corum.client._async.downloads import PAGE_KEYS, pages
+from corum.client._async.runtime import Background, Guard, Notifier, sleep
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import ClientError, DeadlineExceeded, OutOfRange, Unavailable, compacted
-from corum.client.requests import key_range, to_bytes
-from corum.recipes._async.runtime import Background, Guard, Notifier, sleep
+from corum.client.requests import range_request, to_bytes
 from corum.recipes._async.waiting import require_real_time
-from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import RecipeError
 from corum.recipes.range_state import Change, RangeState, Unseen
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from corum.client._async.client import AsyncClient, AsyncWatch
+    from corum.client._async.client import AsyncClient
+    from corum.client._async.watch import AsyncWatch
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
 
 T = TypeVar("T")
-PAGE_KEYS = 1_000
 RETRY_S = 0.2
 REFUSED_RETRY_S = 1.0
 
@@ -134,7 +136,7 @@ class AsyncMirror:
     async def wait_for(
         self,
         look: Callable[[Mapping[bytes, KeyValue]], T | None],
-        timeout_s: float | None = None,
+        timeout_s: Seconds | None = None,
         what: str = "a certain state",
     ) -> T:
         """Wait until `look(state)` is truthy and return its result. Raises TimeoutError.
@@ -152,7 +154,7 @@ class AsyncMirror:
             with deadline:
                 await self._changed.wait(version, deadline.left_s())
 
-    async def wait_revision(self, revision: int, timeout_s: float | None = None) -> None:
+    async def wait_revision(self, revision: int, timeout_s: Seconds | None = None) -> None:
         """Wait until the copy includes `revision`, which must have changed the range."""
         await self.wait_for(lambda _: self._state.revision >= revision, timeout_s)
 
@@ -237,20 +239,16 @@ class AsyncMirror:
 
     async def _load(self) -> None:
         """Load the whole range page by page, at a single revision."""
-        begin, end = key_range(self.prefix, None, prefix=True)
         while True:
+            request = range_request(self.prefix, prefix=True)
             try:
-                page = await self.client.range(begin, end, limit=PAGE_KEYS)
-                kvs, revision = list(page.kvs), page.header.revision
-                while page.more:
-                    after = kvs[-1].key + b"\0"
-                    page = await self.client.range(after, end, limit=PAGE_KEYS, revision=revision)
-                    kvs += page.kvs
+                found = pages(self.client.session, request, PAGE_KEYS)
+                kvs = [kv async for page in found for kv in page]
             except OutOfRange:
                 continue  # the revision became unavailable between two pages
             break
         with self._guard:
-            self._notify_readers(self._ranges.load(kvs, revision))
+            self._notify_readers(self._ranges.load(kvs, request.revision))
             self._life, self._failure = self.client.session.life, None
         self._changed.notify()
 
@@ -282,7 +280,7 @@ class AsyncChanges:
             self._taken.reverse()
         return self._taken.pop()
 
-    async def receive(self, timeout_s: float | None = None) -> list[Change]:
+    async def receive(self, timeout_s: Seconds | None = None) -> list[Change]:
         """Wait for unread changes and return all of them.
 
         Raises TimeoutError, or RecipeError if the mirror is closed.

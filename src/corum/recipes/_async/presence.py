@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from enum import Enum
+from functools import partial
 from typing import TYPE_CHECKING
 
-from corum.client.requests import delete, lease, put, to_bytes
-from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._async.runtime import shielded
-from corum.recipes._async.session import retrying
-from corum.recipes.errors import SessionExpired
+from corum.client._async.runtime import graced
+from corum.client.deadline import Deadline
+from corum.client.errors import ClientError
+from corum.client.requests import delete, mod_revision, put, to_bytes
 
 if TYPE_CHECKING:
     from corum.client.requests import Bytes
     from corum.recipes._async.session import AsyncSession
+
+State = Enum("State", ("NEW", "ANNOUNCED", "WITHDRAWN"))
 
 
 class AsyncPresence:
@@ -27,6 +30,7 @@ class AsyncPresence:
         self.session = session
         self.key = to_bytes(key)
         self._content = to_bytes(content)
+        self._state = State.NEW
 
     async def __aenter__(self) -> AsyncPresence:
         await self.announce()
@@ -40,20 +44,45 @@ class AsyncPresence:
         if content is not None:
             self._content = to_bytes(content)
         self.session.check()
+        earlier, self._state = self._state, State.ANNOUNCED
         try:
-            await shielded(self._put)
-        except LEASE_NOT_FOUND:
-            raise SessionExpired("the session has ended") from None
+            await graced(self._put)
+        except BaseException as error:
+            self._state = earlier
+            if earlier is not State.ANNOUNCED and not isinstance(error, ClientError):
+                await self.session.tenure.undo(self.key, self._repair, is_hurried=True)
+            raise
 
     async def withdraw(self) -> None:
-        """Delete the key if it is still attached to this session's lease."""
-        if not self.session.lost:
-            await shielded(self._delete)
+        """Delete the key if it is still attached to this session's lease.
+
+        In an outage, the deletion goes on in the background.
+        """
+        self._state = State.WITHDRAWN
+        await self.session.tenure.undo(self.key, self._repair)
+
+    async def _resume(self, session: AsyncSession) -> None:
+        """Continue in another session with the latest content, unless the key was withdrawn."""
+        self.session = session
+        if self._state is not State.WITHDRAWN:
+            await self.announce()
 
     async def _put(self) -> None:
-        make = put(self.key, self._content, lease=self.session.lease_id)
-        await retrying(lambda: self.session.client.txn([], [make]))
+        tenure, sent = self.session.tenure, None
+        while sent != self._content:  # a put of another thread may have overtaken this one
+            sent = self._content
+            store = partial(tenure.client.txn, [], [put(self.key, sent, lease=tenure.lease)])
+            await tenure.write(self.key, self._repair, store, Deadline(None))
 
-    async def _delete(self) -> None:
-        ours = lease(self.key) == self.session.lease_id
-        await retrying(lambda: self.session.client.txn([ours], [delete(self.key)]))
+    async def _repair(self, timeout_s: float | None) -> None:
+        client, lease_id = self.session.client, self.session.lease_id
+        found = await client.get(self.key, timeout_s=timeout_s)
+        if found is None or found.lease != lease_id:
+            return
+        # With this condition, a request that is applied late cannot undo a later announcement.
+        unchanged = [mod_revision(self.key) == found.mod_revision]
+        if self._state is not State.ANNOUNCED:
+            await client.txn(unchanged, [delete(self.key)], timeout_s=timeout_s)
+        elif found.value != self._content:
+            renewed = put(self.key, self._content, lease=lease_id)
+            await client.txn(unchanged, [renewed], timeout_s=timeout_s)

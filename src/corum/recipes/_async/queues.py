@@ -14,16 +14,18 @@ from collections import deque
 from time import time_ns
 from typing import TYPE_CHECKING
 
+from corum.client._async.runtime import Guard, shielded
+from corum.client.deadline import Deadline, shown
+from corum.client.options import DEFAULT
 from corum.client.requests import delete, get, mod_revision, put, to_bytes, version
 from corum.client.results import RangeResult
-from corum.recipes._async.runtime import Guard, shielded
 from corum.recipes._async.waiting import wait_change
-from corum.recipes.deadline import Deadline, shown
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corum.client._async.client import AsyncClient
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
 
@@ -38,11 +40,11 @@ class _Takable:
         self.client = client
         self._prefix = to_bytes(name) + b"/"
 
-    async def get(self, timeout_s: float | None = None) -> bytes:
+    async def get(self, timeout_s: Seconds | None = None) -> bytes:
         """Remove and return the next item, waiting for one if necessary. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"an item of the queue {shown(self._prefix)}")
         while True:
-            item, revision = await self._take()
+            item, revision = await self._take(deadline.call_s(self.client))
             if item is not None:
                 return item
             await wait_change(
@@ -51,17 +53,17 @@ class _Takable:
 
     async def try_get(self) -> bytes | None:
         """Remove and return the next item, or return None if the queue is empty."""
-        return (await self._take())[0]
+        return (await self._take(DEFAULT))[0]
 
     async def size(self) -> int:
         """Return the number of items in the queue."""
         return (await _count(self.client, self._prefix))[0]
 
-    async def wait_size(self, fits: Callable[[int], bool], timeout_s: float | None = None) -> int:
+    async def wait_size(self, fits: Callable[[int], bool], timeout_s: Seconds | None = None) -> int:
         """Wait until `fits(size)` is true and return the size; see the function `wait_size`."""
         return await wait_size(self.client, self._prefix, fits, timeout_s)
 
-    async def _take(self) -> tuple[bytes | None, int]:
+    async def _take(self, call_s: float | None) -> tuple[bytes | None, int]:
         """Take the next item. If the queue is empty, return None and the revision of the read."""
         raise NotImplementedError
 
@@ -91,15 +93,15 @@ class AsyncQueue(_Takable):
 
     async def peek(self) -> bytes | None:
         """Return the oldest item without removing it, or None if the queue is empty."""
-        found = await self._first(1)
+        found = await self._first(1, DEFAULT)
         return found.kvs[0].value if found.kvs else None
 
-    async def _take(self) -> tuple[bytes | None, int]:
+    async def _take(self, call_s: float | None) -> tuple[bytes | None, int]:
         while True:
             with self._guard:
                 found = self._ahead.popleft() if self._ahead else None
             if found is None:
-                front = await self._first(AHEAD_KEYS)
+                front = await self._first(AHEAD_KEYS, call_s)
                 if not front.kvs:
                     return None, front.header.revision
                 with self._guard:
@@ -115,9 +117,9 @@ class AsyncQueue(_Takable):
                 self._ahead.clear()  # the popped item may still be first in the queue
             raise
 
-    async def _first(self, limit: int) -> RangeResult:
+    async def _first(self, limit: int, call_s: float | None) -> RangeResult:
         return await self.client.range(
-            self._prefix, prefix=True, limit=limit, order="ascend", sort_by="mod"
+            self._prefix, prefix=True, limit=limit, order="ascend", sort_by="mod", timeout_s=call_s
         )
 
 
@@ -147,9 +149,9 @@ class AsyncPriorityQueue(_Takable):
             if done.succeeded:
                 return done.header.revision
 
-    async def _take(self) -> tuple[bytes | None, int]:
+    async def _take(self, call_s: float | None) -> tuple[bytes | None, int]:
         while True:
-            found = await self.client.range(self._prefix, prefix=True, limit=1)
+            found = await self.client.range(self._prefix, prefix=True, limit=1, timeout_s=call_s)
             if not found.kvs:
                 return None, found.header.revision
             if await claim(self.client, found.kvs[0]):
@@ -172,13 +174,16 @@ async def claim(client: AsyncClient, found: KeyValue) -> bool:
         await shielded(take)
     except BaseException:
         if taken:
-            await shielded(client.put, found.key, found.value)
+            await shielded(lambda: client.put(found.key, found.value))
         raise
     return taken
 
 
 async def wait_size(
-    client: AsyncClient, prefix: bytes, fits: Callable[[int], bool], timeout_s: float | None = None
+    client: AsyncClient,
+    prefix: bytes,
+    fits: Callable[[int], bool],
+    timeout_s: Seconds | None = None,
 ) -> int:
     """Wait until `fits` accepts the number of keys below `prefix`, and return that number.
 

@@ -5,14 +5,15 @@ from __future__ import annotations
 from contextlib import aclosing
 from typing import TYPE_CHECKING
 
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import Canceled, Compacted
 from corum.client.requests import to_bytes
 from corum.common.values import value
 from corum.recipes._async.waiting import require_real_time
-from corum.recipes.deadline import Deadline, shown
 
 if TYPE_CHECKING:
     from corum.client._async.client import AsyncClient
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
 
 
@@ -46,7 +47,7 @@ class AsyncSignal:
         found = await self.client.get(self._key)
         return Notice(found.value, found.mod_revision) if found else Notice(b"", 0)
 
-    async def wait(self, after: int | None = None, timeout_s: float | None = None) -> Notice:
+    async def wait(self, after: int | None = None, timeout_s: Seconds | None = None) -> Notice:
         """Wait for the first notice after revision `after`, or by default for the next one.
 
         Raises TimeoutError, Compacted.
@@ -54,7 +55,8 @@ class AsyncSignal:
         require_real_time(self.client)
         deadline = Deadline(timeout_s, f"a notice of {shown(self._key)}")
         if after is None:
-            after = (await self.client.range(self._key)).header.revision
+            now = await self.client.range(self._key, timeout_s=deadline.call_s(self.client))
+            after = now.header.revision
         while True:
             watch = self.client.watch(self._key, revision=after + 1, deletes=False)
             try:

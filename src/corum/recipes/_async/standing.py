@@ -5,20 +5,21 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from corum._transport import TransportError
+from corum.client._async.runtime import Background, Guard, Notifier
+from corum.client._async.tenure import TTL_S
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import ClientError
 from corum.client.requests import to_bytes
 from corum.recipes._async.discovery import AsyncRegistration
 from corum.recipes._async.election import AsyncElection
-from corum.recipes._async.runtime import Background, Guard, Notifier
-from corum.recipes._async.session import TTL_S, AsyncSession
-from corum.recipes.deadline import Deadline, shown
+from corum.recipes._async.session import AsyncSession
 from corum.recipes.errors import RecipeError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from corum.client._async.client import AsyncClient
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
 
 T = TypeVar("T")
@@ -33,14 +34,15 @@ class AsyncStanding(Generic[T]):
 
     Guarantees: if the session is lost (the cluster was unreachable for its TTL, or the process was
     stopped for that long), a new one is opened as soon as the cluster is reachable, and the
-    registration or candidacy is made again. In between, `held` is false. Closing gives it up.
+    registration or candidacy is made again. In between, `held` is None. A leader that resigns
+    or whose key is deleted campaigns again, behind the others. Closing gives it up.
     `registered` and `campaigning` create it.
     """
 
     def __init__(
         self,
         client: AsyncClient,
-        ttl_s: int,
+        ttl_s: Seconds,
         what: str,
         take: Callable[[AsyncSession], Awaitable[T]],
     ) -> None:
@@ -85,10 +87,11 @@ class AsyncStanding(Generic[T]):
     @property
     def held(self) -> T | None:
         """The active `Registration` or won `Election`, or None while there is none."""
-        session = self._session
-        return self._held if session is not None and not session.lost else None
+        session, held = self._session, self._held
+        is_deposed = isinstance(held, AsyncElection) and not held.is_leader
+        return None if session is None or session.lost or is_deposed else held
 
-    async def wait(self, timeout_s: float | None = None) -> T:
+    async def wait(self, timeout_s: Seconds | None = None) -> T:
         """Wait until the registration or the leadership is held, and return it. Raises
         TimeoutError, and RecipeError when closed."""
         if self._background is None:
@@ -115,11 +118,9 @@ class AsyncStanding(Generic[T]):
                     self._held = held
                 self._changed.notify()
                 logged = ""
-                await session.wait_lost()
-            except TransportError:
-                return  # the client was closed
+                await (held if isinstance(held, AsyncElection) else session).wait_lost()
             except (ClientError, RecipeError) as error:
-                if self._closed:
+                if self._closed or self.client.session.is_closed:
                     return
                 if str(error) != logged:
                     logged = str(error)
@@ -144,20 +145,25 @@ class AsyncStanding(Generic[T]):
 
 
 def registered(
-    client: AsyncClient, service: Bytes, address: str, metadata: Any = None, *, ttl_s: int = TTL_S
+    client: AsyncClient,
+    service: Bytes,
+    address: str,
+    metadata: Any = None,
+    *,
+    ttl_s: Seconds = TTL_S,
 ) -> AsyncStanding[AsyncRegistration]:
     """Register a service instance, again after every lost session; see `AsyncStanding`."""
+    registration = AsyncRegistration(AsyncSession(client), service, address, metadata)
 
     async def take(session: AsyncSession) -> AsyncRegistration:
-        registration = AsyncRegistration(session, service, address, metadata)
-        await registration.register()
+        await registration._presence._resume(session)
         return registration
 
     return AsyncStanding(client, ttl_s, f"the registration of {address}", take)
 
 
 def campaigning(
-    client: AsyncClient, name: Bytes, value: Bytes = b"", *, ttl_s: int = TTL_S
+    client: AsyncClient, name: Bytes, value: Bytes = b"", *, ttl_s: Seconds = TTL_S
 ) -> AsyncStanding[AsyncElection]:
     """Campaign for the leadership of `name`, again after every lost session; see
     `AsyncStanding`."""

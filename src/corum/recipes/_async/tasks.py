@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from contextlib import aclosing
+from functools import partial
 from time import time_ns
 from typing import TYPE_CHECKING
 
+from corum.client._async.runtime import graced
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
 from corum.client.requests import (
     create_revision,
@@ -17,15 +20,12 @@ from corum.client.requests import (
     version,
 )
 from corum.client.results import RangeResult
-from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._async.runtime import shielded
-from corum.recipes._async.session import retrying
 from corum.recipes._async.waiting import wait_change
-from corum.recipes.deadline import Deadline, shown
-from corum.recipes.errors import NotHeld, SessionExpired
+from corum.recipes.errors import NotHeld
 
 if TYPE_CHECKING:
     from corum.client._async.client import AsyncClient
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes, Condition
     from corum.client.results import Event, KeyValue
     from corum.recipes._async.session import AsyncSession
@@ -59,12 +59,12 @@ class AsyncTasks:
         make = put(self._todo + ident, content)
         return (await self.client.txn(absent, [make])).succeeded
 
-    async def wait(self, task_id: str, timeout_s: float | None = None) -> bytes:
+    async def wait(self, task_id: str, timeout_s: Seconds | None = None) -> bytes:
         """Wait for a task to finish and return its result. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"the result of task {task_id}")
         key = self._done + task_id.encode()
         while True:
-            found = await self.client.range(key)
+            found = await self.client.range(key, timeout_s=deadline.call_s(self.client))
             if found.kvs:
                 return found.kvs[0].value
             events = await wait_change(
@@ -77,7 +77,7 @@ class AsyncTasks:
         """Delete a result; the id may then be used again."""
         await self.client.delete(self._done + task_id.encode())
 
-    async def take(self, session: AsyncSession, timeout_s: float | None = None) -> AsyncTask:
+    async def take(self, session: AsyncSession, timeout_s: Seconds | None = None) -> AsyncTask:
         """Claim the oldest unclaimed task, waiting until there is one. Raises TimeoutError.
 
         Use the task as a context manager: leaving the block without `finish` releases the claim.
@@ -85,7 +85,7 @@ class AsyncTasks:
         deadline = Deadline(timeout_s, f"a task of {shown(self._all)}")
         while True:
             session.check()
-            task, revision = await self._try_take(session)
+            task, revision = await self._try_take(session, deadline)
             if task is not None:
                 return task
             watch = await session.watch(self._all, prefix=True, revision=revision + 1)
@@ -106,10 +106,15 @@ class AsyncTasks:
         claimed = await self.client.range(self._claims, prefix=True, count_only=True)
         return todo.count, claimed.count
 
-    async def _try_take(self, session: AsyncSession) -> tuple[AsyncTask | None, int]:
+    async def _try_take(
+        self, session: AsyncSession, deadline: Deadline
+    ) -> tuple[AsyncTask | None, int]:
         """Return a claimed task, or None and the revision to watch from."""
         while True:
-            claims = await self.client.range(self._claims, prefix=True, keys_only=True)
+            call_s = deadline.call_s(self.client)
+            claims = await self.client.range(
+                self._claims, prefix=True, keys_only=True, timeout_s=call_s
+            )
             revision = claims.header.revision
             claimed = {kv.key.removeprefix(self._claims) for kv in claims}
             todo = await self.client.range(
@@ -118,6 +123,7 @@ class AsyncTasks:
                 order="ascend",
                 sort_by="create",
                 limit=len(claimed) + AHEAD_KEYS,
+                timeout_s=call_s,
             )
             free = [kv for kv in todo if kv.key.removeprefix(self._todo) not in claimed]
             if not free:
@@ -136,6 +142,8 @@ class AsyncTask:
         self.content = kv.value
         self.ident = kv.key.removeprefix(tasks._todo)
         self._created = kv.create_revision
+        self._tenure = session.tenure
+        self._is_wanted = False
         self._claimed = 0
         self._mark = b"%x/%d" % (session.lease_id, time_ns())
         self._todo = kv.key
@@ -167,30 +175,31 @@ class AsyncTask:
         change = [delete(self._todo), delete(self._claim), put(self._done, result)]
         if not self._claimed or not await client.txn([self.condition()], change):
             raise NotHeld("another worker has the task")
-        self._claimed = 0
+        self._is_wanted, self._claimed = False, 0
 
     async def give_back(self) -> None:
         """Release the claim. Does nothing if the task is finished or the claim is lost."""
-        if self._claimed and not self.session.lost:
-            await shielded(self._release)
+        if self._claimed:
+            self._is_wanted, self._claimed = False, 0
+            await self._tenure.undo(self._claim, self._repair)
 
     async def claim(self) -> bool:
         """Claim the task. Returns False if another worker has claimed or finished it."""
+        self._is_wanted = True
         try:
-            return await shielded(self._put_claim)
+            self._is_wanted = await graced(self._put_claim)
         except BaseException:
-            if not self.session.lost:
-                await shielded(self._release)
+            self._is_wanted, self._claimed = False, 0
+            await self._tenure.undo(self._claim, self._repair, is_hurried=True)
             raise
+        return self._is_wanted
 
     async def _put_claim(self) -> bool:
-        client, lease = self.session.client, self.session.lease_id
         free = [version(self._claim) == 0, create_revision(self._todo) == self._created]
-        make = put(self._claim, self._mark, lease=lease)
-        try:  # safe to retry: a repeat recognizes this worker's own claim
-            done = await retrying(lambda: client.txn(free, [make], [get(self._claim)]))
-        except LEASE_NOT_FOUND:
-            raise SessionExpired("the session has ended") from None
+        make = put(self._claim, self._mark, lease=self._tenure.lease)
+        # It is safe to retry: a repeat recognizes this worker's own claim.
+        claim = partial(self.session.client.txn, free, [make], [get(self._claim)])
+        done = await self._tenure.write(self._claim, self._repair, claim, Deadline(None))
         if done.succeeded:
             self._claimed = done.header.revision
             return True
@@ -200,7 +209,7 @@ class AsyncTask:
             self._claimed = found.kvs[0].create_revision
         return bool(self._claimed)
 
-    async def _release(self) -> None:
-        self._claimed = 0
-        ours = value(self._claim) == self._mark
-        await retrying(lambda: self.session.client.txn([ours], [delete(self._claim)]))
+    async def _repair(self, timeout_s: float | None) -> None:
+        if not self._is_wanted:
+            ours = value(self._claim) == self._mark
+            await self.session.client.txn([ours], [delete(self._claim)], timeout_s=timeout_s)

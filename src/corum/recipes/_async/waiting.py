@@ -10,8 +10,8 @@ from corum.recipes.errors import RecipeError
 
 if TYPE_CHECKING:
     from corum.client._async.client import AsyncClient
+    from corum.client.deadline import Deadline
     from corum.client.results import Event
-    from corum.recipes.deadline import Deadline
 
 
 def require_real_time(client: object) -> None:

@@ -4,21 +4,21 @@
 from __future__ import annotations
 
 from contextlib import closing
+from functools import partial
 from time import time_ns
 from typing import TYPE_CHECKING
 
+from corum.client._sync.runtime import graced
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
 from corum.client.requests import create_revision, delete, get, put, to_bytes, version
 from corum.client.results import RangeResult
-from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._sync.runtime import shielded
-from corum.recipes._sync.session import retrying
 from corum.recipes._sync.waiting import wait_change
-from corum.recipes.deadline import Deadline, shown
-from corum.recipes.errors import AlreadyThere, NotHeld, SessionExpired, TooMany
+from corum.recipes.errors import AlreadyThere, NotHeld, TooMany
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
     from corum.recipes._sync.session import Session
@@ -45,11 +45,11 @@ class Barrier:
         """Open the barrier, which releases all waiters."""
         self.client.delete(self._key)
 
-    def wait(self, timeout_s: float | None = None) -> None:
+    def wait(self, timeout_s: Seconds | None = None) -> None:
         """Wait until the barrier is open. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"the barrier {shown(self._key)} to open")
         while True:
-            found = self.client.range(self._key)
+            found = self.client.range(self._key, timeout_s=deadline.call_s(self.client))
             if not found.kvs:
                 return
             revision = found.header.revision
@@ -84,9 +84,9 @@ class DoubleBarrier:
         if kind is None or issubclass(kind, Exception):
             self.leave()
         else:  # cancelled or interrupted: do not wait for the others
-            shielded(self._withdraw)
+            self._withdraw()
 
-    def enter(self, timeout_s: float | None = None) -> None:
+    def enter(self, timeout_s: Seconds | None = None) -> None:
         """Wait until all participants have entered.
 
         Raises TooMany, TimeoutError, SessionExpired.
@@ -94,7 +94,7 @@ class DoubleBarrier:
         assert self._key is None, "entered twice"
         deadline = Deadline(timeout_s, f"{self.count} participants at {shown(self._waiters)}")
         try:
-            revision = shielded(self._arrive)
+            revision = graced(lambda: self._arrive(deadline))
             rank = len(self._present(revision))
             if rank > self.count:
                 raise TooMany(f"{self.count} have entered already")
@@ -103,10 +103,10 @@ class DoubleBarrier:
             else:
                 self._began = self._wait(self._ready, revision, deadline, puts=True)
         except BaseException:
-            shielded(self._withdraw)
+            self._withdraw()
             raise
 
-    def leave(self, timeout_s: float | None = None) -> None:
+    def leave(self, timeout_s: Seconds | None = None) -> None:
         """Wait until all participants have called `leave`. Raises NotHeld, TimeoutError.
 
         After a TimeoutError it can be called again.
@@ -130,17 +130,17 @@ class DoubleBarrier:
                 self._wait(lowest.key, lowest.mod_revision, deadline, puts=False)
         self._key = None
 
-    def _arrive(self) -> int:
+    def _arrive(self, deadline: Deadline) -> int:
         """Create this participant's key and return its revision."""
         session = self.session
         while True:
             key = self._key = b"%b/%d" % (self._waiters, time_ns())
             make = put(key, lease=session.lease_id)
             absent = create_revision(key) == 0
-            try:  # safe to retry: a repeat finds the key with this session's lease
-                done = retrying(lambda: session.client.txn([absent], [make], [get(key)]))  # noqa: B023
-            except LEASE_NOT_FOUND:
-                raise SessionExpired("the session has ended") from None
+            # It is safe to retry: a repeat finds the key with this session's lease.
+            call_s = deadline.call_s(session.client)
+            arrive = partial(session.client.txn, [absent], [make], [get(key)], timeout_s=call_s)
+            done = session.tenure.write(key, partial(self._repair, key), arrive, deadline)
             if done.succeeded:
                 return done.header.revision
             found = done.results[0]
@@ -178,5 +178,9 @@ class DoubleBarrier:
 
     def _withdraw(self) -> None:
         key, self._key = self._key, None
-        if key is not None and not self.session.lost:
-            retrying(lambda: self.session.client.delete(key))
+        if key is not None:
+            self.session.tenure.undo(key, partial(self._repair, key), is_hurried=True)
+
+    def _repair(self, key: bytes, timeout_s: float | None) -> None:
+        if key != self._key:
+            self.session.client.delete(key, timeout_s=timeout_s)

@@ -12,16 +12,17 @@ from collections import Counter
 from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from corum.client._sync.runtime import Guard
 from corum.client.requests import to_bytes
 from corum.recipes._sync.mirror import Mirror
 from corum.recipes._sync.presence import Presence
-from corum.recipes._sync.runtime import Guard
 from corum.recipes.balance import Instance, RoundRobin, instance_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from corum.client._sync.client import Client
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
     from corum.recipes._sync.mirror import Changes
@@ -105,7 +106,7 @@ class Services:
         """Iterate over added, removed and updated instances. Decode them with `instance_of`."""
         return self._mirror.changes()
 
-    def pick(self, timeout_s: float | None = None) -> Instance:
+    def pick(self, timeout_s: Seconds | None = None) -> Instance:
         """Return the instance for the next request, waiting until there is one.
 
         Raises TimeoutError.
@@ -113,7 +114,7 @@ class Services:
         return self._mirror.wait_for(self._choose, timeout_s, "an instance")
 
     def wait_for(
-        self, look: Callable[[list[Instance]], T | None], timeout_s: float | None = None
+        self, look: Callable[[list[Instance]], T | None], timeout_s: Seconds | None = None
     ) -> T:
         """Wait until `look(instances)` is truthy and return its result.
 
@@ -121,7 +122,7 @@ class Services:
         """
         return self._mirror.wait_for(lambda kvs: look(self._instances(kvs)), timeout_s)
 
-    def use(self, timeout_s: float | None = None) -> Use:
+    def use(self, timeout_s: Seconds | None = None) -> Use:
         """Return a context manager that picks an instance and counts it as busy in the block."""
         return Use(self, timeout_s)
 
@@ -160,7 +161,7 @@ class Services:
 class Use:
     """One request to an instance; see `Services.use`."""
 
-    def __init__(self, services: Services, timeout_s: float | None) -> None:
+    def __init__(self, services: Services, timeout_s: Seconds | None) -> None:
         self._services = services
         self._timeout_s = timeout_s
         self._instance: Instance | None = None

@@ -5,21 +5,22 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from corum.client._sync.holds import Hold, Line
+from corum.client._sync.runtime import Guard
+from corum.client._sync.tenure import retrying
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
 from corum.client.requests import put, to_bytes
-from corum.recipes._sync.runtime import Guard
-from corum.recipes._sync.session import retrying
-from corum.recipes._sync.wait_queue import WaitQueue
 from corum.recipes._sync.waiting import require_real_time
-from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import NotHeld
 
 if TYPE_CHECKING:
-    from corum.client._sync.client import Client, Watch
+    from corum.client._sync.client import Client
+    from corum.client._sync.watch import Watch
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes, Condition
     from corum.client.results import KeyValue
     from corum.recipes._sync.session import Session
-    from corum.recipes._sync.wait_queue import Place
 
 
 class Election:
@@ -37,41 +38,50 @@ class Election:
     def __init__(self, session: Session, name: Bytes) -> None:
         self.session = session
         self._prefix = to_bytes(name) + b"/"
+        self._line = Line(self._prefix, self._prefix)
         self.observer = Observer(session.client, name)
-        self._queue = WaitQueue(session, self._prefix, self._prefix)
         self._guard = Guard()
-        self._place: Place | None = None
+        self._hold: Hold | None = None
 
-    def campaign(self, value: Bytes, timeout_s: float | None = None) -> int:
+    def campaign(self, value: Bytes, timeout_s: Seconds | None = None) -> int:
         """Wait to be elected, publishing `value`. Returns the fencing token.
 
         Raises TimeoutError, SessionExpired, ClientError; then the candidacy is withdrawn.
         A second campaign on an object that already leads waits behind the first.
         """
         deadline = Deadline(timeout_s, f"the leadership of {shown(self._prefix)}")
-        place = self._queue.enter(to_bytes(value), deadline)
+        content, hold = to_bytes(value), Hold(self.session.tenure, self._line)
+        hold.enter(content, deadline)
         with self._guard:
-            self._place = place
-        return place.revision
+            earlier, self._hold = self._hold, hold
+        if earlier is not None:
+            earlier.lose()  # or this one would not have been elected
+        return hold.token
 
     def proclaim(self, value: Bytes) -> None:
         """Publish a new value without a new election. Raises NotHeld if not the leader."""
-        place = self._elected()
-        change = put(place.key, value, lease=place.lease_id)
-        if not retrying(lambda: self.session.client.txn([place.condition()], [change])):
+        hold = self._elected()
+        change = put(hold.key, value, lease=hold.lease)
+        if not retrying(lambda: self.session.client.txn([hold.condition()], [change])):
+            hold.lose()
             raise NotHeld("not the leader any more")
 
     def resign(self) -> None:
         """Give up the leadership. Does nothing if this candidate is not the leader."""
         with self._guard:
-            place, self._place = self._place, None
-        if place is not None:
-            self._queue.leave(place)
+            hold, self._hold = self._hold, None
+        if hold is not None:
+            hold.release()
 
     @property
     def is_leader(self) -> bool:
         """Whether this object leads, as far as this process can know."""
-        return (place := self._place) is not None and not place.is_lost
+        return (hold := self._hold) is not None and hold.held
+
+    def wait_lost(self, timeout_s: Seconds | None = None) -> None:
+        """Wait until this object does not lead, whatever the reason. Raises TimeoutError."""
+        if (hold := self._hold) is not None:
+            hold.wait_lost(timeout_s)
 
     def condition(self) -> Condition:
         """Return a transaction condition that holds while this candidate leads.
@@ -88,11 +98,11 @@ class Election:
         """See `Observer`."""
         return self.observer.observe()
 
-    def _elected(self) -> Place:
-        place = self._place
-        if place is None:
+    def _elected(self) -> Hold:
+        hold = self._hold
+        if hold is None:
             raise NotHeld("not the leader")
-        return place
+        return hold
 
 
 class Observer:
@@ -152,12 +162,12 @@ class Leaders:
             raise StopIteration
         return found
 
-    def receive(self, timeout_s: float | None = None) -> KeyValue | None:
+    def receive(self, timeout_s: Seconds | None = None) -> KeyValue | None:
         """Return the next leader, or None when closed. May be called again after TimeoutError."""
         deadline = Deadline(timeout_s, f"news of the leader of {shown(self._prefix)}")
         while not self._pending and not self._closed:
             if self._watch is None:
-                self._look()
+                self._look(deadline.call_s(self._client))
                 continue
             try:
                 with deadline:
@@ -187,10 +197,15 @@ class Leaders:
         if watch is not None:
             watch.close()
 
-    def _look(self) -> None:
+    def _look(self, timeout_s: Seconds | None) -> None:
         """Find the leader and watch its key; without a leader, watch all keys."""
         found = self._client.range(
-            self._prefix, prefix=True, limit=1, order="ascend", sort_by="create"
+            self._prefix,
+            prefix=True,
+            limit=1,
+            order="ascend",
+            sort_by="create",
+            timeout_s=timeout_s,
         )
         self._of_leader = bool(found.kvs)
         self._pending = [kv for kv in found.kvs if kv != self._last]

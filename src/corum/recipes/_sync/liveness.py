@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from corum.client._sync.client import Client
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.recipes._sync.session import Session
     from corum.recipes.range_state import Change
@@ -76,13 +77,13 @@ class Monitor:
         """Return the expected members that are not alive."""
         return set(expected) - self.alive().keys()
 
-    def wait_alive(self, expected: Collection[str], timeout_s: float | None = None) -> None:
+    def wait_alive(self, expected: Collection[str], timeout_s: Seconds | None = None) -> None:
         """Wait until all `expected` members are alive at the same time. Raises TimeoutError."""
         self._mirror.wait_for(
             lambda kvs: all(self._prefix + name.encode() in kvs for name in expected), timeout_s
         )
 
-    def wait_gone(self, names: Collection[str], timeout_s: float | None = None) -> None:
+    def wait_gone(self, names: Collection[str], timeout_s: Seconds | None = None) -> None:
         """Wait until none of the named members is alive. Raises TimeoutError."""
         self._mirror.wait_for(
             lambda kvs: not any(self._prefix + name.encode() in kvs for name in names), timeout_s

@@ -17,138 +17,25 @@ holder already has the lock. Therefore:
 
 from __future__ import annotations
 
-from contextvars import ContextVar
-from functools import partial
 from typing import TYPE_CHECKING
-from weakref import ref
 
+from corum.client._sync.holds import Line
+from corum.client._sync.locks import NamedLock
 from corum.client.requests import to_bytes
-from corum.recipes._sync.runtime import Guard, caller_id
-from corum.recipes._sync.wait_queue import WaitQueue
-from corum.recipes.deadline import Deadline, shown
-from corum.recipes.errors import NotHeld
 
 if TYPE_CHECKING:
-    from corum.client.requests import Bytes, Condition
+    from corum.client.requests import Bytes
     from corum.recipes._sync.session import Session
-    from corum.recipes._sync.wait_queue import Place
 
 
-class _Hold:
-    """Identifies one acquisition of a lock until it is released."""
-
-
-# Subtasks inherit a context, and a context is never reused, unlike the id of a thread or task.
-_own_holds: ContextVar[tuple[ref[_Hold], ...]] = ContextVar("corum_lock_holds", default=())
-OWN_HOLDS_MAX = 256  # only the newest are tracked, to keep `acquire` fast with many locks
-
-
-class Lock:
-    """The common part of all locks. Create an Mutex, Semaphore or ReadWriteLock.
-
-    May be shared by threads (tasks): each `acquire` queues separately, and as with
-    `threading.Lock`, any of them may release. Use it as a context manager. After its session has
-    expired, `acquire` continues on a new lease.
-    """
+class Lock(NamedLock):
+    """A lock of a session. After the session is lost, `acquire` continues on a new lease."""
 
     def __init__(self, session: Session, own: bytes, ahead: bytes, limit: int = 1) -> None:
+        if limit < 1:
+            raise ValueError(f"limit {limit} is not positive")
+        super().__init__(Line(own, ahead, limit), session._usable)
         self.session = session
-        self._own = own
-        self._queue = partial(WaitQueue, own=own, ahead=ahead, limit=limit)
-        self._guard = Guard()
-        self._places: dict[int, Place] = {}  # by fencing token, oldest first
-        self._holds: dict[int, _Hold] = {}  # by token
-        self._entered: dict[int, list[int]] = {}  # tokens of `with` blocks, by thread or task
-
-    def acquire(self, timeout_s: float | None = None) -> int:
-        """Acquire the lock. Returns a fencing token larger than that of any earlier holder.
-
-        Raises TimeoutError after `timeout_s` seconds of waiting, SessionExpired, ClientError.
-        """
-        deadline = Deadline(timeout_s, f"the lock {shown(self._own)}")
-        queue = self._queue(self.session._usable())
-        return self._hold(queue.enter(b"", deadline))
-
-    def try_acquire(self) -> int | None:
-        """Acquire the lock without waiting. Returns the fencing token, or None if it is taken."""
-        place = self._queue(self.session._usable()).try_enter(b"")
-        return None if place is None else self._hold(place)
-
-    def release(self, token: int | None = None) -> None:
-        """Release the lock. Raises NotHeld.
-
-        If this object holds the lock several times, `token` selects one; the default is the latest.
-        When the cluster does not answer, the session goes on trying in the background.
-        """
-        with self._guard:
-            token = self._default_token() if token is None else token
-            place = self._places.pop(token, None)
-            self._holds.pop(token, None)
-        if place is None:
-            raise NotHeld("released without being held")
-        self._queue(place.session).leave(place)
-
-    @property
-    def held(self) -> bool:
-        """Whether this object holds the lock, as far as this process knows."""
-        with self._guard:
-            place = self._places.get(self._default_token())
-        return place is not None and not place.is_lost
-
-    def wait_lost(self, token: int | None = None, timeout_s: float | None = None) -> None:
-        """Wait until the lease of the held lock has ended. Raises NotHeld, TimeoutError."""
-        place = self._place(token)
-        if not place.is_lost:
-            place.session.wait_lost(timeout_s)
-
-    def condition(self, token: int | None = None) -> Condition:
-        """Return a transaction condition that holds while the lock is held.
-
-        For `token`, see `release`. Raises NotHeld.
-        """
-        return self._place(token).condition()
-
-    def _place(self, token: int | None) -> Place:
-        with self._guard:
-            place = self._places.get(self._default_token() if token is None else token)
-        if place is None:
-            raise NotHeld("not held")
-        return place
-
-    def __enter__(self) -> int:
-        token = self.acquire()
-        with self._guard:
-            self._entered.setdefault(caller_id(), []).append(token)
-        return token
-
-    def __exit__(self, *_: object) -> None:
-        with self._guard:
-            tokens = self._entered[caller_id()]
-            token = tokens.pop()
-            if not tokens:
-                del self._entered[caller_id()]
-        self.release(token)
-
-    def _hold(self, place: Place) -> int:
-        hold = _Hold()
-        earlier = [one for one in _own_holds.get() if one()]
-        _own_holds.set((*earlier, ref(hold))[-OWN_HOLDS_MAX:])
-        with self._guard:
-            self._places[place.revision] = place
-            self._holds[place.revision] = hold
-        return place.revision
-
-    def _default_token(self) -> int:
-        """Return the token to use when the caller passes none.
-
-        A caller that lost the lock must never get its successor's token. So until the lost hold is
-        released, each caller gets the token of its own hold, or else the lost one.
-        """
-        tokens = [token for token, place in self._places.items() if place.is_lost]
-        if tokens:
-            own = {one() for one in _own_holds.get()}
-            tokens += [token for token, hold in self._holds.items() if hold in own]
-        return next(reversed(tokens or self._places), 0)
 
 
 class Mutex(Lock):

@@ -8,23 +8,25 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING, TypeVar
 from weakref import WeakSet
 
+from corum.client._sync.downloads import PAGE_KEYS, pages
+from corum.client._sync.runtime import Background, Guard, Notifier, sleep
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import ClientError, DeadlineExceeded, OutOfRange, Unavailable, compacted
-from corum.client.requests import key_range, to_bytes
-from corum.recipes._sync.runtime import Background, Guard, Notifier, sleep
+from corum.client.requests import range_request, to_bytes
 from corum.recipes._sync.waiting import require_real_time
-from corum.recipes.deadline import Deadline, shown
 from corum.recipes.errors import RecipeError
 from corum.recipes.range_state import Change, RangeState, Unseen
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from corum.client._sync.client import Client, Watch
+    from corum.client._sync.client import Client
+    from corum.client._sync.watch import Watch
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
 
 T = TypeVar("T")
-PAGE_KEYS = 1_000
 RETRY_S = 0.2
 REFUSED_RETRY_S = 1.0
 
@@ -135,7 +137,7 @@ class Mirror:
     def wait_for(
         self,
         look: Callable[[Mapping[bytes, KeyValue]], T | None],
-        timeout_s: float | None = None,
+        timeout_s: Seconds | None = None,
         what: str = "a certain state",
     ) -> T:
         """Wait until `look(state)` is truthy and return its result. Raises TimeoutError.
@@ -153,7 +155,7 @@ class Mirror:
             with deadline:
                 self._changed.wait(version, deadline.left_s())
 
-    def wait_revision(self, revision: int, timeout_s: float | None = None) -> None:
+    def wait_revision(self, revision: int, timeout_s: Seconds | None = None) -> None:
         """Wait until the copy includes `revision`, which must have changed the range."""
         self.wait_for(lambda _: self._state.revision >= revision, timeout_s)
 
@@ -238,20 +240,16 @@ class Mirror:
 
     def _load(self) -> None:
         """Load the whole range page by page, at a single revision."""
-        begin, end = key_range(self.prefix, None, prefix=True)
         while True:
+            request = range_request(self.prefix, prefix=True)
             try:
-                page = self.client.range(begin, end, limit=PAGE_KEYS)
-                kvs, revision = list(page.kvs), page.header.revision
-                while page.more:
-                    after = kvs[-1].key + b"\0"
-                    page = self.client.range(after, end, limit=PAGE_KEYS, revision=revision)
-                    kvs += page.kvs
+                found = pages(self.client.session, request, PAGE_KEYS)
+                kvs = [kv for page in found for kv in page]
             except OutOfRange:
                 continue  # the revision became unavailable between two pages
             break
         with self._guard:
-            self._notify_readers(self._ranges.load(kvs, revision))
+            self._notify_readers(self._ranges.load(kvs, request.revision))
             self._life, self._failure = self.client.session.life, None
         self._changed.notify()
 
@@ -283,7 +281,7 @@ class Changes:
             self._taken.reverse()
         return self._taken.pop()
 
-    def receive(self, timeout_s: float | None = None) -> list[Change]:
+    def receive(self, timeout_s: Seconds | None = None) -> list[Change]:
         """Wait for unread changes and return all of them.
 
         Raises TimeoutError, or RecipeError if the mirror is closed.

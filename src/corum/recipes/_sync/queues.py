@@ -15,16 +15,18 @@ from collections import deque
 from time import time_ns
 from typing import TYPE_CHECKING
 
+from corum.client._sync.runtime import Guard, shielded
+from corum.client.deadline import Deadline, shown
+from corum.client.options import DEFAULT
 from corum.client.requests import delete, get, mod_revision, put, to_bytes, version
 from corum.client.results import RangeResult
-from corum.recipes._sync.runtime import Guard, shielded
 from corum.recipes._sync.waiting import wait_change
-from corum.recipes.deadline import Deadline, shown
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corum.client._sync.client import Client
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue
 
@@ -39,28 +41,28 @@ class _Takable:
         self.client = client
         self._prefix = to_bytes(name) + b"/"
 
-    def get(self, timeout_s: float | None = None) -> bytes:
+    def get(self, timeout_s: Seconds | None = None) -> bytes:
         """Remove and return the next item, waiting for one if necessary. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"an item of the queue {shown(self._prefix)}")
         while True:
-            item, revision = self._take()
+            item, revision = self._take(deadline.call_s(self.client))
             if item is not None:
                 return item
             wait_change(self.client, self._prefix, revision, deadline, prefix=True, deletes=False)
 
     def try_get(self) -> bytes | None:
         """Remove and return the next item, or return None if the queue is empty."""
-        return (self._take())[0]
+        return (self._take(DEFAULT))[0]
 
     def size(self) -> int:
         """Return the number of items in the queue."""
         return (_count(self.client, self._prefix))[0]
 
-    def wait_size(self, fits: Callable[[int], bool], timeout_s: float | None = None) -> int:
+    def wait_size(self, fits: Callable[[int], bool], timeout_s: Seconds | None = None) -> int:
         """Wait until `fits(size)` is true and return the size; see the function `wait_size`."""
         return wait_size(self.client, self._prefix, fits, timeout_s)
 
-    def _take(self) -> tuple[bytes | None, int]:
+    def _take(self, call_s: float | None) -> tuple[bytes | None, int]:
         """Take the next item. If the queue is empty, return None and the revision of the read."""
         raise NotImplementedError
 
@@ -90,15 +92,15 @@ class Queue(_Takable):
 
     def peek(self) -> bytes | None:
         """Return the oldest item without removing it, or None if the queue is empty."""
-        found = self._first(1)
+        found = self._first(1, DEFAULT)
         return found.kvs[0].value if found.kvs else None
 
-    def _take(self) -> tuple[bytes | None, int]:
+    def _take(self, call_s: float | None) -> tuple[bytes | None, int]:
         while True:
             with self._guard:
                 found = self._ahead.popleft() if self._ahead else None
             if found is None:
-                front = self._first(AHEAD_KEYS)
+                front = self._first(AHEAD_KEYS, call_s)
                 if not front.kvs:
                     return None, front.header.revision
                 with self._guard:
@@ -114,9 +116,9 @@ class Queue(_Takable):
                 self._ahead.clear()  # the popped item may still be first in the queue
             raise
 
-    def _first(self, limit: int) -> RangeResult:
+    def _first(self, limit: int, call_s: float | None) -> RangeResult:
         return self.client.range(
-            self._prefix, prefix=True, limit=limit, order="ascend", sort_by="mod"
+            self._prefix, prefix=True, limit=limit, order="ascend", sort_by="mod", timeout_s=call_s
         )
 
 
@@ -146,9 +148,9 @@ class PriorityQueue(_Takable):
             if done.succeeded:
                 return done.header.revision
 
-    def _take(self) -> tuple[bytes | None, int]:
+    def _take(self, call_s: float | None) -> tuple[bytes | None, int]:
         while True:
-            found = self.client.range(self._prefix, prefix=True, limit=1)
+            found = self.client.range(self._prefix, prefix=True, limit=1, timeout_s=call_s)
             if not found.kvs:
                 return None, found.header.revision
             if claim(self.client, found.kvs[0]):
@@ -171,13 +173,16 @@ def claim(client: Client, found: KeyValue) -> bool:
         shielded(take)
     except BaseException:
         if taken:
-            shielded(client.put, found.key, found.value)
+            shielded(lambda: client.put(found.key, found.value))
         raise
     return taken
 
 
 def wait_size(
-    client: Client, prefix: bytes, fits: Callable[[int], bool], timeout_s: float | None = None
+    client: Client,
+    prefix: bytes,
+    fits: Callable[[int], bool],
+    timeout_s: Seconds | None = None,
 ) -> int:
     """Wait until `fits` accepts the number of keys below `prefix`, and return that number.
 

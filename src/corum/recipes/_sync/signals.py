@@ -6,14 +6,15 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING
 
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import Canceled, Compacted
 from corum.client.requests import to_bytes
 from corum.common.values import value
 from corum.recipes._sync.waiting import require_real_time
-from corum.recipes.deadline import Deadline, shown
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
 
 
@@ -47,7 +48,7 @@ class Signal:
         found = self.client.get(self._key)
         return Notice(found.value, found.mod_revision) if found else Notice(b"", 0)
 
-    def wait(self, after: int | None = None, timeout_s: float | None = None) -> Notice:
+    def wait(self, after: int | None = None, timeout_s: Seconds | None = None) -> Notice:
         """Wait for the first notice after revision `after`, or by default for the next one.
 
         Raises TimeoutError, Compacted.
@@ -55,7 +56,8 @@ class Signal:
         require_real_time(self.client)
         deadline = Deadline(timeout_s, f"a notice of {shown(self._key)}")
         if after is None:
-            after = (self.client.range(self._key)).header.revision
+            now = self.client.range(self._key, timeout_s=deadline.call_s(self.client))
+            after = now.header.revision
         while True:
             watch = self.client.watch(self._key, revision=after + 1, deletes=False)
             try:

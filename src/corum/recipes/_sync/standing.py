@@ -6,20 +6,21 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from corum._transport import TransportError
+from corum.client._sync.runtime import Background, Guard, Notifier
+from corum.client._sync.tenure import TTL_S
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import ClientError
 from corum.client.requests import to_bytes
 from corum.recipes._sync.discovery import Registration
 from corum.recipes._sync.election import Election
-from corum.recipes._sync.runtime import Background, Guard, Notifier
-from corum.recipes._sync.session import TTL_S, Session
-from corum.recipes.deadline import Deadline, shown
+from corum.recipes._sync.session import Session
 from corum.recipes.errors import RecipeError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corum.client._sync.client import Client
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
 
 T = TypeVar("T")
@@ -34,14 +35,15 @@ class Standing(Generic[T]):
 
     Guarantees: if the session is lost (the cluster was unreachable for its TTL, or the process was
     stopped for that long), a new one is opened as soon as the cluster is reachable, and the
-    registration or candidacy is made again. In between, `held` is false. Closing gives it up.
+    registration or candidacy is made again. In between, `held` is None. A leader that resigns
+    or whose key is deleted campaigns again, behind the others. Closing gives it up.
     `registered` and `campaigning` create it.
     """
 
     def __init__(
         self,
         client: Client,
-        ttl_s: int,
+        ttl_s: Seconds,
         what: str,
         take: Callable[[Session], T],
     ) -> None:
@@ -86,10 +88,11 @@ class Standing(Generic[T]):
     @property
     def held(self) -> T | None:
         """The active `Registration` or won `Election`, or None while there is none."""
-        session = self._session
-        return self._held if session is not None and not session.lost else None
+        session, held = self._session, self._held
+        is_deposed = isinstance(held, Election) and not held.is_leader
+        return None if session is None or session.lost or is_deposed else held
 
-    def wait(self, timeout_s: float | None = None) -> T:
+    def wait(self, timeout_s: Seconds | None = None) -> T:
         """Wait until the registration or the leadership is held, and return it. Raises
         TimeoutError, and RecipeError when closed."""
         if self._background is None:
@@ -116,11 +119,9 @@ class Standing(Generic[T]):
                     self._held = held
                 self._changed.notify()
                 logged = ""
-                session.wait_lost()
-            except TransportError:
-                return  # the client was closed
+                (held if isinstance(held, Election) else session).wait_lost()
             except (ClientError, RecipeError) as error:
-                if self._closed:
+                if self._closed or self.client.session.is_closed:
                     return
                 if str(error) != logged:
                     logged = str(error)
@@ -145,20 +146,25 @@ class Standing(Generic[T]):
 
 
 def registered(
-    client: Client, service: Bytes, address: str, metadata: Any = None, *, ttl_s: int = TTL_S
+    client: Client,
+    service: Bytes,
+    address: str,
+    metadata: Any = None,
+    *,
+    ttl_s: Seconds = TTL_S,
 ) -> Standing[Registration]:
     """Register a service instance, again after every lost session; see `Standing`."""
+    registration = Registration(Session(client), service, address, metadata)
 
     def take(session: Session) -> Registration:
-        registration = Registration(session, service, address, metadata)
-        registration.register()
+        registration._presence._resume(session)
         return registration
 
     return Standing(client, ttl_s, f"the registration of {address}", take)
 
 
 def campaigning(
-    client: Client, name: Bytes, value: Bytes = b"", *, ttl_s: int = TTL_S
+    client: Client, name: Bytes, value: Bytes = b"", *, ttl_s: Seconds = TTL_S
 ) -> Standing[Election]:
     """Campaign for the leadership of `name`, again after every lost session; see
     `Standing`."""

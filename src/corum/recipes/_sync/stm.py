@@ -5,16 +5,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
+from corum.client.deadline import Deadline
 from corum.client.errors import Compacted
 from corum.client.requests import get, to_bytes
 from corum.client.results import RangeResult
-from corum.recipes.deadline import Deadline
 from corum.recipes.stm_sets import Isolation, Sets
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from corum.client._sync.client import Client
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes
     from corum.client.results import KeyValue, TxnResult
 
@@ -27,7 +28,7 @@ def atomically(
     *,
     isolation: Isolation = Isolation.SERIALIZABLE_SNAPSHOT,
     prefetch: Iterable[Bytes] = (),
-    timeout_s: float | None = None,
+    timeout_s: Seconds | None = None,
 ) -> T:
     """Run `work` until an attempt is committed, and return that attempt's result.
 

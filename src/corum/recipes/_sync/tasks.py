@@ -4,9 +4,12 @@
 from __future__ import annotations
 
 from contextlib import closing
+from functools import partial
 from time import time_ns
 from typing import TYPE_CHECKING
 
+from corum.client._sync.runtime import graced
+from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
 from corum.client.requests import (
     create_revision,
@@ -18,15 +21,12 @@ from corum.client.requests import (
     version,
 )
 from corum.client.results import RangeResult
-from corum.errors import LEASE_NOT_FOUND
-from corum.recipes._sync.runtime import shielded
-from corum.recipes._sync.session import retrying
 from corum.recipes._sync.waiting import wait_change
-from corum.recipes.deadline import Deadline, shown
-from corum.recipes.errors import NotHeld, SessionExpired
+from corum.recipes.errors import NotHeld
 
 if TYPE_CHECKING:
     from corum.client._sync.client import Client
+    from corum.client.options import Seconds
     from corum.client.requests import Bytes, Condition
     from corum.client.results import Event, KeyValue
     from corum.recipes._sync.session import Session
@@ -60,12 +60,12 @@ class Tasks:
         make = put(self._todo + ident, content)
         return (self.client.txn(absent, [make])).succeeded
 
-    def wait(self, task_id: str, timeout_s: float | None = None) -> bytes:
+    def wait(self, task_id: str, timeout_s: Seconds | None = None) -> bytes:
         """Wait for a task to finish and return its result. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"the result of task {task_id}")
         key = self._done + task_id.encode()
         while True:
-            found = self.client.range(key)
+            found = self.client.range(key, timeout_s=deadline.call_s(self.client))
             if found.kvs:
                 return found.kvs[0].value
             events = wait_change(self.client, key, found.header.revision, deadline, deletes=False)
@@ -76,7 +76,7 @@ class Tasks:
         """Delete a result; the id may then be used again."""
         self.client.delete(self._done + task_id.encode())
 
-    def take(self, session: Session, timeout_s: float | None = None) -> Task:
+    def take(self, session: Session, timeout_s: Seconds | None = None) -> Task:
         """Claim the oldest unclaimed task, waiting until there is one. Raises TimeoutError.
 
         Use the task as a context manager: leaving the block without `finish` releases the claim.
@@ -84,7 +84,7 @@ class Tasks:
         deadline = Deadline(timeout_s, f"a task of {shown(self._all)}")
         while True:
             session.check()
-            task, revision = self._try_take(session)
+            task, revision = self._try_take(session, deadline)
             if task is not None:
                 return task
             watch = session.watch(self._all, prefix=True, revision=revision + 1)
@@ -105,10 +105,11 @@ class Tasks:
         claimed = self.client.range(self._claims, prefix=True, count_only=True)
         return todo.count, claimed.count
 
-    def _try_take(self, session: Session) -> tuple[Task | None, int]:
+    def _try_take(self, session: Session, deadline: Deadline) -> tuple[Task | None, int]:
         """Return a claimed task, or None and the revision to watch from."""
         while True:
-            claims = self.client.range(self._claims, prefix=True, keys_only=True)
+            call_s = deadline.call_s(self.client)
+            claims = self.client.range(self._claims, prefix=True, keys_only=True, timeout_s=call_s)
             revision = claims.header.revision
             claimed = {kv.key.removeprefix(self._claims) for kv in claims}
             todo = self.client.range(
@@ -117,6 +118,7 @@ class Tasks:
                 order="ascend",
                 sort_by="create",
                 limit=len(claimed) + AHEAD_KEYS,
+                timeout_s=call_s,
             )
             free = [kv for kv in todo if kv.key.removeprefix(self._todo) not in claimed]
             if not free:
@@ -135,6 +137,8 @@ class Task:
         self.content = kv.value
         self.ident = kv.key.removeprefix(tasks._todo)
         self._created = kv.create_revision
+        self._tenure = session.tenure
+        self._is_wanted = False
         self._claimed = 0
         self._mark = b"%x/%d" % (session.lease_id, time_ns())
         self._todo = kv.key
@@ -166,30 +170,31 @@ class Task:
         change = [delete(self._todo), delete(self._claim), put(self._done, result)]
         if not self._claimed or not client.txn([self.condition()], change):
             raise NotHeld("another worker has the task")
-        self._claimed = 0
+        self._is_wanted, self._claimed = False, 0
 
     def give_back(self) -> None:
         """Release the claim. Does nothing if the task is finished or the claim is lost."""
-        if self._claimed and not self.session.lost:
-            shielded(self._release)
+        if self._claimed:
+            self._is_wanted, self._claimed = False, 0
+            self._tenure.undo(self._claim, self._repair)
 
     def claim(self) -> bool:
         """Claim the task. Returns False if another worker has claimed or finished it."""
+        self._is_wanted = True
         try:
-            return shielded(self._put_claim)
+            self._is_wanted = graced(self._put_claim)
         except BaseException:
-            if not self.session.lost:
-                shielded(self._release)
+            self._is_wanted, self._claimed = False, 0
+            self._tenure.undo(self._claim, self._repair, is_hurried=True)
             raise
+        return self._is_wanted
 
     def _put_claim(self) -> bool:
-        client, lease = self.session.client, self.session.lease_id
         free = [version(self._claim) == 0, create_revision(self._todo) == self._created]
-        make = put(self._claim, self._mark, lease=lease)
-        try:  # safe to retry: a repeat recognizes this worker's own claim
-            done = retrying(lambda: client.txn(free, [make], [get(self._claim)]))
-        except LEASE_NOT_FOUND:
-            raise SessionExpired("the session has ended") from None
+        make = put(self._claim, self._mark, lease=self._tenure.lease)
+        # It is safe to retry: a repeat recognizes this worker's own claim.
+        claim = partial(self.session.client.txn, free, [make], [get(self._claim)])
+        done = self._tenure.write(self._claim, self._repair, claim, Deadline(None))
         if done.succeeded:
             self._claimed = done.header.revision
             return True
@@ -199,7 +204,7 @@ class Task:
             self._claimed = found.kvs[0].create_revision
         return bool(self._claimed)
 
-    def _release(self) -> None:
-        self._claimed = 0
-        ours = value(self._claim) == self._mark
-        retrying(lambda: self.session.client.txn([ours], [delete(self._claim)]))
+    def _repair(self, timeout_s: float | None) -> None:
+        if not self._is_wanted:
+            ours = value(self._claim) == self._mark
+            self.session.client.txn([ours], [delete(self._claim)], timeout_s=timeout_s)

@@ -8,8 +8,8 @@ from google.protobuf.message import DecodeError
 
 from corum import _transport, errors
 from corum.api.grpc.methods import METHODS
-from corum.apps.proxy.grpc.namespace import Namespace
 from corum.apps.proxy.grpc.upstream import Ended, Metadata, UnaryCall, Upstream
+from corum.client.namespace import Namespace
 from corum.common.versions import DEFAULT, EMULATED, go_version
 from corum.pb.methods import methods
 from corum.server.callers import Meta

@@ -24,11 +24,11 @@ from corum.apps.proxy.grpc.kv import KeyValues
 from corum.apps.proxy.grpc.lease import PATH as KEEP_ALIVE
 from corum.apps.proxy.grpc.lease import Renewals
 from corum.apps.proxy.grpc.leasing_kv import LeasingKV
-from corum.apps.proxy.grpc.namespace import Namespace
 from corum.apps.proxy.grpc.parts import DEADLINE, Parts
 from corum.apps.proxy.grpc.upstream import Upstream
 from corum.apps.proxy.grpc.watch import PATH as WATCH
 from corum.apps.proxy.grpc.watch import Watches
+from corum.client.namespace import Namespace
 from corum.client.retry import never_sent
 from corum.common.values import NS_PER_MS, TransportEvent, value
 from corum.server.callers import Meta

@@ -1,7 +1,8 @@
-"""`--namespace`: confines clients to the keys below a prefix, and hides that prefix. Pure.
+"""Confines a client to the keys below a prefix, and hides that prefix. Pure.
 
 The prefix is added to keys in requests and removed from keys in responses. An open-ended range
-stops at the end of the prefix. Locks, elections and users are not namespaced, as in etcd's proxy.
+stops at the end of the prefix. The client's `namespace` and the gRPC proxy's `--namespace` use it.
+Users, and the Lock and Election services, are not namespaced, as in etcd.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from corum import errors
-from corum.mvcc.watch_ranges import prefix_end
+from corum.client.requests import prefix_end
 from corum.pb import rpc
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ class Namespace:
 
     def __init__(self, prefix: bytes) -> None:
         self.prefix = prefix
-        self._end = prefix_end(prefix) or b"\0"
+        self._end = prefix_end(prefix)
         kv = "/etcdserverpb.KV/"
         self.requests: dict[str, Callable[[bytes], bytes]] = {
             f"{kv}Range": _changed(rpc.RangeRequest, self._ask),

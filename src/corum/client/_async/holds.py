@@ -1,0 +1,244 @@
+"""A hold: one contender's key in a queue. Locks, semaphores and elections are made of holds.
+
+The store's revisions order the keys: a smaller create revision is nearer to the front. A waiter
+watches the keys that are older than its own.
+
+    waiting --(admitted)--> held --(the tenure is over, or the key is gone)--> lost
+       |                     |                                                 |
+       +--(gives up)---------+--(release)--> released <--(release)-------------+
+
+No transition goes back. Each acquisition has its own hold, so none can act for another.
+"""
+
+from __future__ import annotations
+
+from contextlib import aclosing, suppress
+from enum import Enum
+from typing import TYPE_CHECKING
+from weakref import WeakSet
+
+from corum.client._async.runtime import Guard, graced
+from corum.client._async.tenure import events_of, retrying
+from corum.client.deadline import Deadline, shown
+from corum.client.errors import Compacted, DeadlineExceeded, SessionExpired, Unavailable
+from corum.client.requests import create_revision, get, put
+from corum.client.results import RangeResult
+from corum.common.values import value
+from corum.errors import LEASE_NOT_FOUND
+
+if TYPE_CHECKING:
+    from corum.client._async.tenure import Tenure
+    from corum.client._async.watch import AsyncWatch
+    from corum.client.options import Seconds
+    from corum.client.requests import Condition
+    from corum.client.results import KeyValue, TxnResult
+
+State = Enum("State", ("WAITING", "HELD", "LOST", "RELEASED"))
+
+
+@value
+class Line:
+    """A queue of keys below the prefix `own`.
+
+    A waiter is admitted when the prefix `ahead` has fewer than `limit` keys older than its own.
+    """
+
+    own: bytes
+    ahead: bytes
+    limit: int = 1
+
+    @property
+    def is_exclusive(self) -> bool:
+        return self.limit == 1 and self.own.startswith(self.ahead)
+
+
+class AsyncHold:
+    """One acquisition of a lock. Any thread (task) may use it. Leaving its block releases it.
+
+    Guarantees: once `held` is false, it stays false, and `release` never affects a later holder.
+    `token` is the fencing token, which is larger than that of any earlier holder.
+    """
+
+    def __init__(self, tenure: Tenure, line: Line, *, owns_lease: bool = False) -> None:
+        tenure.check()
+        self.key = tenure.reserve(line.own)
+        self.token = 0
+        self.revision = 0
+        """The store's revision when the key was last seen to hold the lock."""
+        self.lease = tenure.lease
+        self._tenure = tenure
+        self._client = tenure.client
+        self._line = line
+        self._owns_lease = owns_lease
+        self._guard = Guard()  # protects the next two fields
+        self._state = State.WAITING
+        self._watches: WeakSet[AsyncWatch] = WeakSet()
+
+    async def __aenter__(self) -> AsyncHold:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.release()
+
+    @property
+    def held(self) -> bool:
+        """Whether the lock is held, as far as this process knows."""
+        return self._state is State.HELD and not self._tenure.is_over
+
+    @property
+    def is_released(self) -> bool:
+        return self._state is State.RELEASED
+
+    def condition(self) -> Condition:
+        """Return a transaction condition that is true only while the lock is held."""
+        return create_revision(self.key) == self.token
+
+    async def release(self) -> None:
+        """Release the lock. Idempotent. In an outage, the release goes on in the background."""
+        await self._leave(is_hurried=False)
+
+    async def wait_lost(self, timeout_s: Seconds | None = None) -> None:
+        """Wait until the lease has ended, or the key is gone. Raises TimeoutError."""
+        deadline = Deadline(timeout_s, f"the loss of {shown(self._line.own)}")
+        while self.held:
+            try:
+                await self._wait_deleted(self.key, {self.key}, 1, self.revision, deadline)
+            except SessionExpired:
+                return
+            except Compacted:
+                with suppress(Unavailable, DeadlineExceeded):
+                    await self._confirm(deadline)
+            else:
+                await self.lose()
+
+    async def lose(self) -> None:
+        """Record that the key is gone."""
+        await self._move(State.LOST, State.HELD)
+
+    async def enter(self, content: bytes, deadline: Deadline, *, waits: bool = True) -> bool:
+        """Join the queue, and wait to be admitted or return False.
+
+        Raises TimeoutError, SessionExpired, ClientError. No key stays unless the result is True.
+        """
+        try:
+            is_first = await graced(lambda: self._put(content, deadline))
+            while not is_first:
+                is_first = await self._wait(deadline, waits=waits)
+                if not (is_first or waits):
+                    await self.release()
+                    return False
+            self._tenure.check()
+            return await self._move(State.HELD, State.WAITING)
+        except BaseException:
+            await self._leave(is_hurried=True)
+            raise
+
+    async def _move(self, state: State, *origins: State) -> bool:
+        """Change the state if it is one of `origins`, and wake those who wait in the old one."""
+        with self._guard:
+            if self._state not in origins:
+                return False
+            self._state = state
+            watches = list(self._watches)
+        for watch in watches:
+            await watch.aclose()
+        return True
+
+    async def _leave(self, *, is_hurried: bool) -> None:
+        if not await self._move(State.RELEASED, State.WAITING, State.HELD, State.LOST):
+            return
+        try:
+            if self.token or self._owns_lease or self._tenure.is_doubtful(self.key):
+                await self._tenure.undo(self.key, self._repair, is_hurried=is_hurried)
+        finally:
+            self._tenure.free(self.key)
+
+    async def _repair(self, timeout_s: float | None) -> None:
+        if self.is_released and self._owns_lease:
+            with suppress(LEASE_NOT_FOUND):
+                await self._client.revoke(self.lease, timeout_s=timeout_s)
+            await self._tenure.end()
+        elif self.is_released:
+            await self._client.delete(self.key, timeout_s=timeout_s)
+
+    async def _put(self, content: bytes, deadline: Deadline) -> bool:
+        """Create the key, and return whether it is admitted already.
+
+        It is safe to retry: a repeat finds the key with its original revision.
+        """
+        client, absent = self._client, [create_revision(self.key) == 0]
+        look = get(self._line.ahead, prefix=True, count_only=True)
+        branches = [look, put(self.key, content, lease=self.lease)], [get(self.key)]
+        done = await self._tenure.write(
+            self.key,
+            self._repair,
+            lambda: client.txn(absent, *branches, timeout_s=deadline.call_s(client)),
+            deadline,
+        )
+        found, self.revision = _range_of(done), done.header.revision
+        self.token = self.revision if done.succeeded else found.kvs[0].create_revision
+        return done.succeeded and found.count < self._line.limit
+
+    async def _wait(self, deadline: Deadline, *, waits: bool) -> bool:
+        """Return True if the key is admitted. Otherwise wait until it may be, and return False."""
+        self._tenure.check()
+        try:
+            older = await self._older(deadline)
+        except (Unavailable, DeadlineExceeded):
+            if not waits or deadline.left_s() == 0:
+                raise
+            return False  # keep waiting through an outage while the lease is alive
+        limit = self._line.limit
+        if len(older) >= limit and waits:
+            # With one holder, only the predecessor is watched, so a release wakes only one waiter.
+            watched = older[0].key if limit == 1 else self._line.ahead
+            with suppress(Compacted):  # read the queue again
+                keys = {kv.key for kv in older}
+                await self._wait_deleted(watched, keys, limit, self.revision, deadline)
+        return len(older) < limit
+
+    async def _older(self, deadline: Deadline) -> tuple[KeyValue, ...]:
+        """Return the keys ahead, newest first. If the limit is 1, only the predecessor."""
+        client = self._client
+        older = get(
+            self._line.ahead,
+            prefix=True,
+            keys_only=True,
+            limit=1 if self._line.limit == 1 else 0,
+            order="descend",
+            sort_by="create",
+            max_create_revision=self.token - 1,
+        )
+        done = await retrying(
+            lambda: client.txn([self.condition()], [older], timeout_s=deadline.call_s(client)),
+            deadline,
+        )
+        if not done.succeeded:
+            raise SessionExpired("the key of the session is gone")
+        self.revision = done.header.revision
+        return _range_of(done).kvs
+
+    async def _confirm(self, deadline: Deadline) -> None:
+        done = await self._client.txn([self.condition()], timeout_s=deadline.call_s(self._client))
+        self.revision = done.header.revision
+        if not done.succeeded:
+            await self.lose()
+
+    async def _wait_deleted(
+        self, watched: bytes, keys: set[bytes], limit: int, revision: int, deadline: Deadline
+    ) -> None:
+        """Watch a key, or for several a prefix, until fewer than `limit` of `keys` remain."""
+        watch = await self._tenure.watch(
+            watched, prefix=limit > 1, revision=revision + 1, puts=False
+        )
+        async with aclosing(watch.follows_read()):
+            with self._guard:
+                self._watches.add(watch)
+            while len(keys) >= limit and self._state in (State.WAITING, State.HELD):
+                keys.difference_update(event.key for event in await events_of(watch, deadline))
+
+
+def _range_of(done: TxnResult) -> RangeResult:
+    found = done.results[0]
+    assert isinstance(found, RangeResult), "a range comes first in each branch"
+    return found

@@ -1,0 +1,157 @@
+"""A lock object that threads (tasks) share: it makes holds, and finds the caller's among them."""
+
+from __future__ import annotations
+
+import sys
+from contextvars import ContextVar
+from typing import TYPE_CHECKING
+from weakref import ref
+
+from corum.client._async.holds import AsyncHold
+from corum.client._async.runtime import Guard, enterable
+from corum.client.deadline import Deadline, shown
+from corum.client.errors import NotHeld
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+    from types import FrameType
+
+    from corum.client._async.holds import Line
+    from corum.client._async.tenure import Tenure
+    from corum.client.options import Seconds
+    from corum.client.requests import Condition
+
+# Subtasks inherit a context, and a context is never reused, unlike the id of a thread or task.
+_own_holds: ContextVar[tuple[ref[AsyncHold], ...]] = ContextVar("corum_lock_holds", default=())
+OWN_HOLDS_MAX = 256  # only the newest are tracked, to keep `acquire` fast with many locks
+
+
+class AsyncNamedLock:
+    """The common part of all locks. Use it as a context manager.
+
+    May be shared by threads (tasks): each `acquire` queues separately, and as with
+    `threading.Lock`, any of them may release. Methods without a `token` act on the newest hold that
+    the caller has acquired. Other callers get a lost hold if there is one, so that nobody acts for
+    a successor by mistake, and otherwise the newest.
+    """
+
+    def __init__(
+        self,
+        line: Line,
+        tenure: Callable[[Deadline], Awaitable[Tenure]],
+        *,
+        owns_leases: bool = False,
+        timeout_s: Seconds | None = None,
+    ) -> None:
+        self._line = line
+        self._tenure = tenure
+        self._owns_leases = owns_leases
+        self._timeout_s = timeout_s
+        self._guard = Guard()  # protects the next two fields
+        self._holds: list[AsyncHold] = []  # oldest first
+        self._blocks: dict[AsyncHold, FrameType] = {}  # the frame of each `with` statement
+
+    @enterable
+    async def hold(self, timeout_s: Seconds | None = None) -> AsyncHold:
+        """Acquire the lock, and return this acquisition as an object of its own.
+
+        Raises TimeoutError after `timeout_s` seconds of waiting, SessionExpired, ClientError.
+        """
+        hold = await self._enter(self._timeout_s if timeout_s is None else timeout_s, waits=True)
+        assert hold is not None, "a waiter is admitted or raises"
+        return hold
+
+    async def acquire(self, timeout_s: Seconds | None = None) -> int:
+        """Like `hold`, and returns a fencing token larger than that of any earlier holder."""
+        return (await self.hold(timeout_s)).token
+
+    async def try_acquire(self) -> int | None:
+        """Acquire the lock without waiting. Returns the fencing token, or None if it is taken."""
+        hold = await self._enter(None, waits=False)
+        return None if hold is None else hold.token
+
+    async def release(self, token: int | None = None) -> None:
+        """Release the lock. Raises NotHeld. In an outage, the release goes on in the background."""
+        with self._guard:
+            hold = self._find(token)
+            if hold is None:
+                raise NotHeld("released without being held")
+            self._holds.remove(hold)
+        await hold.release()
+
+    @property
+    def held(self) -> bool:
+        """Whether this object holds the lock, as far as this process knows."""
+        with self._guard:
+            hold = self._find(None)
+        return hold is not None and hold.held
+
+    async def wait_lost(self, token: int | None = None, timeout_s: Seconds | None = None) -> None:
+        """Wait until the lock is lost or released. Raises NotHeld, TimeoutError."""
+        await self._require(token).wait_lost(timeout_s)
+
+    def condition(self, token: int | None = None) -> Condition:
+        """Return a transaction condition that holds while the lock is held. Raises NotHeld."""
+        return self._require(token).condition()
+
+    async def __aenter__(self) -> int:
+        frame = sys._getframe(1)
+        hold = await self.hold()
+        with self._guard:
+            self._blocks[hold] = frame
+        return hold.token
+
+    async def __aexit__(self, *_: object) -> None:
+        # A generator's block can be left on another thread or task, but it keeps its frame. Only
+        # helpers such as ExitStack enter and leave in different frames.
+        frame = sys._getframe(1)
+        with self._guard:
+            same = [hold for hold, entered in self._blocks.items() if entered is frame]
+            hold = same[-1] if same else _likeliest(list(self._blocks))
+            if hold is not None:
+                del self._blocks[hold]
+            if hold is not None and hold.is_released:  # the block may have acquired it again
+                hold = _newest_own([one for one in self._open_holds() if one not in self._blocks])
+        if hold is None:
+            raise NotHeld("released without being held")
+        await hold.release()
+
+    async def _enter(self, timeout_s: Seconds | None, *, waits: bool) -> AsyncHold | None:
+        deadline = Deadline(timeout_s, f"the lock {shown(self._line.own)}")
+        hold = AsyncHold(await self._tenure(deadline), self._line, owns_lease=self._owns_leases)
+        if not await hold.enter(b"", deadline, waits=waits):
+            return None
+        earlier = [one for one in _own_holds.get() if one()]
+        _own_holds.set((*earlier, ref(hold))[-OWN_HOLDS_MAX:])
+        with self._guard:
+            others = self._open_holds()
+            self._holds = [*others, hold]
+        for other in others if self._line.is_exclusive else ():
+            if other.token < hold.token:
+                await other.lose()  # or this one would not have been admitted
+        return hold
+
+    def _open_holds(self) -> list[AsyncHold]:
+        return [hold for hold in self._holds if not hold.is_released]
+
+    def _find(self, token: int | None) -> AsyncHold | None:
+        holds = self._open_holds()
+        return _likeliest([hold for hold in holds if token in (None, hold.token)])
+
+    def _require(self, token: int | None) -> AsyncHold:
+        with self._guard:
+            hold = self._find(token)
+        if hold is None:
+            raise NotHeld("not held")
+        return hold
+
+
+def _newest_own(holds: list[AsyncHold]) -> AsyncHold | None:
+    own = {one() for one in _own_holds.get()}
+    return next((hold for hold in reversed(holds) if hold in own), None)
+
+
+def _likeliest(holds: list[AsyncHold]) -> AsyncHold | None:
+    """Choose the hold that a caller without a token means; see `AsyncNamedLock`."""
+    lost = [hold for hold in holds if not hold.held]
+    return _newest_own(holds) or next(reversed(lost or holds), None)

@@ -1,0 +1,188 @@
+"""Namespaces, typed values, conditional puts, durations, and errors that travel."""
+
+import asyncio
+import pickle
+from dataclasses import dataclass, field
+from datetime import timedelta
+from io import BytesIO
+from pathlib import Path
+from typing import Literal, TypedDict
+
+import pytest
+
+import corum
+from corum import Client, errors
+from corum.client import codec
+from corum.client.errors import (
+    Canceled,
+    DeadlineExceeded,
+    InvalidArgument,
+    compacted,
+    from_status,
+)
+from corum.client.options import Options
+from corum.client.requests import delete, get, lease, put, txn, version
+from corum.recipes import Config, Mutex, Session, publish
+from support.servers import free_port
+from support.waiting import WAIT_S, run
+
+
+def test_a_namespace_covers_keys_transactions_watches_and_recipes(client: Client) -> None:
+    client.txn([], [put("app", "before"), put("app0", "after")])
+    with Client(client.endpoints, namespace="app/", timeout_s=WAIT_S) as app:
+        watch = app.watch("", prefix=True, prev_kv=True)
+        app.put("a", "1")
+        done = app.txn([version("a") == 1], [txn([], [put("a", "2", prev_kv=True), get("a")])])
+        assert done.results[0].results[0].previous.key == b"a"
+        assert client.get_text("app/a") == "2"
+        assert [kv.key for kv in app.scan("", from_key=True, page=1)] == [b"a"]
+        assert (next(watch).key, next(watch).previous.key) == (b"a", b"a")
+        with Session(app) as session, Mutex(session, "l"), Config(app, "c/") as config:
+            assert client.lock("app/l").try_acquire() is None
+            config.publish({"x": "y"})
+            assert config.settings() == {"x": "y"}
+        with pytest.raises(InvalidArgument):
+            app.put("", "no key")
+        app.txn([], [delete("", from_key=True)])
+        assert pickle.loads(pickle.dumps(app)).session.options.namespace == b"app/"
+    assert [kv.key for kv in client.range("", prefix=True)] == [b"app", b"app0"]
+
+
+class Limits(TypedDict):
+    rate: float
+
+
+@dataclass
+class Shop:
+    name: str
+    mode: Literal["open", "closed"] = "open"
+    limits: dict[str, Limits | None] = field(default_factory=dict)
+    ports: list[int] = field(default_factory=list)
+
+
+def test_json_comes_back_with_its_type(client: Client) -> None:
+    shop = Shop("é", "closed", {"a": {"rate": 1.5}, "b": None}, [80])
+    client.put_json("shop", shop)
+    assert client.get_json("shop", Shop) == shop
+    assert client.get_json("shop")["ports"] == [80]
+    assert client.get_json("none", Shop) is client.get_text("none") is None
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        b"{",
+        b"[]",
+        b"{}",
+        b'{"name": 1}',
+        b'{"name": "", "mode": "shut"}',
+        b'{"name": "", "ports": [true]}',
+        b'{"name": "", "limits": {"a": {}}}',
+    ],
+)
+def test_json_of_another_type_raises(wrong: bytes) -> None:
+    with pytest.raises(ValueError, match=r"."):
+        codec.from_json(wrong, Shop)
+
+
+def test_settings_have_types_and_a_typo_gives_the_default(
+    client: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    publish(client, "c/", {"n": "0", "on": "false", "wait": "1m30s", "bad": "1O", "l": "[1]"})
+    with Config(client, "c/") as config:
+        assert config.get_as("n", int, 5) == 0
+        assert config.get_as("on", bool, True) is False
+        assert config.get_as("wait", timedelta, None) == timedelta(seconds=90)
+        assert config.get_as("l", list[int], []) == [1]
+        assert config.get_as("bad", int, 5) == config.get_as("bad", int, 5) == 5
+    assert caplog.text.count("c/bad is no int") == 1
+
+
+def test_conditional_puts_and_ttls(client: Client) -> None:
+    before = set(client.leases())
+    assert client.put_if_absent("k", "1", ttl_s=timedelta(minutes=1))
+    assert not client.put_if_absent("k", "2", ttl_s=60)
+    assert set(client.leases()) - before == {client.get("k").lease}
+    assert not client.replace("k", "2", "3")
+    assert client.replace("k", "1", "3")
+    client.put("t", ttl_s=59.5, timeout_s=timedelta(minutes=1))
+    assert client.time_to_live(client.get("t").lease).granted_s == 60
+    with pytest.raises(ValueError, match="one of"):
+        client.put("t", lease=1, ttl_s=5)
+
+
+def test_a_lease_stands_for_its_id(client: Client) -> None:
+    granted = client.lease(60)
+    client.txn([], [put("k", lease=granted)])
+    assert client.txn([lease("k") == granted])
+    assert client.renew(granted) == 60
+    client.revoke(granted)
+    assert client.time_to_live(granted).left_s == -1
+
+
+def test_a_snapshot_skips_a_dead_endpoint_and_goes_to_a_path(endpoint: str, tmp_path: Path) -> None:
+    with Client([f"127.0.0.1:{free_port()}", endpoint]) as client:
+        assert client.snapshot(tmp_path / "db") == (tmp_path / "db").stat().st_size
+
+
+def test_a_watch_sees_the_put_after_it(client: Client) -> None:
+    async def main() -> None:
+        async with corum.AsyncClient(client.endpoints, timeout_s=WAIT_S) as other:
+            for number in range(5):
+                watch = other.watch(f"a{number}")
+                await other.put(f"a{number}", "v")
+                assert await asyncio.wait_for(anext(watch), WAIT_S)
+
+    watch = client.watch("k")
+    client.put("k", "v")
+    assert watch.receive(timedelta(minutes=1))[0].value == b"v"
+    run(main())
+
+
+def test_a_checkpoint_counts_only_the_events_that_were_read(client: Client) -> None:
+    revisions = [client.put(f"k{n}").header.revision for n in range(3)]
+    with client.watch("k", prefix=True, revision=revisions[0]) as watch:
+        next(watch)
+        assert watch.next_revision == revisions[1]
+
+
+@pytest.mark.parametrize("was_used", [False, True])
+def test_a_closed_client_raises_a_client_error(endpoint: str, was_used: bool) -> None:
+    async def main() -> None:
+        async with corum.AsyncClient(endpoint) as other:
+            if was_used:
+                await other.get("k")
+        for call in (other.get("k"), other.renew(1), anext(other.watch("k"))):
+            with pytest.raises(Canceled, match="closed"):
+                await call
+
+    with Client(endpoint) as client:
+        if was_used:
+            client.get("k")
+    for call in (client.get, lambda _: client.snapshot(BytesIO()), lambda k: next(client.watch(k))):
+        with pytest.raises(Canceled, match="closed"):
+            call("k")
+    run(main())
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        from_status(5, errors.LEASE_NOT_FOUND.text),
+        from_status(10, "aborted"),
+        compacted(7),
+        DeadlineExceeded("late", detail="why"),
+    ],
+)
+def test_errors_can_be_pickled(error: Exception) -> None:
+    copy = pickle.loads(pickle.dumps(error))
+    assert (type(copy), vars(copy), str(copy)) == (type(error), vars(error), str(error))
+
+
+def test_a_client_takes_etcdctls_variables(patch_io: pytest.MonkeyPatch) -> None:
+    given = {"ENDPOINTS": "a:1,b:2", "USER": "u:p:w", "CACERT": "ca", "COMMAND_TIMEOUT": "1.5s"}
+    for name, text in given.items():
+        patch_io.setenv(f"ETCDCTL_{name}", text)
+    options: Options = Client.from_environment(namespace="n/").session.options
+    assert (options.endpoints, options.user, options.password) == (("a:1", "b:2"), "u", "p:w")
+    assert (options.tls.ca_file, options.timeout_s, options.namespace) == ("ca", 1.5, b"n/")
