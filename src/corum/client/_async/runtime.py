@@ -166,7 +166,7 @@ class Network:
             if not self._loop.is_closed():
                 self._pause()
             self._loop = None
-        gone = RpcError(1, CLOSED_TEXT)
+        gone = RpcError(1, "the client was closed")
         for future in self._calls.values():
             if not future.done() and not future.get_loop().is_closed():
                 future.set_exception(gone)

@@ -524,6 +524,7 @@ class Session:
                 decision = self._decide(error, repeatable=True, renewable=False)
                 if decision != retry.ELSEWHERE:
                     raise self._failure(index, error, causes) from None
+                self.trouble.add(self._name(index), error.text)  # for streams that wait for this
                 self._failed(index, error, causes)
             else:
                 return methods.AUTHENTICATE.decode(answer).token

@@ -226,7 +226,7 @@ class Network:
         if pump is not None:
             pump.join()
         for stream in list(self._streams.values()):
-            stream.ended(RpcError(1, CLOSED_TEXT))
+            stream.ended(RpcError(1, "the client was closed"))
 
     def abandon(self) -> None:
         """End the pump and the connections without taking a lock, as a finalizer must."""
