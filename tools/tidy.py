@@ -37,7 +37,7 @@ CORES: Final = (
     "apps/metadata/formats.py",
     *(
         "apps/proxy/grpc/leasing.py",
-        "apps/proxy/grpc/namespace.py",
+        "client/namespace.py",
         "apps/proxy/grpc/range_cache.py",
     ),
     *("apps/proxy/gateway/targets.py", "apps/proxy/grpc/watch_sharing.py"),

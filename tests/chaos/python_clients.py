@@ -40,8 +40,6 @@ class PythonClients:
         self._rounds = collections.Counter[str]()
         self._numbers = itertools.count(1)
         self._last_count = 0
-        # haproxy's HTTP mode reports some forwarded requests as refused (docs/client.md).
-        self._may_repeat = cluster.setup.balancer == "haproxy"
         loops = (self._lock, self._write, self._queue, self._watch, self._mirror, self._asyncio)
         self._loops = {loop.__name__: beside(self._repeat, loop) for loop in loops}
 
@@ -113,8 +111,7 @@ class PythonClients:
         item = str(next(self._numbers)).encode()
         queue.put(item)
         taken = list(iter(queue.try_get, None))
-        count = min(taken.count(item), 1) if self._may_repeat else taken.count(item)
-        assert count == 1, f"put {item!r} into the queue and got {taken}"
+        assert taken.count(item) == 1, f"put {item!r} into the queue and got {taken}"
 
     def _watch(self) -> None:
         """Follow SEQUENCE on one watch: no event is missing, and no write is applied twice."""
@@ -131,7 +128,7 @@ class PythonClients:
                     continue
                 for event in events:
                     assert version in (0, event.kv.version - 1), f"{event} follows {version}"
-                    assert self._may_repeat or event.value not in values, f"{event} repeats a write"
+                    assert event.value not in values, f"{event} repeats a write"
                     version = event.kv.version
                     values.add(event.value)
                 self._rounds["_watch"] += 1

@@ -185,6 +185,7 @@ class Watching:
         Logins and other calls run in the background. They then neither overrun the reader's
         timeout nor start all over with each of its short waits.
         """
+        is_earlier = self._attempt is not None
         if self._attempt is None:
             if (self._joined or self._watches.is_open) and not self._needs_calls():
                 return self._rejoin()
@@ -192,6 +193,8 @@ class Watching:
             Background(partial(self._report_rejoin, self._attempt))
         outcome = not self.closed and self._attempt.get(deadline.left_s())
         self._attempt = None
+        if is_earlier and isinstance(outcome, Unavailable | DeadlineExceeded):
+            return False  # the cluster may be back since
         if isinstance(outcome, Exception):
             raise outcome
         return outcome
