@@ -1,26 +1,32 @@
-"""An encrypted store on a real S3 server."""
+"""Stores in S3: on a real server, and on one that is slow, fails or is set up badly."""
 
 import os
 import random
+import ssl
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from threading import Event
 
 import pytest
 
 from corum import Client
 from corum.apps.backup import points
-from corum.apps.backup.errors import StoreUnavailable
-from corum.apps.backup.log import Log, log_name
-from corum.apps.backup.stores import open_store
+from corum.apps.backup.errors import BackupError, StoreUnavailable
+from corum.apps.backup.log import HEAD, Log, log_name
+from corum.apps.backup.stores import Directory, open_store
 from corum.common.values import MIB
+from support import buckets
 from support.backups import agent_thread, cluster_keys, command, restore, wait_saved
+from support.buckets import Bucket
+from support.certificates import Authority
 from support.servers import Server, free_port
 from support.tools import need
-from support.waiting import until
+from support.waiting import WAIT_S, until
 
-pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.compat]
+pytestmark = [pytest.mark.process, pytest.mark.slow]
 
 USER, SECRET, STORE, KEY = "tester", "test-secret", "s3://bucket/etcd/main", b"k" * 32
 
@@ -30,13 +36,20 @@ def address(monkeypatch: pytest.MonkeyPatch) -> str:
     """Name endpoint and credentials, so that the library looks for them nowhere else."""
     address = f"127.0.0.1:{free_port()}"
     for name in list(os.environ):
-        if name.startswith("AWS_") or name.lower().endswith("_proxy"):
+        if buckets.is_s3_setting(name):
             monkeypatch.delenv(name)
     monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://{address}")
     monkeypatch.setenv("AWS_REGION", "us-east-1")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", USER)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET)
     return address
+
+
+@pytest.fixture
+def bucket(address: str, store: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Bucket]:
+    with buckets.serving(store) as served:
+        monkeypatch.setenv("AWS_ENDPOINT_URL", served.environment["AWS_ENDPOINT_URL"])
+        yield served
 
 
 @contextmanager
@@ -58,6 +71,7 @@ def minio(folder: Path, address: str) -> Iterator[None]:
             process.kill()
 
 
+@pytest.mark.compat
 def test_a_backup_in_s3_survives_an_outage(
     server: Server, client: Client, address: str, tmp_path: Path
 ) -> None:
@@ -84,3 +98,92 @@ def test_a_backup_in_s3_survives_an_outage(
         report = command(*verify, "--key-file", tmp_path / "key", status=1).output
         assert f"{log_name(2)} is missing" in report
         assert f"{log_name(1)} is damaged" in report
+
+
+def test_a_slow_store_gets_few_large_files_and_no_versions(
+    server: Server, client: Client, bucket: Bucket, log: Log
+) -> None:
+    is_open = Event()
+
+    def slowly(verb: str, name: str) -> int:
+        if verb == "PUT" and name > log_name(1) and name.startswith("log/"):
+            is_open.wait(WAIT_S)
+            time.sleep(0.15)  # longer than the agent's interval
+        return 0
+
+    bucket.before = slowly
+    with agent_thread(Log(open_store(buckets.STORE)), server.endpoint):
+        for number in range(100):
+            client.put("key", str(number))
+        is_open.set()
+        last = wait_saved(log, client)
+    assert sum(log.header(number).revision < last for number in log.sequences()) < 20
+    assert {name for name, count in bucket.versions.items() if count > 1} == {HEAD}
+    assert bucket.versions[HEAD] == 2  # at the start and at the end
+    assert restore(log)[0] == cluster_keys(client)
+
+
+def test_refused_log_files_leave_no_snapshots_behind(
+    server: Server, client: Client, bucket: Bucket, log: Log
+) -> None:
+    counts: list[int] = []
+
+    def refuse(verb: str, name: str) -> int:
+        if verb == "PUT" and name == log_name(1):
+            counts.append(len(list(log.store.names("snapshots"))))
+            return 403 if len(counts) < 3 else 0
+        return 0
+
+    bucket.before = refuse
+    with agent_thread(Log(open_store(buckets.STORE)), server.endpoint):
+        pass
+    assert counts == [1, 1, 1]
+    assert restore(log)[0] == cluster_keys(client)
+
+
+@pytest.mark.parametrize("how", ["ignores", "refuses", "hard links"])
+def test_a_store_without_exclusive_creation_is_refused_before_a_snapshot(
+    how: str, server: Server, bucket: Bucket, store: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse_link(*_: object) -> None:
+        raise PermissionError(1, "Operation not permitted")
+
+    bucket.has_conditions = False
+    bucket.before = lambda verb, _: 501 if verb == "PUT" and how == "refuses" else 0
+    monkeypatch.setattr(os, "link", refuse_link)
+    log = Log(Directory(store) if how == "hard links" else open_store(buckets.STORE))
+    with pytest.raises(BackupError, match=how), agent_thread(log, server.endpoint):
+        pass
+    assert not list(store.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("AWS_ENDPOINT_URL", "127.0.0.1:1"),
+        ("AWS_ACCESS_KEY_ID", "tester\r\n"),
+        ("AWS_REGION", "us-east-1\n"),
+        ("AWS_CA_BUNDLE", "absent.pem"),
+    ],
+)
+def test_a_malformed_setting_ends_the_agent(
+    name: str, text: str, server: Server, bucket: Bucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(name, text)
+    with (
+        pytest.raises(BackupError, match="AWS_"),
+        agent_thread(Log(open_store(buckets.STORE)), server.endpoint),
+    ):
+        pass
+
+
+def test_a_private_authority_is_trusted_on_request(
+    address: str, store: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    authority, tls = Authority(tmp_path, "private"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*authority.issue("s3", "s3"))
+    with buckets.serving(store, tls) as served:
+        monkeypatch.setenv("AWS_ENDPOINT_URL", served.environment["AWS_ENDPOINT_URL"])
+        assert "AWS_CA_BUNDLE" in command("backup", "list", buckets.STORE, status=1).output
+        monkeypatch.setenv("AWS_CA_BUNDLE", authority.file)
+        assert "holds no backup" in command("backup", "list", buckets.STORE, status=1).output

@@ -7,10 +7,14 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+import corum
 from corum import Client
+from corum.apps.backup.log import Log
+from corum.apps.backup.stores import Directory
 from corum.cli.doctor import doctor
 from corum.client.errors import ClientError
 from support import servers
+from support.backups import agent_thread, command
 from support.clusters import Cluster
 from support.load_balancers import balancing
 from support.waiting import fill_quota, until
@@ -74,6 +78,17 @@ def test_a_full_database_is_found(
     assert status == 4
     assert "NOSPACE" in found["alarm"]["fact"]
     assert found["quota"]["severity"] == "critical"
+
+
+def test_the_backup_of_a_lost_cluster_is_named(our_server: servers.Server, tmp_path: Path) -> None:
+    (store := tmp_path / "store").mkdir()
+    with agent_thread(Log(Directory(store)), our_server.endpoint):
+        text = command("doctor", "--endpoints", our_server.endpoint, "--store", store).output
+    assert text.startswith(f"corum doctor {corum.__version__}\n")
+    assert f"backup: {store} is complete up to revision 1 " in text
+    our_server.kill()
+    _, found = look(our_server.endpoint, "--store", str(store))
+    assert f"{store} is complete up to revision 1 " in found["recovery"]["fact"]
 
 
 def test_metrics_are_read_from_the_members_metrics_urls(

@@ -1,11 +1,14 @@
 """Findings from made-up facts, and the reading of metrics."""
 
+import re
 import time
 from dataclasses import replace
 
 import pytest
 
-from corum.apps.doctor.facts import Answer, Cluster
+from corum.apps.backup import log
+from corum.apps.doctor.data_rules import details
+from corum.apps.doctor.facts import Answer, Backup, Cluster
 from corum.apps.doctor.findings import Finding, Shell
 from corum.apps.doctor.pages import Page
 from corum.apps.doctor.rules import examine
@@ -63,6 +66,64 @@ def test_a_lost_quorum_is_critical_and_comes_first() -> None:
     found = findings(answer(1, leader=0), lost, answer(3, leader=0, ahead_s=-60))
     assert [one.severity for one in found] == ["critical", "critical", "warning"]
     assert "2 of 3 voting members answer" in next(f.fact for f in found if f.topic == "quorum")
+
+
+def backup(revision: int, age_s: int, cluster_id: str = "1") -> Backup:
+    timeline = log.Timeline(1, "id", cluster_id, 1, "first backup")
+    snapshot = log.Snapshot("name", "", 1, 0, 0, "", 1, 1)
+    time_ns = time.time_ns() - age_s * 10**9
+    return Backup(
+        "s3://b", log.Header(9, 1, timeline, snapshot, revision, 0, 0, "", 1, 0, time_ns, "")
+    )
+
+
+def with_backup(saved: Backup | None, *answers: Answer) -> dict[str, str]:
+    """Return the fact and the steps of each topic."""
+    cluster = Cluster((member(1), member(2), member(3)), answers, backup=saved)
+    found = examine(cluster, Shell({}, ()))
+    return {one.topic: " ".join([one.fact, *one.next_steps]) for one in found}
+
+
+def test_a_survivor_is_compared_with_the_backup() -> None:
+    survivor = answer(1, leader=0)  # at revision 77
+    assert "may have revisions after its 77" in with_backup(None, survivor)["quorum"]
+    assert "--restore-from s3://b" in with_backup(backup(80, 5), survivor)["quorum"]
+    assert "--restore-from" not in with_backup(backup(77, 5), survivor)["quorum"]
+
+
+def test_the_backup_is_named_when_no_member_answers() -> None:
+    lost = Answer("m2:2379", None, (), Page(), "connection refused")
+    assert "--store" in with_backup(None, lost)["recovery"]
+    text = with_backup(backup(80, 7200), lost)["recovery"]
+    assert "s3://b is complete up to revision 80" in text
+    assert "(2h0m" in text
+
+
+def test_a_useless_backup_is_a_warning() -> None:
+    healthy = answer(1), answer(2), answer(3)
+    assert with_backup(backup(77, 5), *healthy) == {}
+    assert "(1h0m" in with_backup(backup(70, 3600), *healthy)["backup"]
+    assert "another cluster" in with_backup(backup(77, 5, "2"), *healthy)["backup"]
+    assert "no key" in with_backup(Backup("s3://b", None, "no key"), *healthy)["backup"]
+
+
+def test_builds_scrubs_and_repairs_are_shown() -> None:
+    metrics = (
+        f'{QUIET}corum_build_info{{version="0.4.0+1a2b"}} 1\ncorum_scrub_interval_seconds 3600\n'
+        f"corum_scrub_last_success_timestamp_seconds {time.time() - 4 * 3600}\n"
+        f'corum_last_repair_timestamp_seconds{{kind="rejoin"}} {time.time() - 5 * 3600}\n'
+        'corum_last_repair_timestamp_seconds{kind="index"} 0\n'
+    )
+    answers = answer(1), answer(2), answer(3, metrics)
+    assert [(f.severity, f.topic) for f in findings(*answers)] == [
+        ("warning", "scrub"),
+        ("note", "repair"),
+    ]
+    shown = dict(details(Cluster((member(1), member(3)), answers)))
+    assert shown["m1"] == "version 3.7.3"
+    assert re.fullmatch(
+        r"corum 0.4.0\+1a2b; last scrub 4h\w+ ago; fetched [^;]* 5h\w+ ago", shown["m3"]
+    )
 
 
 def test_a_cluster_without_spare_voters_gets_a_repair_warning() -> None:

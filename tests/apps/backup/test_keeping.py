@@ -1,0 +1,122 @@
+"""Only an operator's explicit wish erases a backup, or hands its store to another cluster."""
+
+import shutil
+import subprocess
+import sys
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from corum import Client
+from corum.apps.backup import points
+from corum.apps.backup.errors import BackupError
+from corum.apps.backup.log import Log, log_name
+from corum.common.values import NS_PER_S
+from support.backups import add_snapshot, agent_thread, cluster_keys, command, restore, wait_saved
+from support.servers import Server
+from support.waiting import WAIT_S, until
+
+pytestmark = [pytest.mark.process, pytest.mark.slow]
+
+DAY_S = 86_400
+
+
+def test_the_store_remembers_its_retention(
+    server: Server, client: Client, log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    real_ns = time.time_ns
+    for days in (60, 30):
+        with monkeypatch.context() as patch:
+            patch.setattr(time, "time_ns", lambda days=days: real_ns() - days * DAY_S * NS_PER_S)
+            with agent_thread(log, server.endpoint, retention_s=90 * DAY_S):
+                client.put("key", str(days))
+                wait_saved(log, client)
+            add_snapshot(log, server.endpoint)
+    with agent_thread(log, server.endpoint, inspection_s=0):
+        start = log.head().sequence
+        until(lambda: log.head().sequence > start + 4)
+    assert (log.head().oldest, log.head().retention_ns) == (1, 90 * DAY_S * NS_PER_S)
+    with agent_thread(log, server.endpoint, inspection_s=0, retention_s=20 * DAY_S):
+        until(lambda: not log.store.exists(log_name(1)))
+
+
+def test_the_end_of_a_wiped_cluster_outlives_the_retention(
+    our_server: Server, store: Path, log: Log
+) -> None:
+    brief = {"retention_s": 0.1, "snapshot_interval_s": 0.1}
+    with (
+        agent_thread(log, our_server.endpoint, **brief),
+        Client(our_server.endpoint, timeout_s=WAIT_S) as client,
+    ):
+        client.put("the-only-copy", "")
+        wait_saved(log, client)
+        our_server.kill()
+        shutil.rmtree(our_server.data_dir)
+        our_server.start()
+        until(lambda: log.head().timeline.number == 2)
+        until(lambda: not log.store.exists(log_name(log.head().timeline.sequence)))
+    assert [pair.key for pair in restore(log, timeline=1)[0]] == [b"the-only-copy"]
+    assert "--forget-timeline 1" in command("backup", "list", store).output
+    assert "timeline 1" in command("backup", "verify", store).output
+    [kept] = log.head().kept
+    log.store.delete([log_name(kept.last)])
+    assert log_name(kept.last) in command("backup", "list", store, status=1).output
+    snapshot = f"snapshots/{kept.first:012}"
+    with agent_thread(log, our_server.endpoint, forgotten_timelines=(1,), **brief):
+        until(lambda: not any(name.startswith(snapshot) for name in log.store.names("snapshots")))
+    assert len(points.spans(log)) == 1
+
+
+def test_a_cluster_with_the_same_id_does_not_take_over_the_store(
+    server: Server, client: Client, our_server: Server, log: Log
+) -> None:
+    with agent_thread(log, server.endpoint):
+        wait_saved(log, client)
+    # Pretend that both were set up alike.
+    with Client(our_server.endpoint, timeout_s=WAIT_S) as twin:
+        same_id = f"{twin.status().header.cluster_id:x}"
+    last = log.head()
+    last = replace(last, timeline=replace(last.timeline, cluster_id=same_id))
+    log.append(last := replace(last, sequence=last.sequence + 1))
+    with pytest.raises(BackupError, match="--new-cluster"), agent_thread(log, our_server.endpoint):
+        pass
+    assert log.head() == last
+
+
+def test_a_running_agent_is_not_displaced_even_with_permission(
+    server: Server, client: Client, our_server: Server, log: Log
+) -> None:
+    with agent_thread(log, server.endpoint) as first:
+        with (
+            pytest.raises(BackupError, match="another agent is saving"),
+            agent_thread(log, our_server.endpoint, accepts_new_cluster=True),
+        ):
+            pass
+        client.put("later", "")
+        wait_saved(log, client)
+        assert not first.metrics.standby.value
+    assert restore(log)[0] == cluster_keys(client)
+
+
+def test_the_agent_follows_a_cluster_that_was_restored_from_its_store(
+    our_server: Server, store: Path, log: Log, tmp_path: Path
+) -> None:
+    with (
+        agent_thread(log, our_server.endpoint),
+        Client(our_server.endpoint, timeout_s=WAIT_S) as client,
+    ):
+        client.put("kept", "")
+        wait_saved(log, client)
+        our_server.kill()
+        shutil.rmtree(our_server.data_dir)
+        command("backup", "restore", store, "-o", tmp_path / "db")
+        flags = [word for word in our_server.argv() if word.startswith(("--initial", "--data-dir"))]
+        words = [Path(sys.executable).with_name("etcdutl"), "snapshot", "restore", tmp_path / "db"]
+        subprocess.run([*words, *flags, "--initial-cluster-token=new"], check=True)
+        our_server.start()
+        until(lambda: log.head().timeline.number == 2)
+    old, new = (span.last for span in points.spans(log))
+    assert old.timeline.cluster_id != new.timeline.cluster_id
+    assert not new.kept

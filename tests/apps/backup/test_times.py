@@ -1,0 +1,64 @@
+"""The times that people type."""
+
+import os
+import subprocess
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from corum.apps.backup.times import format_time, parse_period, parse_time
+from corum.common.values import NS_PER_S
+
+NOON_S = 1_783_159_230  # 2026-07-04T10:00:30Z
+
+
+@pytest.fixture(params=["CET-1CEST,M3.5.0,M10.5.0/3", "<-03>3", "UTC0"])
+def zone(request: pytest.FixtureRequest) -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", request.param)
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        *("", "-u", "-R", "-Iseconds", "-Ins", "--rfc-3339=seconds", "+%s", "+@%s", "+%F %T"),
+        *("+%a %d %b %Y %r %Z", "+%a %b %e %r %Z %Y", "+%A, %B %d, %Y at %T", "+%a %F %T %Z"),
+    ],
+)
+@pytest.mark.parametrize("seconds", [NOON_S, NOON_S + 2 * 3600, NOON_S + 180 * 86_400 + 14 * 3600])
+@pytest.mark.usefixtures("zone")
+def test_the_output_of_date_is_understood(form: str, seconds: int) -> None:
+    words = ["date", f"--date=@{seconds}", *filter(None, [form])]
+    text = subprocess.check_output(words, text=True, env=os.environ | {"LC_ALL": "C"})
+    assert parse_time(text) == seconds * NS_PER_S
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [
+        ("10m", 600), ("10 minutes", 600), ("1 hour and 30 min", 5400), ("an hour", 3600),
+        ("1.5d", 129_600), ("2 Weeks", 1_209_600), ("1h2m3s", 3723), ("2000ms", 2),
+    ],
+)  # fmt: skip
+def test_periods_are_counted_back_from_now(text: str, seconds: int) -> None:
+    assert parse_period(text) == seconds * NS_PER_S
+    before_ns = time.time_ns()
+    assert before_ns <= parse_time(f"{text} ago") + seconds * NS_PER_S <= time.time_ns()
+
+
+def test_a_time_of_day_is_of_today_or_yesterday() -> None:
+    assert format_time(parse_time("14:30 UTC")).endswith("T14:30:00.000Z")
+    age_s = time.time() - parse_time("yesterday 0:00 UTC") / NS_PER_S
+    assert 86_400 <= age_s <= 2 * 86_400 + 60
+
+
+@pytest.mark.parametrize(
+    "text", ["", "noon", "10 ago", "3 months ago", "25:00", "Sat Jul 4 10:00:30 XYZ 2026", "1234"]
+)
+def test_an_unclear_time_is_refused(text: str) -> None:
+    with pytest.raises(ValueError):
+        parse_time(text)
