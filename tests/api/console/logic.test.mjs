@@ -15,6 +15,7 @@ import {
   outageOf,
   verdictOf,
 } from "../../../src/corum/api/console/static/quorum.mjs";
+import { integrityOf } from "../../../src/corum/api/console/static/integrity.mjs";
 import { missingPermission } from "../../../src/corum/api/console/static/permissions.mjs";
 import { hrefOf, routeOf, subjectOf } from "../../../src/corum/api/console/static/route.mjs";
 import { search } from "../../../src/corum/api/console/static/search.mjs";
@@ -163,6 +164,20 @@ test("numbers are formatted for reading", () => {
   assert.equal(numbers.idOf("ffffffffffffffff"), "-1");
   assert.equal(numbers.idOf(numbers.hexId("7587862094807301627")), "7587862094807301627");
   assert.throws(() => numbers.idOf("lease"), /hexadecimal/);
+});
+
+test("scrubs and repairs are read from the metrics", () => {
+  const metrics = (interval, scrubbed, rejoined) =>
+    `corum_scrub_interval_seconds ${interval}\n` +
+    `corum_scrub_last_success_timestamp_seconds ${scrubbed}\n` +
+    `corum_last_repair_timestamp_seconds{kind="rejoin"} ${rejoined}\n`;
+  assert.deepEqual(integrityOf(metrics(60, "1e+03", 400), 1120), {
+    scrub: "2 min ago",
+    repairs: ["data fetched again 12 min ago"],
+  });
+  assert.deepEqual(integrityOf(metrics(60, 0, 0), 1120), { scrub: "not yet", repairs: [] });
+  assert.equal(integrityOf(metrics(0, 0, 0), 1120).scrub, "off");
+  assert.equal(integrityOf("etcd_server_has_leader 1\n", 1120).scrub, "–");
 });
 
 test("the verdict counts the failures that the cluster still tolerates", () => {

@@ -3,6 +3,7 @@
 import { ROOT } from "./api.mjs";
 import { alarms, cluster, lag, leaderOf, metrics } from "./cluster.mjs";
 import { badge, card, facts, h, patchChildren, renew, repeat, svg, table } from "./dom.mjs";
+import { integrityOf } from "./integrity.mjs";
 import { bytes, hexId, linePath, perSecond, rates, sums, whole } from "./numbers.mjs";
 import { verdictOf } from "./quorum.mjs";
 import { hrefOf } from "./route.mjs";
@@ -57,8 +58,8 @@ export function show(place, query, signal) {
     async () => {
       const found = await cluster(signal);
       patchChildren(verdict, [verdictNote(verdictOf(found))]);
-      renew(list, memberTable(found));
       const own = await sample(found, samples, signal);
+      renew(list, memberTable(found, samples));
       about.replaceChildren(aboutCluster(found, own));
       space.draw(found, (member) => samples.get(member.root)?.at(-1)?.sums);
       for (const line of lines) line.draw(samples);
@@ -80,7 +81,7 @@ async function sample(found, samples, signal) {
         const text = await metrics(member.root, signal).catch(() => null);
         if (text === null) return;
         const kept = samples.get(member.root) ?? [];
-        kept.push({ at: performance.now(), sums: sums(text) });
+        kept.push({ at: performance.now(), sums: sums(text), ...integrityOf(text, Date.now() / 1e3) });
         samples.set(member.root, kept.slice(-SAMPLES - 1));
       }),
   );
@@ -129,7 +130,7 @@ export function roleOf(member) {
   return member.isLearner ? badge("learner", "warn") : badge("follower");
 }
 
-function memberTable(found) {
+function memberTable(found, samples) {
   const leader = leaderOf(found);
   const rows = found.map((member) => {
     const { status, problem } = member;
@@ -137,7 +138,8 @@ function memberTable(found) {
       h("strong", null, member.name),
       member.isOwn && h("small", null, " (this member)"),
     ];
-    if (problem) return { id: member.ID, cells: [name, roleOf(member), problem, "", "", ""] };
+    if (problem) return { id: member.ID, cells: [name, roleOf(member), problem, "", "", "", ""] };
+    const { scrub = "–", repairs = [] } = samples.get(member.root)?.at(-1) ?? {};
     const behind = lag(member, leader);
     const others = (status.errors ?? []).filter((text) => !text.includes("alarm:")); // see above
     const errors = others.map((text) => badge(text, "bad"));
@@ -149,12 +151,13 @@ function memberTable(found) {
         `${bytes(status.dbSize)}, ${bytes(status.dbSizeInUse)} in use`,
         `${whole(status.raftIndex)} / ${whole(status.raftTerm)}`,
         behind === null ? "–" : behind > 1000n ? badge(whole(behind), "warn") : whole(behind),
+        [scrub, " ", repairs.map((text) => badge(text, "warn"))],
         status.version,
       ],
     };
   });
   return table(
-    ["Member", "Role", "Database", "Index / term", "Lag", "Version"],
+    ["Member", "Role", "Database", "Index / term", "Lag", "Last scrub", "Version"],
     rows,
     "There are no members.",
   );
