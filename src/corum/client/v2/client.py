@@ -19,7 +19,7 @@ from corum.client.v2.errors import (
     from_answer,
 )
 from corum.client.v2.results import EtcdResult
-from corum.common.addresses import bracketed, tidied
+from corum.common.addresses import Address, parse, tidied
 from corum.common.values import JsonObject
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ class Client:
         self._connections = Connections(
             tls, idle_max=per_host_pool_size, connect_timeout_s=read_timeout
         )
-        if protocol == "https":
+        if protocol in ("https", "unixs"):
             self._connections.tls_context()  # report unreadable files at once
         self._headers: dict[str, str] = {}
         if username and password is not None:
@@ -102,11 +102,11 @@ class Client:
 
     @property
     def host(self) -> str:
-        return self.base_uri.partition("://")[2].rpartition(":")[0].strip("[]")
+        return parse(self.base_uri).host
 
     @property
     def port(self) -> int:
-        return int(self.base_uri.rpartition(":")[2])
+        return parse(self.base_uri).port
 
     @property
     def base_uri(self) -> str:
@@ -426,7 +426,7 @@ class Client:
         except EtcdException:
             return
         for parts in map(urlsplit, machines):
-            if parts.hostname:
+            if parts.hostname and not self.protocol.startswith("unix"):
                 self._failover.add(_url(self.protocol, parts.hostname, parts.port or 2379))
 
     def _check_cluster(self, answer: Answer) -> None:
@@ -465,4 +465,4 @@ def _word(value: Param) -> str | bytes:
 
 
 def _url(protocol: str, host: str, port: int) -> str:
-    return f"{protocol}://{bracketed(host)}:{port}"
+    return Address(protocol, host, port).url(protocol)
