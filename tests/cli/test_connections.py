@@ -176,7 +176,6 @@ class Reach:
         with self.running(*words, **variables) as process, contextlib.suppress(AssertionError):
             until(
                 lambda: process.poll() is not None or (pattern[0] == "&" and has_said()),
-                timeout_s=15,
             )
         return "" if has_said() else f"{' '.join(words)}: {out.read_text()}"
 

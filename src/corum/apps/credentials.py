@@ -3,21 +3,13 @@ tokens."""
 
 from __future__ import annotations
 
-import ssl
 from contextlib import suppress
 from typing import Any
 
 from corum import Client
 from corum.client import methods
-from corum.client.options import Tls
-from corum.client.sockets import tls_context
 from corum.errors import AUTH_NOT_ENABLED
 from corum.pb import rpc
-
-
-def ssl_context(tls: Tls) -> ssl.SSLContext:
-    """Return an SSL context that verifies servers as the client does. Raises OSError."""
-    return tls_context(tls)
 
 
 def with_token(arguments: dict[str, Any]) -> dict[str, Any]:

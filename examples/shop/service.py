@@ -1,0 +1,119 @@
+"""A shop service whose instances share their settings, a lock and a leader, and find each other.
+
+See README.md for how to run it.
+"""
+
+import asyncio
+import contextlib
+import json
+import logging
+import os
+from collections.abc import AsyncGenerator
+from dataclasses import asdict, dataclass
+from datetime import timedelta
+
+from fastapi import FastAPI, HTTPException, Request
+from fastapi.responses import JSONResponse
+
+import corum
+from corum.client.errors import ClientError
+from corum.client.requests import put
+from corum.recipes import (
+    AsyncConfig,
+    AsyncElection,
+    AsyncMutex,
+    AsyncObserver,
+    AsyncServices,
+    AsyncSession,
+    AsyncStanding,
+    RecipeError,
+    campaigning_async,
+    registered_async,
+)
+
+ADDRESS = os.environ.get("SHOP_ADDRESS", "127.0.0.1:8000")  # where others reach this instance
+TTL = timedelta(seconds=int(os.environ.get("SHOP_TTL_S", "10")))  # how long a dead one blocks them
+
+log = logging.getLogger("shop")
+client = corum.AsyncClient.from_environment(namespace="shop/")
+session = AsyncSession(client, TTL)
+config = AsyncConfig(client, "config/")
+instances = AsyncServices(client, "instances")
+
+
+@dataclass
+class Order:
+    item: str
+    price: int
+
+
+async def report_while_leading(post: AsyncStanding[AsyncElection]) -> None:
+    """Count the orders regularly, on one instance at a time."""
+    while True:
+        election = await post.wait()
+        try:
+            orders = await client.range("orders/", prefix=True, count_only=True)
+            await client.txn([election.condition()], [put("report", str(orders.count))])
+        except (ClientError, RecipeError) as error:
+            log.warning("no report this time: %s", error)
+        with contextlib.suppress(TimeoutError):
+            await election.wait_lost(config.get_as("report_every", timedelta, timedelta(seconds=5)))
+
+
+@contextlib.asynccontextmanager
+async def lifespan(_: FastAPI) -> AsyncGenerator[None]:
+    async with (
+        client,
+        session,
+        config,
+        instances,
+        registered_async(client, "instances", ADDRESS, ttl_s=TTL),
+        campaigning_async(client, "leader", ADDRESS, ttl_s=TTL) as post,
+    ):
+        reporting = asyncio.create_task(report_while_leading(post))
+        yield
+        reporting.cancel()
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+@app.exception_handler(ClientError)
+@app.exception_handler(RecipeError)
+@app.exception_handler(TimeoutError)
+async def unavailable(_: Request, error: Exception) -> JSONResponse:
+    """Answer 503 during an outage. No code is needed to recover from it."""
+    return JSONResponse({"detail": str(error)}, status_code=503)
+
+
+@app.post("/orders/{item}", status_code=201)
+async def order(item: str) -> int:
+    """Store an order under the next number, and return that number."""
+    price = config.get_as(f"prices/{item}", int, None)
+    if price is None:
+        raise HTTPException(404, f"{item} is not for sale")
+    async with AsyncMutex(session, "locks/orders").hold(timeout_s=10) as hold:
+        number = (await client.get_json("last", int) or 0) + 1
+        stored = json.dumps(asdict(Order(item, price)))
+        changes = [put("last", str(number)), put(f"orders/{number}", stored)]
+        if not await client.txn([hold.condition()], changes):
+            raise HTTPException(503, "the lock was lost")
+    return number
+
+
+@app.get("/orders/{number}")
+async def show(number: int) -> Order:
+    found = await client.get_json(f"orders/{number}", Order)
+    if found is None:
+        raise HTTPException(404, "no such order")
+    return found
+
+
+@app.get("/status")
+async def status() -> dict[str, object]:
+    leader = await AsyncObserver(client, "leader").leader()
+    return {
+        "instances": [instance.address for instance in instances.instances()],
+        "leader": leader and leader.text,
+        "report": await client.get_json("report", int),
+    }
