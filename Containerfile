@@ -13,4 +13,5 @@ EXPOSE 2379 2380
 VOLUME /var/lib/etcd
 USER 100:101
 # The arguments are those of etcd or, as with etcd's own image, a whole command.
-ENTRYPOINT ["/bin/sh", "-c", "case ${1:--} in -* | gateway | grpc-proxy) set -- /usr/local/bin/etcd \"$@\" ;; esac; exec \"$@\"", "entrypoint"]
+# `corum member run` becomes etcd, and repairs a damaged member.
+ENTRYPOINT ["/bin/sh", "-c", "case ${1:--} in -*) set -- /usr/local/bin/corum member run --repair-only -- \"$@\" ;; gateway | grpc-proxy) set -- /usr/local/bin/etcd \"$@\" ;; esac; exec \"$@\"", "entrypoint"]

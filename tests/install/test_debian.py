@@ -69,7 +69,8 @@ def test_the_debian_package_installs_a_working_service(
         defaults.writelines(f"{name}={value}\n" for name, value in addresses(port).items())
     unit = (debian / "usr/lib/systemd/system/etcd.service").read_text().splitlines()
     set_by_unit = [line.partition("=")[2] for line in unit if line.startswith("Environment=")]
-    start = "set -a; . /etc/default/etcd; exec /usr/bin/etcd $DAEMON_ARGS"
+    (command,) = (line.partition("=")[2] for line in unit if line.startswith("ExecStart="))
+    start = f"set -a; . /etc/default/etcd; exec {command}"
     variables = [variable for variable in set_by_unit if "%H" not in variable]
     serves(debian, service_manager, port, [*variables, "/bin/sh", "-c", start])
     run_in(debian, "apt-get remove --yes corum")

@@ -6,15 +6,18 @@ import errno
 from typing import Final
 
 from corum.backend import BackendCorrupt, BackendError, BackendFull
-from corum.membership.bootstrap import AlreadyBootstrapped
+from corum.backend.bbolt_format import BboltError
+from corum.membership.bootstrap import AlreadyBootstrapped, BootstrapError
 from corum.raft import LogLost
 from corum.wal import SnapshotNotFound, WalBehindBackend, WalCorrupt, WalFilesMissing
 
 FREE_SPACE: Final = "free space on the disk or raise its quota, then start this member again"
+DAMAGED: Final = "stopped by damaged data"
+RESTORE: Final = "restore a backup (corum member run --restore-from, or etcdutl snapshot restore)"
 REPLACE_FILES: Final = (
-    "in a cluster: start this member with `corum member run`, or remove it (etcdctl member "
-    "remove), move its data directory aside and add it again; alone: restore the newest snapshot "
-    "(etcdutl snapshot restore)"
+    "start this member with `corum member run`, which checks its files, and rebuilds the index or "
+    "rejoins the cluster; or remove it (etcdctl member remove), move its data directory aside and "
+    f"add it again; if it is the only member and does not start, {RESTORE}"
 )
 CHECK_DISK: Final = (
     "check the disk (dmesg, smartctl), then start this member again: it has every acknowledged "
@@ -31,6 +34,7 @@ RESTORE_DATABASE: Final = (
     "this member on it; that keeps all v3 keys, but no v2 keys"
 )
 DATA_LOST: Final = (AlreadyBootstrapped, LogLost)
+DAMAGE: Final = (WalCorrupt, WalFilesMissing, SnapshotNotFound, BackendCorrupt, BboltError)
 _BY_ERRNO: Final = {
     errno.ENOSPC: FREE_SPACE,
     errno.EDQUOT: FREE_SPACE,
@@ -38,6 +42,15 @@ _BY_ERRNO: Final = {
     errno.EIO: CHECK_DISK,
     errno.EROFS: CHECK_DISK,
 }
+
+
+class NoOtherCopy(BootstrapError):
+    """The data of a cluster's only voter is damaged."""
+
+
+def may_be_damage(error: BaseException | None) -> bool:
+    """Whether damaged files could explain the failure of a running member."""
+    return isinstance(error, Exception) and not isinstance(error, OSError | BackendFull)
 
 
 def fields(error: BaseException) -> dict[str, str]:
@@ -60,7 +73,9 @@ def _remedy(error: BaseException) -> str | None:
         return RESTORE_DATABASE
     if isinstance(error, BackendFull):
         return FREE_SPACE
-    if isinstance(error, WalCorrupt | WalFilesMissing | SnapshotNotFound | BackendCorrupt):
+    if isinstance(error, NoOtherCopy):
+        return f"no other member has a copy of the data: {RESTORE}"
+    if isinstance(error, DAMAGE):
         return REPLACE_FILES
     if isinstance(error, BackendError):
         return CHECK_DISK

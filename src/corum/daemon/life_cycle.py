@@ -16,7 +16,7 @@ from corum._transport import POSTED
 from corum.api.grpc.dispatch import Calls
 from corum.api.http.routes import HttpRouter
 from corum.api.router import Router
-from corum.backend.backend import Backend
+from corum.backend.backend import Backend, BackendCorrupt
 from corum.common.values import NS_PER_MS, NS_PER_S, TransportEvent
 from corum.daemon import failures
 from corum.daemon.boot import Booted
@@ -285,6 +285,8 @@ class LifeCycle(ABC, Generic[T]):
         self._exit_ns = self._next_chore_ns = self.node.state.now_ns + REMOVED_NS
 
     def bug(self, where: str, error: Exception) -> None:
+        if isinstance(error, BackendCorrupt):
+            raise error  # ends the loop, so that clients turn to another member
         self.logger("error", "failed to handle a request", method=where, error=repr(error))
 
     def send(self, messages: list[Message]) -> None:

@@ -41,3 +41,6 @@ class Note:
 LOST: Final = Note("data-lost")
 """The member has lost acknowledged entries, and must never vote again under its id. Only other
 members can detect that, because an old copy of a data directory looks intact."""
+DAMAGED: Final = Note("damaged")
+"""The member has failed in a way that damaged files could explain. So could a bug: the note only
+causes a full check."""

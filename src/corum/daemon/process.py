@@ -20,7 +20,7 @@ from typing import Any, Final
 from corum.common import versions
 from corum.common.system import lock_memory, usable_cpus
 from corum.config import Config
-from corum.daemon import descriptors, failures, other_cluster, tls
+from corum.daemon import descriptors, failures, faults, other_cluster, tls
 from corum.daemon.from_flags import settings_of
 from corum.daemon.initial_members import of_flags
 from corum.daemon.settings import Settings
@@ -92,6 +92,7 @@ class Daemon:
             return 1
         self._announce(settings)
         descriptors.raise_limit()
+        faults.handle_signals(self.config)
         try:
             from corum.daemon.runtime import Runtime
 
@@ -125,8 +126,13 @@ class Daemon:
                 "discovery failed" if isinstance(error, BootstrapError) else "failed to start etcd",
                 **failures.fields(error),
             )
+            if isinstance(error, failures.DAMAGE + failures.DATA_LOST):
+                faults.restart()
             return 1
-        return self._serve(settings)
+        status = self._serve(settings)
+        if failures.may_be_damage(self.runtime.failure) and not self.signal:
+            faults.restart()
+        return status
 
     def _serve(self, settings: Settings) -> int:
         self._handle_signals()
@@ -136,6 +142,9 @@ class Daemon:
             self.runtime.run()
         except failures.DATA_LOST as error:
             _log.fatal("this member has lost its data", **failures.fields(error))
+            return 1
+        except failures.DAMAGE as error:
+            _log.fatal(failures.DAMAGED, **failures.fields(error))
             return 1
         # caused by a bug, or by impossible data from a disk or peer: stopping is safer than
         # continuing

@@ -25,7 +25,7 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
 from corum.common import versions
 from corum.common.values import NS_PER_MS
-from corum.daemon import boot, descriptors, failures, notes
+from corum.daemon import boot, descriptors, failures, notes, repairs
 from corum.daemon.host_names import belongs
 from corum.daemon.initial_members import first_list
 from corum.daemon.jobs import Jobs
@@ -80,11 +80,14 @@ class Runtime(LifeCycle[_transport.Transport]):
         self._logger = logger
         self._embedded = embedded
         self._received: Received | None = None
+        self._data = self._data_dir()
         self._ready = ready
         self._cleanup: list[Callable[[], None]] = []
         try:
             self._open()
-        except BaseException:
+        except BaseException as error:
+            if isinstance(error, failures.DAMAGE):
+                self._note(error)
             self.close()
             raise
 
@@ -97,7 +100,6 @@ class Runtime(LifeCycle[_transport.Transport]):
         self.jobs = self._workers = Jobs(self.transport, settings.node.name)
         self._cleanup.append(self._workers.close)
         self._dial_tls = settings.peer_tls and settings.peer_tls.client()
-        self._data = self._data_dir()
         # Query the other members before listening. Any member that accepts a connection has then
         # finished its own queries, so members that start together cannot deadlock.
         first = None if self._data is not None and self._data.has_wal() else self._first_list()
@@ -239,6 +241,8 @@ class Runtime(LifeCycle[_transport.Transport]):
         boot.remove_leftovers(data)
         self._received = Received(data)
         if first is None:
+            if notes.DAMAGED.read(data):
+                repairs.check_database(data, self._logger)
             self._received.take_over_etcd(self._logger)
         self.backend = LmdbBackend(data.backend, thresholds=settings.node.thresholds)
         self._cleanup.append(self.backend.close)
@@ -246,6 +250,7 @@ class Runtime(LifeCycle[_transport.Transport]):
             booted = boot.restart(
                 data, self.backend, force_new_cluster=settings.force_new_cluster, sync=settings.sync
             )
+            repairs.found_intact(data, self._logger)
             # Delete received backends that the log does not record, or that are already installed.
             self._received.forget()
             if settings.defragment_bytes:
@@ -254,6 +259,7 @@ class Runtime(LifeCycle[_transport.Transport]):
             boot.require_unused(data, self.backend)
             booted = (boot.join if self._others else boot.create)(data, first)
         assert booted.wal is not None
+        repairs.publish(data, self.metrics)
         disk = self.metrics.disk
         self.log = LogFiles(
             booted.wal,
@@ -385,11 +391,16 @@ class Runtime(LifeCycle[_transport.Transport]):
             pass
         except BaseException as error:
             self.failure = self.failure or error
-            if self._data is not None and isinstance(error, failures.DATA_LOST):
-                notes.LOST.write(self._data, error)
             raise
         finally:
+            self._note(self.failure)
             self.close()
+
+    def _note(self, failure: BaseException | None) -> None:
+        """Tell the next start about a failure, if it concerns the data."""
+        if self._data is not None and failures.may_be_damage(failure):
+            note = notes.LOST if isinstance(failure, failures.DATA_LOST) else notes.DAMAGED
+            note.write(self._data, failure)
 
     def stop(self) -> None:
         """End the loop after its current turn; safe from any thread."""

@@ -182,6 +182,14 @@ class Disk:
         )
         names = [f"etcd_debugging_disk_{part}" for part in parts]
         unmeasured(r, names, "a phase of bbolt's commit, which LMDB does not have.", _MS_TO_8S)
+        self.repairs_total = r.counters(
+            "corum_repairs_total",
+            "Repairs of this member: index, rejoin, restore, or a check that found no damage.",
+            "kind",
+        )
+        self.last_repair_timestamp_seconds = r.gauges(
+            "corum_last_repair_timestamp_seconds", "Time of the last repair, or 0.", "kind"
+        )
         self.snap_fsync_duration_seconds = r.histogram(
             "etcd_snap_fsync_duration_seconds", "Time to sync a .snap file.", _MS_TO_8S
         )

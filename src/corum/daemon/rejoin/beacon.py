@@ -10,7 +10,7 @@ import json
 import secrets
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, Literal
 
@@ -26,6 +26,9 @@ from corum.membership.members import Member
 HEADER: Final = "x-corum-waiting"
 ASK_MS: Final = 2_000
 POLL_MS: Final = 50
+LISTEN_S: Final = 3.0
+"""How long to listen, before a founding, for surviving members that the flags do not list."""
+CALLERS_MAX: Final = 16
 
 State = Literal["new", "agreed", "joining"]
 """A member is "new" if it has no data, "agreed" once it has seen that no member has data, and
@@ -41,6 +44,8 @@ class Waiting:
     cluster: str
     """The id, in hex, of the cluster that its flags would bootstrap."""
     process: str
+    offer: str = ""
+    """See `Founding.offer`."""
 
 
 class Beacon:
@@ -51,16 +56,14 @@ class Beacon:
         config: Config,
         client_tls: PortTls | None,
         peer_tls: PortTls | None,
-        cluster_id: int,
-        state: State,
+        announcement: Callable[[], tuple[State, int, str]],
     ) -> None:
-        """Start listening. Raises OSError."""
-        self.state: State = state
+        """Start listening. `announcement` returns state, cluster id and offer. Raises OSError."""
         self.process = secrets.token_hex(8)
-        self.started_s = time.monotonic()
-        self.caller = ""
-        """The peer URLs of the last member that sent a Raft request."""
-        self._cluster_id = cluster_id
+        self.callers: tuple[str, ...] = ()
+        """The peer URLs of the members that have sent Raft requests."""
+        self._started_s = time.monotonic()
+        self._announcement = announcement
         self._closed = threading.Event()
         self._transport = transport = _transport.Transport()
         metrics_tls = client_tls and client_tls.server(ask_clients=False)
@@ -72,6 +75,10 @@ class Beacon:
         ]
         self._thread = threading.Thread(target=self._serve, name="beacon", daemon=True)
         self._thread.start()
+
+    def has_listened(self) -> bool:
+        """Whether a running member would have called by now."""
+        return time.monotonic() >= self._started_s + LISTEN_S
 
     def close(self) -> None:
         self._closed.set()
@@ -87,10 +94,12 @@ class Beacon:
 
     def _answer(self, call: int, target: str, headers: dict[str, str]) -> None:
         if target.startswith("/raft") and CLUSTER_ID in headers:
-            self.caller = headers.get("x-peerurls") or "an unknown address"
-        state = [(HEADER, f"{self.state} {self._cluster_id:x} {self.process}")]
+            caller = headers.get("x-peerurls") or "an unknown address"
+            self.callers = tuple(dict.fromkeys((caller, *self.callers)))[:CALLERS_MAX]
+        state, cluster, offer = self._announcement()
+        fields = [(HEADER, f"{state} {cluster:x} {self.process} {offer}".rstrip())]
         status = 200 if target.startswith("/livez") else 503
-        self._transport.http_reply(call, status, state, b"this member waits to join a cluster\n")
+        self._transport.http_reply(call, status, fields, b"this member waits to join a cluster\n")
 
 
 def ask_peers(
@@ -113,7 +122,7 @@ def ask_peers(
 def _decode(answer: Answer) -> Running | Waiting | None:
     with suppress(ValueError, KeyError, TypeError):
         if HEADER in answer.headers:
-            return Waiting(*answer.headers[HEADER].split()[:3])
+            return Waiting(*answer.headers[HEADER].split()[:4])
         members = [Member.from_json(json.dumps(one)) for one in json.loads(answer.body)]
         return Running(ClusterId(int(answer.headers[CLUSTER_ID], 16)), members)
     return None

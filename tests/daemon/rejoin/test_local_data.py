@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 import corum
-from corum.cli.member.local_data import examine, set_aside, was_set_aside
-from corum.daemon import boot, notes
+from corum.daemon import boot, notes, repairs
+from corum.daemon.rejoin.local_data import Examined, LocalData
 from corum.membership.bootstrap import AlreadyBootstrapped
 from corum.raft import LogLost
 from corum.wal import DataDir
 from support import servers
 
-pytestmark = [pytest.mark.process, pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")]
+pytestmark = pytest.mark.process
 
 
 @pytest.fixture(scope="module")
@@ -34,6 +34,14 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def data(original: Path, tmp_path: Path) -> DataDir:
     ignore = shutil.ignore_patterns("*.tmp")
     return DataDir(shutil.copytree(original, tmp_path / "data", ignore=ignore))
+
+
+def local(data: DataDir) -> LocalData:
+    return LocalData(data, lambda *_, **__: None)
+
+
+def examine(data: DataDir) -> Examined:
+    return local(data).examine()
 
 
 def segment(data: DataDir) -> Path:
@@ -69,9 +77,28 @@ def test_data_is_classified_by_its_state(data: DataDir, case: str) -> None:
     assert examine(data).state == state
 
 
-def test_a_lone_member_with_a_truncated_log_is_recognized(data: DataDir) -> None:
+def test_a_note_alone_discards_nothing(data: DataDir) -> None:
+    notes.DAMAGED.write(data, "crashed with SIGSEGV")
+    assert examine(data).state == "good"
+    assert not notes.DAMAGED.read(data)
+    assert repairs.read(data)["check"].detail == "crashed with SIGSEGV"
+
+
+def test_the_members_are_known_from_data_that_was_set_aside(data: DataDir) -> None:
     os.truncate(segment(data), 5_000)
-    assert examine(data).is_alone
+    members = local(data).known_members()
+    local(data).set_aside("damaged")
+    data.unlock()
+    assert len(members) == 1
+    assert local(data).known_members() == members
+
+
+def test_the_fourth_rejoin_within_an_hour_waits(data: DataDir) -> None:
+    for _ in range(3):
+        assert not local(data).rejoins_too_often()
+        local(data).count_rejoin("crc mismatch")
+    assert local(data).rejoins_too_often()
+    assert not repairs.is_too_often(tuple(s - 3_600 for s in repairs.read(data)["rejoin"].times_s))
 
 
 def test_a_log_that_etcd_created_under_a_used_id_is_damaged(tmp_path: Path) -> None:
@@ -89,15 +116,15 @@ def test_a_log_that_etcd_created_under_a_used_id_is_damaged(tmp_path: Path) -> N
 def test_an_unreadable_directory_is_an_error_and_not_damage(data: DataDir) -> None:
     shutil.rmtree(data.wal)
     data.wal.touch()
-    with pytest.raises(OSError, match="cannot examine"):
+    with pytest.raises(NotADirectoryError):
         examine(data)
 
 
 def test_a_separate_wal_directory_is_set_aside_too(data: DataDir, tmp_path: Path) -> None:
     data = DataDir(data.path, data.wal.rename(tmp_path / "log"))
-    kept = set_aside(data)
+    kept = Path(local(data).set_aside("damaged"))
     data.unlock()
     assert (kept / "snap/db.lmdb").exists()
     assert any(tmp_path.glob("log.damaged-*/*.wal"))
-    assert was_set_aside(data)
+    assert local(data).was_damaged()
     assert examine(data).state == "empty"

@@ -17,15 +17,13 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-import click
-
 from corum import errors
-from corum.cli.member.admin import POLL_S, Admin, Blocked, View, label
 from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.client.results import Member
 from corum.common.addresses import parse
 from corum.common.values import value
 from corum.config.urls import is_ip
+from corum.daemon.rejoin.admin import POLL_S, Admin, Blocked, View, label
 
 SETTLE_S: Final = 30.0
 """How long to retry a change. Members refuse changes until all have been connected for 5 s."""
@@ -72,14 +70,13 @@ class Replacement:
         self._check_new(view, new)
         self._steps = [step for step in self._plan(view, timeout_s) if not step.is_done(view)]
 
-    def print_plan(self) -> None:
-        if self._steps:
-            click.echo("Plan:")
-        for number, step in enumerate(self._steps, 1):
-            click.echo(f"  {number}. {step.text}")
+    @property
+    def plan(self) -> list[str]:
+        """The remaining steps, in words."""
+        return [step.text for step in self._steps]
 
-    def run(self) -> None:
-        """Take the remaining steps. Raises Blocked, ClientError."""
+    def run(self, report: Callable[[str], None]) -> None:
+        """Take the remaining steps, and report each. Raises Blocked, ClientError."""
         with suppress(OSError):  # without the record, a rerun stops and prints instructions
             self._record.parent.mkdir(parents=True, exist_ok=True)
             record = {"old": self._old_id, "name": self._name, "old_urls": self._old_urls}
@@ -88,17 +85,17 @@ class Replacement:
         for step in self._steps:
             new = view.at(self._urls)
             if new is not None and new.is_learner and not view.serves(new):
-                click.echo(start_command(view.members, new, self._name))
-            view = self._take(step)
-            click.echo(step.result)
+                report(start_command(view.members, new, self._name))
+            view = self._take(step, report)
+            report(step.result)
         if (rejoined := view.at(self._old_urls)) is not None:
             raise Blocked(
                 f"{label(rejoined)} has joined at the peer URL of {self._old_text}. If it is the "
                 f"old member, stop it and run `etcdctl member remove {rejoined.member_id:x}`"
             )
-        click.echo(f"{self._old_text} is replaced by {label(self._serving_new(view))}")
+        report(f"{self._old_text} is replaced by {label(self._serving_new(view))}")
 
-    def _take(self, step: Step) -> View:
+    def _take(self, step: Step, report: Callable[[str], None]) -> View:
         deadline_s = time.monotonic() + step.timeout_s
         reported = ""
         while True:
@@ -113,7 +110,7 @@ class Replacement:
                 if time.monotonic() >= deadline_s:
                     raise
                 if str(error) != reported:
-                    click.echo(f"waiting: {(reported := str(error))}")
+                    report(f"waiting: {(reported := str(error))}")
             time.sleep(POLL_S)
 
     # ---- checks

@@ -1,0 +1,193 @@
+"""`corum member`: commands that start and replace members. `daemon.rejoin` does the work."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+from click.core import ParameterSource
+
+from corum.cli.backup import moment
+from corum.cli.connection import client_arguments, cluster_options
+from corum.common.system import rename_process
+
+if TYPE_CHECKING:
+    from corum.daemon.rejoin.restoring import Request
+
+
+@click.group()
+def member() -> None:
+    """Start or replace a member with one command instead of several of etcdctl."""
+
+
+@member.command()
+@click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="-- ETCD-FLAGS")
+@click.option(
+    "--repair-only",
+    is_flag=True,
+    help="leave a member's first start to etcd; only bring back one that has run before",
+)
+@click.option(
+    "--restore-from",
+    metavar="STORE",
+    envvar="CORUM_RESTORE_FROM",
+    help="if no member has data, found the cluster from this backup",
+)
+@click.option(
+    "--time",
+    metavar="TIME",
+    envvar="CORUM_RESTORE_TIME",
+    help="the point to restore, written alike on all members; default: the newest",
+)
+@click.option(
+    "--key-file",
+    envvar="CORUM_BACKUP_KEY_FILE",
+    type=click.Path(path_type=Path),
+    help="file with the key that encrypts the store",
+)
+@click.option(
+    "--discard-cluster",
+    metavar="ID",
+    envvar="CORUM_DISCARD_CLUSTER",
+    multiple=True,
+    help="restore even though data of the cluster with this id exists",
+)
+@cluster_options
+@click.pass_context
+def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **options: Any) -> None:
+    """Start a member, whatever state its data directory is in, and become `etcd`.
+
+    With good data, the member starts. Without data, it bootstraps a new cluster if all members of
+    --initial-cluster are new, too. If the cluster exists, it sets damaged files aside, removes its
+    old identity, joins as a learner and is promoted. In all other cases it waits and logs why.
+    A member that finds damage while it runs begins this command again.
+
+    ETCD_* variables and --config-file work as they do for etcd. The options below log in to the
+    cluster as root. --endpoints has no default here: the members of --initial-cluster are asked.
+    """
+    for number in (signal.SIGTERM, signal.SIGINT):  # PID 1 ignores signals without a handler
+        signal.signal(number, lambda received, _: os._exit(128 + received))
+    restore = _restore_request(options)
+    arguments = client_arguments(options)
+    if context.get_parameter_source("endpoints") is ParameterSource.DEFAULT:
+        arguments["endpoints"] = ""  # the default address may belong to another cluster
+    sys.exit(_become_etcd(flags, arguments, restore, repair_only))
+
+
+def _restore_request(options: dict[str, Any]) -> Request | None:
+    store, time, ids = options["restore_from"], options["time"], options["discard_cluster"]
+    if not store:
+        if time or ids:
+            raise click.UsageError("--time and --discard-cluster need --restore-from")
+        return None
+    from corum.daemon.rejoin.restoring import Request
+
+    try:
+        discarded = tuple(int(text, 16) for text in ids)
+    except ValueError:
+        raise click.UsageError("--discard-cluster takes a cluster's id in hex") from None
+    time_ns = moment(time) if time else None
+    return Request(store, options["key_file"], time or "", time_ns, discarded)
+
+
+def _become_etcd(
+    flags: tuple[str, ...], arguments: dict[str, Any], restore: Request | None, repair_only: bool
+) -> int:
+    """Prepare the data directory and run etcd, or return an exit status on failure."""
+    from corum import config as configuration
+    from corum.backend import BackendError
+    from corum.cli import etcd
+    from corum.daemon import failures, faults, tls
+    from corum.daemon.rejoin.waiting import prepare
+    from corum.membership.bootstrap import BootstrapError
+    from corum.telemetry import logs
+    from corum.wal import WalError
+
+    try:
+        config = configuration.parse(flags, os.environ)
+    except configuration.ConfigError as error:
+        return etcd.refuse(error, flags)
+    except (configuration.HelpWanted, configuration.VersionWanted):
+        return etcd.main(flags)
+    try:
+        promotes = prepare(config, arguments, restore, repair_only=repair_only)
+    except (BootstrapError, tls.TlsError, BackendError, WalError, OSError, ValueError) as error:
+        logs.get("member-run").fatal("failed to start etcd", **failures.fields(error))
+        return 1
+    promotes &= "auto-promote" not in config.given
+    login = {name: os.environ.pop(name) for name in list(os.environ) if name.startswith("ETCDCTL_")}
+    faults.offer_restart([sys.executable, *sys.orig_argv[1:]], login)
+    if not config.config_file:
+        script = Path(sys.argv[0]).resolve().with_name("etcd")
+        program = [str(script)] if script.is_file() else [sys.executable, "-P", "-m", etcd.__name__]
+        os.execv(program[0], [*program, *["--auto-promote"] * promotes, *flags])
+    # Flags cannot be added to a configuration file, so run the member without an exec.
+    config.auto_promote |= promotes
+    sys.argv = ["etcd", *flags]  # /debug/vars shows argv, which may contain a password
+    rename_process(sys.argv)
+    return etcd._run(config, flags, None)
+
+
+@member.command()
+@click.argument("old")
+@click.argument("new_peer_url")
+@click.option(
+    "--name", metavar="NAME", help="name of the new member, for the printed start command"
+)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(min=0),
+    default=600,
+    show_default=True,
+    help="seconds to wait until the new member has caught up",
+)
+@click.option("--dry-run", is_flag=True, help="check and print the plan, but change nothing")
+@cluster_options
+def replace(
+    old: str,
+    new_peer_url: str,
+    name: str | None,
+    timeout_s: float,
+    dry_run: bool,
+    **options: object,
+) -> None:
+    """Replace the member OLD by a new member at NEW-PEER-URL.
+
+    OLD is a name or an id, as `etcdctl member list` prints it. If the new member has several peer
+    URLs, separate them with commas.
+
+    The command checks the cluster and prints its plan. It adds the new member as a learner, prints
+    how to start it, waits until it has caught up, promotes it, and removes OLD. After an
+    interruption, run the same command again.
+    """
+    from corum.client.errors import ClientError
+    from corum.config.urls import BadUrl, parse_list
+    from corum.daemon.rejoin.admin import Admin, Blocked
+    from corum.daemon.rejoin.replacement import Replacement
+
+    try:
+        admin = Admin(client_arguments(options))
+        urls = parse_list(new_peer_url)
+    except (ValueError, BadUrl) as error:
+        raise click.UsageError(str(error)) from None
+    try:
+        replacement = Replacement(admin, old, urls, name, timeout_s)
+        if dry_run:
+            admin.check_root(admin.view())
+    except (Blocked, ClientError, ValueError) as error:
+        raise click.ClickException(f"{error}. Nothing was changed.") from None
+    if replacement.plan:
+        click.echo("Plan:")
+    for number, step in enumerate(replacement.plan, 1):
+        click.echo(f"  {number}. {step}")
+    if dry_run:
+        return
+    try:
+        replacement.run(click.echo)
+    except (Blocked, ClientError) as error:
+        raise click.ClickException(f"{error}. To continue, run the same command again.") from None

@@ -1,0 +1,164 @@
+"""Examines a stopped member's data directory, sets damaged files aside, and creates new ones."""
+
+from __future__ import annotations
+
+import errno
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Final, Literal
+
+from corum.backend import BackendError, schema
+from corum.backend.bbolt_format import BboltError
+from corum.common.files import remove_file, sync_directory, write_file
+from corum.common.values import MIB, value
+from corum.daemon import boot, failures, notes, repairs
+from corum.daemon.received_databases import whole_of
+from corum.datadir.stopped import consistent_index, open_backend, read_log
+from corum.membership.bootstrap import FIRST_TERM, FirstList
+from corum.membership.members import Member
+from corum.telemetry.logger import Logger
+from corum.wal import DataDir, SnapshotFiles
+from corum.wal.codec import decode_metadata
+
+ALWAYS_CHECKED_BYTES: Final = 64 * MIB
+"""A larger database is read completely only after a sign of damage, to keep starts quick."""
+UNREADABLE: Final = (errno.EIO, errno.EBADMSG)
+"""The errors of a bad sector, and of a checksum of the file system."""
+AGREEMENTS: Final = ("member/bootstrap-*", "restoring.*")
+
+
+@value
+class Examined:
+    state: Literal["empty", "good", "doubtful", "damaged"]
+    """Doubtful data is readable, but its log has lost entries that the member has acknowledged."""
+    reason: str = ""
+    member_id: int = 0
+    cluster_id: int = 0
+    is_blank: bool = False
+    """Whether the log holds nothing from a leader yet."""
+
+
+class LocalData:
+    """A data directory that is created and locked. Methods raise OSError."""
+
+    def __init__(self, data: DataDir, logger: Logger, *, sync: bool = True) -> None:
+        """`sync` is False for `--unsafe-no-fsync`, which expects to lose the end of its log."""
+        self.dir = data
+        self._logger = logger
+        self._sync = sync
+
+    def examine(self) -> Examined:
+        """Read the files, and rebuild a damaged index. A missing permission is not damage."""
+        try:
+            found = self._read()
+        except failures.DAMAGE as error:
+            return Examined("damaged", str(error))
+        except OSError as error:
+            if error.errno not in UNREADABLE:
+                raise
+            return Examined("damaged", str(error))
+        if found.state == "good":
+            repairs.found_intact(self.dir, self._logger)
+        return found
+
+    def _read(self) -> Examined:
+        data = self.dir
+        is_small = data.backend.exists() and data.backend.stat().st_size <= ALWAYS_CHECKED_BYTES
+        if is_small or notes.DAMAGED.read(data):
+            repairs.check_database(data, self._logger)
+        applied = _applied_index(data)
+        if not data.has_wal():
+            if applied or any(data.snap.glob("*.snap")):
+                return Examined("damaged", f"{data.wal} holds no log")
+            return Examined("empty")
+        log = read_log(data)
+        member, cluster = decode_metadata(log.replay.metadata)
+        if not member:
+            return Examined("damaged", f"the log in {data.wal} names no member")
+        first, entries = log.snapshot.index if log.snapshot else 0, log.replay.entries
+        newer = (whole_of(data.backend, first), SnapshotFiles(data.snap).database_path(first))
+        # A database of Go etcd that is not imported yet may be ahead of its log, or behind it.
+        is_own = not data.bbolt.exists()
+        if is_own and applied < first and not any(path.exists() for path in newer):
+            reason = f"{data.backend} is missing or older than the log's snapshot"
+            return Examined("damaged", reason)
+        is_blank = not first and (not entries or entries[-1].term <= FIRST_TERM)
+        if lost := notes.LOST.read(data):
+            return Examined("damaged" if is_blank else "doubtful", lost, member, cluster)
+        last = first + len(entries)
+        if is_own and self._sync and boot.has_lost_entries(data, last, applied):
+            reason = f"the log in {data.wal} ends at entry {last}, but the database has {applied}"
+            return Examined("doubtful", reason, member, cluster)
+        return Examined("good", "", member, cluster, is_blank)
+
+    def known_members(self) -> list[Member]:
+        """Return the member list of the data, or of the data last set aside, if it is readable."""
+        set_aside = sorted(self.dir.path.glob("member.damaged-*"))[-1:]
+        for folder in (self.dir.member, *set_aside):
+            data = DataDir(self.dir.path)
+            data.backend, data.bbolt = folder / "snap/db.lmdb", folder / "snap/db"
+            with suppress(BackendError, BboltError, OSError, ValueError, KeyError):
+                if members := _members(data):
+                    return members
+        return []
+
+    def has_files(self) -> bool:
+        return self.dir.wal.exists() or any(self.dir.snap.iterdir())
+
+    def set_aside(self, why: Literal["damaged", "replaced"]) -> str:
+        """Rename the member's files, lock a new empty folder, and return the files' new place."""
+        data = self.dir
+        suffix = f".{why}-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
+        # Move a separate WAL first, so that after a crash the other files still count as damaged.
+        is_separate = data.wal.exists() and not data.wal.is_relative_to(data.member)
+        for folder in (data.wal, data.member) if is_separate else (data.member,):
+            folder.rename(f"{folder}{suffix}")
+            sync_directory(folder.parent)
+        data.unlock()
+        data.create()
+        data.lock()
+        return f"{data.member}{suffix}"
+
+    def was_damaged(self) -> bool:
+        """Whether damaged files were set aside here, which proves that a cluster has existed."""
+        return any(self.dir.path.glob("member.damaged-*"))
+
+    def rejoins_too_often(self) -> bool:
+        return repairs.is_too_often(repairs.read(self.dir)["rejoin"].times_s)
+
+    def count_rejoin(self, cause: str) -> None:
+        repairs.record(self.dir, "rejoin", cause)
+
+    def agreement(self, name: str) -> str | None:
+        """Return the text of an agreement to found a cluster, if it exists."""
+        path = self.dir.path / name
+        return path.read_text() if path.exists() else None
+
+    def agree(self, name: str, text: str) -> None:
+        write_file(self.dir.path / name, [text.encode()])
+
+    def forget_agreements(self) -> None:
+        """Delete the agreements, each before the snapshot that belongs to it."""
+        for pattern in AGREEMENTS:
+            for path in sorted(self.dir.path.glob(pattern), reverse=True):
+                remove_file(path)
+
+    def create(self, first: FirstList) -> None:
+        """Create the log of a founder, or an empty log if `first` lists no members."""
+        wal = (boot.create if first.members else boot.join)(self.dir, first).wal
+        assert wal is not None
+        wal.close()
+
+
+def _applied_index(data: DataDir) -> int:
+    path = data.backend if data.backend.exists() else data.bbolt
+    if not path.exists() or path.stat().st_size == 0:
+        return 0
+    with open_backend(data) as saved:
+        return consistent_index(saved)
+
+
+def _members(data: DataDir) -> list[Member]:
+    with open_backend(data) as saved:
+        found = (bucket for bucket in saved.buckets() if bucket.name == schema.MEMBERS.encode())
+        return [Member.from_json(row) for one in found for batch in one.scan() for _, row in batch]

@@ -1,0 +1,325 @@
+"""The decisions of `corum member run`: gives a data directory an identity in the cluster.
+
+Every path ends by creating the log atomically, so etcd always starts as if restarted. Until then
+each attempt works only from the state of the disk and the cluster, so the command can be killed
+safely.
+
+A founding has two phases. A member agrees when all others say that they have no data, and records
+that in a file. It starts when all others have agreed, or one of them runs. For a member that starts
+late, the file proves that it has never voted. Without the file it would look like a member that
+lost its data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from corum.client.results import Member
+from corum.common.addresses import parse
+from corum.common.values import ClusterId, MemberId
+from corum.config import Config
+from corum.daemon import failures, repairs
+from corum.daemon.joining import Running
+from corum.daemon.rejoin.admin import Blocked, View, label
+from corum.daemon.rejoin.beacon import Beacon, State, Waiting
+from corum.daemon.rejoin.founding import Founding
+from corum.daemon.rejoin.local_data import Examined, LocalData
+from corum.daemon.rejoin.network import Network
+from corum.membership.bootstrap import BootstrapError, FirstList
+from corum.telemetry.logger import Logger
+
+UNSURE: Final = "cannot tell whether a cluster exists"
+LOST: Final = "the data was lost"
+IF_MOST_ARE_LOST: Final = (
+    "If most members have lost their data, start a survivor with --force-new-cluster, or all "
+    "members with --restore-from"
+)
+
+Answers = Mapping[str, Running | Waiting]
+
+
+class Start:
+    """Prepares a member's data directory for one start of etcd.
+
+    Call `is_ready`. If that is False, announce this member, and call `attempt` until it returns.
+    """
+
+    def __init__(
+        self, config: Config, data: LocalData, network: Network, founding: Founding, logger: Logger
+    ) -> None:
+        self._config = config
+        self._data = data
+        self._network = network
+        self._founding = founding
+        self._logger = logger
+        self._urls = list(config.initial_advertise_peer_urls)
+        self._others = {name: urls for name, urls in config.members.items() if name != config.name}
+        self._other_urls = [url for urls in self._others.values() for url in urls]
+        self._known: dict[int, Sequence[str]] = {}
+        """The peer URLs of the other members that the old data lists, by id."""
+        self._unusable = ""
+        """Why the files must be set aside; empty if there are none."""
+        self._cause = ""
+        """Why this member rejoins; empty for a new member."""
+        self._may_found = self._is_sole_voter = False
+
+    def is_ready(self, *, repair_only: bool = False) -> bool:
+        """Examine the data, and return whether etcd can start on it. Raises BootstrapError.
+
+        With `repair_only`, the first start of a member is left to etcd.
+        """
+        config, founding, found = self._config, self._founding, self._data.examine()
+        is_forced = config.force_new_cluster
+        has_discovery = config.discovery or config.discovery_srv or config.discovery_endpoints
+        is_unused = found.state == "empty" and not self._data.was_damaged()
+        if is_unused and (repair_only or (has_discovery and not founding.replaces_data)):
+            if not _has_run(self._ask(), self._urls):
+                return True
+        elif found.is_blank or is_forced:
+            answers = self._ask()
+            if is_forced and not repair_only:
+                _require_none_runs(answers)
+            if _is_void(answers, found.cluster_id, found.member_id):
+                reason = "the log holds no data, and the cluster does not expect this member"
+                found = Examined("damaged", reason)
+        if found.state != "good":
+            self._recall_members()
+        # With a truncated log, this member could vote for a candidate that lacks acknowledged
+        # writes. If it votes alone, etcd decides.
+        if found.state == "good" or (found.state == "doubtful" and self._votes_alone()):
+            if not founding.discards(found.cluster_id):
+                founding.declined("this member has the data of a cluster", found.cluster_id)
+                member = f"{found.member_id:x}"
+                self._logger("info", "starting with the existing data", member_id=member)
+                return True
+            self._unusable = f"the cluster {found.cluster_id:x} is to be discarded"
+        elif found.reason:
+            self._logger("warn", "the data is damaged", error=found.reason)
+            self._unusable = found.reason
+        if is_forced:
+            raise BootstrapError("--force-new-cluster needs good data: use it on a survivor")
+        is_new = is_unused and config.initial_cluster_state == "new" and not repair_only
+        is_listed = config.name in config.members and not has_discovery
+        if founding.replaces_data and not is_listed:
+            raise BootstrapError("--restore-from needs all members in --initial-cluster")
+        self._may_found = is_listed and (is_new or founding.replaces_data)
+        return False
+
+    def _recall_members(self) -> None:
+        """Learn the members from the old data, because the flags may be outdated."""
+        members = self._data.known_members()
+        name, urls = self._config.name, set(self._urls)
+        others = [one for one in members if one.name != name and urls.isdisjoint(one.peer_urls)]
+        self._known = {member.id: member.peer_urls for member in others}
+        if members:
+            self._is_sole_voter = all(member.is_learner for member in others)
+        else:
+            is_new = self._config.initial_cluster_state == "new"
+            self._is_sole_voter = is_new and not self._others and not self._foreign_endpoints()
+
+    def _votes_alone(self) -> bool:
+        return self._is_sole_voter or self._config.force_new_cluster
+
+    def announcement(self) -> tuple[State, int, str]:
+        """Return the state, cluster id and offer for the beacon. Any thread may call this."""
+        founding = self._founding
+        state = "joining" if not self._may_found else "agreed" if founding.is_agreed else "new"
+        return state, founding.cluster_id, founding.offer
+
+    def attempt(self, beacon: Beacon) -> None:
+        """Create the log if that is safe now. Raises Blocked, ClientError, BootstrapError."""
+        founding, answers = self._founding, self._ask()
+        running = {answer.cluster for answer in answers.values() if isinstance(answer, Running)}
+        is_agreed = self._may_found and founding.is_agreed
+        is_founded = is_agreed and running == {founding.cluster_id}
+        if is_founded and not _is_void(answers, founding.cluster_id, founding.member_id):
+            return founding.found()
+        if running or (not is_agreed and self._reaches_endpoint()):
+            return self._join(self._view(answers), beacon)
+        if self._may_found:
+            return self._found(answers, beacon)
+        if self._unusable and self._is_sole_voter:
+            raise failures.NoOtherCopy(self._unusable)
+        raise Blocked(f"no other member runs, and this one may only join. {IF_MOST_ARE_LOST}")
+
+    def _ask(self) -> Answers:
+        """Ask the other members. An address from the old data may belong to a stranger by now."""
+        known = [url for urls in self._known.values() for url in urls]
+        answers = self._network.ask(list(dict.fromkeys([*self._other_urls, *known])))
+        return {
+            url: answer
+            for url, answer in answers.items()
+            if url in self._other_urls
+            or (isinstance(answer, Running) and any(m.id in self._known for m in answer.members))
+        }
+
+    # ---- a new cluster
+
+    def _found(self, answers: Answers, beacon: Beacon) -> None:
+        founding = self._founding
+        waiting = {
+            name: answer
+            for name, urls in self._others.items()
+            for answer in map(answers.get, urls)
+            if isinstance(answer, Waiting)
+        }
+        founding.prepare({name: answer.offer for name, answer in waiting.items()})
+        if not founding.is_agreed:
+            self._require_others(waiting, ("new", "agreed"))
+            self._require_no_survivor(beacon)
+            founding.agree()
+        self._require_others(waiting, ("agreed",))
+        founding.found()
+
+    def _require_others(self, waiting: Mapping[str, Waiting], states: Sequence[State]) -> None:
+        for name, urls in self._others.items():
+            if name not in waiting:
+                cause = self._network.connect_error(urls[0])
+                cause = cause or "no answer; check the peer certificates"
+                raise Blocked(f"{UNSURE}: {name} may have data ({urls[0]}: {cause})")
+        for name, answer in waiting.items():
+            if answer.state == "joining":
+                raise Blocked(f"{name} belongs to an existing cluster, of which no member runs")
+            if answer.cluster != f"{self._founding.cluster_id:x}":
+                if answer.offer:
+                    raise Blocked(f"{name} is fetching the backup, or has another store or flags")
+                raise Blocked(f"{name} has another --initial-cluster or --initial-cluster-token")
+            if answer.state not in states:
+                raise Blocked(f"{name} has not agreed to a new cluster yet")
+
+    def _foreign_endpoints(self) -> set[tuple[str, int]]:
+        own = (*self._config.advertise_client_urls, *self._config.listen_client_urls)
+        return set(map(_host_port, self._network.given)) - set(map(_host_port, own))
+
+    def _require_no_survivor(self, beacon: Beacon) -> None:
+        """Raise Blocked if there may be running members that --initial-cluster does not name."""
+        foreign = self._foreign_endpoints()
+        if foreign and (not self._others or len(foreign) > len(self._config.members)):
+            raise Blocked(f"{UNSURE}: --endpoints names further members, and none answers")
+        for urls in self._known.values() if self._unusable else ():
+            if set(urls).isdisjoint(self._other_urls):
+                raise Blocked(
+                    f"{UNSURE}: the old data lists a member at {urls[0]}. "
+                    "Name it in --initial-cluster, or move the data directory aside"
+                )
+        for caller in beacon.callers:
+            if set(caller.split(",")).isdisjoint(self._other_urls):
+                raise Blocked(
+                    f"a member at {caller} has called this one, so a cluster exists: "
+                    "name its members in --initial-cluster or --endpoints"
+                )
+        if not beacon.has_listened():
+            raise Blocked("listening for members of an earlier cluster")
+
+    # ---- an existing cluster
+
+    def _reaches_endpoint(self) -> bool:
+        return any(not self._network.connect_error(one) for one in self._network.given)
+
+    def _view(self, answers: Answers) -> View:
+        running = [answer for answer in answers.values() if isinstance(answer, Running)]
+        voters = [m for answer in running for m in answer.members if not m.is_learner]
+        try:
+            view = self._network.view([url for m in voters for url in m.client_urls])
+        except Blocked as error:
+            clusters = " ".join(sorted({f"--discard-cluster={one.cluster:x}" for one in running}))
+            raise Blocked(f"{error}. {IF_MOST_ARE_LOST} {clusters}".rstrip()) from None
+        if self._founding.discards(view.cluster_id):
+            raise Blocked(f"the cluster {view.cluster_id:x} has a quorum: stop all its members")
+        if any(answer.cluster != view.cluster_id for answer in running):
+            raise Blocked("the other members belong to different clusters: run corum doctor")
+        is_known = view.at([*self._urls, *self._other_urls]) or any(map(view.by_id, self._known))
+        if not is_known and not self._reaches_endpoint():
+            raise Blocked(
+                f"cluster {view.cluster_id:x} answers, but has no peer URL of --initial-cluster: "
+                "to join it, give --endpoints"
+            )
+        return view
+
+    def _join(self, view: View, beacon: Beacon) -> None:
+        """Join under a new id. Even an old id that looks unused may have acknowledged entries."""
+        network, data = self._network, self._data
+        network.check_version([url for m in view.voters if view.serves(m) for url in m.peer_urls])
+        old = self._old_identity(view)
+        if old is not None:
+            self._require_stopped(view, old, beacon)
+        if self._unusable and data.rejoins_too_often():
+            raise Blocked(
+                f"this member has rejoined {repairs.TIMES_MAX} times within an hour: replace its "
+                f"disk, or delete the file `{repairs.RECORD}` in its data directory"
+            )
+        if self._may_found:
+            self._founding.declined("a cluster has a quorum", view.cluster_id)
+        self._may_found = False
+        if self._unusable:
+            self._logger("warn", "set the damaged files aside", path=data.set_aside("damaged"))
+            self._unusable, self._cause = "", self._unusable
+        if old is not None:
+            if old.client_urls:
+                self._cause = self._cause or LOST
+            network.remove(view, old)
+            self._logger("info", "removed the old identity", member_id=f"{old.member_id:x}")
+        new_id = MemberId(network.add_learner(view, self._urls).member_id)
+        self._logger("info", "joining as a learner", member_id=f"{new_id:x}")
+        if self._cause or data.was_damaged():
+            data.count_rejoin(self._cause or LOST)
+        data.create(FirstList(ClusterId(view.cluster_id), new_id, ()))
+
+    def _old_identity(self, view: View) -> Member | None:
+        name = self._config.name
+        old = view.at(self._urls)
+        if old is not None and old.name not in ("", name):
+            raise Blocked(
+                f"this peer URL belongs to {label(old)}: correct the flags, "
+                f"or run etcdctl member remove {old.member_id:x}"
+            )
+        if old is not None or "name" not in self._config.given:
+            return old
+        named = [member for member in view.members if member.name == name]
+        if len(named) > 1:
+            raise Blocked(f"several members are called {name}: choose another --name")
+        return named[0] if named else None
+
+    def _require_stopped(self, view: View, old: Member, beacon: Beacon) -> None:
+        """Raise Blocked if the old member is still running.
+
+        A frozen member answers no requests, so this also checks whether its peer port is open.
+        """
+        answers = self._network.ask(old.peer_urls)
+        for url in old.peer_urls:
+            answer = answers.get(url)
+            is_own = isinstance(answer, Waiting) and answer.process == beacon.process
+            if not is_own and not self._network.connect_error(url):
+                raise Blocked(f"{label(old)} still runs at {url}: stop it, or use another --name")
+        if self._network.is_connected(view, old):
+            raise Blocked(f"{label(old)} still runs: the cluster is connected to it")
+
+
+def _require_none_runs(answers: Answers) -> None:
+    """Keep a forgotten --force-new-cluster from splitting a cluster that has recovered."""
+    for url, answer in answers.items():
+        if isinstance(answer, Running):
+            raise BootstrapError(
+                f"--force-new-cluster would start a second cluster beside the member at {url}: "
+                "remove the flag, or stop that member"
+            )
+
+
+def _is_void(answers: Answers, cluster: int, member: int) -> bool:
+    """Whether running members show that this id was removed, or has already run with data."""
+    running = [answer for answer in answers.values() if isinstance(answer, Running)]
+    known = [one for answer in running if answer.cluster == cluster for one in answer.members]
+    listed = [one for one in known if one.id == member]
+    return any(one.client_urls for one in listed) if listed else bool(known)
+
+
+def _has_run(answers: Answers, urls: Sequence[str]) -> bool:
+    """Whether running members show that a member has served at one of these peer URLs."""
+    listed = [m for one in answers.values() if isinstance(one, Running) for m in one.members]
+    return any(member.client_urls and set(member.peer_urls) & set(urls) for member in listed)
+
+
+def _host_port(url: str) -> tuple[str, int]:
+    _, host, port = parse(url)
+    return "127.0.0.1" if host in ("localhost", "0.0.0.0") else host, port

@@ -1,0 +1,97 @@
+"""Runs a `Start` on real files and sockets, and repeats its attempts until etcd can start."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from corum.client.errors import ClientError
+from corum.config import Config
+from corum.daemon import repairs, tls
+from corum.daemon.from_flags import settings_of
+from corum.daemon.rejoin.admin import POLL_S, Blocked
+from corum.daemon.rejoin.beacon import Beacon
+from corum.daemon.rejoin.founding import Founding
+from corum.daemon.rejoin.local_data import LocalData
+from corum.daemon.rejoin.network import Network
+from corum.daemon.rejoin.start import Start
+from corum.errors import AUTH_FAILED, AUTH_PERMISSION_DENIED, TOO_MANY_LEARNERS, USER_EMPTY
+from corum.membership.bootstrap import BootstrapError
+from corum.telemetry import logs
+from corum.wal import DataDir
+from corum.wal.datadir import Contents
+
+if TYPE_CHECKING:
+    from corum.daemon.rejoin.restoring import Request
+
+REMIND_S: Final = 30.0
+LOGIN_PAUSE_S: Final = 5.0
+
+_log = logs.get("member-run")
+
+
+def prepare(
+    config: Config, arguments: dict[str, Any], restore: Request | None, *, repair_only: bool
+) -> bool:
+    """Block until etcd can start, and return whether it should have itself promoted.
+
+    `arguments` are those of `corum.Client`.
+    Raises BootstrapError, TlsError, BackendError, WalError, OSError, ValueError.
+    """
+    directory = DataDir(Path(config.data_dir), Path(config.wal_dir) if config.wal_dir else None)
+    if config.proxy != "off" or directory.contents() in (Contents.PROXY, Contents.BOTH):
+        if repair_only:
+            return False
+        raise BootstrapError("a proxy is not a member: start it with etcd")
+    if config.discovery and restore is None and directory.contents() is not Contents.MEMBER:
+        return False  # create nothing: discovery may turn it into a proxy
+    client_tls, peer_tls = tls.prepare(config, config.data_dir, _ignore)
+    settings = replace(settings_of(config), client_tls=client_tls, peer_tls=peer_tls)
+    network = Network(settings, arguments)
+    directory.create()
+    directory.lock()
+    data = LocalData(directory, _logger, sync=settings.sync)
+    if restore is None:
+        founding = Founding(config, data, _logger)
+    else:
+        from corum.daemon.rejoin.restoring import Restoring
+
+        founding = Restoring(config, data, _logger, restore)
+    start = Start(config, data, network, founding, _logger)
+    if not start.is_ready(repair_only=repair_only and restore is None):
+        with closing(Beacon(config, client_tls, peer_tls, start.announcement)) as beacon:
+            _repeat(start, beacon)
+    data.forget_agreements()
+    directory.unlock()
+    # A learner that an operator has added is left for the operator to promote.
+    return not repair_only or repairs.read(directory)["rejoin"].total > 0
+
+
+def _repeat(start: Start, beacon: Beacon) -> None:
+    reported, remind_s = "", 0.0
+    while True:
+        pause_s = POLL_S
+        try:
+            return start.attempt(beacon)
+        except (AUTH_FAILED, AUTH_PERMISSION_DENIED, USER_EMPTY) as error:
+            reason = f"{error}: log in as root, with --user or with --cert and --key"
+            pause_s = LOGIN_PAUSE_S
+        except TOO_MANY_LEARNERS as error:
+            reason = f"{error}: if no other member is joining, remove or promote a learner"
+        except (Blocked, ClientError) as error:
+            reason = str(error)
+        if reason != reported or time.monotonic() > remind_s:
+            _log.warn("waiting to start this member", reason=reason)
+            reported, remind_s = reason, time.monotonic() + REMIND_S
+        time.sleep(pause_s)
+
+
+def _logger(level: str, message: str, /, **fields: object) -> None:
+    _log.log(level, message, fields)
+
+
+def _ignore(*_: object, **__: object) -> None:
+    """Drop a log line that etcd will log itself."""
