@@ -28,6 +28,7 @@ from corum.sim.phases import Phases
 from corum.sim.simulation import random_config
 from corum.sim.workloads.auth import ROOTS_META
 from corum.sim.workloads.cluster import ClusterWorkload
+from corum.sim.workloads.damage import damage_and_repair
 from corum.sim.workloads.faults import Chaos
 from corum.sim.workloads.features import Features, random_features
 from corum.sim.workloads.kv import KEYS
@@ -43,6 +44,7 @@ LATE_ANSWERS_NS: Final = 10 * NS_PER_S
 """Time allowed to finish the writes whose clients did not wait for a response."""
 FORWARDED_NS: Final = NS_PER_S
 """Time for a proposal that a follower has sent to reach the leader's log."""
+DAMAGE_SHARE: Final = 0.3
 COMPARE_NS: Final = 700 * NS_PER_MS
 REPLICATED: Final = tuple(
     name for name in schema.ETCD_BUCKETS if name not in (schema.META, schema.CLUSTER)
@@ -198,6 +200,9 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         self._await_late_writes()
         before = self.everything()
         self._converge()
+        if self.world.chance(DAMAGE_SHARE):
+            damage_and_repair(self.cluster)
+            self._converge()
         self.world.trace("power failure of all")
         for machine in self.cluster.up:
             machine.crash(power=True)

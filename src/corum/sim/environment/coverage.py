@@ -25,6 +25,8 @@ MARKS: Final = (
     ("its disk is slow", "slow disks"),
     ("disk full", "full disks"),
     ("fdatasync", "disks that fail"),
+    (": damaged: ", "damaged disks"),
+    ("member run is killed", "repairs killed"),
     ("boot: repaired", "torn tails repaired"),
     ("elected leader", "elections"),
     ("the leader is gone: campaigning", "early successions"),

@@ -17,7 +17,7 @@ from corum.sim.environment.disk import DIRECTORY, NO_SPACE, Disk, Segment
 from corum.sim.environment.world import World
 from corum.wal import records
 from corum.wal.codec import WalSnapshot, encode_metadata, encode_wal_snapshot
-from corum.wal.errors import WalCorrupt, WalTorn
+from corum.wal.errors import SnapshotNotFound, WalCorrupt, WalFilesMissing, WalTorn
 from corum.wal.replay import Replay, SegmentName, _Reader, segment_path, snapshots_in
 from corum.wal.segments import Cut, Wal
 
@@ -286,7 +286,8 @@ def _open(machine: Machine, segment_bytes: int) -> tuple[SimWal, Snapshot | None
     start = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
     segments = disk.segments
     older = [one for one in segments if one.name.first_index <= start.index]
-    assert older, f"the segment with index {start.index} is gone"
+    if not older:
+        raise WalFilesMissing(f"the segment with index {start.index} is gone")
     held = segments[segments.index(older[-1]) :]
     found = _replay(held, start, segment_bytes)
     held[-1].cut_to(found.end)
@@ -314,7 +315,8 @@ def _replay(segments: Sequence[Segment], start: WalSnapshot, segment_bytes: int)
             raise kind(segment.name.path, found.fault.offset, found.fault.reason)
         reader.read(segment.name.path, found)
         crc, end = found.crc, found.end
-    assert reader.matched, f"the log does not know the snapshot at {start.index}"
+    if not reader.matched:
+        raise SnapshotNotFound(f"the log does not know the snapshot at {start.index}")
     assert reader.metadata is not None, "a log without metadata"
     return Replay(reader.metadata, reader.hard_state, reader.entries, reader.last_index, crc, end)
 

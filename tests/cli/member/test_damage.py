@@ -1,0 +1,135 @@
+"""Every sign of damage takes one path, with real processes: a note, a line, an exit, a check."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+import corum
+from corum.client.errors import ClientError
+from corum.daemon import notes
+from corum.wal import DataDir
+from support import servers
+from support.member_run import MEMBER_RUN, member_ids, use_member_run, wait_until_voting
+from support.production import Production, running
+from support.servers import Program, Server
+from support.waiting import WAIT_S, until
+
+pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(400)]
+
+REPAIR_ONLY = Program("corum", (*MEMBER_RUN.argv[:-1], "--repair-only", "--"))
+READY = "ready to serve client requests"
+VALUE = b"a value that the disk alters"
+
+
+def fatal_lines(server: Server) -> list[dict[str, str]]:
+    return [json.loads(line) for line in server.log().splitlines() if '"level":"fatal"' in line]
+
+
+def repairs(server: Server, kind: str) -> int:
+    page = server.http("GET", "/metrics")[1].decode()
+    (total,) = re.findall(rf'^corum_repairs_total{{kind="{kind}"}} (\d+)$', page, re.M)
+    return int(total)
+
+
+def flip(path: Path, text: bytes) -> None:
+    """Alter each copy of the text."""
+    with path.open("r+b") as file:
+        places = [found.start() for found in re.finditer(re.escape(text), file.read(1 << 22))]
+        assert places
+        for place in places:
+            os.pwrite(file.fileno(), b"X", place)
+
+
+@pytest.mark.parametrize("name", ["SIGBUS", "SIGSEGV"])
+def test_a_crash_leaves_a_note_and_the_next_start_keeps_intact_data(
+    tmp_path: Path, name: str
+) -> None:
+    with servers.running(servers.ours(), tmp_path) as server:
+        data = DataDir(server.data_dir)
+        with corum.Client(server.endpoint) as client:
+            client.put("key", "value")
+        assert server.stop(signal.Signals[name]) == 1
+        (line,) = fatal_lines(server)
+        assert name in line["error"]
+        assert str(data.backend) in line["error"]
+        assert "corum member run" in line["remedy"]
+        assert notes.DAMAGED.read(data) == line["error"]
+        with corum.Client(server.start().endpoint) as client:
+            assert client.get("key")
+        assert not notes.DAMAGED.read(data)
+        assert (repairs(server, "check"), repairs(server, "rejoin")) == (1, 0)
+
+
+def test_member_run_begins_again_after_a_crash_but_not_in_a_loop(tmp_path: Path) -> None:
+    with servers.running(REPAIR_ONLY, tmp_path) as server:
+        for starts in range(1, 5):
+            until(lambda: server.log().count(READY) == starts, complaint=server.tail)  # noqa: B023
+            os.kill(server.pid, signal.SIGSEGV)
+        assert server.wait(WAIT_S) == 1
+        assert not any(server.data_dir.glob("member.*"))
+
+
+def test_a_sole_member_refuses_and_names_the_restore(tmp_path: Path) -> None:
+    with servers.running(REPAIR_ONLY, tmp_path) as server:
+        with corum.Client(server.endpoint) as client:
+            client.put("key", VALUE)
+        server.stop()
+        (segment,) = server.data_dir.glob("member/wal/*.wal")
+        flip(segment, VALUE)
+        assert server.spawn().wait(WAIT_S) == 1
+        (line,) = fatal_lines(server)
+        assert str(segment) in line["error"]
+        assert "--restore-from" in line["remedy"]
+        assert segment.exists()
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Production]:
+    """Members that are started as the Debian package does it."""
+    with running(tmp_path_factory.mktemp("damage"), programs=[REPAIR_ONLY] * 3) as cluster:
+        yield cluster
+
+
+def restart_with_login(cluster: Production, member: Server) -> None:
+    member.stop()
+    use_member_run(cluster, member, "password")
+    member.program = REPAIR_ONLY
+
+
+def test_a_member_that_reads_damage_rejoins_without_a_service_manager(three: Production) -> None:
+    member, before = three.follower(), member_ids(three)
+    with three.client(member) as root:
+        root.put("key", VALUE)
+    restart_with_login(three, member)
+    wait_until_voting(member.spawn())
+    flip(member.data_dir / "member/snap/db.lmdb", VALUE)
+    with three.client(member) as root, pytest.raises(ClientError):
+        root.hash_kv(timeout_s=1)
+    until(lambda: "joining as a learner" in member.log(), complaint=member.tail)
+    wait_until_voting(member)
+    with three.client(member) as root:
+        assert [pair.value for pair in root.range("key")] == [VALUE]
+    assert member_ids(three)[member.name] != before[member.name]
+    assert len(fatal_lines(member)) == 1
+    assert repairs(member, "rejoin") == 1
+
+
+@pytest.mark.long
+def test_a_damaged_member_finds_the_others_without_initial_cluster(three: Production) -> None:
+    member = three.follower()
+    with three.client(member) as root:
+        root.put("other key", VALUE)
+    restart_with_login(three, member)
+    flip(max(member.data_dir.glob("member/wal/*.wal")), VALUE)
+    flags = member.flags
+    member.flags = [*flags, f"--initial-cluster={member.name}={member.peer_url}"]
+    wait_until_voting(member.spawn())
+    member.flags = flags
+    assert member_ids(three).keys() == three.members.keys()

@@ -1,0 +1,72 @@
+"""Damaged disks in the simulator, repaired by the decisions of `corum member run`."""
+
+import pytest
+
+from corum.sim.environment.machines import Machine
+from corum.sim.workloads.damage import NEVER_NS, MemberRun, damage_and_repair
+
+from .cluster_scenes import ClusterScene
+
+
+def break_log(machine: Machine) -> None:
+    machine.stay_away(NEVER_NS)
+    machine.crash(power=False)
+    machine.disk.segments[-1].data[20] ^= 1
+
+
+def wait_for_three_voters(scene: ClusterScene) -> None:
+    def are_voters() -> bool:
+        ids = {machine.node.members.local for machine in scene.cluster.up}
+        return all({*each.node.state.conf_state.voters} == ids for each in scene.cluster.up)
+
+    scene.until(are_voters, "it is not promoted", 60)
+    scene.converge()
+    assert len(scene.leader.node.members) == 3
+
+
+@pytest.mark.slow
+def test_a_repair_under_load_survives_a_kill_at_each_step() -> None:
+    scene, step = ClusterScene(strict_reconfig=False), 0
+    acknowledged: set[bytes] = set()
+    while True:
+        step += 1
+        victim, *others = sorted(scene.cluster.members, key=lambda each: each.name)[::-1]
+        answers = scene.puts(others, every_ms=500, for_ms=2_000)
+        old_id = victim.node.members.local
+        break_log(victim)
+        run = MemberRun(scene.cluster, victim, [step])
+        assert run.run() == ""
+        wait_for_three_voters(scene)
+        assert run.machine.node.members.local != old_id
+        acknowledged |= {answer.request.key for answer in answers if answer.succeeded}
+        assert all(scene.get(key, at=run.machine) for key in acknowledged)
+        if run.steps < step:
+            break
+    assert step > 10
+    assert acknowledged
+
+
+def test_two_damaged_members_of_three_wait_and_leave_the_third_alone() -> None:
+    scene = ClusterScene(strict_reconfig=False)
+    scene.put(b"key", b"value")
+    survivor, victims = scene.leader, scene.followers
+    for victim in victims:
+        break_log(victim)
+    for victim in victims:
+        run = MemberRun(scene.cluster, victim)
+        assert "start a survivor with --force-new-cluster" in run.run(attempts=3)
+        assert not run.was_damaged(), "its files were set aside"
+    assert len(survivor.node.members) == 3
+    assert survivor.node.store.get(b"key") is not None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(6))
+def test_random_damage_is_harmless_or_repaired(seed: int) -> None:
+    scene = ClusterScene(seed, snapshot_count=15)
+    for number in range(40):
+        scene.put(b"key%d" % number, b"v" * 200)
+    damage_and_repair(scene.cluster)
+    wait_for_three_voters(scene)
+    assert scene.world.counts["damaged disks"] == 1
+    assert all(scene.get(b"key39", at=machine) for machine in scene.cluster.members)
