@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
+import signal
 import socket
+from pathlib import Path
 from random import Random
 
 from chaos import faults
@@ -14,8 +17,11 @@ from chaos.members import Member
 from chaos.setups import ELECTION_TIMEOUT_S, TESTED
 from corum.client import results
 from corum.client.errors import ClientError
+from corum.daemon import notes, repairs
+from corum.wal import DataDir
 from support.servers import Program
 
+BLOCK_BYTES = 4096
 JOIN_TIMEOUT_S = 5
 """A new member exits if no other member answers within this time."""
 
@@ -152,6 +158,60 @@ def wipe(cluster: Cluster, rng: Random) -> None:
     _add(cluster, rng, wiped)
 
 
+def _member_run(cluster: Cluster, member: Member) -> None:
+    member.program = Program(TESTED, (str(cluster.builds[TESTED] / "corum"), "member", "run", "--"))
+    member.environment = cluster.credentials.environment([m.client_url for m in cluster.members])
+    member.initial_cluster = cluster.peer_urls()
+    member.launch()
+
+
+def _await_vote(cluster: Cluster, member: Member) -> None:
+    cluster.wait(f"{member.name} votes", lambda: not member.root.status(timeout_s=3).is_learner)
+
+
+def _alter(path: Path, rng: Random) -> None:
+    """Flip a bit or zero a block, in the first half of the used blocks."""
+    with path.open("r+b", buffering=0) as file:
+        blocks = iter(lambda: file.read(BLOCK_BYTES), b"")
+        used = [number for number, block in enumerate(blocks) if block != bytes(BLOCK_BYTES)]
+        at = rng.choice(used[: len(used) // 2 + 1]) * BLOCK_BYTES
+        if len(used) > 4 and rng.random() < 0.5:
+            os.pwrite(file.fileno(), bytes(BLOCK_BYTES), at)
+        elif old := os.pread(file.fileno(), 1, at := at + rng.randrange(BLOCK_BYTES)):
+            os.pwrite(file.fileno(), bytes([old[0] ^ 1 << rng.randrange(8)]), at)
+
+
+def damage(cluster: Cluster, rng: Random) -> None:
+    """Alter a stopped member's log or database, or a running one's database.
+
+    `corum member run` must repair the member in the same process.
+    """
+    if not (own := [member for member in cluster.members if member.program.name == TESTED]):
+        return
+    member, kind = rng.choice(own), rng.choice(("log", "database", "database in use"))
+    cluster.note(f"  damage the {kind} of {member.name}")
+    data = DataDir(member.data_dir)
+    faults.shut_down(cluster, member)
+    record = data.path / repairs.RECORD
+    record.unlink(missing_ok=True)  # or the fourth rejoin would wait
+    if kind != "database in use":
+        _alter(max(data.wal.glob("*.wal")) if kind == "log" else data.backend, rng)
+        notes.DAMAGED.write(data, "a large database is checked only after a sign of damage")
+    _member_run(cluster, member)
+    _await_vote(cluster, member)
+    if kind == "database in use":
+        _alter(data.backend, rng)
+        cluster.run_for(rng.uniform(1, 5))
+        cluster.wait(f"{member.name} runs", lambda: record.exists() or member.healthy())
+        if not record.exists():
+            os.kill(member.pid, signal.SIGBUS)  # nothing has read that place; leave none unchecked
+        cluster.wait(f"{member.name} is checked", record.exists)
+        _await_vote(cluster, member)
+    for kept in data.path.glob("member.damaged-*"):
+        shutil.rmtree(kept)
+    member.program, member.environment = cluster.program(TESTED), {}
+
+
 def wipe_and_run(cluster: Cluster, rng: Random) -> None:
     """Wipe a member, and let `corum member run` bring it back, even if that is killed once."""
     member = _leader_or_any(cluster, rng)
@@ -159,16 +219,13 @@ def wipe_and_run(cluster: Cluster, rng: Random) -> None:
     old_id = cluster.retry(member.root.status).header.member_id
     member.kill()
     shutil.rmtree(member.data_dir)
-    member.program = Program(TESTED, (str(cluster.builds[TESTED] / "corum"), "member", "run", "--"))
-    member.environment = cluster.credentials.environment([m.client_url for m in cluster.members])
-    member.initial_cluster = cluster.peer_urls()
-    member.launch()
+    _member_run(cluster, member)
     if rng.random() < 0.5:
         cluster.run_for(rng.uniform(0.5, 8))
         member.kill()
         cluster.poll()
         member.launch()
-    cluster.wait(f"{member.name} votes", lambda: not member.root.status(timeout_s=3).is_learner)
+    _await_vote(cluster, member)
     if cluster.retry(member.root.status).header.member_id == old_id:
         raise Finding(f"operations: the wiped {member.name} votes under its old id")
     member.program, member.environment = cluster.program(TESTED), {}

@@ -43,6 +43,7 @@ OPERATIONS = DURING_FAULTS | _by_name(
     membership.replace,
     membership.wipe,
     membership.wipe_and_run,
+    membership.damage,
     membership.upgrade,
     membership.move_leader,
     membership.kill_all,
@@ -58,6 +59,7 @@ def _unsuitable(setup: Setup) -> set[str]:
         "upgrade": setup.mix in (TESTED, ALL_GO),
         "wipe": setup.mix != TESTED,
         "wipe_and_run": setup.mix == ALL_GO,
+        "damage": setup.mix == ALL_GO,
         "nested_txn": setup.mix == ALL_GO,
         "compactions": is_upgrade,
     }

@@ -7,6 +7,7 @@ import configparser
 import errno
 import os
 import re
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -40,10 +41,24 @@ def script(names: Sequence[str]) -> str:
 @pytest.mark.slow
 @pytest.mark.timeout(TIMEOUT_S)
 def test_a_production_cluster_is_built_broken_and_repaired(tmp_path: Path) -> None:
-    """Three members with TLS and users lose a member, two members, keys, and at last everything."""
-    text = printed(
-        script(["production.md", "members.md", "backup.md"]), tmp_path, timeout_s=TIMEOUT_S
-    )
+    """Three members with TLS and users lose a member, two members, keys, and at last everything.
+
+    Each command of the last drill runs in a fresh shell.
+    """
+    pages = script(["production.md", "members.md", "backup.md", "recovery.md"])
+    before, drill = pages.rsplit("\n\n", 1)
+    assert len(drill.splitlines()) <= 5
+    fresh = [f'env -i "PATH=$PATH" bash -c {shlex.quote(line)}' for line in drill.splitlines()]
+    afterwards = [
+        'until corum backup list "$store" | grep "timeline 2"; do sleep 1; done',
+        "as_app etcdctl put /other no || echo 'still refused'",
+        "etcdctl watch /app/greeting --rev 100000 || true",
+        "corum doctor || test $? = 3",
+    ]
+    text = printed("\n".join([before, *fresh, *afterwards]), tmp_path, timeout_s=TIMEOUT_S)
+    assert "still refused" in text
+    assert "required revision has been compacted" in text
+    assert "another cluster" not in (tmp_path / "m1/log").read_text()
     assert "refused, as it should be" in text
     assert text.count("/app/greeting\nhello\n") == 3  # after undo, rollback and restore
     assert "CRITICAL" not in text

@@ -49,7 +49,7 @@ def machines(tmp_path: Path) -> Iterator[Machines]:
 
     def make(count: int, *flags: str) -> list[Machine]:
         for _ in range(count):
-            made.append(Machine(tmp_path / f"m{len(made)}", library))  # noqa: PERF401
+            made.append(Machine(tmp_path / f"m{len(made)}", library))
         listed = ",".join(f"{one.name}={one.peer_url}" for one in made[-count:])
         for machine in made[-count:]:
             machine.flags = [f"--initial-cluster={listed}", *flags]
