@@ -22,8 +22,6 @@ from corum.wal import DataDir
 from support.servers import Program
 
 BLOCK_BYTES = 4096
-JOIN_TIMEOUT_S = 5
-"""A new member exits if no other member answers within this time."""
 
 
 def _listed(via: Member, member: Member) -> results.Member | None:
@@ -65,23 +63,11 @@ def _add(cluster: Cluster, rng: Random, member: Member) -> None:
     cluster.members.append(member)
     member.initial_cluster, member.initial_state = cluster.peer_urls(), "existing"
     shutil.rmtree(member.data_dir, ignore_errors=True)
-    stopwatch = cluster.stopwatch()
-    member.spawn()
+    member.launch()
     # Its snapshot takes a while, as that of a large database does.
     cluster.set_links([(voter, member) for voter in voters], delayMs=rng.choice((0, 300)))
 
     def votes() -> bool:
-        nonlocal stopwatch
-        if not member.alive():
-            if (
-                "cannot fetch cluster info" in member.tail()
-                and stopwatch.delay_s() > JOIN_TIMEOUT_S
-            ):
-                cluster.note(f"  {member.name} timed out for lack of CPU and starts again")
-                stopwatch = cluster.stopwatch()
-                member.spawn()
-            else:
-                member.must_run = True  # the next poll reports the exit
         listed = _listed(via, member)
         if listed.is_learner and listed.name:
             # Go's followers do not forward a certificate's user to the leader.
@@ -92,7 +78,6 @@ def _add(cluster: Cluster, rng: Random, member: Member) -> None:
         return bool(listed.name) and not listed.is_learner
 
     cluster.wait(f"{member.name} is a voter", votes)
-    member.must_run = True
     cluster.set_links()
     cluster.await_members()
 

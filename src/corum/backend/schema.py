@@ -49,6 +49,8 @@ BUCKETS: Final = ETCD_BUCKETS + OWN_BUCKETS
 # Keys of the meta bucket.
 CONSISTENT_INDEX: Final = b"consistent_index"
 TERM: Final = b"term"
+RESTORED_FROM: Final = b"corumRestoredFrom"
+"""The id of the backup's timeline from which the cluster was restored, if any."""
 CONF_STATE: Final = b"confState"
 STORAGE_VERSION: Final = b"storageVersion"
 SCHEDULED_COMPACT: Final = b"scheduledCompactRev"

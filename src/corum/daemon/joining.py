@@ -9,7 +9,7 @@ from typing import Any, Final
 from corum import _transport
 from corum.common.values import ClusterId, MemberId, value
 from corum.common.versions import INVALID, major_minor
-from corum.daemon.blocking_http import TIMEOUT_MS, Answer, ask_all
+from corum.daemon.blocking_http import Answer, ask_all
 from corum.membership.bootstrap import (
     AlreadyBootstrapped,
     BootstrapError,
@@ -20,6 +20,8 @@ from corum.membership.bootstrap import (
 from corum.membership.members import Member
 
 CLUSTER_ID: Final = "x-etcd-cluster-id"
+JOIN_MS: Final = 10_000
+"""How long a joining member waits for the member list, as in etcd."""
 ASK_MS: Final = 1_000
 """A short timeout, because the other members of a new cluster may not be running yet."""
 
@@ -43,7 +45,7 @@ def join(
 
     `version` is the newest cluster version that this member understands.
     """
-    running = next(ask_members(_others(mine), tls, TIMEOUT_MS, local_address), None)
+    running = next(ask_members(_others(mine), tls, JOIN_MS, local_address), None)
     if running is None:
         raise BootstrapError(
             "cannot fetch cluster info from peer urls: "

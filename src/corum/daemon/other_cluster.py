@@ -14,11 +14,12 @@ if TYPE_CHECKING:
     from corum.config import Config
 
 
-def conflict(stored: Members, config: Config) -> str:
+def conflict(stored: Members, config: Config, *, is_restored: bool = False) -> str:
     """Return the first difference between the flags and the data directory, or "".
 
     Default flag values are ignored, except --name in a cluster of several members. Membership
-    changes over time, so member lists conflict only if they share no peer URL.
+    changes over time, so member lists conflict only if they share no peer URL. A cluster that
+    `is_restored` from a backup store has a token of its own.
     """
     if len(stored) == 0:  # it has not received the member list yet
         return ""
@@ -32,7 +33,7 @@ def conflict(stored: Members, config: Config) -> str:
     named = {url for urls in config.members.values() for url in urls}
     if there.isdisjoint(named):
         return "none of the members in --initial-cluster is in the cluster of the data"
-    if "initial-cluster-token" in config.given and there == named:
+    if "initial-cluster-token" in config.given and there == named and not is_restored:
         token = config.initial_cluster_token
         ids = [member_id(urls, token) for urls in config.members.values()]
         if cluster_id(ids) != stored.cluster:

@@ -17,6 +17,7 @@ from traceback import format_exc
 from types import FrameType
 from typing import Any, Final
 
+from corum.backend import schema
 from corum.common import versions
 from corum.common.system import lock_memory, usable_cpus
 from corum.config import Config
@@ -90,6 +91,9 @@ class Daemon:
         except (tls.TlsError, BootstrapError, OSError) as error:
             _log.fatal("failed to start etcd", **failures.fields(error))
             return 1
+        return self._be_member(settings)
+
+    def _be_member(self, settings: Settings) -> int:
         self._announce(settings)
         descriptors.raise_limit()
         faults.handle_signals(self.config)
@@ -180,7 +184,8 @@ class Daemon:
         """Warn if the data directory belongs to a different member or cluster than the flags
         describe."""
         stored = self.runtime.node.members
-        difference = other_cluster.conflict(stored, self.config)
+        is_restored = self.runtime.backend.get(schema.META, schema.RESTORED_FROM) is not None
+        difference = other_cluster.conflict(stored, self.config, is_restored=is_restored)
         if difference:
             _log.warn(
                 "the data directory belongs to another cluster than the flags name; going on with "

@@ -69,8 +69,8 @@ def is_too_often(times_s: tuple[int, ...]) -> bool:
 def publish(data: DataDir, metrics: Metrics) -> None:
     """Show the record in a starting member's metrics."""
     for kind, repairs in read(data).items():
-        metrics.disk.repairs_total.labels(kind).add(repairs.total)
-        metrics.disk.last_repair_timestamp_seconds.labels(kind).set(max(repairs.times_s, default=0))
+        metrics.repairs.total.labels(kind).add(repairs.total)
+        metrics.repairs.last_timestamp_seconds.labels(kind).set(max(repairs.times_s, default=0))
 
 
 def check_database(data: DataDir, logger: Logger) -> None:

@@ -142,6 +142,20 @@ class Server:
         )
 
 
+class Repairs:
+    """The repairs of a member's data directory, over all its starts."""
+
+    def __init__(self, r: Registry) -> None:
+        self.total = r.counters(
+            "corum_repairs_total",
+            "Repairs of this member: index, rejoin, restore, or a check that found no damage.",
+            "kind",
+        )
+        self.last_timestamp_seconds = r.gauges(
+            "corum_last_repair_timestamp_seconds", "Time of the last repair, or 0.", "kind"
+        )
+
+
 class Disk:
     """`etcd_disk_*`, `etcd_snap_*`: log, backend and snapshot files."""
 
@@ -182,14 +196,6 @@ class Disk:
         )
         names = [f"etcd_debugging_disk_{part}" for part in parts]
         unmeasured(r, names, "a phase of bbolt's commit, which LMDB does not have.", _MS_TO_8S)
-        self.repairs_total = r.counters(
-            "corum_repairs_total",
-            "Repairs of this member: index, rejoin, restore, or a check that found no damage.",
-            "kind",
-        )
-        self.last_repair_timestamp_seconds = r.gauges(
-            "corum_last_repair_timestamp_seconds", "Time of the last repair, or 0.", "kind"
-        )
         self.snap_fsync_duration_seconds = r.histogram(
             "etcd_snap_fsync_duration_seconds", "Time to sync a .snap file.", _MS_TO_8S
         )
@@ -455,6 +461,7 @@ class Metrics:
         self.registry = Registry()
         self.server = Server(self.registry)
         self.disk = Disk(self.registry)
+        self.repairs = Repairs(self.registry)
         self.mvcc = Mvcc(self.registry)
         self.leases = Leases(self.registry)
         names = [f"etcd_debugging_server_watch_send_loop_{name}" for name in _WATCH_SENDING]

@@ -15,7 +15,7 @@ from corum.apps.backup.key_table import KeyTable
 from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.points import Point
 from corum.apps.backup.records import INT, LEASE, LEASE_ENDED, number
-from corum.apps.backup.snapshots import RESTORED_FROM, open_database
+from corum.apps.backup.snapshots import open_database
 from corum.apps.backup.times import format_time
 from corum.apps.backup.users import decode_users
 from corum.apps.progress import Progress, no_progress
@@ -177,7 +177,7 @@ class State:
         """Yield a file as `etcdctl snapshot save` writes it, compacted at the revision."""
         self._complete_leases()
         meta = self._small_buckets[_META]
-        meta[RESTORED_FROM] = self._point.span.last.timeline.id.encode()
+        meta[schema.RESTORED_FROM] = self._point.span.last.timeline.id.encode()
         if self.revision > 1:
             marks = (schema.SCHEDULED_COMPACT, schema.FINISHED_COMPACT)
             meta.update(dict.fromkeys(marks, stored_key(self.revision, 0)))

@@ -32,8 +32,6 @@ from corum.mvcc.revision import main_of
 from corum.telemetry import logs
 
 SNAPSHOT_NAME: Final = re.compile(r"snapshots/(\d{12})-[0-9a-f]{8}\.corum-(?:snapshot|v2)")
-RESTORED_FROM: Final = b"corumRestoredFrom"
-"""The row of the bucket `meta` in which a restore notes the id of its timeline."""
 _CHECKSUM_BYTES: Final = 32
 
 
@@ -59,7 +57,7 @@ def downloaded(member: Member, revision_min: int) -> Generator[Copy]:
             if keys is None or meta is None:
                 raise MemberFailed("the member's snapshot is not an etcd database")
             revision, last_change = _newest(keys, meta)
-            origin = (meta.get(RESTORED_FROM) or b"").decode(errors="replace")
+            origin = (meta.get(schema.RESTORED_FROM) or b"").decode(errors="replace")
             users = read_users(database, meta.get(schema.CONSISTENT_INDEX) or b"")
         if revision < revision_min:
             raise MemberFailed("the snapshot came from a member that lags behind")

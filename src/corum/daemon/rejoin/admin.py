@@ -10,9 +10,10 @@ from typing import Any, Final
 
 from corum import Client
 from corum.apps.credentials import with_token
-from corum.apps.doctor.pages import connect_error, read_page
+from corum.apps.doctor.pages import read_page
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
 from corum.client.results import Member, Status
+from corum.client.sockets import connect_error
 from corum.common.addresses import parse, split
 from corum.common.values import value
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER

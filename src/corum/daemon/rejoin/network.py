@@ -6,8 +6,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from corum.apps.doctor.pages import connect_error
 from corum.client.options import Tls
+from corum.client.sockets import connect_error
 from corum.daemon.initial_members import check_version
 from corum.daemon.joining import Running, cluster_version
 from corum.daemon.rejoin.admin import Admin, Blocked

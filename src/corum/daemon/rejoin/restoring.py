@@ -20,6 +20,7 @@ from corum.apps.backup.frames import read_key
 from corum.apps.backup.log import Log
 from corum.apps.backup.restore import restored
 from corum.apps.backup.stores import open_store
+from corum.apps.backup.times import format_time
 from corum.common.files import write_file
 from corum.common.values import value
 from corum.config import Config
@@ -122,8 +123,8 @@ class Restoring(Founding):
             self._require_discarded(earlier, "this member has been restored before, as the cluster")
         for warning in points.replaced_history(log) if time_ns is None else ():
             self._logger("warn", "the backup may not hold what you expect", reason=warning)
-        time_ns = min(time_ns or points.NO_LIMIT, last.time_ns)
-        return Plan(time_ns, max(span.last.revision for span in spans), secrets.randbits(32))
+        revision = max(span.last.revision for span in spans)
+        return Plan(time_ns or last.time_ns, revision, secrets.randbits(32))
 
     def _require_discarded(self, cluster: str, reason: str) -> None:
         if not self.discards(int(cluster, 16)):
@@ -149,7 +150,7 @@ class Restoring(Founding):
             write_file(path, log.read(state.snapshot.v2_name))
             remedy = f"when the cluster runs: corum import --v2 {path}"
             self._logger("warn", "the v2 keys need one more command", remedy=remedy)
-        time = points.format_time(state.time_ns)
+        time = format_time(state.time_ns)
         self._logger("info", "fetched the backup", revision=state.revision, time=time)
         with self._snapshot.open("rb") as file:
             self._token = f"{self.offer}:{hashlib.file_digest(file, 'sha256').hexdigest()}"
