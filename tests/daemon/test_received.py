@@ -18,7 +18,7 @@ from corum.mvcc.index import LAYOUT_KEY
 from corum.mvcc.rebuild import needs_index
 from corum.mvcc.store import Store
 from corum.raft import ConfState, Entry, HardState, Snapshot
-from corum.wal import DataDir, SnapshotFiles, WalSnapshot
+from corum.wal import DataDir, SnapshotFiles, WalCorrupt, WalSnapshot
 
 INDEX, TERM = 90, 4
 
@@ -198,10 +198,10 @@ def test_an_incomplete_transfer_leaves_no_files(tmp_path: Path, image: bytes) ->
     assert [each.name for each in data.backend.parent.glob("db.lmdb*")] == []
 
 
-def test_a_snapshot_whose_record_the_repair_removes_is_not_installed(
+def test_a_snapshot_whose_record_follows_a_hole_is_not_installed(
     tmp_path: Path, image: bytes
 ) -> None:
-    """The record followed a torn write, so the snapshot's database would be ahead of the log."""
+    """The snapshot's database would be ahead of the log."""
     data = data_dir(tmp_path)
     first = FirstList(ClusterId(7), MemberId(1), ())
     wal = join(data, first).wal
@@ -224,12 +224,10 @@ def test_a_snapshot_whose_record_the_repair_removes_is_not_installed(
     SnapshotFiles(data.snap).save(Snapshot(INDEX, TERM, ConfState((1,)), b""))
     (data.snap / f"{INDEX:016x}.snap.db").write_bytes(image)
     backend = LmdbBackend(data.backend)
-    booted = restart(data, backend)
-    assert booted.storage.last_index() == 0
+    with pytest.raises(WalCorrupt):
+        restart(data, backend)
     assert consistent_index(backend) == 0
     assert content(backend)[schema.KEY] == []
-    assert booted.wal is not None
-    booted.wal.close()
     backend.close()
 
 

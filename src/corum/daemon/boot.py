@@ -148,6 +148,8 @@ def require_unused(data: DataDir, backend: Backend) -> None:
     The member would take the new log's entries for applied, and skip them.
     """
     is_used = received_databases.consistent_index(backend) or backend.bucket(schema.KEY).last()
+    if not is_used and data.has_other_database():
+        is_used = received_databases.index_in(data.bbolt)
     if is_used or any(data.snap.glob("*.snap")):
         raise WalFilesMissing(
             f"{data.wal} holds no log, but {data.snap} holds a database: check --wal-dir"

@@ -137,16 +137,14 @@ class Received:
         DataDirLocked if a Go etcd is using it.
         """
         found = self._data.bbolt
-        if found.is_symlink() and _is_bbolt(
-            self._backend
-        ):  # someone has copied it through the link
+        if found.is_symlink() and is_bbolt(self._backend):  # someone has copied it through the link
             os.rename(self._backend, found)
         if not self._data.has_other_database():
             return
         with _bbolt_locked(found):
             name = _UNUSED if is_lmdb(found) else TAKEN_OVER
             try:
-                index = _index_in(found) if self._backend.exists() else None
+                index = index_in(found) if self._backend.exists() else None
             except (BboltError, BackendError) as error:
                 # If the backend is too old for the log, the start fails later.
                 logger("warn", "ignoring an unreadable database", error=str(error))
@@ -290,10 +288,10 @@ def taken_over_index(data: DataDir) -> int:
     """Return the consistent index of the database imported from Go etcd, or 0 without one."""
     path = data.bbolt.with_name(TAKEN_OVER)
     # An earlier release gives this name to the link.
-    return _index_in(path) if path.exists() and not is_lmdb(path) else 0
+    return index_in(path) if path.exists() and not is_lmdb(path) else 0
 
 
-def _is_bbolt(path: Path) -> bool:
+def is_bbolt(path: Path) -> bool:
     try:
         Database(path).close()
     except (BboltError, FileNotFoundError):
@@ -301,7 +299,7 @@ def _is_bbolt(path: Path) -> bool:
     return True
 
 
-def _index_in(database: Path) -> int:
+def index_in(database: Path) -> int:
     """Return the consistent index of a database file."""
     with open_saved(database) as saved:
         return schema.from_u64(value_in(saved, schema.META, schema.CONSISTENT_INDEX))

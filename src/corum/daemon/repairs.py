@@ -14,6 +14,7 @@ from corum.backend import BackendCorrupt
 from corum.common.files import write_file
 from corum.common.values import NS_PER_S, value
 from corum.daemon import notes
+from corum.daemon.received_databases import is_bbolt
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Metrics
 from corum.wal import DataDir
@@ -81,6 +82,8 @@ def check_database(data: DataDir, logger: Logger) -> None:
 
     if not data.backend.exists() or not data.backend.stat().st_size:
         return  # the log shows whether there should be one
+    if is_bbolt(data.backend):
+        return  # it was copied here, and the start imports it
     try:
         lmdb_read.check_database(data.backend)
     except BackendCorrupt as error:

@@ -3,6 +3,7 @@ must finish. Then the checks run."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
@@ -45,6 +46,7 @@ LATE_ANSWERS_NS: Final = 10 * NS_PER_S
 FORWARDED_NS: Final = NS_PER_S
 """Time for a proposal that a follower has sent to reach the leader's log."""
 DAMAGE_SHARE: Final = 0.3
+DAMAGE_COUNTS: Final = ("damaged disks", "repairs killed")
 COMPARE_NS: Final = 700 * NS_PER_MS
 REPLICATED: Final = tuple(
     name for name in schema.ETCD_BUCKETS if name not in (schema.META, schema.CLUSTER)
@@ -202,6 +204,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
         self._converge()
         if self.world.chance(DAMAGE_SHARE):
             damage_and_repair(self.cluster)
+            self.told += Counter({name: self.world.counts[name] for name in DAMAGE_COUNTS})
             self._converge()
         self.world.trace("power failure of all")
         for machine in self.cluster.up:

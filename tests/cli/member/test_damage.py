@@ -105,17 +105,18 @@ def restart_with_login(cluster: Production, member: Server) -> None:
 
 def test_a_member_that_reads_damage_rejoins_without_a_service_manager(three: Production) -> None:
     member, before = three.follower(), member_ids(three)
+    large = VALUE * 1_000  # a small value would be in the member's cache
     with three.client(member) as root:
-        root.put("key", VALUE)
+        root.put("key", large)
     restart_with_login(three, member)
     wait_until_voting(member.spawn())
     flip(member.data_dir / "member/snap/db.lmdb", VALUE)
     with three.client(member) as root, pytest.raises(ClientError):
-        root.hash_kv(timeout_s=1)
+        root.get("key", timeout_s=1)
     until(lambda: "joining as a learner" in member.log(), complaint=member.tail)
     wait_until_voting(member)
     with three.client(member) as root:
-        assert [pair.value for pair in root.range("key")] == [VALUE]
+        assert [pair.value for pair in root.range("key")] == [large]
     assert member_ids(three)[member.name] != before[member.name]
     assert len(fatal_lines(member)) == 1
     assert repairs(member, "rejoin") == 1

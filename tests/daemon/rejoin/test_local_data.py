@@ -33,7 +33,7 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def data(original: Path, tmp_path: Path) -> DataDir:
     ignore = shutil.ignore_patterns("*.tmp")
-    return DataDir(shutil.copytree(original, tmp_path / "data", ignore=ignore))
+    return DataDir(shutil.copytree(original, tmp_path / "data", symlinks=True, ignore=ignore))
 
 
 def local(data: DataDir) -> LocalData:
@@ -75,6 +75,14 @@ def test_data_is_classified_by_its_state(data: DataDir, case: str) -> None:
     change, state = CASES[case]
     change(data)
     assert examine(data).state == state
+
+
+def test_a_copy_that_followed_the_link_to_the_database_is_examined_too(data: DataDir) -> None:
+    data.bbolt.unlink()
+    data.backend.rename(data.bbolt)
+    assert examine(data).state == "good"
+    os.truncate(segment(data), 5_000)
+    assert examine(data).state == "doubtful"
 
 
 def test_a_note_alone_discards_nothing(data: DataDir) -> None:

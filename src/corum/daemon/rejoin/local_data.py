@@ -12,8 +12,8 @@ from corum.backend.bbolt_format import BboltError
 from corum.common.files import remove_file, sync_directory, write_file
 from corum.common.values import MIB, value
 from corum.daemon import boot, failures, notes, repairs
-from corum.daemon.received_databases import whole_of
-from corum.datadir.stopped import consistent_index, open_backend, read_log
+from corum.daemon.received_databases import index_in, is_bbolt, whole_of
+from corum.datadir.stopped import open_backend, read_log
 from corum.membership.bootstrap import FIRST_TERM, FirstList
 from corum.membership.members import Member
 from corum.telemetry.logger import Logger
@@ -77,16 +77,15 @@ class LocalData:
             return Examined("damaged", f"the log in {data.wal} names no member")
         first, entries = log.snapshot.index if log.snapshot else 0, log.replay.entries
         newer = (whole_of(data.backend, first), SnapshotFiles(data.snap).database_path(first))
-        # A database of Go etcd that is not imported yet may be ahead of its log, or behind it.
-        is_own = not data.bbolt.exists()
-        if is_own and applied < first and not any(path.exists() for path in newer):
+        if applied < first and not any(path.exists() for path in newer):
             reason = f"{data.backend} is missing or older than the log's snapshot"
             return Examined("damaged", reason)
         is_blank = not first and (not entries or entries[-1].term <= FIRST_TERM)
         if lost := notes.LOST.read(data):
             return Examined("damaged" if is_blank else "doubtful", lost, member, cluster)
         last = first + len(entries)
-        if is_own and self._sync and boot.has_lost_entries(data, last, applied):
+        # A database of Go etcd that is not imported yet may be ahead of its log.
+        if self._sync and not is_bbolt(data.bbolt) and boot.has_lost_entries(data, last, applied):
             reason = f"the log in {data.wal} ends at entry {last}, but the database has {applied}"
             return Examined("doubtful", reason, member, cluster)
         return Examined("good", "", member, cluster, is_blank)
@@ -151,11 +150,12 @@ class LocalData:
 
 
 def _applied_index(data: DataDir) -> int:
-    path = data.backend if data.backend.exists() else data.bbolt
-    if not path.exists() or path.stat().st_size == 0:
-        return 0
-    with open_backend(data) as saved:
-        return consistent_index(saved)
+    """Return the index of the database that a start would use: the newer of the two."""
+    own = index_in(data.backend) if data.backend.exists() and data.backend.stat().st_size else 0
+    if data.has_other_database():
+        with suppress(*failures.DAMAGE if own else ()):
+            return max(own, index_in(data.bbolt))
+    return own
 
 
 def _members(data: DataDir) -> list[Member]:
