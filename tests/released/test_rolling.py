@@ -7,7 +7,7 @@ import pytest
 
 from corum.backend.lmdb_read import check_database
 from support import servers
-from support.clusters import Cluster, call
+from support.clusters import Cluster
 from support.moving import Load, add, same_hash
 from support.waiting import until
 
@@ -56,7 +56,7 @@ def test_members_upgrade_go_back_and_upgrade_again(
                 check_database(database(member))
                 member.program = program
                 member.start()
-            until(lambda: call(cluster.members["c"], "maintenance/defragment", {}))
+            assert cluster.members["c"].http("POST", "/v3/maintenance/defragment", b"{}")[0] == 200
     same_hash(cluster)
     for member in cluster.members.values():
         load.check(member)
