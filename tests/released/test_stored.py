@@ -10,6 +10,9 @@ from typing import Any
 import pytest
 
 import corum
+from corum.backend import BackendCorrupt
+from corum.backend.lmdb_read import check_database
+from corum.wal import DataDir
 from support import servers
 
 HERE = Path(__file__).parent
@@ -17,6 +20,10 @@ ROOT = ("root", "secret")
 CHANGES_AT_EACH_START = frozenset(("ttl", "expiration", "clientURLs"))
 LONG = 1_000
 """Longer texts are kept as their hashes."""
+SAMPLES = [
+    *(f"{one}-{end}" for one in ("f8ca777", "758bc3a", "3ecc3da") for end in ("killed", "stopped")),
+    "format-2-killed",
+]
 
 pytestmark = pytest.mark.process
 
@@ -96,12 +103,11 @@ def unpacked(sample: str, program: servers.Program, folder: Path) -> servers.Ser
     return server
 
 
-@pytest.mark.parametrize("release", ["f8ca777", "758bc3a", "3ecc3da"])
-@pytest.mark.parametrize("end", ["killed", "stopped"])
+@pytest.mark.parametrize("sample", SAMPLES)
 def test_clients_see_what_was_stored(
-    our_program: servers.Program, tmp_path: Path, end: str, release: str
+    our_program: servers.Program, tmp_path: Path, sample: str
 ) -> None:
-    server = unpacked(f"{release}-{end}", our_program, tmp_path)
+    server = unpacked(sample, our_program, tmp_path)
     try:
         server.start()
         found = seen(Caller(server))
@@ -110,6 +116,17 @@ def test_clients_see_what_was_stored(
     wanted = json.loads((HERE / "seen.json").read_text())
     for name in wanted:
         assert found[name] == wanted[name], name
+
+
+def test_the_stored_checksums_of_format_2_are_still_used(
+    our_program: servers.Program, tmp_path: Path
+) -> None:
+    """Computing new ones would hide damage that the file had before the upgrade."""
+    path = DataDir(unpacked("format-2-killed", our_program, tmp_path).data_dir).backend
+    check_database(path)
+    path.write_bytes(path.read_bytes().replace(b"value 299", b"value 298"))
+    with pytest.raises(BackendCorrupt, match="does not match its checksum"):
+        check_database(path)
 
 
 def test_long_names_and_keys_are_read_from_the_side_databases(
