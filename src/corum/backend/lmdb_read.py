@@ -160,8 +160,3 @@ def _open(path: Path) -> Environment:
         if os.access(path.parent, os.W_OK):
             raise
         return lmdb.open(os.fspath(path), lock=False, **words)
-
-
-def check_rows(path: Path, rows_max: int) -> None:
-    """Check a file that no process writes. Raises BackendCorrupt."""
-    check_database(path)

@@ -79,6 +79,7 @@ def node_config_of(config: Config) -> NodeConfig:
         compact_hash_check_ns=(
             config.compact_hash_check_time if config.features["CompactHashCheck"] else 0
         ),
+        scrub_ns=config.scrub_interval,
         promotes_itself=config.auto_promote,
         strict_reconfig=config.strict_reconfig_check,
         server_version=emulated.server,

@@ -292,9 +292,11 @@ def taken_over_index(data: DataDir) -> int:
 
 
 def is_bbolt(path: Path) -> bool:
+    if not path.exists() or is_lmdb(path):
+        return False
     try:
         Database(path).close()
-    except (BboltError, FileNotFoundError):
+    except BboltError:
         return False
     return True
 

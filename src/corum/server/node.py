@@ -57,6 +57,7 @@ from corum.server.upkeep.disk_space import DiskSpace
 from corum.server.upkeep.each_turn import Upkeep
 from corum.server.upkeep.log_snapshots import Snapshotting
 from corum.server.upkeep.maintenance import Defragmentation, Downloads, Hashing
+from corum.server.upkeep.scrub import Scrub
 from corum.server.upkeep.slowness import Slowness
 from corum.server.upkeep.space import Alarms, Space
 from corum.server.upkeep.space_recovery import SpaceRecovery
@@ -460,6 +461,7 @@ class Node:
             *(self.handover, self.v2, self.auth, corruption, self.slowness, self.compactions),
             *(self.space_recovery, self.self_promotion, self.each_turn, self.deadlines),
             self.commits,
+            Scrub(self.backend, config.scrub_ns, ports, self.metrics.scrubs),
         )
         return Ticks(config.tick_ns, state, self.raft, self.slowness, parts)
 

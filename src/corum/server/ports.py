@@ -45,6 +45,8 @@ class NodeConfig:
     """Time between two comparisons of all members' hashes; 0: never."""
     compact_hash_check_ns: int = 0
     """Time between two comparisons of the hashes taken at compactions; 0: never."""
+    scrub_ns: int = 0
+    """Time between two checks of the whole database on the disk; 0: never."""
     strict_reconfig: bool = True
     promotes_itself: bool = False
     """A learner asks to be promoted once it has caught up."""

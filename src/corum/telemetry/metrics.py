@@ -222,6 +222,19 @@ class Disk:
         self.snap_save_total_duration_seconds.observe_ns(whole_ns)
 
 
+class Scrubs:
+    """`corum_scrub_*`: the periodic check of the database on the disk."""
+
+    def __init__(self, r: Registry) -> None:
+        p = "corum_scrub_"
+        self.last_success_timestamp_seconds = r.gauge(
+            p + "last_success_timestamp_seconds", "End of the last scrub; 0 before the first one."
+        )
+        self.last_duration_seconds = r.gauge(p + "last_duration_seconds", "Time of the last scrub.")
+        self.interval_seconds = r.gauge(p + "interval_seconds", "Time between scrubs; 0: off.")
+        self.read_bytes_total = r.counter(p + "read_bytes_total", "Bytes that scrubs have read.")
+
+
 class Mvcc:
     """`etcd_mvcc_*`, `etcd_debugging_mvcc_*`: keys, revisions, watchers."""
 
@@ -462,6 +475,7 @@ class Metrics:
         self.server = Server(self.registry)
         self.disk = Disk(self.registry)
         self.repairs = Repairs(self.registry)
+        self.scrubs = Scrubs(self.registry)
         self.mvcc = Mvcc(self.registry)
         self.leases = Leases(self.registry)
         names = [f"etcd_debugging_server_watch_send_loop_{name}" for name in _WATCH_SENDING]

@@ -1,0 +1,71 @@
+"""Reads the whole database from the disk once per `--scrub-interval`, and checks its checksums.
+
+This finds damage in data that nobody reads, and damage that the kernel's cache hides. Each step is
+short and reads the newest commit, so a scrub never keeps the file from reusing its free pages.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from corum.backend.backend import SCRUB_START, Backend, BackendCorrupt, ScrubPlace
+from corum.common.values import KIB, NS_PER_S
+from corum.server.ports import Ports
+from corum.telemetry.metrics import Scrubs
+
+STEP_BYTES: Final = 256 * KIB
+PAUSE_STEPS: Final = 9
+"""A pause takes this many times as long as the step before it, to leave the disk to the log."""
+FIRST_NS: Final = 600 * NS_PER_S
+"""Time from the start to the first scrub, so that a member that restarts daily scrubs too."""
+
+
+class Scrub:
+    """Runs at most one step per tick, in a worker."""
+
+    def __init__(self, backend: Backend, interval_ns: int, ports: Ports, metrics: Scrubs) -> None:
+        """An `interval_ns` of 0 turns scrubbing off."""
+        self._backend = backend
+        self._interval_ns = interval_ns
+        self._ports = ports
+        self._metrics = metrics
+        self._place: ScrubPlace = SCRUB_START
+        self._began_ns = 0
+        self._next_ns = ports.clock_ns() + min(interval_ns, FIRST_NS) if interval_ns > 0 else None
+        """When the next step is due; None while one runs, or if none ever will."""
+        metrics.interval_seconds.set(max(interval_ns, 0) / NS_PER_S)
+
+    def tick(self, now_ns: int) -> None:
+        if self._next_ns is None or now_ns < self._next_ns:
+            return
+        self._next_ns = None
+        if self._place == SCRUB_START:
+            self._began_ns = now_ns
+        run = self._backend.scrub(self._place, STEP_BYTES)
+        if run is not None:
+            self._ports.jobs.start(run, lambda result: self._stepped(result, now_ns))
+
+    def _stepped(self, result: Any, started_ns: int) -> None:
+        now_ns = self._ports.clock_ns()
+        if isinstance(result, BackendCorrupt):
+            self._ports.fatal("failed to scrub the database", result)
+        elif isinstance(result, BaseException):
+            self._ports.logger("warn", "failed to scrub the database", error=str(result))
+            self._next_ns = now_ns + min(self._interval_ns, FIRST_NS)
+        else:
+            place, size_bytes = result
+            self._metrics.read_bytes_total.value += size_bytes
+            if place is None:
+                self._finish(now_ns)
+                return
+            self._place = place
+            # On a slow disk the pauses shrink, so that together they take half of the interval.
+            longest_ns = self._interval_ns * STEP_BYTES // (2 * self._backend.size)
+            self._next_ns = now_ns + min(PAUSE_STEPS * (now_ns - started_ns), longest_ns)
+
+    def _finish(self, now_ns: int) -> None:
+        took_s = (now_ns - self._began_ns) / NS_PER_S
+        self._metrics.last_duration_seconds.set(took_s)
+        self._metrics.last_success_timestamp_seconds.set(self._ports.unix_time_ns() / NS_PER_S)
+        self._ports.logger("info", "scrubbed the database", took=f"{took_s:.1f}s")
+        self._place, self._next_ns = SCRUB_START, self._began_ns + self._interval_ns

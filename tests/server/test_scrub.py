@@ -1,0 +1,116 @@
+"""The scrub reads the database in paced steps, once per interval, and ends a damaged member."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from corum.backend import BackendCorrupt, schema
+from corum.backend.bbolt import commit
+from corum.backend.lmdb_backend import LmdbBackend
+from corum.common.values import NS_PER_MS, NS_PER_S
+from corum.server.upkeep.scrub import FIRST_NS, PAUSE_STEPS, Scrub
+from corum.telemetry.metrics import Metrics
+from support import servers
+from support.waiting import until
+
+DAY_NS = 86_400 * NS_PER_S
+TICK_NS = 100 * NS_PER_MS
+STEP_NS = 50 * NS_PER_MS
+
+
+class Machine:
+    """The ports of a scrub. Each job takes `STEP_NS`."""
+
+    def __init__(self, backend: LmdbBackend, interval_ns: int) -> None:
+        self.now_ns, self.jobs, self.metrics = 0, self, Metrics().scrubs
+        self.started_ns: list[int] = []
+        self.failures: list[BaseException] = []
+        self._scrub = Scrub(backend, interval_ns, self, self.metrics)
+
+    def clock_ns(self) -> int:
+        return self.now_ns
+
+    unix_time_ns = clock_ns
+
+    def logger(self, *words: object, **fields: object) -> None:
+        pass
+
+    def fatal(self, message: str, error: BaseException) -> None:
+        self.failures.append(error)
+
+    def start(self, run, done) -> None:
+        self.started_ns.append(self.now_ns)
+        self.now_ns += STEP_NS
+        try:
+            result = run()
+        except BackendCorrupt as error:
+            result = error
+        done(result)
+
+    def run(self, from_ns: int) -> list[int]:
+        """Tick for ten seconds, and return when steps began."""
+        self.now_ns, self.started_ns = from_ns, []
+        for _ in range(100):
+            self._scrub.tick(self.now_ns)
+            self.now_ns += TICK_NS
+        return self.started_ns
+
+
+@pytest.fixture
+def backend(tmp_path: Path) -> Iterator[LmdbBackend]:
+    with closing(LmdbBackend(tmp_path / "db.lmdb", durable=False)) as backend:
+        for number in range(10):
+            backend.put(schema.KEY, b"%d" % number, b"value %d;" % number * 15_000)
+        commit(backend, 1, 1)
+        yield backend
+
+
+def test_a_scrub_reads_everything_with_pauses_once_per_interval(backend: LmdbBackend) -> None:
+    machine = Machine(backend, DAY_NS)
+    assert machine.run(0) == []
+    first, second, *more = machine.run(FIRST_NS)
+    assert more
+    assert second - first >= (1 + PAUSE_STEPS) * STEP_NS
+    assert machine.metrics.read_bytes_total.value >= backend.size_in_use - 16_384
+    assert machine.metrics.last_success_timestamp_seconds.value > FIRST_NS / NS_PER_S
+    assert machine.run(DAY_NS) == []
+    assert machine.run(DAY_NS + FIRST_NS)
+    assert machine.failures == []
+
+
+def test_an_interval_of_zero_turns_the_scrub_off(backend: LmdbBackend) -> None:
+    assert Machine(backend, 0).run(DAY_NS) == []
+
+
+def test_damage_is_fatal_and_no_success(backend: LmdbBackend) -> None:
+    with backend.path.open("r+b") as file:
+        file.seek(file.read().rindex(b"value 9;"))
+        file.write(b"V")
+    machine = Machine(backend, DAY_NS)
+    machine.run(FIRST_NS)
+    assert [type(error) for error in machine.failures] == [BackendCorrupt]
+    assert machine.metrics.last_success_timestamp_seconds.value == 0
+
+
+@pytest.mark.process
+@pytest.mark.slow
+def test_a_member_finds_damage_that_no_client_reads(
+    our_program: servers.Program, tmp_path: Path
+) -> None:
+    with servers.running(our_program, tmp_path, "--scrub-interval=200ms") as server:
+        path = server.data_dir / "member/snap/db.lmdb"
+        body = b'{"key":"aw==","value":"%s"}' % (b"dmFs" * 5_000)
+        assert server.http("POST", "/v3/kv/put", body)[0] == 200
+        until(lambda: b"val" * 5_000 in path.read_bytes())
+        before = server.log().count("scrubbed the database")
+        until(lambda: server.log().count("scrubbed the database") > before + 1)
+        assert b"\ncorum_scrub_interval_seconds 0.2\n" in server.http("GET", "/metrics")[1]
+        with path.open("r+b") as file:
+            file.seek(file.read().index(b"val" * 5_000))
+            file.write(b"V")
+        assert server.wait() != 0
+        assert "db.lmdb is damaged: table key: page" in server.log()
