@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import random
 import shutil
 import signal
 import socket
@@ -10,8 +11,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from support.servers import free_port
 from support.waiting import WAIT_S, until
+
+PORTS = range(8_200, 9_000, 2)
+"""Below those of `free_port`, whose neighbours belong to other test processes."""
 
 
 @dataclass
@@ -93,7 +96,9 @@ class Checkout:
 
 def _two_free_ports() -> int:
     for _ in range(100):
-        port = free_port()
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port + 1)):
+        port = random.choice(PORTS)
+        with contextlib.suppress(OSError):
+            for number in (port, port + 1):
+                socket.create_server(("127.0.0.1", number)).close()
             return port
     raise AssertionError("no two free ports in a row")
