@@ -317,3 +317,12 @@ def with_endpoints(command: click.Command, path: str = "") -> Iterator[str]:
 def test_no_command_is_left_out(names: Callable[[], set[str]], table: str) -> None:
     lines = [f"{line} " for line, _ in rows(table)]
     assert {name for name in names() if not any(x.startswith(f"{name} ") for x in lines)} == set()
+
+
+@pytest.mark.parametrize("words", [("etcdctl", "get", "k"), ("corum", "dns", "list")])
+def test_a_missing_login_names_the_flags(
+    our_server: servers.Server, tmp_path: Path, words: tuple[str, ...]
+) -> None:
+    reach = Reach(tmp_path, our_server, our_server.endpoint)
+    fill(reach, has_users=True)
+    assert reach.says("--user NAME:PASSWORD", *words, *reach.words("")) == ""

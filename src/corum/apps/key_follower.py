@@ -7,20 +7,19 @@ compaction or a restore.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from corum.client.errors import ClientError
-from corum.recipes import AsyncMirror, RecipeError
-from corum.recipes.range_state import RangeState
+from corum.recipes import AsyncMirror
 from corum.telemetry import logs
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Sequence
 
     from corum import AsyncClient
-    from corum.client.results import KeyValue
-    from corum.recipes import Change
+    from corum.recipes import AsyncChanges, Change
 
 PROBE_S: Final = 2.0
 """Silence after which the cluster is probed, and the timeout of that probe."""
@@ -40,7 +39,6 @@ class Follower:
         """Set once all existing keys were delivered."""
         self._client = client
         self._notify = notify
-        self._known: Mapping[bytes, KeyValue] = {}
         self._lost_at: float | None = monotonic()
         self._last_error = ""
 
@@ -51,51 +49,37 @@ class Follower:
 
     async def run(self) -> None:
         """Follow the keys until cancelled."""
-        while True:
-            try:
-                async with AsyncMirror(self._client, self.prefix) as mirror:
-                    await self._follow(mirror)
-            except (ClientError, RecipeError) as error:
-                self._lost(error)
-            await asyncio.sleep(RETRY_S)
-
-    async def _follow(self, mirror: AsyncMirror) -> None:
-        """Report changes until the mirror fails."""
-        changes = mirror.changes()
-        fresh = RangeState()
-        fresh.kvs = dict(self._known)
-        self._take(mirror, fresh.load(mirror.snapshot().values(), mirror.revision))
-        self._found()
-        self.loaded.set()
-        try:
+        async with contextlib.aclosing(AsyncMirror(self._client, self.prefix)) as mirror:
+            changes = mirror.changes()
             while True:
                 try:
-                    self._take(mirror, await changes.receive(PROBE_S))
-                    self._found()
-                except TimeoutError as silence:
-                    if isinstance(silence, ClientError):
-                        raise
-                    self.revision = mirror.revision
-                    await self._probe()
-        finally:
-            self._take(mirror, changes.unseen.take())
-            self._known = mirror.snapshot()
+                    await self._follow(mirror, changes)
+                except ClientError as error:  # once it is open, the mirror retries by itself
+                    self._lost(error)
+                    await asyncio.sleep(RETRY_S)
+
+    async def _follow(self, mirror: AsyncMirror, changes: AsyncChanges) -> None:
+        """Deliver the next changes, or check that the cluster answers if there are none."""
+        try:
+            if not mirror.is_open:
+                await mirror.open()
+                self._take(mirror, changes.unseen.take())
+                self.loaded.set()
+            else:
+                self._take(mirror, await changes.receive(PROBE_S))
+        except ClientError:
+            raise
+        except TimeoutError:
+            self.revision = mirror.revision
+            await self._client.range(self.prefix, timeout_s=PROBE_S)
+        self._found()
 
     def _take(self, mirror: AsyncMirror, changes: Sequence[Change]) -> None:
         self.revision = mirror.revision
         if changes:
             self._notify(changes)
 
-    async def _probe(self) -> None:
-        """Check whether the cluster answers."""
-        try:
-            await self._client.range(self.prefix, timeout_s=PROBE_S)
-        except ClientError as error:
-            self._lost(error)
-        else:
-            self._found()
-
-    def _lost(self, error: Exception) -> None:
+    def _lost(self, error: ClientError) -> None:
         if self._lost_at is None:
             self._lost_at = monotonic()
         if str(error) != self._last_error:
@@ -104,7 +88,7 @@ class Follower:
                 "cannot read from etcd: using the last known keys",
                 prefix=self.prefix,
                 known_revision=self.revision,
-                error=getattr(error, "detail", "") or str(error),
+                error=error.detail or str(error),
             )
 
     def _found(self) -> None:

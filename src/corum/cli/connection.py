@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import click
 
 from corum.cli.secret import secret
-from corum.client.options import DEFAULT_ENDPOINT, FLAGS, Options
+from corum.client.options import DEFAULT_ENDPOINT, FLAGS, LOGIN_ADVICE, Options
 from corum.common.addresses import BadAddress
 from corum.errors import USER_EMPTY
 
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from corum import AsyncClient
 
 F = TypeVar("F", bound="Callable[..., Any]")
-LOGIN_ADVICE = "Log in with --user NAME:PASSWORD, or with --cert and --key"
 _file = click.Path(exists=True, dir_okay=False)
 
 
@@ -79,7 +78,7 @@ def _with_login_advice(command: F) -> F:
             return command(*arguments, **options)
         except click.ClickException as error:
             if USER_EMPTY.text in error.message and "--user" not in error.message:
-                error.message += f"\n{LOGIN_ADVICE}"
+                raise click.ClickException(f"{error.message}\n{LOGIN_ADVICE}") from None
             raise
 
     return cast("F", advised)

@@ -40,14 +40,14 @@ def from_json(data: bytes, kind: type[T]) -> T:
 
 def from_text(data: bytes, kind: type[T]) -> T:
     """Decode a setting as people write it: plain text, "true", "1m30s", or JSON for other types."""
-    parsers: dict[type, Any] = {
-        str: str,
-        int: int,
-        float: float,
-        bool: lambda text: parse_bool(text.strip()),
-        timedelta: lambda text: timedelta(seconds=parse_duration(text.strip()) / NS_PER_S),
-    }
-    return parsers[kind](data.decode()) if kind in parsers else from_json(data, kind)
+    wanted: Any = kind
+    if wanted in (str, int, float):
+        return wanted(data.decode())
+    if wanted is bool:
+        return wanted(parse_bool(data.decode().strip()))
+    if wanted is timedelta:
+        return wanted(seconds=parse_duration(data.decode().strip()) / NS_PER_S)
+    return from_json(data, kind)
 
 
 def _converted(found: Any, kind: Any) -> Any:

@@ -39,6 +39,7 @@ DEFAULT = -1.0  # selects the session's timeout, since None means no timeout
 KEEPALIVE_MIN_S = 10
 """Minimum ping interval, as in grpc-go: etcd closes connections that ping more often."""
 RECV_MAX_BYTES = 2**31 - 1
+LOGIN_ADVICE = "Log in with --user NAME:PASSWORD, or with --cert and --key"
 FLAGS = (
     "endpoints", "user", "password", "auth_jwt_token", "cacert", "cert", "key",
     "insecure_skip_tls_verify", "insecure_transport", "command_timeout", "dial_timeout",

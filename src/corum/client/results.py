@@ -297,7 +297,9 @@ class Events:
         pairs = chain.from_iterable(zip(map(_tag, map(len, kvs)), kvs, strict=True))
         self._found, _ = _PAIRS.decode(b"".join(pairs))
         self._deleted = [kind == _DELETE for kind, _, _ in raw]
-        self._previous = [decoded_pair(_tag(len(kv)) + kv) if kv else None for _, _, kv in raw]
+        self._previous: list[KeyValue | None] = [
+            decoded_pair(_tag(len(kv)) + kv) if kv else None for _, _, kv in raw
+        ]
         if prefix_bytes:
             self._found = [(key[prefix_bytes:], *rest) for key, *rest in self._found]
             self._previous = [

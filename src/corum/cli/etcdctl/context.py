@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, TypeVar
 from corum.cli.command import EXIT_BAD_CONNECTION, EXIT_ERROR, ExitError, bad_arguments
 from corum.cli.etcdctl.printers import Printer
 from corum.client.errors import DEADLINE_TEXT, ClientError
-from corum.client.options import DEFAULT, RECV_MAX_BYTES, Options, Tls
+from corum.client.options import DEFAULT, LOGIN_ADVICE, RECV_MAX_BYTES, Options, Tls
 from corum.common.addresses import BadAddress, split
 from corum.common.gotext import GoSyntaxError, parse_int, parse_uint
 from corum.common.values import NS_PER_S
+from corum.errors import USER_EMPTY
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -275,4 +276,5 @@ def log_failure(error: ClientError, endpoints: Sequence[str]) -> None:
         target="etcd-endpoints://" + ",".join(endpoints),
         attempt=0,
         error=f"rpc error: code = {error.code_name} desc = {cause}",
+        **({"advice": LOGIN_ADVICE} if error.text == USER_EMPTY.text else {}),
     )
