@@ -61,6 +61,10 @@ SHAPES = {
     "moving_leader": Needs(flags=("--auto-compaction-retention=4s",)),
     "large_lease": Needs(users=True),
     "restarts": Needs(),
+    "watchers": Needs(),
+    "logins": Needs(users=True, flags=("--bcrypt-cost=4",)),
+    "locks": Needs(),
+    "maintenance": Needs(),
 }
 
 

@@ -29,8 +29,9 @@ const (
 )
 
 type options struct {
-	bytesPerS int      // the speed at which each connection is read; 0 for no limit
-	endpoints []string // default: all
+	bytesPerS      int      // the speed at which each connection is read; 0 for no limit
+	endpoints      []string // default: all
+	user, password string   // default: the task's login
 }
 
 type client struct {
@@ -49,6 +50,9 @@ func (r *run) connect(o options, timeout time.Duration) (*client, error) {
 	if o.endpoints == nil {
 		o.endpoints = r.Endpoints
 	}
+	if o.user == "" {
+		o.user, o.password = r.Login.User, r.Login.Password
+	}
 	var dialed sync.Map
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
 		connection, err := new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -65,7 +69,7 @@ func (r *run) connect(o options, timeout time.Duration) (*client, error) {
 		return connection, nil
 	}
 	c, err := clientv3.New(clientv3.Config{
-		Endpoints: o.endpoints, TLS: r.tls(), Username: r.Login.User, Password: r.Login.Password,
+		Endpoints: o.endpoints, TLS: r.tls(), Username: o.user, Password: o.password,
 		DialTimeout: timeout, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial)},
 	})
 	return &client{c, r}, err
@@ -168,7 +172,12 @@ func (r *run) status(member int) (*clientv3.StatusResponse, error) {
 		return nil, err
 	}
 	defer c.Close()
-	return clientv3.NewMaintenanceFromMaintenanceClient(clientv3.RetryMaintenanceClient(c.Client, c.ActiveConnection()), c.Client).Status(ctx, "")
+	return c.maintenance().Status(ctx, "")
+}
+
+// maintenance uses the client's own connections. The usual methods dial a new one for each call.
+func (c *client) maintenance() clientv3.Maintenance {
+	return clientv3.NewMaintenanceFromMaintenanceClient(clientv3.RetryMaintenanceClient(c.Client, c.ActiveConnection()), c.Client)
 }
 
 func (r *run) leader() leader {

@@ -14,7 +14,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
 	"golang.org/x/net/http2"
+	"google.golang.org/grpc/metadata"
 )
 
 var shapes = map[string]func(*run){
@@ -31,6 +33,10 @@ var shapes = map[string]func(*run){
 	"moving_leader":   movingLeader,
 	"large_lease":     largeLease,
 	"restarts":        restarts,
+	"watchers":        watchers,
+	"logins":          logins,
+	"locks":           locks,
+	"maintenance":     maintenance,
 }
 
 // leases holds thousands of leases. Some of the clients renew theirs through a follower.
@@ -242,4 +248,113 @@ func restarts(r *run) {
 		r.fault("start", member)
 		r.fault("heal", member)
 	}
+}
+
+// watchers starts thousands of watches from the past, some on slow links, while keys change and the
+// history behind them is compacted.
+func watchers(r *run) {
+	const changes = 40
+	put := func() int64 {
+		return insist(func(ctx context.Context) (*clientv3.PutResponse, error) {
+			return r.admin.Put(ctx, "watched", strings.Repeat("v", 200))
+		}).Header.Revision
+	}
+	first := put()
+	clients := []*client{r.mustConnect(options{bytesPerS: 500_000})}
+	for range 5 {
+		clients = append(clients, r.mustConnect(options{}))
+	}
+	r.background.Go(func() {
+		for range changes {
+			time.Sleep(50 * time.Millisecond)
+			put()
+		}
+		r.call("compaction", setUpTimeout, func(ctx context.Context) error {
+			_, err := r.admin.Compact(ctx, first-1)
+			return err
+		})
+	})
+	count := r.between(2_000, 3_000)
+	together(count, count, func(n int) {
+		r.call("watch", setUpTimeout, func(ctx context.Context) error {
+			if n%10 == 0 { // another context makes another stream
+				ctx = metadata.AppendToOutgoingContext(ctx, "stream", numbered("", n))
+			}
+			events := 0
+			for answer := range clients[n/10%len(clients)].Watch(ctx, "watched", clientv3.WithRev(first)) {
+				if events += len(answer.Events); answer.Err() != nil || events > changes {
+					return answer.Err()
+				}
+			}
+			return context.DeadlineExceeded
+		})
+	})
+}
+
+// logins has a fleet of programs connect and log in at once, as after an outage.
+func logins(r *run) {
+	insist(func(ctx context.Context) (*clientv3.AuthUserAddResponse, error) {
+		return r.admin.UserAdd(ctx, "fleet", "secret")
+	})
+	time.Sleep(time.Second) // until every member has the user
+	count := r.between(300, 400)
+	together(count, count, func(int) {
+		r.call("login", setUpTimeout, func(context.Context) error {
+			c, err := r.connect(options{user: "fleet", password: "secret"}, setUpTimeout)
+			if err == nil {
+				c.Close()
+			}
+			return err
+		})
+	})
+}
+
+// locks has hundreds of sessions take turns at a few locks.
+func locks(r *run) {
+	clients := []*client{r.mustConnect(options{}), r.mustConnect(options{}), r.mustConnect(options{})}
+	count := r.between(200, 300)
+	together(count, count, func(n int) {
+		r.call("lock", setUpTimeout, func(ctx context.Context) error {
+			session, err := concurrency.NewSession(clients[n%len(clients)].Client, concurrency.WithTTL(10))
+			if err != nil {
+				return err
+			}
+			defer session.Close()
+			lock := concurrency.NewMutex(session, numbered("lock/", n%4))
+			if err := lock.Lock(ctx); err != nil {
+				return err
+			}
+			return lock.Unlock(ctx)
+		})
+	})
+}
+
+// maintenance compacts, defragments, hashes and saves snapshots on all members at once.
+func maintenance(r *run) {
+	for range 2 {
+		r.fill("data/", r.between(1_500, 2_000), 5_000)
+	}
+	revision := r.leader().Header.Revision
+	together(len(r.Endpoints), len(r.Endpoints), func(member int) {
+		url := r.Endpoints[member]
+		c := r.mustConnect(options{endpoints: []string{url}})
+		together(6, 6, func(job int) {
+			r.call("maintenance", setUpTimeout, func(ctx context.Context) (err error) {
+				switch {
+				case job == 0 && member == 0:
+					_, err = c.Compact(ctx, revision, clientv3.WithCompactPhysical())
+				case job < 2:
+					_, err = c.maintenance().Defragment(ctx, url)
+				case job == 2:
+					_, err = c.maintenance().HashKV(ctx, url, 0)
+				default:
+					var snapshot io.ReadCloser
+					if snapshot, err = c.Snapshot(ctx); err == nil {
+						_, err = io.Copy(io.Discard, snapshot)
+					}
+				}
+				return err
+			})
+		})
+	})
 }
