@@ -14,7 +14,6 @@ opening.
 from __future__ import annotations
 
 import hashlib
-import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, pairwise
 from pathlib import Path
@@ -44,7 +43,7 @@ from corum.backend.bbolt_format import (
     is_unordered,
 )
 from corum.backend.bbolt_stream import MARK_AT, Span, mark_of
-from corum.common import system
+from corum.common.files import write_file
 
 
 class Source(NamedTuple):
@@ -281,18 +280,13 @@ def _pages(used: int) -> int:
 
 
 def write_database(path: Path, image: Image) -> None:
-    """Write and sync the file (mode 0600) without a trailer. An OSError leaves it incomplete."""
-    _write(path, image.chunks())
+    """Write the file without a trailer, atomically and durably. Raises OSError."""
+    write_file(path, image.chunks())
 
 
 def write_snapshot(path: Path, image: Image) -> None:
-    """Write the file with a SHA-256 trailer, as `etcdctl snapshot save` does.
-
-    The write is atomic: `<path>.part` is synced and then renamed. Raises OSError.
-    """
-    part = path.with_name(path.name + ".part")
-    _write(part, with_trailer(image.chunks()))
-    part.rename(path)
+    """Like `write_database`, with the SHA-256 trailer of `etcdctl snapshot save`."""
+    write_file(path, with_trailer(image.chunks()))
 
 
 def with_trailer(chunks: Iterable[bytes]) -> Iterator[bytes]:
@@ -302,12 +296,3 @@ def with_trailer(chunks: Iterable[bytes]) -> Iterator[bytes]:
         digest.update(chunk)
         yield chunk
     yield digest.digest()
-
-
-def _write(path: Path, chunks: Iterable[bytes]) -> None:
-    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-    with open(fd, "wb") as file:
-        for chunk in chunks:
-            file.write(chunk)
-        file.flush()
-        system.sync(fd)

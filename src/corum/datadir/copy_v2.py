@@ -17,6 +17,7 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.backend.bbolt import Database, commit, image_of, load, write_database
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.common.files import sync_directory
 from corum.common.values import NS_PER_S, LeaseId, value
 from corum.datadir.rewriting import bbolt_locked, member_locked
 from corum.datadir.stopped import Log, consistent_index, current_v2_store, read_log, request_of
@@ -26,7 +27,6 @@ from corum.mvcc.store import Store
 from corum.v2store import KEYS_PREFIX, Request
 from corum.v2store.copying import Copied, end_s, leases, of_tree
 from corum.wal import DataDir
-from corum.wal.snapshot_files import sync_directory
 
 _BATCH_KEYS: Final = 10_000
 

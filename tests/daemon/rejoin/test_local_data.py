@@ -1,5 +1,6 @@
 """How `corum member run` classifies data directories as good, empty or damaged."""
 
+import mmap
 import os
 import shutil
 from collections.abc import Callable
@@ -83,6 +84,18 @@ def test_a_copy_that_followed_the_link_to_the_database_is_examined_too(data: Dat
     assert examine(data).state == "good"
     os.truncate(segment(data), 5_000)
     assert examine(data).state == "doubtful"
+
+
+def test_a_damaged_index_is_rebuilt_in_place(data: DataDir) -> None:
+    content = data.backend.read_bytes()
+    for at in range(0, len(content), mmap.PAGESIZE):
+        page = content[at : at + mmap.PAGESIZE]
+        if b"key148" in page and b"vvvv" not in page:
+            overwrite(data.backend, at + page.index(b"key148"), 1)
+    assert examine(data).state == "good"
+    assert repairs.read(data)["index"].total == 1
+    with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
+        assert client.get("key148")
 
 
 def test_a_note_alone_discards_nothing(data: DataDir) -> None:
