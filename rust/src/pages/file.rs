@@ -43,11 +43,19 @@ struct Shared {
     sums: Vec<u32>,
     changed_groups: BTreeSet<usize>,
     /// A block is in the slot that its page number selects, or nowhere.
-    cache: Vec<Option<(u64, Block)>>,
+    cache: Vec<Slot>,
+}
+
+#[derive(Clone, Default)]
+struct Slot {
+    block: Option<(u64, Block)>,
+    /// The page that was last read for this slot. Only its second read caches a page, so a scan
+    /// neither empties the cache nor fills memory that the processor has not cached.
+    candidate: u64,
 }
 
 impl Shared {
-    fn slot(&mut self, number: u64) -> &mut Option<(u64, Block)> {
+    fn slot(&mut self, number: u64) -> &mut Slot {
         let index = number as usize & (self.cache.len() - 1);
         &mut self.cache[index]
     }
@@ -78,7 +86,7 @@ impl File {
         let Some(layout) = Layout::of(&head) else {
             return damage(0, "is not the start of a database");
         };
-        let cache = vec![None; CACHE_BYTES / layout.page_bytes];
+        let cache = vec![Slot::default(); CACHE_BYTES / layout.page_bytes];
         let shared = Shared { sums: Vec::new(), changed_groups: BTreeSet::new(), cache };
         Ok(File { layout, file, direct, shared: Mutex::new(shared) })
     }
@@ -111,6 +119,7 @@ impl File {
         self.block(large.first, self.layout.head_bytes + large.bytes, source, check)
     }
 
+    /// Return checked bytes. Only bytes of a valid form get a checksum.
     fn block(
         &self,
         number: u64,
@@ -119,22 +128,27 @@ impl File {
         check_form: impl Fn(&Block) -> Result<()>,
     ) -> Result<Block> {
         if matches!(source, Source::Cache | Source::CacheOrFile) {
-            match self.shared().slot(number) {
+            match &self.shared().slot(number).block {
                 Some((cached, block)) if *cached == number => return Ok(block.clone()),
                 _ if source == Source::Cache => return Err(Error::NotCached),
                 _ => {}
             }
         }
         let block = Arc::new(self.read(number, bytes, source)?);
-        if source != Source::Unchecked {
+        if source == Source::Unchecked {
+            check_form(&block)?;
+        } else {
             let found = checksum(&block);
             if self.shared().sums.get(number as usize) != Some(&found) {
                 return damage(number, "does not match its checksum");
             }
         }
-        check_form(&block)?;
         if source == Source::CacheOrFile && bytes <= CACHED_PAGES_MAX * self.layout.page_bytes {
-            *self.shared().slot(number) = Some((number, block.clone()));
+            let mut shared = self.shared();
+            let slot = shared.slot(number);
+            if std::mem::replace(&mut slot.candidate, number) == number {
+                slot.block = Some((number, block.clone()));
+            }
         }
         Ok(block)
     }
@@ -175,7 +189,7 @@ impl File {
                 let group = number as usize / GROUP_PAGES;
                 shared.group(group)[number as usize % GROUP_PAGES] = sum;
                 shared.changed_groups.insert(group);
-                shared.slot(number).take_if(|(cached, _)| *cached == number);
+                shared.slot(number).block.take_if(|(cached, _)| *cached == number);
             }
         }
     }
