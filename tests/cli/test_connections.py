@@ -45,8 +45,9 @@ doctor --json                                      | "answered": 1
 top --once                                         | Last .* on default
 usage                                              | /k
 history                                            | /k
-export /k --output keys                            | 1 key
-import keys                                        | 1 key
+export /k                                          | first
+export /k --output keys                            | ^$
+import keys                                        | 0 to change
 undo 2 --dry-run                                   | /k
 rollback /k --revision 1 --dry-run                 | /k
 backup run store                                   | & saved a snapshot
@@ -103,7 +104,7 @@ user list                               | u
 user delete u                           | deleted
 role delete r                           | deleted
 auth status                             | Authentication Status
-check perf                              | & \\d+ ?/ ?60
+check perf --prefix /k                  | has keys
 check datascale                         | & Start data scale check
 auth disable                            | Disabled
 auth enable                             | Enabled
@@ -288,7 +289,7 @@ def test_every_command_reaches_the_member(reach: Reach, request: pytest.FixtureR
         failures += reach.failures("corum", JOINING)  # last, because it changes the quorum
     else:
         failures += reach.failures("etcdctl", "\n".join(ETCDCTL.splitlines()[:6]))
-    assert "\n".join(filter(None, failures)) == ""
+    assert not any(failures), "\n".join(filter(None, failures))
 
 
 def leaves(command: Command, path: str = "") -> Iterator[str]:

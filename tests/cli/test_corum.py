@@ -68,7 +68,7 @@ def test_every_command_that_talks_to_a_cluster_takes_the_flags_of_etcdctl():
     [
         ({"ETCDCTL_USER": "a:b"}, {"user": "a", "password": "b"}),
         ({"ETCDCTL_USER": "a", "ETCDCTL_PASSWORD": "b:c"}, {"user": "a", "password": "b:c"}),
-        ({"ETCDCTL_ENDPOINTS": "h:1,i:2"}, {"endpoints": "h:1,i:2", "tls": None}),
+        ({"ETCDCTL_ENDPOINTS": "h:1,i:2"}, {"endpoints": ("h:1", "i:2"), "tls": None}),
     ],
 )
 def test_etcdctls_variables_reach_the_client(environment, arguments):
@@ -77,7 +77,7 @@ def test_etcdctls_variables_reach_the_client(environment, arguments):
     @click.command()
     @connection.cluster_options
     def command(**options):
-        given.update(connection.client_arguments(options))
+        given.update(connection.connection_of(options).arguments())
 
     ran = CliRunner().invoke(command, env=environment)
     assert ran.exit_code == 0, ran.output
@@ -90,7 +90,7 @@ def test_a_variable_can_disable_certificate_verification():
     @click.command()
     @connection.cluster_options
     def command(**options):
-        given.update(connection.client_arguments(options))
+        given.update(connection.connection_of(options).arguments())
 
     CliRunner().invoke(command, env={"ETCDCTL_INSECURE_SKIP_TLS_VERIFY": "true"})
     assert given["tls"].skip_verify
@@ -134,5 +134,5 @@ def test_a_missing_password_is_asked_for_on_a_terminal(monkeypatch, user, is_ter
     monkeypatch.setattr("sys.stdin.isatty", lambda: is_terminal)
     monkeypatch.setattr("getpass.getpass", lambda _: "typed")
     options = dict.fromkeys(("password", "cacert", "cert", "key", "insecure_skip_tls_verify"))
-    arguments = connection.client_arguments({**options, "endpoints": "", "user": user})
-    assert arguments["password"] == password
+    found = connection.connection_of({**options, "endpoints": "h:1", "user": user})
+    assert found.password == password

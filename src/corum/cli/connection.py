@@ -100,20 +100,6 @@ def connection_of(options: dict[str, Any]) -> Options:
         raise click.UsageError(str(error)) from None
 
 
-def client_arguments(options: dict[str, Any]) -> dict[str, Any]:
-    """Like `connection_of`, as arguments for `corum.Client`."""
-    endpoints, options["endpoints"] = options["endpoints"], DEFAULT_ENDPOINT
-    is_secure = "https://" in endpoints.lower()
-    options["insecure_transport"] = "false" if is_secure else ""
-    found = connection_of(options)
-    return {
-        "endpoints": endpoints,
-        "user": found.user,
-        "password": found.password,
-        "tls": found.tls,
-    }
-
-
 class Daemon(Protocol):
     """A service on an event loop."""
 

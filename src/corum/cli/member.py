@@ -12,7 +12,8 @@ import click
 from click.core import ParameterSource
 
 from corum.cli.backup import moment
-from corum.cli.connection import client_arguments, cluster_options
+from corum.cli.connection import cluster_options, connection_of
+from corum.client.options import DEFAULT_ENDPOINT, Options
 from corum.common.system import rename_process
 
 if TYPE_CHECKING:
@@ -72,10 +73,12 @@ def run(context: click.Context, flags: tuple[str, ...], repair_only: bool, **opt
     for number in (signal.SIGTERM, signal.SIGINT):  # PID 1 ignores signals without a handler
         signal.signal(number, lambda received, _: os._exit(128 + received))
     restore = _restore_request(options)
-    arguments = client_arguments(options)
-    if context.get_parameter_source("endpoints") is ParameterSource.DEFAULT:
-        arguments["endpoints"] = ""  # the default address may belong to another cluster
-    sys.exit(_become_etcd(flags, arguments, restore, repair_only))
+    # The default address may belong to another cluster.
+    is_default = context.get_parameter_source("endpoints") is ParameterSource.DEFAULT
+    has_endpoints = bool(options["endpoints"]) and not is_default
+    connection = connection_of(options | ({} if has_endpoints else {"endpoints": DEFAULT_ENDPOINT}))
+    given = connection.endpoints if has_endpoints else ()
+    sys.exit(_become_etcd(flags, connection, given, restore, repair_only))
 
 
 def _restore_request(options: dict[str, Any]) -> Request | None:
@@ -95,7 +98,11 @@ def _restore_request(options: dict[str, Any]) -> Request | None:
 
 
 def _become_etcd(
-    flags: tuple[str, ...], arguments: dict[str, Any], restore: Request | None, repair_only: bool
+    flags: tuple[str, ...],
+    connection: Options,
+    given: tuple[str, ...],
+    restore: Request | None,
+    repair_only: bool,
 ) -> int:
     """Prepare the data directory and run etcd, or return an exit status on failure."""
     from corum import config as configuration
@@ -114,7 +121,7 @@ def _become_etcd(
     except (configuration.HelpWanted, configuration.VersionWanted):
         return etcd.main(flags)
     try:
-        promotes = prepare(config, arguments, restore, repair_only=repair_only)
+        promotes = prepare(config, connection, given, restore, repair_only=repair_only)
     except (BootstrapError, tls.TlsError, BackendError, WalError, OSError, ValueError) as error:
         logs.get("member-run").fatal("failed to start etcd", **failures.fields(error))
         return 1
@@ -171,10 +178,11 @@ def replace(
     from corum.daemon.rejoin.replacement import Replacement
 
     try:
-        admin = Admin(client_arguments(options))
+        connection = connection_of(options)
         urls = parse_list(new_peer_url)
-    except (ValueError, BadUrl) as error:
+    except (ValueError, BadUrl, click.ClickException) as error:
         raise click.UsageError(str(error)) from None
+    admin = Admin(connection, connection.endpoints)
     try:
         replacement = Replacement(admin, old, urls, name, timeout_s)
         if dry_run:

@@ -6,15 +6,15 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from corum import Client
-from corum.apps.credentials import with_token
 from corum.apps.doctor.pages import read_page
+from corum.client import with_token
 from corum.client.errors import ClientError, DeadlineExceeded, Unavailable
+from corum.client.options import Options
 from corum.client.results import Member, Status
 from corum.client.sockets import connect_error
-from corum.common.addresses import parse, split
 from corum.common.values import value
 from corum.errors import NOT_SUPPORTED_FOR_LEARNER
 
@@ -66,12 +66,10 @@ class View:
 class Admin:
     """An administrator's access to a cluster. Methods raise Blocked or ClientError."""
 
-    def __init__(self, arguments: dict[str, Any]) -> None:
-        """`arguments` are those of `corum.Client`. Raises ValueError for a bad endpoint."""
-        self._arguments = arguments
-        self.given = split(arguments["endpoints"])
-        for endpoint in self.given:
-            parse(endpoint)
+    def __init__(self, options: Options, given: Sequence[str]) -> None:
+        """`given` takes the place of the endpoints in `options`, because it may be empty."""
+        self._options = options
+        self.given = list(given)
         self._learned: list[str] = []
 
     def view(self, more_endpoints: Sequence[str] = ()) -> View:
@@ -88,8 +86,9 @@ class Admin:
         raise Blocked(f"no quorum can be reached ({'; '.join(reasons) or 'no member serves yet'})")
 
     def _view_from(self, endpoint: str) -> View:
-        arguments = with_token({**self._arguments, "endpoints": endpoint})
-        with Client(**arguments) as client:
+        options = self._options.replace(endpoints=[endpoint])
+        options = options.replace(token=with_token(options).token)  # learners cannot issue one
+        with Client.from_options(options) as client:
             members, source = client.members(), client.status()
         cluster_id = source.header.cluster_id
         statuses = {source.header.member_id: source}
@@ -97,7 +96,7 @@ class Admin:
         advertised = [url for member in members for url in member.client_urls]
         urls = list(dict.fromkeys([*self.given, *advertised]))
         with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
-            answers = list(pool.map(partial(_status, arguments), urls))
+            answers = list(pool.map(partial(_status, options), urls))
         for url, status in zip(urls, answers, strict=True):
             if status is not None and status.header.cluster_id == cluster_id:
                 statuses[status.header.member_id] = status
@@ -139,20 +138,20 @@ class Admin:
         """Whether the member answers, or another member's metrics show a connection to it."""
         if member.member_id in view.statuses:
             return True
-        pages = (read_page(url, self._arguments["tls"]) for url in view.endpoints.values())
+        pages = (read_page(url, self._options.tls) for url in view.endpoints.values())
         return any(member.member_id in page.active_peers for page in pages)
 
     def _leader(self, view: View) -> Client:
         """Connect to the leader if possible: a follower cannot forward a login by certificate."""
         other = view.endpoints[view.source.header.member_id]
         endpoint = view.endpoints.get(view.source.leader, other)
-        arguments: dict[str, Any] = {**self._arguments, "endpoints": endpoint}
-        return Client(**arguments, timeout_s=CHANGE_TIMEOUT_S)
+        options = self._options.replace(endpoints=[endpoint], timeout_s=CHANGE_TIMEOUT_S)
+        return Client.from_options(options)
 
 
-def _status(arguments: dict[str, Any], endpoint: str) -> Status | None:
+def _status(options: Options, endpoint: str) -> Status | None:
     if not connect_error(endpoint):
-        arguments = {**arguments, "endpoints": endpoint}
-        with suppress(ClientError), Client(**arguments) as client:
+        options = options.replace(endpoints=[endpoint])
+        with suppress(ClientError), Client.from_options(options) as client:
             return client.status()
     return None

@@ -4,9 +4,8 @@ started."""
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
-from corum.client.options import Tls
+from corum.client.options import Options, Tls
 from corum.client.sockets import connect_error
 from corum.daemon.initial_members import check_version
 from corum.daemon.joining import Running, cluster_version
@@ -19,9 +18,8 @@ from corum.daemon.tls import PortTls
 class Network(Admin):
     """An administrator who also has the member's certificates."""
 
-    def __init__(self, settings: Settings, arguments: dict[str, Any]) -> None:
-        """`arguments` are those of `corum.Client`. Raises ValueError for a bad endpoint."""
-        super().__init__({**arguments, "tls": arguments["tls"] or _own_tls(settings.client_tls)})
+    def __init__(self, settings: Settings, options: Options, given: Sequence[str]) -> None:
+        super().__init__(options.replace(tls=options.tls or _own_tls(settings.client_tls)), given)
         self._settings = settings
         self._dial_tls = settings.peer_tls and settings.peer_tls.client()
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from corum.client.errors import ClientError
+from corum.client.options import Options
 from corum.config import Config
 from corum.daemon import repairs, tls
 from corum.daemon.from_flags import settings_of
@@ -34,11 +36,16 @@ _log = logs.get("member-run")
 
 
 def prepare(
-    config: Config, arguments: dict[str, Any], restore: Request | None, *, repair_only: bool
+    config: Config,
+    connection: Options,
+    given: Sequence[str],
+    restore: Request | None,
+    *,
+    repair_only: bool,
 ) -> bool:
     """Block until etcd can start, and return whether it should have itself promoted.
 
-    `arguments` are those of `corum.Client`.
+    `connection` says how to log in, and `given` has the client endpoints that the user named.
     Raises BootstrapError, TlsError, BackendError, WalError, OSError, ValueError.
     """
     directory = DataDir(Path(config.data_dir), Path(config.wal_dir) if config.wal_dir else None)
@@ -50,7 +57,7 @@ def prepare(
         return False  # create nothing: discovery may turn it into a proxy
     client_tls, peer_tls = tls.prepare(config, config.data_dir, _ignore)
     settings = replace(settings_of(config), client_tls=client_tls, peer_tls=peer_tls)
-    network = Network(settings, arguments)
+    network = Network(settings, connection, given)
     directory.create()
     directory.lock()
     data = LocalData(directory, _logger, sync=settings.sync)
