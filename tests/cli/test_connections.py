@@ -57,7 +57,7 @@ JOINING = """
 member run -- --name=new --data-dir=new --listen-client-urls=http://127.0.0.1:0 \
 --advertise-client-urls=http://127.0.0.1:{spare} --listen-peer-urls=http://127.0.0.1:{port} \
 --initial-advertise-peer-urls=http://127.0.0.1:{port} \
---initial-cluster=default={peer},new=http://127.0.0.1:{port} | & added.*learner
+--initial-cluster=default={peer},new=http://127.0.0.1:{port} | & joining as a learner
 """
 ETCDCTL = """
 put a b                                 | OK
