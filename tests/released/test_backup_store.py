@@ -1,6 +1,7 @@
-"""Stores of backup format 1 stay readable. Never regenerate the archive.
+"""Stores of every backup format stay readable. Never regenerate the archives.
 
-It holds a plain and an encrypted store of one cluster, each with two snapshots, and the key.
+Each holds a plain and an encrypted store, and the key. In format 1 they have two snapshots. In
+format 2 a role was added after the snapshot, and the first timeline is expired but kept.
 """
 
 import zipfile
@@ -37,3 +38,18 @@ def test_format_1_is_restored(name: str, tmp_path: Path) -> None:
     command("backup", "restore", store, "-o", tmp_path / "db", *flags)
     assert b"operators" in (tmp_path / "db").read_bytes()  # a role
     assert '"value":"v2"' in (tmp_path / "db.v2.json").read_text()
+
+
+@pytest.mark.parametrize("name", ["plain", "encrypted"])
+def test_format_2_is_restored(name: str, tmp_path: Path) -> None:
+    with zipfile.ZipFile(Path(__file__).with_name("backup-format-2.zip")) as archive:
+        archive.extractall(tmp_path)
+    store, key = tmp_path / name, tmp_path / "key"
+    flags = ["--key-file", key] if name == "encrypted" else []
+    log = Log(Directory(store), read_key(key) if flags else None)
+    assert {revision: restore(log, revision=revision)[0] for revision in KEYS} == KEYS
+    assert restore(log)[0] == []
+    assert "timeline 1: revisions 2 to 5" in command("backup", "verify", store, *flags).output
+    assert "--forget-timeline 1" in command("backup", "list", store, *flags).output
+    command("backup", "restore", store, "-o", tmp_path / "db", "--timeline=1", *flags)
+    assert b"operators" in (tmp_path / "db").read_bytes()

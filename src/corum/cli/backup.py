@@ -119,7 +119,7 @@ def backup() -> None:
 @click.option(
     "--retention",
     type=duration,
-    help="how far back restores can go; the store remembers it  [default: 7d in a new store]",
+    help="how far back restores can go; the store remembers it  [default: as before, at least 7d]",
 )
 @click.option(
     "--forget-timeline",
@@ -226,6 +226,8 @@ def _print_completeness(newest: Header) -> None:
     from corum.apps.backup import completeness
 
     click.echo(f"The backup is {completeness.summary(newest)}.")
+    if newest.snapshot.v2_name:
+        click.echo(f"Its v2 keys are those of {format_time(newest.snapshot.time_ns)}.")
     print_warnings(completeness.omissions(newest))
 
 

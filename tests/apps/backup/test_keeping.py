@@ -13,9 +13,10 @@ from corum import Client
 from corum.apps.backup import points
 from corum.apps.backup.errors import BackupError
 from corum.apps.backup.log import Log, log_name
+from corum.apps.backup.stores import Directory
 from corum.common.values import NS_PER_S
 from support.backups import add_snapshot, agent_thread, cluster_keys, command, restore, wait_saved
-from support.servers import Server
+from support.servers import REPOSITORY, Server
 from support.waiting import WAIT_S, until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow]
@@ -40,6 +41,34 @@ def test_the_store_remembers_its_retention(
     assert (log.head().oldest, log.head().retention_ns) == (1, 90 * DAY_S * NS_PER_S)
     with agent_thread(log, server.endpoint, inspection_s=0, retention_s=20 * DAY_S):
         until(lambda: not log.store.exists(log_name(1)))
+
+
+def test_a_clock_that_jumps_ahead_expires_nothing(
+    server: Server, client: Client, log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with agent_thread(log, server.endpoint):
+        wait_saved(log, client)
+    add_snapshot(log, server.endpoint)
+    real_ns = time.time_ns
+    monkeypatch.setattr(time, "time_ns", lambda: real_ns() + 400 * DAY_S * NS_PER_S)
+    with agent_thread(log, server.endpoint, inspection_s=0):
+        start = log.head().sequence
+        until(lambda: log.head().sequence > start + 6)
+    assert log.head().oldest == 1
+
+
+def test_a_store_of_format_1_is_continued_with_all_its_points(
+    server: Server, client: Client, tmp_path: Path
+) -> None:
+    shutil.unpack_archive(REPOSITORY / "tests/released/backup-format-1.zip", tmp_path)
+    log = Log(Directory(tmp_path / "plain"))
+    before = restore(log, revision=3)
+    with agent_thread(log, server.endpoint, accepts_new_cluster=True, takeover_s=0):
+        wait_saved(log, client)
+    assert restore(log, revision=3, timeline=1) == before
+    assert restore(log)[0] == cluster_keys(client)
+    assert [kept.timeline for kept in log.head().kept] == [1]
+    command("backup", "verify", tmp_path / "plain")
 
 
 def test_the_end_of_a_wiped_cluster_outlives_the_retention(

@@ -154,7 +154,7 @@ class Agent:
             # Delete expired files without recording that in a header first: the store may be full.
             with suppress(StoreUnavailable, Damaged):
                 newest = self._timelines.as_own(self._log.newest() or self._log.head())
-                if oldest := retention.oldest_needed(self._log, newest):
+                if oldest := retention.oldest_needed(self._log, newest, time.time_ns()):
                     retention.delete_before(self._log, oldest, newest.kept)
 
     def _stand_by(self) -> None:
@@ -168,7 +168,7 @@ class Agent:
                 break
             with suppress(StoreUnavailable):
                 if (newest := self._log.newest()) and newest != seen:
-                    if not newest.agent or (seen and newest.timeline != seen.timeline):
+                    if not newest.agent or not seen or newest.timeline != seen.timeline:
                         break
                     seen, changed_s = newest, time.monotonic()
                     self.metrics.note(newest)

@@ -119,7 +119,8 @@ class State:
                 if self.revision < header.revision:
                     raise Damaged(name, f"lacks revision {self.revision + 1}")
                 complete = self.revision
-                self.time_ns, applied = max(self.time_ns, header.complete_ns), header
+                self._note_complete(header.complete_ns)
+                applied = header
                 self._progress("Applying changes", header.sequence - first + 1, total)
         except Damaged as error:
             if complete != point.revision:
@@ -127,6 +128,11 @@ class State:
             self.warnings.append(f"{error}. Revision {complete} does not need it")
         self.time_ns = min(self.time_ns, point.time_ns)
         self._warn_if_incomplete(applied)
+
+    def _note_complete(self, time_ns: int) -> None:
+        # A much later time proves nothing about the requested one: the clock may have jumped.
+        if time_ns <= self._point.time_ns + points.QUIET_NS:
+            self.time_ns = max(self.time_ns, time_ns)
 
     def _warn_if_incomplete(self, applied: Header) -> None:
         """`applied` is the header of the last file that was replayed to its end."""
@@ -159,7 +165,7 @@ class State:
             elif kind == records.TIME:
                 is_past = number(key) > point.time_ns
                 if value or not is_past:  # format 1 has no value
-                    self.time_ns = max(self.time_ns, number(value or key))
+                    self._note_complete(number(value or key))
                 if is_past:
                     return False
             elif kind == records.USERS:

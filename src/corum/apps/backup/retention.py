@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from dataclasses import replace
 from itertools import chain, islice, pairwise, takewhile
 from typing import Final
@@ -21,18 +20,22 @@ _NUMBER: Final = re.compile(r"\d{12}")  # in the name of a log file or a snapsho
 
 
 def with_policy(log: Log, header: Header, settings: Settings) -> Header:
-    """Return the header with the retention that the settings name, or else the recorded one."""
-    if not header.retention_ns:
+    """Return the header with the retention of the settings.
+
+    Without one, the recorded retention stays if it is longer than the default.
+    """
+    retention_ns, kept = header.retention_ns, header.kept
+    if not retention_ns:
         # Format 1 does not record it. It was at least about as long as the store reaches back.
         spans = points.spans(log)
-        reach_ns = header.time_ns - spans[0].first.time_ns
+        retention_ns = header.time_ns - spans[0].first.time_ns
         replaced = (old.last for old, new in pairwise(spans) if not new.last.timeline.follows_gap)
         kept = tuple(map(end_of, replaced))
-        header = replace(header, retention_ns=max(DEFAULT_NS, reach_ns), kept=kept)
+    retention_ns = max(retention_ns, DEFAULT_NS)
     if settings.retention_s is not None:
-        header = replace(header, retention_ns=max(int(settings.retention_s * NS_PER_S), 1))
-    kept = (one for one in header.kept if one.timeline not in settings.forgotten_timelines)
-    return replace(header, kept=tuple(kept))
+        retention_ns = max(int(settings.retention_s * NS_PER_S), 1)
+    kept = tuple(one for one in kept if one.timeline not in settings.forgotten_timelines)
+    return replace(header, retention_ns=retention_ns, kept=kept)
 
 
 def end_of(last: Header) -> Kept:
@@ -40,12 +43,12 @@ def end_of(last: Header) -> Kept:
     return Kept(last.timeline.number, last.snapshot.replay_from, last.sequence)
 
 
-def oldest_needed(log: Log, newest: Header) -> Snapshot | None:
+def oldest_needed(log: Log, newest: Header, now_ns: int) -> Snapshot | None:
     """Return the snapshot that the oldest retained point needs, if older files can be deleted.
 
     Raises Damaged if that snapshot cannot be read: then the older ones are still needed.
     """
-    cutoff_ns = time.time_ns() - newest.retention_ns
+    cutoff_ns = now_ns - newest.retention_ns
     header = log.search(newest.oldest, newest.sequence, lambda found: found.time_ns <= cutoff_ns)
     if header is None:
         return None

@@ -6,7 +6,7 @@ import io
 import os
 import re
 from collections.abc import Generator, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from itertools import chain, islice
 from pathlib import Path
@@ -16,7 +16,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import S3Store
 
 from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
-from corum.common.values import MIB
+from corum.common.values import MIB, NS_PER_S
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer
@@ -67,12 +67,13 @@ class S3:
                 yield bytes(answer.bytes())
 
     def exists(self, name: str) -> bool:
-        with self._translated():
-            try:
-                self._bucket.head(self._prefix + name)
-            except FileNotFoundError:
-                return False
-        return True
+        return self.modified_ns(name) is not None
+
+    def modified_ns(self, name: str) -> int | None:
+        with self._translated(), suppress(FileNotFoundError):
+            found = self._bucket.head(self._prefix + name)
+            return int(found["last_modified"].timestamp()) * NS_PER_S
+        return None
 
     def create(self, name: str, chunks: Iterable[bytes]) -> bool:
         data = b"".join(chunks)

@@ -9,7 +9,7 @@ from corum.common.values import GIB, MIB, value
 class Settings:
     interval_s: float = 1.0  # time between log files
     snapshot_interval_s: float = 6 * 3600.0
-    retention_s: float | None = None  # None: as the store has recorded
+    retention_s: float | None = None  # None: as the store has recorded, at least 7 days
     forgotten_timelines: tuple[int, ...] = ()
     skips_v2: bool = False
     accepts_new_cluster: bool = False

@@ -30,7 +30,12 @@ class Store(Protocol):
         """Open a file for reading. Raises Damaged if it is missing."""
         ...
 
-    def exists(self, name: str) -> bool: ...
+    def modified_ns(self, name: str) -> int | None:
+        """Return when a file was written, by the store's clock; None if it is missing."""
+        ...
+
+    def exists(self, name: str) -> bool:
+        return self.modified_ns(name) is not None
 
     def create(self, name: str, chunks: Iterable[bytes]) -> bool:
         """Write a file durably unless it exists, and return whether it was written."""
@@ -67,7 +72,7 @@ def open_store(location: str, *, create: bool = False) -> Store:
     return Directory(path)
 
 
-class Directory:
+class Directory(Store):
     """A store on a file system that has hard links."""
 
     overwrite_interval_s = 0.0
@@ -83,9 +88,10 @@ class Directory:
                 self._root.stat()
                 raise Damaged(name) from None
 
-    def exists(self, name: str) -> bool:
-        with _translated(self._root):
-            return (self._root / name).exists()
+    def modified_ns(self, name: str) -> int | None:
+        with _translated(self._root), suppress(FileNotFoundError):
+            return (self._root / name).stat().st_mtime_ns
+        return None
 
     def create(self, name: str, chunks: Iterable[bytes]) -> bool:
         with self._staged(name, chunks) as part:

@@ -165,7 +165,9 @@ class Upkeep:
             self._lacking = saved.snapshot
             self._metrics.errors.add()
             logs.get().warn("a file has disappeared from the store; taking a snapshot", file=name)
-        self._oldest = retention.oldest_needed(self._log, saved)
+        # Both clocks must agree that a file has expired: the agent's may have jumped ahead.
+        now_ns = min(time.time_ns(), self._log.store.modified_ns(log_name(saved.sequence)) or 0)
+        self._oldest = retention.oldest_needed(self._log, saved, now_ns)
         if not saved.snapshot.v2_name and not self._settings.skips_v2:
             with TemporaryFile() as file:
                 has_keys, error = read_v2_keys(self._member, file)
