@@ -264,7 +264,8 @@ def test_a_failed_start_reports_why_and_changes_nothing(
     assert failing.count
     said = last_words(server, "failed to start etcd")
     assert os.fspath(case.files(server)[0]).removesuffix("-lock") in said["error"]
-    assert "start this member again" in said["remedy"]
+    is_damage = (case.step, error) == ("read its root", IO_ERROR)  # an unreadable sector
+    assert ("checks its files" if is_damage else "start this member again") in said["remedy"]
     server.wrapper = []
     server.start()
     writes.check()
