@@ -16,6 +16,7 @@ from corum import Client
 from corum.apps.backup import points
 from corum.apps.backup.errors import BackupError, StoreUnavailable
 from corum.apps.backup.log import HEAD, Log, log_name
+from corum.apps.backup.recorder import Recorder
 from corum.apps.backup.stores import Directory, open_store
 from corum.common.values import MIB
 from support import buckets
@@ -121,6 +122,22 @@ def test_a_slow_store_gets_few_large_files_and_no_versions(
     assert {name for name, count in bucket.versions.items() if count > 1} == {HEAD}
     assert bucket.versions[HEAD] == 2  # at the start and at the end
     assert restore(log)[0] == cluster_keys(client)
+
+
+def test_a_hanging_store_is_not_mistaken_for_a_stalled_watch(
+    server: Server, client: Client, bucket: Bucket, log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_open, recorders, check = Event(), [], Recorder._check_progress
+    monkeypatch.setattr(
+        Recorder, "_check_progress", lambda one: recorders.append(one) or check(one)
+    )
+    bucket.before = lambda verb, name: 0 if name != log_name(2) or is_open.wait(WAIT_S) else 500
+    with agent_thread(Log(open_store(buckets.STORE)), server.endpoint):
+        try:
+            recorder, hung_s = until(lambda: recorders)[0], time.monotonic()
+            until(lambda: recorder._heard_at_s > hung_s + 0.3)
+        finally:
+            is_open.set()
 
 
 def test_refused_log_files_leave_no_snapshots_behind(

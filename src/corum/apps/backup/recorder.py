@@ -234,6 +234,8 @@ class Recorder:
             self._warn_at_s = time.monotonic() + _WARNING_INTERVAL_S
 
     def _check_progress(self) -> None:
+        if self._is_whole():
+            self._now_ns()  # an idle cluster is no stall, however long the store takes
         silence_max_s = self._settings.stall_s + 2 * self._settings.interval_s
         if time.monotonic() - self._heard_at_s > silence_max_s:
             raise WatchStalled(f"no change after revision {self._revision} arrives")

@@ -13,7 +13,7 @@ from typing import IO, Final, Protocol
 
 from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
 from corum.common import system
-from corum.wal.snapshot_files import sync_directory
+from corum.common.files import make_directories, sync_directory
 
 _PART: Final = ".corum-part"
 _PART_AGE_MAX_S: Final = 600
@@ -65,8 +65,7 @@ def open_store(location: str, *, create: bool = False) -> Store:
     path = Path(location)
     if create:
         with _translated(path):
-            path.mkdir(mode=0o700, parents=True, exist_ok=True)
-            sync_directory(path.parent)
+            make_directories(path)
     if not path.is_dir():
         raise BackupError(f"{location} is not a directory")
     return Directory(path)

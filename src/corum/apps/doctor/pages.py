@@ -12,7 +12,6 @@ from corum.apps.doctor.samples import Samples
 from corum.client.errors import ClientError
 from corum.client.http import Http
 from corum.client.options import Options, Tls, target
-from corum.client.sockets import connect_error as connect_error  # noqa: PLC0414
 from corum.common.addresses import Address, parse
 from corum.common.values import MIB, value
 
