@@ -33,6 +33,7 @@ def main() -> int:
         "--plain", action="store_true", help="none of what only some seeds have (features)"
     )
     parser.add_argument("--jobs", type=int, default=1, help="processes")
+    parser.add_argument("--fail-fast", action="store_true", help="stop at the first failed seed")
     parser.add_argument("--steps", action="store_true", help="print the whole trace")
     parser.add_argument("--story", type=int, default=STORY_LINES, help="lines shown of a failure")
     arguments = parser.parse_args()
@@ -50,6 +51,8 @@ def main() -> int:
         if failure:
             failed.append(seed)
             print(f"{failure}\nseed {seed} failed\n", flush=True)
+            if arguments.fail_fast:
+                return 1
         elif len(seeds) == 1:
             print(f"seed {seed}: {hash_}")
         if sys.stderr.isatty():

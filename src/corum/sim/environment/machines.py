@@ -25,8 +25,6 @@ from corum.sim.environment.wire import Fabric, PeerWire
 from corum.sim.environment.world import Violation, World
 from corum.wal import Wal
 
-LATE_NS: Final = 100 * NS_PER_MS
-"""The typical delay of a reordered message."""
 NEVER_TWICE: Final = (MessageType.PROP,)
 """Never duplicated: a proposal would be applied twice, and real connections do not do that."""
 SLOW_SYNC_NS: Final = 100 * NS_PER_MS
@@ -41,6 +39,8 @@ class Mangling:
     lost: float = 0.0
     twice: float = 0.0
     late: float = 0.0
+    late_ns: int = 200 * NS_PER_MS
+    """The longest delay of a late or duplicated message."""
 
 
 class MangledPeers(Peers):
@@ -79,7 +79,7 @@ class MangledPeers(Peers):
         # Copy the entries, so that duplicates of a message do not share objects.
         entries = [Entry(e.term, e.index, e.type, e.data) for e in message.entries]
         copy = replace(message, entries=entries)
-        delay_ns = machine.world.delay(LATE_NS)
+        delay_ns = machine.world.between(0, machine.mangling.late_ns)
         machine.late_until_ns = max(machine.late_until_ns, machine.world.now_ns + delay_ns)
         machine.later(delay_ns, lambda: machine.post(lambda: self._receive([copy])))
 

@@ -15,6 +15,7 @@ from corum.sim.environment.world import World
 from corum.sim.workloads.auth import AuthWorkload
 from corum.sim.workloads.faults import Chaos
 from corum.sim.workloads.features import PLAIN, Features
+from corum.sim.workloads.impatient import Impatient
 from corum.sim.workloads.kv import Workload
 from corum.sim.workloads.sessions import Client, Operation, Process, Steps
 from corum.sim.workloads.v2 import V2Workload
@@ -93,6 +94,8 @@ class ClusterWorkload(Workload):
         found.append(self._move_leader(self.client("mover")))
         found.append(self._change_membership(self.client("architect")))
         found.append(self._edit_users(self.client("guard")))
+        if self.features.impatient:
+            found += Impatient(self, self.cluster).processes()
         if self.features.promotions:
             found.append(self._promote_learners(self.client("patron")))
         if self.features.downgrades:

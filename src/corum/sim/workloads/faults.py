@@ -49,8 +49,9 @@ class Chaos:
         self._pause_ns = rng.choice((100, 300, 1_000)) * NS_PER_MS
         self._mangling = Mangling(
             lost=rng.choice((0.0, 0.0, 0.01, 0.1)),
-            twice=rng.choice((0.0, 0.0, 0.02, 0.1)),
+            twice=rng.choice((0.0, 0.02, 0.3, 0.3)),
             late=rng.choice((0.0, 0.0, 0.02, 0.1)),
+            late_ns=rng.choice((200, 4_000, 4_000)) * NS_PER_MS,
         )
         kinds: list[Callable[[], Iterator[Later]]] = [
             self._partition,
@@ -69,6 +70,8 @@ class Chaos:
             self._full_disk,
         ]
         self._kinds = [(kind, rng.choice((0, 0, 1, 3))) for kind in kinds]
+        # Most bugs need a change of leader, so this fault weighs as much as several others.
+        self._kinds.append((self._lose_leader, rng.choice((0, 5, 15))))
 
     def begin(self) -> None:
         for machine in self.cluster.machines:
@@ -119,16 +122,21 @@ class Chaos:
     # ---- links
 
     def _partition(self) -> Iterator[Later]:
-        yield from self._cut(self._random_partition(), self.world.rng.choice((300, 1_500, 4_000)))
+        typical_ns = self.world.rng.choice((300, 1_500, 4_000)) * NS_PER_MS
+        yield from self._cut(self._random_partition(), self.world.delay(typical_ns))
 
-    def _cut(self, links: list[Link], typical_ms: int) -> Iterator[Later]:
+    def _links_of(self, machine: Machine) -> list[Link]:
+        away = [(machine.name, each.name) for each in self.cluster.machines if each is not machine]
+        return away + [(to, sender) for sender, to in away]
+
+    def _cut(self, links: list[Link], duration_ns: int) -> Iterator[Later]:
         fabric = self.cluster.fabric
         self.world.trace(f"partition: cut {' '.join(f'{a}>{b}' for a, b in links)}")
         fabric.cut_links(links)
         if self.world.chance(0.3):
             for one, other in links:
                 fabric.break_between(one, other)
-        yield self._sleep(typical_ms * NS_PER_MS)
+        yield lambda resume: self.world.after(duration_ns, lambda: resume(None))
         self.world.trace("partition: healed")
         if self.world.chance(0.5):
             for one, other in links:
@@ -164,9 +172,7 @@ class Chaos:
         victim = self.world.rng.choice(followers)
         if self.world.chance(0.6):
             self._arm(victim, self.world.rng.choice(OF_SNAPSHOTS))
-        others = [each.name for each in self.cluster.machines if each is not victim]
-        away = [(victim.name, each) for each in others]
-        yield from self._cut(away + [(to, sender) for sender, to in away], 2_000)
+        yield from self._cut(self._links_of(victim), self.world.delay(2 * NS_PER_S))
 
     def _broken_connections(self) -> Iterator[Later]:
         one, other = self._any().name, self._any().name
@@ -232,6 +238,28 @@ class Chaos:
     def _standstill(self) -> Iterator[Later]:
         self._any().pause(self.world.delay(self.world.rng.choice((300, 2_000)) * NS_PER_MS))
         yield self._sleep(NS_PER_S)
+
+    def _lose_leader(self) -> Iterator[Later]:
+        """Cut the leader off for some seconds. Its machine may be frozen for most of that time, and
+        then resumes before its links do."""
+        world, leader = self.world, self.cluster.leader
+        if leader is None:
+            return
+        if world.chance(0.5):
+            yield from self._await_commit(leader)
+        away_ns = world.between(2 * NS_PER_S, 5 * NS_PER_S)
+        if self.is_over:
+            return
+        if world.chance(0.7):
+            leader.pause(away_ns - world.between(0, 500 * NS_PER_MS))
+        yield from self._cut(self._links_of(leader), away_ns)
+
+    def _await_commit(self, leader: Machine) -> Iterator[Later]:
+        """Wait briefly for the moment at which only the leader knows that an entry is committed."""
+        state, end_ns = leader.node.state, self.world.now_ns + 200 * NS_PER_MS
+        committed = state.committed
+        while state.committed == committed and self.world.now_ns < end_ns:
+            yield self._sleep(NETWORK_NS // 3)
 
     def _clock(self) -> Iterator[Later]:
         machine = self._any()

@@ -44,6 +44,8 @@ class Features:
     thresholds: Thresholds = DEFAULT
     recovers_space: bool = False
     """Whether members end their NOSPACE alarms themselves."""
+    impatient: bool = False
+    """Whether a cluster also has the clients of `impatient`, and faults for longer."""
 
     @property
     def crowded(self) -> bool:
@@ -73,6 +75,7 @@ def random_features(seed: int) -> Features:
         lmdb=lmdb,
         recovers_space=rng.random() < 0.5,
         thresholds=_random_thresholds(rng),
+        impatient=rng.random() < 0.6,
     )
 
 
