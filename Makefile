@@ -94,6 +94,9 @@ sim: native ## the simulator with one member and with three; SEEDS=1-1000
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-200) --jobs $(JOBS)
 	@$(BIN)/python -m corum.sim --seeds $(or $(SEEDS),1-100) --jobs $(JOBS) --members 3
 
+planted-bugs: native ## check that the simulator catches classic consensus and lease bugs
+	@PYTHONPATH=tests $(BIN)/python -m sim.planted_bugs
+
 # The commits of releases 0.1.0, 0.2.0 and 0.3.0 (docs/releases.md).
 RELEASES ?= f8ca777 758bc3a 3ecc3da
 
@@ -152,5 +155,5 @@ newest: dev ## update the pinned dependencies; then run the tests and commit
 	@git diff --stat tools/constraints.txt
 
 .PHONY: run help build dev native go-programs clean style check lint test test-all test-versions compat
-.PHONY: sim chaos fuzz soak bench bench-fleets bench-sizes bench-pauses bench-client profile
+.PHONY: sim planted-bugs chaos fuzz soak bench bench-fleets bench-sizes bench-pauses bench-client profile
 .PHONY: wheel dist newest
