@@ -2,12 +2,17 @@
 
 import asyncio
 import io
+import select
+import socket
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 import corum
+from corum.client.errors import Unavailable
+from corum.common.addresses import parse
 from corum.recipes import Config, Mutex, Session
 from support import servers
 from support.load_balancers import KINDS, Kind, balancing
@@ -88,3 +93,35 @@ def test_a_cancelled_login_is_repeated(root: corum.Client) -> None:
             assert client.session._token
 
     run(main())
+
+
+def test_a_write_is_not_repeated_when_haproxy_loses_its_member(
+    root: corum.Client, tmp_path: Path
+) -> None:
+    """haproxy then calls the request refused, although it has forwarded it."""
+    member = parse(root.endpoints[0])
+
+    def relay(near: socket.socket) -> None:
+        with near, socket.create_connection((member.host, member.port)) as far:
+            while data := (side := select.select([near, far], [], [])[0][0]).recv(1 << 16):
+                is_first = b"only once" in data and root.get("once") is None
+                (far if side is near else near).sendall(data)
+                if is_first:
+                    until(lambda: root.get("once"))
+                    return
+
+    def accept() -> None:
+        while True:
+            beside(relay, listener.accept()[0])
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        beside(accept)
+        dying = [f"127.0.0.1:{listener.getsockname()[1]}"]
+        with (
+            balancing("haproxy", tmp_path, dying, idle_ms=60_000) as balancer,
+            corum.Client(balancer.endpoint, **ROOT) as client,
+        ):
+            client.get("once")
+            with suppress(Unavailable):
+                client.put("once", "only once")
+    assert root.get("once").version == 1

@@ -131,3 +131,25 @@ def test_etcd_endpoint_selects_an_external_server(pytester: pytest.Pytester) -> 
         result = pytester.runpytest_subprocess(*PLUGIN, f"--etcd-endpoint={member.endpoint}")
         result.assert_outcomes(errors=1)
         result.stdout.fnmatch_lines(["*must disable it at its end*"])
+
+
+def test_the_async_client_leaves_a_loop_of_wider_scope_usable(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        import asyncio
+        import pytest
+
+        @pytest.fixture(scope="module", autouse=True)
+        def runner():
+            with asyncio.Runner():
+                yield
+
+        @pytest.mark.parametrize("turn", [1, 2])
+        def test_on_the_loop(etcd_async_client, turn):
+            async def work():
+                (await etcd_async_client.lease(100)).keep_alive()
+
+            asyncio.get_event_loop().run_until_complete(work())
+        """
+    )
+    pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=2)
