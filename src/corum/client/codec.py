@@ -40,13 +40,16 @@ def from_json(data: bytes, kind: type[T]) -> T:
 
 def from_text(data: bytes, kind: type[T]) -> T:
     """Decode a setting as people write it: plain text, "true", "1m30s", or JSON for other types."""
-    wanted: Any = kind
-    if wanted in (str, int, float):
-        return wanted(data.decode())
-    if wanted is bool:
-        return wanted(parse_bool(data.decode().strip()))
-    if wanted is timedelta:
-        return wanted(seconds=parse_duration(data.decode().strip()) / NS_PER_S)
+    return _parsed(data, kind)
+
+
+def _parsed(data: bytes, kind: Any) -> Any:
+    if kind in (str, int, float):
+        return kind(data.decode())
+    if kind is bool:
+        return parse_bool(data.decode().strip())
+    if kind is timedelta:
+        return timedelta(seconds=parse_duration(data.decode().strip()) / NS_PER_S)
     return from_json(data, kind)
 
 
