@@ -15,4 +15,7 @@ def log_failure(logger: Logger, port: str, event: TransportEvent) -> None:
     fields = {"remote-addr": peer.address, "server-name": peer.server_name or "", "error": reason}
     if suppressed:
         fields["others-not-logged"] = suppressed
-    logger("warn", f"rejected connection on {port} endpoint", **fields)
+    # A probe that only opens the port is no reason for a warning.
+    logger(
+        "debug" if reason == "EOF" else "warn", f"rejected connection on {port} endpoint", **fields
+    )
