@@ -67,8 +67,8 @@ BUGS: dict[str, dict[str, str]] = {
     },
     "a deposed leader revokes leases": {
         "self.lessor.demote()": "pass",
-        "return self.primary and self._last_revocation": (
-            "return self.lessor.primary and self._last_revocation"
+        "return self.primary and self._revocations": (
+            "return self.lessor.primary and self._revocations"
         ),
         "self.for_leader.append(self.queued[-1])": "pass",
     },

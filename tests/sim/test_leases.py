@@ -175,7 +175,7 @@ def test_leases_that_expire_together_go_quickly_and_in_slices() -> None:
     began_ns = scene.world.now_ns
 
     def gone() -> bool:
-        assert len(node.proposals.waiting) <= REVOKES_PER_CHECK + 1
+        assert len(node.proposals.waiting) <= 2 * REVOKES_PER_CHECK + 1
         return not len(node.lessor)
 
     scene.until(gone, "leases stay")

@@ -33,8 +33,8 @@ CHECK_NS: Final = 500 * NS_PER_MS
 REVOKES_PER_CHECK: Final = 500
 CHECKPOINTS_PER_CHECK: Final = 1_000
 BUSY_CHECK_NS: Final = 40 * NS_PER_MS
-"""While more work is due, the next check follows after this time, if the revocations of the last
-one are applied. That allows 12,500 a second, and other writes wait behind one check's at most."""
+"""While more work is due, the next check follows after this time, which allows 12,500 revocations
+a second. Those of two checks are under way at most, so other writes never wait behind more."""
 GRACE_NS: Final = 3 * NS_PER_S
 
 
@@ -85,8 +85,8 @@ class Leases:
         self._next_check_ns = 0
         self._is_busy = False
         """Whether the last check left work undone."""
-        self._last_revocation = 0
-        """The request id of the newest revocation."""
+        self._revocations = (0, 0)
+        """The request id of the last revocation of the two newest checks that had any."""
         self.primary = False
         """Whether this member is the leader, and therefore tracks lease deadlines."""
         self.expired_total = 0
@@ -97,7 +97,7 @@ class Leases:
     def leader_changed(self) -> None:
         """Restart all lease deadlines on becoming leader, and drop them on stepping down."""
         if self._state.is_leader and not self.primary:
-            self.primary, self._last_revocation = True, 0
+            self.primary, self._revocations = True, (0, 0)
             self.lessor.promote(self._state.now_ns, self._config.election_ns)
         elif self.primary and not self._state.is_leader:
             self.primary = False
@@ -180,23 +180,26 @@ class Leases:
             return
         expired = self.lessor.expired(self._judged_ns, REVOKES_PER_CHECK)
         self.expired_total += len(expired)
-        for lease in expired:
-            revoke = rpc.LeaseRevokeRequest(ID=lease)
-            data = revoke.SerializeToString()
-            self._last_revocation = self._proposals.add_as_leader(LEASE_REVOKE, data, revoke)
+        if expired:
+            request_ids = [self._revoke(lease) for lease in expired]
+            self._revocations = (self._revocations[1], request_ids[-1])
         checkpoints = self._checkpoint(now_ns) if self._config.lease_checkpoints else 0
         self._is_busy = len(expired) == REVOKES_PER_CHECK or checkpoints == CHECKPOINTS_PER_CHECK
         self._next_check_ns = now_ns + (BUSY_CHECK_NS if self._is_busy else CHECK_NS)
 
     @property
     def _may_check(self) -> bool:
-        return self.primary and self._last_revocation not in self._proposals.waiting
+        return self.primary and self._revocations[0] not in self._proposals.waiting
 
     def next_ns(self, latest_ns: int) -> int:
         """Return the time at which `step` must run again, but no later than `latest_ns`."""
         if self._is_busy and self._may_check:
             return min(latest_ns, self._next_check_ns)
         return latest_ns
+
+    def _revoke(self, lease: LeaseId) -> int:
+        request = rpc.LeaseRevokeRequest(ID=lease)
+        return self._proposals.add_as_leader(LEASE_REVOKE, request.SerializeToString(), request)
 
     def _checkpoint(self, now_ns: int) -> int:
         """Propose the checkpoints that are due, and return their number."""

@@ -13,7 +13,7 @@ from corum import errors
 from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.common.values import NS_PER_MS, LeaseId
-from corum.lease import Lessor
+from corum.lease import Lessor, bucket_key
 from corum.mvcc.reads import RangeResult
 from corum.mvcc.requests import Delete, Plan, Put, delete_of, has_put, put_of, range_options
 from corum.mvcc.revision import Change
@@ -274,12 +274,11 @@ class Applier:
             return errors.CORRUPT()
         lease = LeaseId(request.ID)
         try:
-            key = self.lessor.persist(lease)[0]
             keys = self.lessor.revoke(lease)
         except errors.EtcdError as error:
             return error
         self.revoked_total += 1
-        self.backend.delete(schema.LEASE, key)
+        self.backend.delete(schema.LEASE, bucket_key(lease))
         if keys:
             write = self._begin()
             write.delete_keys(keys)
