@@ -22,8 +22,8 @@ from urllib.request import urlopen
 import corum
 import measure
 from corum.pb import rpc
-from corum.server.callers import http_meta
-from corum.server.services.assembly import services_of
+from corum.server.assembly import services_of
+from corum.server.core.callers import http_meta
 from corum.server.traffic.meter import MethodCounts
 from corum.telemetry.metrics import Grpc
 from large_store import LONG_S, fill, generate

@@ -15,7 +15,7 @@ from corum.peer.codec import encode, frame
 from corum.peer.receptions import IDLE_NS, RECEIVED_MAX, Incoming
 from corum.peer.rules import Identity
 from corum.raft import ConfState, Message, MessageType, Snapshot
-from corum.server.cluster.peering import LinkStatistics, PeerDurations, SnapshotTimes
+from corum.server.core.peering import LinkStatistics, PeerDurations, SnapshotTimes
 from corum.telemetry.metrics import Metrics
 
 ME, SENDER, OTHER, CLUSTER = 1, 2, 3, 0xC1

@@ -16,7 +16,7 @@ from corum.peer.local import CapturedState
 from corum.peer.rules import Identity
 from corum.peer.snapshots import ASK_NS, FEED_NS, RETRY_NS, STALLED_MAX_NS, STALLED_NS, Outgoing
 from corum.raft import ConfState, Message, MessageType, Snapshot
-from corum.server.cluster.peering import LinkStatistics, PeerDurations
+from corum.server.core.peering import LinkStatistics, PeerDurations
 from corum.telemetry.metrics import Metrics
 
 ME, MEMBER, CALL = 1, 2, 9

@@ -12,12 +12,12 @@ from corum.api.grpc.methods import METHODS
 from corum.auth import Identity
 from corum.common.values import MIB
 from corum.pb import rpc
+from corum.server.assembly import services_of
 from corum.server.auth.authorizer import mark
-from corum.server.callers import http_meta
+from corum.server.core import operations as op
+from corum.server.core.callers import http_meta
 from corum.server.policies import AUTH, KV, LEASE, MAINTENANCE, POLICIES, WATCH
 from corum.server.readiness import WAITING_BYTES_MAX
-from corum.server.services.assembly import services_of
-from corum.server.writes import operations as op
 from support.lone_node import Lone
 
 TIMED_OUT = (errors.UNAVAILABLE, errors.TIMEOUT.text)

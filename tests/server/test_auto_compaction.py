@@ -1,7 +1,7 @@
 """When the leader compacts by itself, and up to where."""
 
 from corum.common.values import NS_PER_S
-from corum.server.upkeep.auto_compaction import HOUR_NS, REVISION_INTERVAL_NS, ByRevision, Periodic
+from corum.server.core.auto_compaction import HOUR_NS, REVISION_INTERVAL_NS, ByRevision, Periodic
 from support.lone_node import Lone
 
 MINUTE_NS = 60 * NS_PER_S

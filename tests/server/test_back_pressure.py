@@ -6,10 +6,10 @@ import pytest
 
 from corum.common.values import MIB, NS_PER_MS
 from corum.pb import rpc
-from corum.server.upkeep.auto_compaction import ByRevision
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
+from corum.server.core.auto_compaction import ByRevision
+from corum.server.core.proposals import PENDING_MAX, Waiter
 from corum.server.writes.backend_commits import BACKLOG_BYTES
-from corum.server.writes.proposals import PENDING_MAX, Waiter
 from support.lone_node import Lone
 
 LIMIT = 5

@@ -7,7 +7,7 @@ from corum.membership.members import Member
 from corum.pb import raft_internal, rpc
 from corum.pb.wire import bytes_field
 from corum.raft import Entry, EntryType
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
 from support.lone_node import Lone
 
 GO = {"x-server-version": "3.7.0"}

@@ -7,6 +7,8 @@ import pytest
 from corum import errors
 from corum.mvcc.hashing import HashKv
 from corum.pb import rpc
+from corum.server.core import operations as op
+from corum.server.core.space import CORRUPT, NOSPACE
 from corum.server.upkeep.corruption import (
     UNKNOWN_MEMBER,
     PeerHash,
@@ -15,8 +17,6 @@ from corum.server.upkeep.corruption import (
     parse,
     suspects,
 )
-from corum.server.upkeep.space import CORRUPT, NOSPACE
-from corum.server.writes import operations as op
 from support.lone_node import Lone
 
 ME, OTHER, THIRD = 1, 2, 3

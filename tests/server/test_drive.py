@@ -22,10 +22,10 @@ from corum.raft import (
 )
 from corum.raft.conf_entry import encode
 from corum.raft.messages import CAMPAIGN_TRANSFER
+from corum.server.core.proposals import ENTRY_OVERHEAD, FORWARDED_BYTES_MAX, Proposals
+from corum.server.core.request_ids import RequestIds
+from corum.server.core.state import NodeState
 from corum.server.drive import BACKLOG_MAX, Driver
-from corum.server.state import NodeState
-from corum.server.writes.proposals import ENTRY_OVERHEAD, FORWARDED_BYTES_MAX, Proposals
-from corum.server.writes.request_ids import RequestIds
 from support.lone_node import HandClock
 
 TERM = 5

@@ -12,8 +12,8 @@ from corum.mvcc.requests import delete_of, plan_of, put_of
 from corum.pb import raft_internal, rpc
 from corum.pb.scanner import Unusual
 from corum.raft import Entry
-from corum.server.writes import operations as op
-from corum.server.writes.entries import decode, key_write, user_fields
+from corum.server.core import operations as op
+from corum.server.core.entries import decode, key_write, user_fields
 from support.build import delete, get, put, txn
 from support.damage import damaged
 

@@ -10,10 +10,10 @@ from corum.backend.thresholds import Thresholds
 from corum.common.values import MIB, NS_PER_MS
 from corum.mvcc.requests import plan_of
 from corum.pb import rpc
-from corum.server.callers import http_meta
+from corum.server.core import operations as op
+from corum.server.core.callers import http_meta
 from corum.server.reads.fair_queue import STALL_NS, FairQueue, Ticket
 from corum.server.reads.ranges import SLICE_NS, STREAM_BATCH_BYTES
-from corum.server.writes import operations as op
 from support.lone_node import Lone
 
 FLOOD, OTHER = range(1_000, 1_030), 2_000

@@ -6,7 +6,7 @@ from typing import Any
 from corum.common.values import NS_PER_S, ClusterId, MemberId
 from corum.membership.members import Members
 from corum.server.cluster.handover import Handover
-from corum.server.cluster.peering import NoPeers
+from corum.server.core.peering import NoPeers
 
 ME, WANTED, OTHER = 1, 2, 3
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from corum.pb import rpc
-from corum.server.reads.key_waiters import Change, Listeners
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
+from corum.server.core.key_waiters import Change, Listeners
 from support.lone_node import Lone
 
 

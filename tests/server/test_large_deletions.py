@@ -7,7 +7,7 @@ from corum.backend import schema
 from corum.backend.thresholds import SMALL
 from corum.mvcc.reads import RangeOptions
 from corum.pb import rpc
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
 from support.lone_node import Lone, as_applied
 
 KEYS = [b"k/%02d" % number for number in range(20)]

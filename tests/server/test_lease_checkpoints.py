@@ -7,7 +7,7 @@ from corum.common.values import NS_PER_S, LeaseId
 from corum.config import parse
 from corum.daemon.from_flags import settings_of
 from corum.pb import leasepb, rpc
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
 from support.lone_node import Lone
 
 TTL_S = 1_000

@@ -6,7 +6,7 @@ from corum.auth import AuthStore, SimpleTokens
 from corum.backend import schema
 from corum.pb import authpb, raft_internal, rpc
 from corum.raft import Entry
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
 from support.lone_node import Lone
 
 

@@ -4,9 +4,9 @@ import pytest
 
 from corum.common.values import NS_PER_MS
 from corum.pb import rpc
-from corum.server.services.assembly import services_of
+from corum.server.assembly import services_of
+from corum.server.core import operations as op
 from corum.server.services.calls import Rpc
-from corum.server.writes import operations as op
 from corum.server.writes.apply import MANY_MESSAGES, READER_NS
 from support.lone_node import Lone
 

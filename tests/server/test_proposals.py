@@ -5,10 +5,10 @@ import pytest
 from corum import errors
 from corum.common.values import NS_PER_S
 from corum.pb import raft_internal, rpc
-from corum.server.writes import operations as op
-from corum.server.writes import proposals
-from corum.server.writes.proposals import PENDING_MAX, Proposals, timeout_ns
-from corum.server.writes.request_ids import RequestIds
+from corum.server.core import operations as op
+from corum.server.core import proposals
+from corum.server.core.proposals import PENDING_MAX, Proposals, timeout_ns
+from corum.server.core.request_ids import RequestIds
 from support.lone_node import HandClock
 
 MEMBER = 0x8E9E05C52164694D

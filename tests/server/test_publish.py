@@ -11,8 +11,8 @@ from corum.backend import schema
 from corum.common.values import MemberId
 from corum.membership.members import Member
 from corum.pb import rpc
-from corum.server.cluster.peering import NoPeers
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
+from corum.server.core.peering import NoPeers
 from corum.v2store import Request
 from support.lone_node import Lone
 

@@ -7,9 +7,9 @@ from corum.api.http import gateway
 from corum.backend.thresholds import Thresholds
 from corum.mvcc.requests import plan_of
 from corum.pb import rpc
+from corum.server.core import operations as op
 from corum.server.reads.large_answers import CHUNK_BYTES
 from corum.server.upkeep.maintenance import DOWNLOADS_MAX, HASHES_MAX
-from corum.server.writes import operations as op
 from support.lone_node import CALLER, Lone
 
 KEYS = 2_000

@@ -11,8 +11,8 @@ from corum.common.values import NS_PER_MS, NS_PER_S, MemberId
 from corum.membership.members import Member
 from corum.pb import raftpb
 from corum.raft import MessageType
-from corum.server.cluster.peering import NoPeers
 from corum.server.cluster.reconfiguration import conf_state_json
+from corum.server.core.peering import NoPeers
 from support.lone_node import PEER, Lone
 
 ADD, LEARN, REMOVE, UPDATE = (

@@ -9,7 +9,7 @@ from corum.common.values import NS_PER_MS, NS_PER_S, LeaseId
 from corum.daemon.log_files import SLOW_SYNC_NS, LogFiles
 from corum.pb import rpc
 from corum.raft import HardState
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
 from corum.wal import Wal
 from daemon.test_log_files import Saved, Writer, fatal
 from support.lone_node import CALLER, HandJobs, Lone

@@ -11,8 +11,8 @@ from corum.daemon.memory_log import MemoryLog
 from corum.pb import rpc
 from corum.raft import Snapshot
 from corum.raft.messages import payload_bytes
+from corum.server.core import operations as op
 from corum.server.upkeep.log_snapshots import BYTES_PER_ENTRY, FREE_BYTES
-from corum.server.writes import operations as op
 from support.lone_node import Lone
 
 COUNT = 20

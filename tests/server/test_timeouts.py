@@ -6,7 +6,7 @@ from corum import errors
 from corum.common.values import NS_PER_MS
 from corum.pb import rpc
 from corum.raft import Role, SoftState
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
 from support.lone_node import Lone
 
 TIMEOUT_MS = 7_000

@@ -9,8 +9,8 @@ from corum import errors
 from corum.common.values import NS_PER_MS, MemberId
 from corum.membership.members import Member
 from corum.raft import Entry
-from corum.server.v2_guard import HELD_MAX, HOLD_NS
-from corum.server.writes import proposals
+from corum.server.core import proposals
+from corum.server.v2.guard import HELD_MAX, HOLD_NS
 from corum.v2store import Event, Request
 from support.lone_node import Lone
 

@@ -9,9 +9,9 @@ from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.common.values import MIB, NS_PER_MS
 from corum.pb import rpc
-from corum.server.upkeep.compaction_hashes import KEPT_MAX
+from corum.server.core import operations as op
 from corum.server.upkeep.snapshot_stream import STALLED
-from corum.server.writes import operations as op
+from corum.server.writes.compaction_hashes import KEPT_MAX
 from support.lone_node import Lone
 
 DOWNLOAD = 10_000

@@ -11,8 +11,8 @@ from corum.common.values import MIB, NS_PER_MS, NS_PER_S, LeaseId
 from corum.pb import rpc
 from corum.peer import endpoints
 from corum.server.cluster.leader_queries import CONNECTIONS_MAX
-from corum.server.leases import REVOKES_PER_CHECK
-from corum.server.writes.operations import LEASE_GRANT
+from corum.server.core.operations import LEASE_GRANT
+from corum.server.leases.lifetimes import REVOKES_PER_CHECK
 from corum.sim.environment.machines import Machine
 from corum.sim.workloads.sessions import INDEX, Client, Operation
 

@@ -13,10 +13,10 @@ from corum.daemon.memory_log import MemoryLog
 from corum.mvcc.requests import plan_of
 from corum.pb import rpc
 from corum.raft import Config, Message, RawNode, Snapshot
-from corum.server.cluster.peering import NoPeers, Peering
+from corum.server.core.outbox import whole
+from corum.server.core.peering import NoPeers, Peering
+from corum.server.core.ports import NodeConfig
 from corum.server.node import Node
-from corum.server.outbox import whole
-from corum.server.ports import NodeConfig
 from corum.telemetry.metrics import Metrics
 
 UNIX_NS = 1_700_000_000_000_000_000

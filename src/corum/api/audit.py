@@ -23,8 +23,8 @@ from corum.common.values import NS_PER_S
 from corum.pb import lenient, rpc
 from corum.pb.methods import methods
 from corum.server.auth.logins import address_of
-from corum.server.callers import PEER, Meta, http_meta
-from corum.server.outbox import GRPC_OK, Message, Outbox, whole
+from corum.server.core.callers import PEER, Meta, http_meta
+from corum.server.core.outbox import GRPC_OK, Message, Outbox, whole
 from corum.server.services.interface import Services
 from corum.telemetry.audit_file import AuditFile
 

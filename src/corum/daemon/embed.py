@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from corum.client import are_greenlets
 from corum.daemon.settings import Settings
-from corum.server.ports import NodeConfig
+from corum.server.core.ports import NodeConfig
 
 START_TIMEOUT_S: Final = 30.0
 

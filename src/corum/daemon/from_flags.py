@@ -16,8 +16,8 @@ from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.config import Config
 from corum.config.rules import compaction_retention
 from corum.daemon.settings import Settings
-from corum.server.ports import NodeConfig
-from corum.server.upkeep.auto_compaction import ByRevision, Periodic, Policy
+from corum.server.core.auto_compaction import ByRevision, Periodic, Policy
+from corum.server.core.ports import NodeConfig
 
 ALL: Final = ("*",)
 

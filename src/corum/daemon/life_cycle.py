@@ -27,11 +27,11 @@ from corum.membership.bootstrap import FirstList, WasRemoved
 from corum.membership.members import Member
 from corum.raft import Config as RaftConfig
 from corum.raft import Message, RawNode, Snapshot
-from corum.server.cluster.peering import NoPeers, Peering
+from corum.server.assembly import services_of
+from corum.server.core.outbox import Answers
+from corum.server.core.peering import NoPeers, Peering
+from corum.server.core.ports import Jobs, NodeConfig
 from corum.server.node import Node
-from corum.server.outbox import Answers
-from corum.server.ports import Jobs, NodeConfig
-from corum.server.services.assembly import services_of
 from corum.telemetry.metrics import Metrics
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from mypy_extensions import mypyc_attr
 from corum._transport import SyncFailed
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.raft import Entry, HardState, Snapshot
-from corum.server.ports import Jobs
+from corum.server.core.ports import Jobs
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Disk
 from corum.telemetry.prometheus import Registry

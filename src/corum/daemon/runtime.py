@@ -36,9 +36,9 @@ from corum.daemon.memory_log import MemoryLog
 from corum.daemon.received_databases import Received
 from corum.daemon.settings import Settings
 from corum.membership.bootstrap import FirstList
-from corum.server.callers import METADATA_KEYS
 from corum.server.cluster.leader_queries import CONNECTIONS_MAX
-from corum.server.ports import NodeConfig
+from corum.server.core.callers import METADATA_KEYS
+from corum.server.core.ports import NodeConfig
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, SnapshotFiles
 

@@ -8,7 +8,7 @@ from corum.api.http.routes import Rules
 from corum.common import versions
 from corum.common.values import value
 from corum.daemon.tls import PortTls
-from corum.server.ports import NodeConfig
+from corum.server.core.ports import NodeConfig
 
 
 @value

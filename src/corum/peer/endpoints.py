@@ -14,8 +14,8 @@ from corum.common.versions import CORUM_VERSION
 from corum.membership.members import Members
 from corum.pb import leasepb, rpc
 from corum.peer.local import ClusterRequests, PrimaryLeases
-from corum.server.cluster.renewals import BATCH_MAX, BATCH_PATH, packed, unpacked
-from corum.server.ports import Clock
+from corum.server.core.ports import Clock
+from corum.server.leases.renewals import BATCH_MAX, BATCH_PATH, packed, unpacked
 from corum.server.writes.skipped_entries import POSITION_PATH
 
 if TYPE_CHECKING:

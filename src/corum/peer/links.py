@@ -13,7 +13,7 @@ from corum.peer.rules import Headers, Identity
 from corum.peer.stream import APP, MESSAGE, InStream, OutStream, PeerTimeouts, Wire
 from corum.peer.succession import NOBODY_LISTENS
 from corum.raft import Message, MessageType
-from corum.server.cluster.peering import Appends, LinkStatistics
+from corum.server.core.peering import Appends, LinkStatistics
 
 POSTS_MAX: Final = 4
 """Limit on concurrent POSTs to a reachable member. An unreachable one gets one at a time."""

@@ -11,10 +11,10 @@ from corum.common.values import LeaseId, value
 from corum.membership.members import Members
 from corum.peer.rules import Identity
 from corum.raft import Message, RaftError, RawNode, Snapshot
-from corum.server.cluster.peering import PeerDurations
-from corum.server.cluster.renewals import Asker, OnTtls
-from corum.server.ports import Clock, Jobs, NodeConfig
-from corum.server.state import NodeState
+from corum.server.core.peering import PeerDurations
+from corum.server.core.ports import Clock, Jobs, NodeConfig
+from corum.server.core.state import NodeState
+from corum.server.leases.renewals import Asker, OnTtls
 from corum.telemetry.logger import Logger
 from corum.v2store.snapshot import Captured
 

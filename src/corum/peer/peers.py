@@ -29,7 +29,7 @@ from corum.peer.stream import APP, MESSAGE, OutStream, PeerTimeouts, Wire
 from corum.peer.succession import Succession
 from corum.peer.version_poll import VersionPoll
 from corum.raft import Message, MessageType
-from corum.server.cluster.peering import Appends, LinkStatistics
+from corum.server.core.peering import Appends, LinkStatistics
 
 STREAMS: Final = "/raft/stream/"
 REMOTES_MAX: Final = 64

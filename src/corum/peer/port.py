@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from corum.peer.links import Hub, Peer
-from corum.server.cluster.peering import Peering
+from corum.server.core.peering import Peering
 
 
 class Port(Hub, Peering, Protocol):

@@ -12,8 +12,8 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
 from corum.common.values import NS_PER_MS, NS_PER_S
-from corum.server.cluster.peering import PeerDurations
-from corum.server.ports import Clock
+from corum.server.core.peering import PeerDurations
+from corum.server.core.ports import Clock
 
 if TYPE_CHECKING:
     from corum.peer.port import Port

@@ -14,8 +14,8 @@ from corum.peer.codec import U64, CodecError, decode
 from corum.peer.local import SnapshotSink
 from corum.peer.rules import OTHER_MEMBER, address_of, member_id
 from corum.raft import Message, MessageType, RaftError
-from corum.server.cluster.peering import PeerDurations, SnapshotTimes
-from corum.server.ports import Jobs
+from corum.server.core.peering import PeerDurations, SnapshotTimes
+from corum.server.core.ports import Jobs
 
 if TYPE_CHECKING:
     from corum.peer.port import Port

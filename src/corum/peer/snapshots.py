@@ -19,9 +19,9 @@ from corum.peer.local import CapturedState, SnapshotSource
 from corum.peer.receptions import RECEIVING
 from corum.peer.rules import Headers
 from corum.raft import Message, Snapshot
-from corum.server.cluster.peering import PeerDurations
 from corum.server.cluster.reconfiguration import conf_state_json
-from corum.server.ports import Jobs
+from corum.server.core.peering import PeerDurations
+from corum.server.core.ports import Jobs
 
 if TYPE_CHECKING:
     from corum.backend.backend import ViewCopy

@@ -17,7 +17,7 @@ from typing import Final
 
 from corum.membership.members import Members
 from corum.raft import RaftError, RawNode
-from corum.server.state import NodeState
+from corum.server.core.state import NodeState
 from corum.telemetry.logger import Logger
 
 NOBODY_LISTENS: Final = "connection refused"

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.peer.local import MemberObserver
-from corum.server.state import NodeState
+from corum.server.core.state import NodeState
 
 if TYPE_CHECKING:
     from corum.peer.port import Port

@@ -19,12 +19,12 @@ from corum.membership.members import Members
 from corum.pb import rpc
 from corum.server.auth.authenticator import Auth, EarlyToken
 from corum.server.auth.logins import address_of
-from corum.server.callers import HAS_LEADER, PEER, Again, Meta, Postponed
+from corum.server.core.callers import HAS_LEADER, PEER, Again, Meta, Postponed
+from corum.server.core.proposals import APPLY_GAP_MAX
+from corum.server.core.space import Alarms, Space
+from corum.server.core.state import NodeState
 from corum.server.policies import Policy
 from corum.server.readiness import NotReady, Readiness
-from corum.server.state import NodeState
-from corum.server.upkeep.space import Alarms, Space
-from corum.server.writes.proposals import APPLY_GAP_MAX
 
 LIGHT_BYTES: Final = 4_096
 """Messages below this size are cheap to decode, whatever they contain."""

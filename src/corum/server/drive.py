@@ -33,10 +33,10 @@ from corum.raft import (
     SoftState,
     merged,
 )
-from corum.server.cluster.commit_race import CommitRace
-from corum.server.ports import Log
-from corum.server.state import NodeState
-from corum.server.writes.proposals import Forwarded, Proposals
+from corum.server.core.commit_race import CommitRace
+from corum.server.core.ports import Log
+from corum.server.core.proposals import Forwarded, Proposals
+from corum.server.core.state import NodeState
 
 LONE_ENTRIES_MAX: Final = 1
 """The largest batch, in entries, that the loop writes itself instead of using the log thread."""

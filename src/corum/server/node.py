@@ -30,48 +30,48 @@ from corum.server.cluster.handover import Handover
 from corum.server.cluster.heartbeats import Heartbeats
 from corum.server.cluster.leader_queries import LeaderQueries
 from corum.server.cluster.leadership import Leadership
-from corum.server.cluster.peering import PeerDurations
 from corum.server.cluster.reconfiguration import Reconfiguration
 from corum.server.cluster.self_promotion import SelfPromotion
-from corum.server.cluster.snapshot_install import Installation
-from corum.server.contents import Contents
-from corum.server.deadlines import Deadlines
+from corum.server.cluster.v2_members import V2Members
+from corum.server.core.alarm_requests import AlarmRequests
+from corum.server.core.compatibility import Compatibility
+from corum.server.core.deadlines import Deadlines
+from corum.server.core.headers import Headers
+from corum.server.core.linearizable import Reads
+from corum.server.core.operations import V2_REQUEST
+from corum.server.core.outbox import Outbox
+from corum.server.core.peering import PeerDurations
+from corum.server.core.ports import NodeConfig, Ports
+from corum.server.core.proposals import Proposals
+from corum.server.core.request_ids import RequestIds
+from corum.server.core.slowness import Slowness
+from corum.server.core.space import Alarms, Space
+from corum.server.core.state import NodeState
 from corum.server.drive import Driver
-from corum.server.headers import Headers
-from corum.server.leases import Leases
-from corum.server.outbox import Outbox
-from corum.server.ports import NodeConfig, Ports
+from corum.server.leases.lifetimes import Leases
 from corum.server.readiness import Readiness
-from corum.server.reads.linearizable import Reads
 from corum.server.reads.ranges import Ranges
-from corum.server.state import NodeState
+from corum.server.services.key_writes import KeyWrites
 from corum.server.streams import Streams
 from corum.server.ticks import Ticks
 from corum.server.timeouts import Timeouts
 from corum.server.turn_loop import TurnLoop
-from corum.server.upkeep.alarm_requests import AlarmRequests
-from corum.server.upkeep.compaction_hashes import CompactionHashes
 from corum.server.upkeep.compactions import Compactions
+from corum.server.upkeep.contents import Contents
 from corum.server.upkeep.corruption import Corruption
 from corum.server.upkeep.disk_space import DiskSpace
 from corum.server.upkeep.each_turn import Upkeep
 from corum.server.upkeep.log_snapshots import Snapshotting
 from corum.server.upkeep.maintenance import Defragmentation, Downloads, Hashing
 from corum.server.upkeep.scrub import Scrub
-from corum.server.upkeep.slowness import Slowness
-from corum.server.upkeep.space import Alarms, Space
+from corum.server.upkeep.snapshot_install import Installation
 from corum.server.upkeep.space_recovery import SpaceRecovery
-from corum.server.v2 import V2
-from corum.server.v2_members import V2Members
+from corum.server.v2.store import V2
 from corum.server.writes.apply import Applier
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.committed import CommittedEntries
-from corum.server.writes.compatibility import Compatibility
+from corum.server.writes.compaction_hashes import CompactionHashes
 from corum.server.writes.durations import ApplyDurations
-from corum.server.writes.key_writes import KeyWrites
-from corum.server.writes.operations import V2_REQUEST
-from corum.server.writes.proposals import Proposals
-from corum.server.writes.request_ids import RequestIds
 from corum.server.writes.skipped_entries import SkippedEntries
 from corum.telemetry.metrics import Metrics
 

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 from corum import errors
 from corum.pb import rpc
 from corum.server.auth.authorizer import AnyAuthorizer
-from corum.server.callers import Meta, Postponed
+from corum.server.core.callers import Meta, Postponed
 
 Permission: TypeAlias = Callable[[AnyAuthorizer, Meta, Any], bytes]
 """Checks a decoded request, and returns the caller's fields for the header of a log entry."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from corum.mvcc.watch import WatchHub
-from corum.server.reads.key_waiters import LongCall
+from corum.server.core.key_waiters import LongCall
 from corum.server.reads.ranges import Ranges
 from corum.server.upkeep.maintenance import Downloads
 

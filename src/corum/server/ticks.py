@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from corum.raft import RawNode
-from corum.server.state import NodeState
-from corum.server.upkeep.slowness import Slowness
+from corum.server.core.slowness import Slowness
+from corum.server.core.state import NodeState
 
 
 class Ticking(Protocol):

@@ -5,13 +5,13 @@ from __future__ import annotations
 from corum import errors
 from corum.membership.members import Members
 from corum.raft import RawNode
-from corum.server.cluster.peering import Network
-from corum.server.outbox import Outbox
-from corum.server.ports import NodeConfig
-from corum.server.reads.linearizable import Reads
-from corum.server.state import NodeState
-from corum.server.writes.operations import V2_REQUEST
-from corum.server.writes.proposals import Proposals, Waiter
+from corum.server.core.linearizable import Reads
+from corum.server.core.operations import V2_REQUEST
+from corum.server.core.outbox import Outbox
+from corum.server.core.peering import Network
+from corum.server.core.ports import NodeConfig
+from corum.server.core.proposals import Proposals, Waiter
+from corum.server.core.state import NodeState
 
 
 class Timeouts:

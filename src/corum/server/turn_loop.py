@@ -21,20 +21,20 @@ from corum.server.auth.authenticator import Auth
 from corum.server.cluster.cluster_version import Versions
 from corum.server.cluster.disk_health import DiskHealth
 from corum.server.cluster.reconfiguration import Reconfiguration
+from corum.server.core.linearizable import Reads
+from corum.server.core.outbox import Answers, Outbox
+from corum.server.core.proposals import Proposals
+from corum.server.core.state import NodeState
 from corum.server.drive import Driver
-from corum.server.leases import Leases
-from corum.server.outbox import Answers, Outbox
+from corum.server.leases.lifetimes import Leases
 from corum.server.readiness import Readiness
-from corum.server.reads.linearizable import Reads
 from corum.server.reads.ranges import Ranges
-from corum.server.state import NodeState
 from corum.server.streams import Streams
 from corum.server.ticks import Ticks
 from corum.server.timeouts import Timeouts
 from corum.server.upkeep.disk_space import DiskSpace
 from corum.server.upkeep.each_turn import Upkeep
 from corum.server.writes.backend_commits import Commits
-from corum.server.writes.proposals import Proposals
 
 
 @dataclass(eq=False, repr=False, kw_only=True)

@@ -14,7 +14,7 @@ from corum.auth.passwords import COST_MIN
 from corum.backend import schema
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
-from corum.server.ports import NodeConfig
+from corum.server.core.ports import NodeConfig
 from corum.sim.checkers.auth import check_auth, probe
 from corum.sim.checkers.availability import Availability
 from corum.sim.checkers.kv import check_alarms

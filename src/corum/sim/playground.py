@@ -25,8 +25,8 @@ from corum.client.errors import ClientError, DeadlineExceeded, from_status
 from corum.client.watch_state import WatchState
 from corum.common.values import NS_PER_S
 from corum.pb import rpc
-from corum.server.leases import GRACE_NS
-from corum.server.ports import NodeConfig
+from corum.server.core.ports import NodeConfig
+from corum.server.leases.lifetimes import GRACE_NS
 from corum.sim.environment.cluster import Cluster
 from corum.sim.environment.world import World
 

@@ -13,7 +13,7 @@ import pytest
 
 import corum
 from corum.errors import EtcdError
-from corum.server.services.assembly import services_of
+from corum.server.assembly import services_of
 from corum.server.services.multi_step import UNSENT_MAX, MultiStepCall
 from support.lone_node import Lone
 from support.rpc import Refused

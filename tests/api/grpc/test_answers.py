@@ -9,8 +9,8 @@ import pytest
 from corum import _transport, errors
 from corum.api.grpc.dispatch import Calls
 from corum.pb import rpc
-from corum.server.services.assembly import services_of
-from corum.server.writes import operations as op
+from corum.server.assembly import services_of
+from corum.server.core import operations as op
 from support.build import delete, get, method_of, put, txn
 from support.lone_node import Lone
 

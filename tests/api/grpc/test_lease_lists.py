@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from corum.pb import rpc
-from corum.server.services.assembly import services_of
+from corum.server.assembly import services_of
+from corum.server.core import operations as op
 from corum.server.services.calls import Rpc
 from corum.server.services.lease import INLINE_LEASES_MAX
-from corum.server.writes import operations as op
 from support.lone_node import Lone
 
 NOBODY = (None, None, None, None, 0, None, None)

@@ -16,8 +16,8 @@ from corum.mvcc.requests import plan_of
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry
 from corum.server.auth.authorizer import Authorizer, mark, own_mark
-from corum.server.callers import Meta
-from corum.server.writes.entries import decode
+from corum.server.core.callers import Meta
+from corum.server.core.entries import decode
 from support.talk import delete, get, nested, put
 
 MINE, YOURS = LeaseId(7), LeaseId(8)

@@ -17,12 +17,12 @@ from corum.lease import Lessor
 from corum.pb import raft_internal, rpc
 from corum.raft import Entry, EntryType
 from corum.server.auth.authenticator import EARLY_MAX, Auth, EarlyToken
-from corum.server.outbox import Outbox
-from corum.server.ports import NodeConfig
-from corum.server.state import NodeState
-from corum.server.writes import operations as op
-from corum.server.writes.proposals import Proposals
-from corum.server.writes.request_ids import RequestIds
+from corum.server.core import operations as op
+from corum.server.core.outbox import Outbox
+from corum.server.core.ports import NodeConfig
+from corum.server.core.proposals import Proposals
+from corum.server.core.request_ids import RequestIds
+from corum.server.core.state import NodeState
 from support.lone_node import HandJobs
 
 SECRET = b"a secret of more than thirty-two bytes"

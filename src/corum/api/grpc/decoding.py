@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 from corum import errors
 from corum.pb.methods import methods
 from corum.server.admission import Admission
-from corum.server.callers import Meta
+from corum.server.core.callers import Meta
 from corum.server.policies import POLICIES
 from corum.server.services.calls import Rpc
 

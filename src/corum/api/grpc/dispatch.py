@@ -17,8 +17,8 @@ from corum.api.grpc.handlers import StreamService, message_handlers, stream_serv
 from corum.api.grpc.methods import METHODS
 from corum.common.values import MIB, TransportEvent
 from corum.server.admission import Admission
-from corum.server.callers import CLIENT_VERSION, HAS_LEADER, Meta, Postponed
-from corum.server.outbox import Outbox
+from corum.server.core.callers import CLIENT_VERSION, HAS_LEADER, Meta, Postponed
+from corum.server.core.outbox import Outbox
 from corum.server.policies import POLICIES, Policy
 from corum.server.services.interface import Services
 from corum.server.traffic.meter import Meter, MethodCounts

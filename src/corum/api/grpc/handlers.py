@@ -10,11 +10,11 @@ from corum.api.grpc.decoding import Decoder, OnMessage
 from corum.api.grpc.health import Health, Reflection
 from corum.api.grpc.kv import KvHandlers
 from corum.server import policies
-from corum.server.callers import Meta
+from corum.server.core import operations as op
+from corum.server.core.callers import Meta
 from corum.server.services.calls import Rpc
 from corum.server.services.cluster import checked_urls
 from corum.server.services.interface import Services
-from corum.server.writes import operations as op
 
 _AUTH_OPERATIONS: Final = {
     "AuthEnable": op.AUTH_ENABLE,

@@ -7,8 +7,8 @@ from typing import Final
 from corum import errors
 from corum.api.grpc import reflection
 from corum.pb import health
-from corum.server.callers import Meta
-from corum.server.outbox import Outbox
+from corum.server.core.callers import Meta
+from corum.server.core.outbox import Outbox
 from corum.server.services.calls import Rpc
 
 SERVING: Final = bytes((8, health.HealthCheckResponse.SERVING))

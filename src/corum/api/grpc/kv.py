@@ -14,10 +14,10 @@ from corum.mvcc.requests import Plan, delete_of, is_read_only, plan_of
 from corum.pb import rpc
 from corum.pb.scanner import Scanner, Unusual
 from corum.server.admission import LIGHT_BYTES
-from corum.server.callers import Meta
+from corum.server.core.callers import Meta
+from corum.server.core.compatibility import encoded
+from corum.server.core.space import plan_cost
 from corum.server.services.kv import KvService
-from corum.server.upkeep.space import plan_cost
-from corum.server.writes.compatibility import encoded
 
 KEY_TAG: Final = b"\x0a"
 SERIALIZABLE: Final = b"\x38\x01"

@@ -22,7 +22,7 @@ from corum.common.versions import Emulated
 from corum.pb import lenient
 from corum.pb.methods import Method, methods
 from corum.pb.wire import without_surrogates
-from corum.server.callers import AUTHORIZATION, METADATA_KEYS
+from corum.server.core.callers import AUTHORIZATION, METADATA_KEYS
 
 SUCCESS_HEADERS: Final = (JSON, ("grpc-metadata-content-type", "application/grpc"))
 """Headers of an answer that holds a message, or begins a stream of them."""

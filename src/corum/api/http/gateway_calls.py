@@ -26,8 +26,8 @@ from corum.common.versions import Emulated
 from corum.pb.methods import Method
 from corum.server import policies
 from corum.server.admission import LIGHT_BYTES, Admission
-from corum.server.callers import HTTP_CONNECTION, Meta, Postponed
-from corum.server.outbox import Outbox
+from corum.server.core.callers import HTTP_CONNECTION, Meta, Postponed
+from corum.server.core.outbox import Outbox
 from corum.server.services.interface import Services
 
 if TYPE_CHECKING:

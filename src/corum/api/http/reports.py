@@ -12,7 +12,7 @@ from corum import errors
 from corum.api.http.rules import JSON, NOSNIFF, Answer, wrong_verb
 from corum.common import browsers
 from corum.mvcc.usage import Query
-from corum.server.callers import Meta, Postponed, http_meta
+from corum.server.core.callers import Meta, Postponed, http_meta
 from corum.server.policies import MAINTENANCE, POLICIES
 from corum.server.services.interface import Services
 

@@ -41,8 +41,8 @@ from corum.common.values import KIB, value
 from corum.common.versions import Emulated
 from corum.server import policies
 from corum.server.admission import Admission
-from corum.server.callers import Postponed, http_meta
-from corum.server.outbox import Outbox
+from corum.server.core.callers import Postponed, http_meta
+from corum.server.core.outbox import Outbox
 from corum.server.services.interface import Services
 from corum.server.traffic.meter import Meter
 from corum.telemetry import process_metrics

@@ -21,7 +21,7 @@ from corum.api.http.bodies import check_json
 from corum.common.values import KIB, MIB
 from corum.common.versions import Emulated
 from corum.pb.methods import Method
-from corum.server.callers import HTTP_CONNECTION
+from corum.server.core.callers import HTTP_CONNECTION
 from corum.server.services.interface import Services
 
 MESSAGE_BYTES_MAX: Final = 8 * MIB

@@ -19,9 +19,9 @@ from corum.api.v2.callers import Caller, basic, hash_of
 from corum.api.v2.permissions import INSUFFICIENT, ROOT, Document, Permissions, Refused
 from corum.auth import CheckPasswords, HashPassword, decoy
 from corum.server.auth.logins import LoginAttempt, address_of
-from corum.server.callers import Postponed, http_meta
+from corum.server.core.callers import Postponed, http_meta
 from corum.server.services.interface import Services
-from corum.server.v2 import AUTH_PREFIX
+from corum.server.v2.store import AUTH_PREFIX
 from corum.v2store import NodeView, V2Error
 from corum.v2store import errors as v2_errors
 

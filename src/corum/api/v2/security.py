@@ -18,7 +18,7 @@ from corum.api.v2.access import Access, Answers, Privilege, Then
 from corum.api.v2.permissions import ROOT, Document, Permissions, Refused, wrong
 from corum.auth.passwords import check_length
 from corum.server.services.v2 import V2Service
-from corum.server.v2 import AUTH_PREFIX
+from corum.server.v2.store import AUTH_PREFIX
 from corum.v2store import Event, Request, V2Error
 from corum.v2store import errors as v2_errors
 

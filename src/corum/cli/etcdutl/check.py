@@ -13,7 +13,7 @@ from corum.cli.etcdutl.output import data_dir, require, timeout_s, told
 from corum.datadir.database import check_files, repair_index
 from corum.datadir.rewriting import member_locked
 from corum.datadir.stopped import read_log, v2_requests, v2_store_of
-from corum.server.v2 import AUTH_PREFIX
+from corum.server.v2.store import AUTH_PREFIX
 from corum.v2store import CLUSTER_PREFIX, KEYS_PREFIX
 from corum.v2store.store import Store
 from corum.v2store.tree import Node

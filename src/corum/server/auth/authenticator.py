@@ -38,7 +38,8 @@ from corum.server.auth.authorizer import Authorizer, OpenAuthorizer
 from corum.server.auth.logins import LoginAttempt, Logins
 from corum.server.auth.open_readers import OpenReaders
 from corum.server.auth.user_operations import UserOperations
-from corum.server.callers import (
+from corum.server.core import operations as op
+from corum.server.core.callers import (
     AUTHORIZATION,
     CONNECTION,
     HTTP_CONNECTION,
@@ -48,13 +49,12 @@ from corum.server.callers import (
     Meta,
     Postponed,
 )
-from corum.server.cluster.peering import Network
-from corum.server.outbox import Outbox
-from corum.server.ports import Clock, Jobs, NodeConfig, Tokens
-from corum.server.reads.linearizable import Reads
-from corum.server.state import NodeState
-from corum.server.writes import operations as op
-from corum.server.writes.proposals import Proposals
+from corum.server.core.linearizable import Reads
+from corum.server.core.outbox import Outbox
+from corum.server.core.peering import Network
+from corum.server.core.ports import Clock, Jobs, NodeConfig, Tokens
+from corum.server.core.proposals import Proposals
+from corum.server.core.state import NodeState
 from corum.telemetry.logger import Logger
 
 if TYPE_CHECKING:

@@ -22,10 +22,10 @@ from corum.mvcc.requests import Delete, Plan, Put, Range
 from corum.pb import lenient, raft_internal, rpc
 from corum.pb.scanner import Unusual
 from corum.pb.wire import bytes_field, bytes_of, int_field
-from corum.server.callers import Meta
-from corum.server.reads.linearizable import Read
-from corum.server.writes import operations as op
-from corum.server.writes.entries import user_fields
+from corum.server.core import operations as op
+from corum.server.core.callers import Meta
+from corum.server.core.entries import user_fields
+from corum.server.core.linearizable import Read
 
 OWNERS_SPARE: Final = 1_024
 _USER: Final = 2

@@ -18,8 +18,8 @@ from corum import errors
 from corum.auth import CheckPasswords
 from corum.auth.password_cache import PasswordCache
 from corum.common.values import NS_PER_MS, NS_PER_S, value
-from corum.server.ports import Jobs
-from corum.server.state import TurnClock
+from corum.server.core.ports import Jobs
+from corum.server.core.state import TurnClock
 from corum.telemetry.logger import Logger
 
 if TYPE_CHECKING:

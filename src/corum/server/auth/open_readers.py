@@ -12,7 +12,7 @@ from corum import errors
 from corum.auth import AuthStore, Identity
 from corum.common.values import value
 from corum.mvcc.watch import WatchHub
-from corum.server.outbox import Outbox
+from corum.server.core.outbox import Outbox
 
 
 @value

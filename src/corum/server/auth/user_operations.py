@@ -14,8 +14,8 @@ from corum.auth import (
 )
 from corum.auth.records import encode_permission
 from corum.pb.wire import bytes_field, bytes_of
-from corum.server.writes import operations as op
-from corum.server.writes.compatibility import StableGrant
+from corum.server.core import operations as op
+from corum.server.core.compatibility import StableGrant
 
 
 class UserOperations:

@@ -17,8 +17,8 @@ from corum.backend.backend import Backend
 from corum.common.versions import major_minor, without_patch
 from corum.membership.members import Member, Members, write_rows
 from corum.pb.wire import without_surrogates
-from corum.server.v2_members import V2Members
-from corum.server.writes import operations as op
+from corum.server.cluster.v2_members import V2Members
+from corum.server.core import operations as op
 from corum.telemetry.logger import Logger
 
 VERSION_PATH: Final = "/0/version"

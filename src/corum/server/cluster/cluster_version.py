@@ -12,11 +12,11 @@ from corum.common.versions import INVALID, major_minor, without_patch
 from corum.membership.bootstrap import FIRST_TERM
 from corum.membership.members import Members
 from corum.pb import membershippb, rpc
-from corum.server.cluster.peering import Network
-from corum.server.ports import NodeConfig
-from corum.server.state import NodeState
-from corum.server.writes import operations as op
-from corum.server.writes.proposals import Proposals
+from corum.server.core import operations as op
+from corum.server.core.peering import Network
+from corum.server.core.ports import NodeConfig
+from corum.server.core.proposals import Proposals
+from corum.server.core.state import NodeState
 from corum.telemetry.logger import Logger
 
 RETRY_NS: Final = 2 * NS_PER_S

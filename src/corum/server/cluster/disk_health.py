@@ -13,9 +13,9 @@ from typing import Final, Protocol
 
 from corum.common.values import NS_PER_S
 from corum.raft import RawNode
-from corum.server.cluster.commit_race import CommitRace
 from corum.server.cluster.handover import Handover
-from corum.server.ports import NodeConfig
+from corum.server.core.commit_race import CommitRace
+from corum.server.core.ports import NodeConfig
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Disk
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from corum.membership.members import Members
 from corum.raft import RawNode
-from corum.server.cluster.peering import Network
-from corum.server.state import NodeState
+from corum.server.core.peering import Network
+from corum.server.core.state import NodeState
 
 
 class FirstElection:

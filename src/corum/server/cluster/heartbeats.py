@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from corum.raft import Message, RawNode
-from corum.server.ports import Clock
-from corum.server.state import NodeState
+from corum.server.core.ports import Clock
+from corum.server.core.state import NodeState
 
 
 class Heartbeats:

@@ -16,8 +16,8 @@ from typing import Any, Final
 from corum import errors
 from corum.common.values import NS_PER_MS
 from corum.pb import leasepb, rpc
-from corum.server.cluster.peering import Network
-from corum.server.state import NodeState
+from corum.server.core.peering import Network
+from corum.server.core.state import NodeState
 
 WAITING_MAX: Final = 100_000
 CONNECTIONS_MAX: Final = 128

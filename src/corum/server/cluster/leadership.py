@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 from corum.raft import RawNode, Role, RoleChange, SoftState
-from corum.server.headers import Headers
-from corum.server.ports import Clock
-from corum.server.state import NodeState
-from corum.server.upkeep.slowness import Slowness
+from corum.server.core.headers import Headers
+from corum.server.core.ports import Clock
+from corum.server.core.slowness import Slowness
+from corum.server.core.state import NodeState
 from corum.telemetry.logger import Logger
 
 ROLES: Final = {

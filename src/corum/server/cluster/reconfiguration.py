@@ -24,12 +24,12 @@ from corum.raft import (
 )
 from corum.server.cluster.handover import Handover
 from corum.server.cluster.leader_queries import LeaderQueries
-from corum.server.cluster.peering import Network
-from corum.server.outbox import Call
-from corum.server.reads.linearizable import Reads
-from corum.server.state import NodeState
-from corum.server.v2_members import V2Members
-from corum.server.writes.proposals import Answer, Proposals
+from corum.server.cluster.v2_members import V2Members
+from corum.server.core.linearizable import Reads
+from corum.server.core.outbox import Call
+from corum.server.core.peering import Network
+from corum.server.core.proposals import Answer, Proposals
+from corum.server.core.state import NodeState
 from corum.telemetry.logger import Logger
 
 HEALTHY_NS: Final = 5 * NS_PER_S

@@ -8,8 +8,8 @@ from corum import errors
 from corum.common.values import NS_PER_S
 from corum.membership.members import Members
 from corum.server.cluster.reconfiguration import Reconfiguration
-from corum.server.reads.linearizable import Reads
-from corum.server.state import NodeState
+from corum.server.core.linearizable import Reads
+from corum.server.core.state import NodeState
 from corum.telemetry.logger import Logger
 
 PAUSE_NS: Final = 2 * NS_PER_S

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from corum import errors
 from corum.common.values import NS_PER_S
-from corum.server.callers import PEER, Meta
+from corum.server.core.callers import PEER, Meta
 
 ANSWERS_MIN: Final = 2
 """A client may always hold this many answers, so that it can issue a read while it consumes a range

@@ -16,7 +16,7 @@ from corum.mvcc.reads import RangeResult, ReadView, in_pieces
 from corum.mvcc.store import RangeJob
 from corum.mvcc.txn import TxnResult, read
 from corum.pb.wire import varint
-from corum.server.headers import revision_only
+from corum.server.core.headers import revision_only
 from corum.server.reads.fair_queue import Ticket
 from corum.server.writes.apply import kv_fields, range_tail, txn_body
 

@@ -25,10 +25,10 @@ from corum.mvcc.store import Store
 from corum.mvcc.txn import read
 from corum.pb.varints import varint
 from corum.server.auth.authenticator import Auth
-from corum.server.callers import PEER, Meta
-from corum.server.headers import Headers
-from corum.server.outbox import Answers, Converter, Message, Outbox, size_of, whole
-from corum.server.ports import Clock, Jobs
+from corum.server.core.callers import PEER, Meta
+from corum.server.core.headers import Headers
+from corum.server.core.outbox import Answers, Converter, Message, Outbox, size_of, whole
+from corum.server.core.ports import Clock, Jobs
 from corum.server.reads.fair_queue import FairQueue, Ticket
 from corum.server.reads.large_answers import (
     big_body,

@@ -11,12 +11,12 @@ from corum.auth import CheckPasswords, HashPassword
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
 from corum.server.auth.logins import LoginAttempt, address_of
-from corum.server.callers import PEER
-from corum.server.outbox import Outbox
-from corum.server.reads.linearizable import Reads
+from corum.server.core import operations as op
+from corum.server.core.callers import PEER
+from corum.server.core.linearizable import Reads
+from corum.server.core.outbox import Outbox
+from corum.server.core.proposals import Proposals
 from corum.server.services.calls import Rpc
-from corum.server.writes import operations as op
-from corum.server.writes.proposals import Proposals
 
 
 @dataclass(eq=False, repr=False)

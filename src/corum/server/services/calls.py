@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from corum.common.values import value
-from corum.server.callers import Meta
-from corum.server.writes.compatibility import encoded
+from corum.server.core.callers import Meta
+from corum.server.core.compatibility import encoded
 
 
 @value

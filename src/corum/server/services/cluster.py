@@ -14,13 +14,13 @@ from corum.membership.members import Member, Members, member_id
 from corum.pb import raftpb, rpc
 from corum.server.auth.authenticator import token_of
 from corum.server.cluster.reconfiguration import Reconfiguration
-from corum.server.headers import Headers
-from corum.server.outbox import Call, Outbox
-from corum.server.ports import Clock
-from corum.server.reads.linearizable import Reads
+from corum.server.core.headers import Headers
+from corum.server.core.linearizable import Reads
+from corum.server.core.outbox import Call, Outbox
+from corum.server.core.ports import Clock
+from corum.server.core.proposals import Answer
+from corum.server.core.state import NodeState
 from corum.server.services.calls import Rpc
-from corum.server.state import NodeState
-from corum.server.writes.proposals import Answer
 
 
 @dataclass(eq=False, repr=False)

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from corum.server.admission import Admission
-from corum.server.deadlines import Deadlines
-from corum.server.outbox import Outbox
-from corum.server.ports import Clock, NodeConfig
+from corum.server.core.deadlines import Deadlines
+from corum.server.core.outbox import Outbox
+from corum.server.core.ports import Clock, NodeConfig
 from corum.server.services.auth import AuthService
 from corum.server.services.cluster import ClusterService
 from corum.server.services.concurrency import ElectionService, LockService

@@ -12,15 +12,15 @@ from typing import Any
 
 from corum.mvcc.requests import Plan, ranges_of
 from corum.server.auth.authenticator import Auth
-from corum.server.callers import Meta
-from corum.server.reads.linearizable import Reads
+from corum.server.core import operations as op
+from corum.server.core.callers import Meta
+from corum.server.core.linearizable import Reads
+from corum.server.core.proposals import Proposals
 from corum.server.reads.ranges import Ranges
 from corum.server.services.calls import Rpc
+from corum.server.services.key_writes import KeyWrites
 from corum.server.upkeep.compactions import Compactions
-from corum.server.writes import operations as op
 from corum.server.writes.durations import KeyOperations
-from corum.server.writes.key_writes import KeyWrites
-from corum.server.writes.proposals import Proposals
 
 
 @dataclass(eq=False, repr=False)

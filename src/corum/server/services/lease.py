@@ -12,16 +12,16 @@ from corum.common.values import LeaseId
 from corum.lease import Lessor
 from corum.mvcc.store import Store
 from corum.pb import rpc
-from corum.server.callers import Meta
-from corum.server.headers import Headers
-from corum.server.leases import Leases
-from corum.server.outbox import Outbox
-from corum.server.ports import Jobs
+from corum.server.core.callers import Meta
+from corum.server.core.headers import Headers
+from corum.server.core.operations import LEASE_GRANT, LEASE_REVOKE
+from corum.server.core.outbox import Outbox
+from corum.server.core.ports import Jobs
+from corum.server.core.proposals import Proposals
+from corum.server.core.space import Space
+from corum.server.leases.lifetimes import Leases
 from corum.server.reads.lease_list import lease_list
 from corum.server.services.calls import Rpc
-from corum.server.upkeep.space import Space
-from corum.server.writes.operations import LEASE_GRANT, LEASE_REVOKE
-from corum.server.writes.proposals import Proposals
 
 INLINE_LEASES_MAX: Final = 1_000
 """The loop encodes lists of up to this many leases itself (1 ms). A worker encodes longer ones."""

@@ -13,16 +13,16 @@ from corum.mvcc.store import Store
 from corum.pb import rpc
 from corum.server.cluster.cluster_version import Versions
 from corum.server.cluster.handover import Handover
-from corum.server.headers import Headers
-from corum.server.outbox import Outbox
-from corum.server.ports import NodeConfig
-from corum.server.reads.linearizable import Reads
+from corum.server.core.headers import Headers
+from corum.server.core.linearizable import Reads
+from corum.server.core.operations import ALARM
+from corum.server.core.outbox import Outbox
+from corum.server.core.ports import NodeConfig
+from corum.server.core.proposals import Proposals
+from corum.server.core.space import CORRUPT, NOSPACE, Alarms, Space
+from corum.server.core.state import NodeState
 from corum.server.services.calls import Rpc
-from corum.server.state import NodeState
 from corum.server.upkeep.maintenance import Defragmentation, Downloads, Hashing
-from corum.server.upkeep.space import CORRUPT, NOSPACE, Alarms, Space
-from corum.server.writes.operations import ALARM
-from corum.server.writes.proposals import Proposals
 
 _ALARM_NAMES = {NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}
 

@@ -11,10 +11,10 @@ from corum.common.plain_text import printable
 from corum.common.values import JsonObject, value
 from corum.common.versions import Emulated
 from corum.raft import Role
-from corum.server.cluster.peering import Appends
+from corum.server.core.peering import Appends
+from corum.server.core.space import CORRUPT, NOSPACE
 from corum.server.node import Node
 from corum.server.services import node_metrics
-from corum.server.upkeep.space import CORRUPT, NOSPACE
 from corum.v2store.gojson import format_time
 
 _PROBED_KEY: Final = b"\0"

@@ -19,17 +19,17 @@ from corum.pb import kv, rpc
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
 from corum.server.auth.open_readers import Observer, OpenReaders
-from corum.server.callers import HAS_LEADER, Meta
-from corum.server.headers import Headers
-from corum.server.outbox import Outbox
-from corum.server.reads.key_waiters import Change, KeyWaiter
-from corum.server.reads.linearizable import Reads
+from corum.server.core import operations as op
+from corum.server.core.callers import HAS_LEADER, Meta
+from corum.server.core.headers import Headers
+from corum.server.core.key_waiters import Change, KeyWaiter
+from corum.server.core.linearizable import Reads
+from corum.server.core.outbox import Outbox
+from corum.server.core.proposals import Proposals
+from corum.server.core.space import Space
 from corum.server.reads.ranges import Ranges
 from corum.server.streams import Streams
-from corum.server.upkeep.space import Space
-from corum.server.writes import operations as op
 from corum.server.writes.apply import Applier
-from corum.server.writes.proposals import Proposals
 
 SESSION_TTL_S: Final = 60
 """TTL of the lease granted to a call that names no lease. It is never renewed."""

@@ -12,8 +12,8 @@ from corum.backend import schema
 from corum.backend.backend import Backend, Row, View
 from corum.common.values import JsonObject
 from corum.mvcc.usage import Query, measure
-from corum.server.ports import Jobs
-from corum.server.state import NodeState
+from corum.server.core.ports import Jobs
+from corum.server.core.state import NodeState
 
 WAITING_MAX: Final = 8
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from corum.server.outbox import Call
-from corum.server.ports import Clock
-from corum.server.reads.linearizable import Reads
-from corum.server.state import NodeState
-from corum.server.v2 import V2
-from corum.server.writes.proposals import Answer
+from corum.server.core.linearizable import Reads
+from corum.server.core.outbox import Call
+from corum.server.core.ports import Clock
+from corum.server.core.proposals import Answer
+from corum.server.core.state import NodeState
+from corum.server.v2.store import V2
 from corum.v2store import Event, Request, Waiter
 
 

@@ -11,11 +11,11 @@ from corum.mvcc.watch import WatchHub
 from corum.pb import rpc
 from corum.server.auth.authenticator import Auth, EarlyToken
 from corum.server.auth.open_readers import OpenReaders, cancel_reason
-from corum.server.callers import PEER, Meta
-from corum.server.outbox import Outbox
-from corum.server.ports import NodeConfig
+from corum.server.core.callers import PEER, Meta
+from corum.server.core.outbox import Outbox
+from corum.server.core.ports import NodeConfig
+from corum.server.core.state import NodeState
 from corum.server.services.calls import Rpc
-from corum.server.state import NodeState
 from corum.server.writes.apply import Applier
 
 PROGRESS_JITTER: Final = 0.1

@@ -16,10 +16,10 @@ from corum.mvcc.watch import WatchHub
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import token_of
 from corum.server.auth.logins import address_of
-from corum.server.callers import PEER, Meta
-from corum.server.outbox import GRPC_OK, Outbox
-from corum.server.ports import Clock
-from corum.server.state import NodeState
+from corum.server.core.callers import PEER, Meta
+from corum.server.core.outbox import GRPC_OK, Outbox
+from corum.server.core.ports import Clock
+from corum.server.core.state import NodeState
 from corum.server.traffic.request_keys import HEAD_BYTES, key_range
 from corum.server.traffic.request_log import RequestLog, RequestStats
 from corum.server.traffic.window import Table, Totals, Window

@@ -11,12 +11,12 @@ from corum.mvcc.compaction import Compaction
 from corum.mvcc.store import Store
 from corum.mvcc.watch import WatchHub
 from corum.pb import rpc
-from corum.server.outbox import Outbox
-from corum.server.ports import Clock, NodeConfig
-from corum.server.state import NodeState
+from corum.server.core.operations import COMPACTION
+from corum.server.core.outbox import Outbox
+from corum.server.core.ports import Clock, NodeConfig
+from corum.server.core.proposals import Proposals
+from corum.server.core.state import NodeState
 from corum.server.writes.backend_commits import Commits
-from corum.server.writes.operations import COMPACTION
-from corum.server.writes.proposals import Proposals
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Mvcc
 

@@ -20,14 +20,14 @@ from corum import errors
 from corum.common.values import NS_PER_MS, value
 from corum.membership.members import Members
 from corum.mvcc.hashing import HashKv
-from corum.server.cluster.peering import Network
-from corum.server.ports import NodeConfig
-from corum.server.reads.linearizable import Reads
-from corum.server.state import NodeState
-from corum.server.upkeep.alarm_requests import AlarmRequests
-from corum.server.upkeep.compaction_hashes import CompactionHashes
+from corum.server.core.alarm_requests import AlarmRequests
+from corum.server.core.linearizable import Reads
+from corum.server.core.peering import Network
+from corum.server.core.ports import NodeConfig
+from corum.server.core.space import CORRUPT, Alarms
+from corum.server.core.state import NodeState
 from corum.server.upkeep.maintenance import Hashing
-from corum.server.upkeep.space import CORRUPT, Alarms
+from corum.server.writes.compaction_hashes import CompactionHashes
 from corum.telemetry.logger import Logger
 
 UNKNOWN_MEMBER: Final = 0

@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from corum.backend.backend import BackendFull
 from corum.server.cluster.leadership import Leadership
-from corum.server.ports import Log
-from corum.server.state import NodeState
-from corum.server.upkeep.alarm_requests import AlarmRequests
+from corum.server.core.alarm_requests import AlarmRequests
+from corum.server.core.ports import Log
+from corum.server.core.state import NodeState
 from corum.server.writes.backend_commits import Commits
 from corum.telemetry.logger import Logger
 

@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 from corum.mvcc.store import Store
 from corum.mvcc.watch import WatchHub
-from corum.server.cluster.snapshot_install import Installation
-from corum.server.outbox import Outbox
-from corum.server.state import NodeState
+from corum.server.core.outbox import Outbox
+from corum.server.core.state import NodeState
 from corum.server.upkeep.compactions import Compactions
 from corum.server.upkeep.log_snapshots import Snapshotting
 from corum.server.upkeep.maintenance import DEFRAGMENT_POLL_NS, Defragmentation
+from corum.server.upkeep.snapshot_install import Installation
 from corum.server.writes.apply import Applier
 from corum.server.writes.backend_commits import Commits
 

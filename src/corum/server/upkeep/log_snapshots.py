@@ -13,10 +13,10 @@ from typing import Final
 from corum import v2store
 from corum.common.values import NS_PER_S
 from corum.raft import MemoryStorage, Snapshot
-from corum.server.cluster.peering import Network
+from corum.server.core.peering import Network
+from corum.server.core.ports import Jobs, Log, NodeConfig, SnapshotStore
+from corum.server.core.state import NodeState
 from corum.server.drive import Driver
-from corum.server.ports import Jobs, Log, NodeConfig, SnapshotStore
-from corum.server.state import NodeState
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.skipped_entries import SkippedEntries
 from corum.telemetry.logger import Logger

@@ -9,11 +9,11 @@ from corum import errors
 from corum.backend.backend import Backend, DefragmentJob
 from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
-from corum.server.outbox import Outbox
-from corum.server.ports import Jobs
-from corum.server.upkeep.compaction_hashes import CompactionHashes
+from corum.server.core.outbox import Outbox
+from corum.server.core.ports import Jobs
 from corum.server.upkeep.snapshot_stream import SnapshotStream
 from corum.server.writes.backend_commits import Commits
+from corum.server.writes.compaction_hashes import CompactionHashes
 from corum.telemetry.prometheus import Histogram
 
 DEFRAGMENT_POLL_NS: Final = 10 * NS_PER_MS

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from corum.backend.backend import SCRUB_START, Backend, BackendCorrupt, ScrubPlace
 from corum.common.values import KIB, NS_PER_S
-from corum.server.ports import Ports
+from corum.server.core.ports import Ports
 from corum.telemetry.metrics import Scrubs
 
 STEP_BYTES: Final = 256 * KIB

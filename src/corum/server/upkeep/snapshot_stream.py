@@ -15,8 +15,8 @@ from corum import errors
 from corum.backend import View
 from corum.backend.bbolt import Image, image_of
 from corum.pb import rpc
-from corum.server.outbox import Outbox
-from corum.server.ports import Jobs
+from corum.server.core.outbox import Outbox
+from corum.server.core.ports import Jobs
 
 BLOB_BYTES: Final = 32 * 1024
 PIECES: Final = 32

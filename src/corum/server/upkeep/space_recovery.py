@@ -11,10 +11,10 @@ from typing import Final
 from corum.backend.backend import Backend
 from corum.common.values import NS_PER_S
 from corum.membership.members import Members
-from corum.server.cluster.peering import Network
-from corum.server.state import NodeState
-from corum.server.upkeep.alarm_requests import AlarmRequests
-from corum.server.upkeep.space import NOSPACE, Alarms, Space
+from corum.server.core.alarm_requests import AlarmRequests
+from corum.server.core.peering import Network
+from corum.server.core.space import NOSPACE, Alarms, Space
+from corum.server.core.state import NodeState
 from corum.server.writes.backend_commits import Commits
 from corum.telemetry.logger import Logger
 

@@ -31,13 +31,13 @@ from corum.mvcc.write import Write, put_alone
 from corum.pb import rpc
 from corum.pb.varints import bytes_field, varint
 from corum.pb.wire import BYTES, tag
-from corum.server.headers import Headers, revision_only
-from corum.server.outbox import Outbox
-from corum.server.reads.key_waiters import KeyWaiter, Listeners
-from corum.server.state import TurnClock
-from corum.server.upkeep.compaction_hashes import CompactionHashes
-from corum.server.upkeep.space import Alarms, alarm_bytes
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
+from corum.server.core.headers import Headers, revision_only
+from corum.server.core.key_waiters import KeyWaiter, Listeners
+from corum.server.core.outbox import Outbox
+from corum.server.core.space import Alarms, alarm_bytes
+from corum.server.core.state import TurnClock
+from corum.server.writes.compaction_hashes import CompactionHashes
 from corum.server.writes.durations import KeyOperations
 from corum.telemetry.prometheus import Histogram
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from corum.backend.backend import Backend, BackendFull, Batch
 from corum.common.values import MIB, NS_PER_S
-from corum.server.ports import Jobs
+from corum.server.core.ports import Jobs
 from corum.telemetry.prometheus import Histogram
 
 BACKLOG_BATCHES: Final = 4

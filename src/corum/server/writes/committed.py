@@ -10,15 +10,15 @@ from corum.backend import BackendError
 from corum.raft import Entry, EntryType
 from corum.server.auth.authenticator import Auth
 from corum.server.cluster.reconfiguration import Reconfiguration
-from corum.server.outbox import Outbox
-from corum.server.state import NodeState
-from corum.server.upkeep.slowness import Slowness
-from corum.server.upkeep.space import PUT_COST, Space
-from corum.server.v2 import V2
+from corum.server.core.entries import decode
+from corum.server.core.outbox import Outbox
+from corum.server.core.proposals import Proposals, Waiter
+from corum.server.core.slowness import Slowness
+from corum.server.core.space import PUT_COST, Space
+from corum.server.core.state import NodeState
+from corum.server.v2.store import V2
 from corum.server.writes.apply import Applier
 from corum.server.writes.durations import ApplyDurations
-from corum.server.writes.entries import decode
-from corum.server.writes.proposals import Proposals, Waiter
 from corum.server.writes.skipped_entries import SkippedEntries, failure_fields
 from corum.telemetry.logger import Logger
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from corum.mvcc.requests import Delete, Plan, Put, Range
 from corum.mvcc.txn import TxnResult
-from corum.server.writes.operations import NAMES
+from corum.server.core.operations import NAMES
 from corum.telemetry import metrics
 
 

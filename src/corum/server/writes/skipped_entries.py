@@ -17,7 +17,7 @@ from corum.backend import schema
 from corum.backend.backend import Backend
 from corum.pb import raft_internal
 from corum.raft import Entry, EntryType
-from corum.server.writes.entries import UnknownRequest, decode
+from corum.server.core.entries import UnknownRequest, decode
 
 HTTP_OK: Final = 200
 FLAG: Final = "--unsafe-skip-entry"

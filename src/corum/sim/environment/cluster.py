@@ -10,8 +10,8 @@ from corum.common.values import ClusterId, MemberId, value
 from corum.daemon import boot
 from corum.membership.bootstrap import FirstList
 from corum.membership.members import Member
-from corum.server.callers import Meta
-from corum.server.ports import NodeConfig
+from corum.server.core.callers import Meta
+from corum.server.core.ports import NodeConfig
 from corum.sim.checkers.kv_model import History
 from corum.sim.checkers.raft import Invariants
 from corum.sim.checkers.watch import has_live_keys

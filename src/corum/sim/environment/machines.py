@@ -17,7 +17,7 @@ from corum.daemon.peer_port import local_member
 from corum.membership.bootstrap import FirstList, WasRemoved
 from corum.peer.peers import Peers
 from corum.raft import Entry, HardState, Message, MessageType
-from corum.server.ports import NodeConfig
+from corum.server.core.ports import NodeConfig
 from corum.sim.checkers.raft import Invariants, Promises
 from corum.sim.environment import log
 from corum.sim.environment.member import NO_FAULTS, RESTART_NS, Crash, Faults, SimMember

@@ -24,7 +24,7 @@ from corum.membership.bootstrap import FirstList
 from corum.membership.members import Members
 from corum.peer.peers import Peers
 from corum.raft import Entry, MemoryStorage, Snapshot
-from corum.server.ports import NodeConfig
+from corum.server.core.ports import NodeConfig
 from corum.sim.environment import log
 from corum.sim.environment.calls import Network
 from corum.sim.environment.databases import Databases, MemoryFiles

@@ -15,7 +15,7 @@ from corum.apps.proxy.grpc.parts import Parts
 from corum.apps.proxy.grpc.session import ASK_NS, Session
 from corum.mvcc.watch_ranges import prefix_end
 from corum.pb import rpc
-from corum.server.callers import Meta
+from corum.server.core.callers import Meta
 
 LIST: Final = "/etcdserverpb.Cluster/MemberList"
 _PUT: Final = "/etcdserverpb.KV/Put"

@@ -16,7 +16,7 @@ from corum.apps.proxy.grpc.range_cache import Confirmations, Question, RangeCach
 from corum.apps.proxy.grpc.upstream import UnaryCall
 from corum.common.values import NS_PER_S
 from corum.pb import rpc
-from corum.server.callers import Meta
+from corum.server.core.callers import Meta
 
 SERIALIZABLE: Final = b"\x38\x01"
 """The encoded `serializable` field. Only a hint, since a key may contain the same bytes."""

@@ -14,7 +14,7 @@ from corum import errors
 from corum.apps.proxy.grpc.parts import Metadata, Parts, needs_leader, token_of
 from corum.client.retry import never_sent
 from corum.common.values import NS_PER_MS, NS_PER_S
-from corum.server.callers import Meta
+from corum.server.core.callers import Meta
 
 PATH: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
 WAITING_MAX: Final = 100_000

@@ -12,8 +12,8 @@ from corum.apps.proxy.grpc.upstream import Ended, Metadata, UnaryCall, Upstream
 from corum.client.namespace import Namespace
 from corum.common.versions import DEFAULT, EMULATED, go_version
 from corum.pb.methods import methods
-from corum.server.callers import Meta
-from corum.server.outbox import Outbox
+from corum.server.core.callers import Meta
+from corum.server.core.outbox import Outbox
 from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Metrics
 

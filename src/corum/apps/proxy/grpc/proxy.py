@@ -31,7 +31,7 @@ from corum.apps.proxy.grpc.watch import Watches
 from corum.client.namespace import Namespace
 from corum.client.retry import never_sent
 from corum.common.values import NS_PER_MS, TransportEvent, value
-from corum.server.callers import Meta
+from corum.server.core.callers import Meta
 from corum.telemetry import handshakes
 from corum.telemetry.logger import Logger
 

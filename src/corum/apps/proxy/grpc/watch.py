@@ -21,7 +21,7 @@ from corum.apps.proxy.grpc.watch_sharing import Stream as Client
 from corum.client.retry import may_need_token
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.pb import rpc
-from corum.server.callers import Meta
+from corum.server.core.callers import Meta
 
 PATH: Final = "/etcdserverpb.Watch/Watch"
 RANGE: Final = "/etcdserverpb.KV/Range"

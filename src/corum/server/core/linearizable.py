@@ -13,8 +13,8 @@ from typing import Any, Final, TypeAlias
 
 from corum import errors
 from corum.common.values import NS_PER_MS
-from corum.server.callers import Meta
-from corum.server.outbox import Call
+from corum.server.core.callers import Meta
+from corum.server.core.outbox import Call
 
 WAITING_MAX: Final = 200_000
 RETRY_NS: Final = 500 * NS_PER_MS

@@ -10,7 +10,7 @@ from corum.membership.members import Members
 from corum.mvcc.store import Store
 from corum.pb import rpc
 from corum.server.auth.authenticator import Auth
-from corum.server.upkeep.space import Alarms
+from corum.server.core.space import Alarms
 
 
 class Contents:

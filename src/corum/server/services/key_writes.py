@@ -8,10 +8,10 @@ from corum import errors
 from corum.mvcc.requests import Plan
 from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth
-from corum.server.callers import Meta
-from corum.server.upkeep.space import PUT_COST, Alarms, Space
-from corum.server.writes.operations import DELETE_RANGE, PUT, TXN
-from corum.server.writes.proposals import Proposals
+from corum.server.core.callers import Meta
+from corum.server.core.operations import DELETE_RANGE, PUT, TXN
+from corum.server.core.proposals import Proposals
+from corum.server.core.space import PUT_COST, Alarms, Space
 
 
 class KeyWrites:

@@ -27,7 +27,7 @@ from corum.common.values import value
 from corum.membership.members import Members
 from corum.pb import raft_internal, rpc
 from corum.pb.wire import bytes_field, bytes_of
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
 
 LEVEL: Final = 2
 LEVEL_HEADER: Final = ("X-Corum-Entries", str(LEVEL))

@@ -16,7 +16,7 @@ from corum.backend.backend import Backend
 from corum.common.values import GIB
 from corum.mvcc.requests import Plan, Put, Step
 from corum.pb.varints import varint
-from corum.server.writes import operations as op
+from corum.server.core import operations as op
 from corum.telemetry.logger import Logger
 
 QUOTA_DEFAULT: Final = 2 * GIB

@@ -19,11 +19,11 @@ from corum.pb import raftpb
 from corum.pb.varints import varint
 from corum.pb.wire import BYTES, tag
 from corum.raft import Entry, EntryType, Message
-from corum.server.outbox import Call
-from corum.server.state import TurnClock
-from corum.server.writes.compatibility import Compatibility, begins_with_header
-from corum.server.writes.operations import AUTH_ROLE_GRANT_PERMISSION, PUT
-from corum.server.writes.request_ids import ID_AT, RequestIds
+from corum.server.core.compatibility import Compatibility, begins_with_header
+from corum.server.core.operations import AUTH_ROLE_GRANT_PERMISSION, PUT
+from corum.server.core.outbox import Call
+from corum.server.core.request_ids import ID_AT, RequestIds
+from corum.server.core.state import TurnClock
 
 APPLY_GAP_MAX: Final = 5_000
 """Proposals are refused beyond this many committed but unapplied entries, as in etcd."""

@@ -15,9 +15,9 @@ from corum.auth.passwords import COST_DEFAULT
 from corum.backend.thresholds import DEFAULT, Thresholds
 from corum.common.values import KIB, NS_PER_MS, value
 from corum.raft import Entry, HardState, Message, Snapshot
-from corum.server.cluster.peering import Peering
-from corum.server.outbox import Answers
-from corum.server.upkeep.auto_compaction import Policy
+from corum.server.core.auto_compaction import Policy
+from corum.server.core.outbox import Answers
+from corum.server.core.peering import Peering
 
 Tokens: TypeAlias = SimpleTokens | JwtTokens
 

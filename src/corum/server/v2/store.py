@@ -17,13 +17,13 @@ from corum.pb.varints import varint
 from corum.pb.wire import bytes_field, text_of
 from corum.raft import Entry, EntryType, MemoryStorage
 from corum.server.cluster.cluster_info import ClusterInfo
-from corum.server.outbox import Call, Outbox
-from corum.server.ports import Clock
-from corum.server.state import NodeState
-from corum.server.v2_guard import Guard
-from corum.server.writes.operations import V2_REQUEST
-from corum.server.writes.proposals import Answer, Proposals, nobody_waits
-from corum.server.writes.request_ids import ID_AT
+from corum.server.core.operations import V2_REQUEST
+from corum.server.core.outbox import Call, Outbox
+from corum.server.core.ports import Clock
+from corum.server.core.proposals import Answer, Proposals, nobody_waits
+from corum.server.core.request_ids import ID_AT
+from corum.server.core.state import NodeState
+from corum.server.v2.guard import Guard
 from corum.telemetry.logger import Logger
 from corum.v2store import Event, Request, V2Error
 

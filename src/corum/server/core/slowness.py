@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from corum.common.values import NS_PER_MS, NS_PER_S
-from corum.server.ports import Clock
+from corum.server.core.ports import Clock
 from corum.telemetry.logger import Logger
 
 JUMP_NS: Final = NS_PER_S

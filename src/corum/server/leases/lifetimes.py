@@ -21,13 +21,13 @@ from corum.common.values import NS_PER_MS, NS_PER_S, LeaseId
 from corum.lease import Lessor
 from corum.pb import rpc
 from corum.server.cluster.leader_queries import LeaderQueries
-from corum.server.cluster.peering import Network
-from corum.server.cluster.renewals import UNDECIDED, Asker, OnTtls, Renewals
-from corum.server.ports import NodeConfig
-from corum.server.reads.linearizable import Reads
-from corum.server.state import NodeState
-from corum.server.writes.operations import LEASE_CHECKPOINT, LEASE_REVOKE
-from corum.server.writes.proposals import Proposals
+from corum.server.core.linearizable import Reads
+from corum.server.core.operations import LEASE_CHECKPOINT, LEASE_REVOKE
+from corum.server.core.peering import Network
+from corum.server.core.ports import NodeConfig
+from corum.server.core.proposals import Proposals
+from corum.server.core.state import NodeState
+from corum.server.leases.renewals import UNDECIDED, Asker, OnTtls, Renewals
 
 CHECK_NS: Final = 500 * NS_PER_MS
 REVOKES_PER_CHECK: Final = 500

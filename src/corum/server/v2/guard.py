@@ -20,18 +20,17 @@ from corum.common.values import NS_PER_S
 from corum.common.versions import major_minor
 from corum.membership.members import Members
 from corum.raft import EntryType, MemoryStorage
-from corum.server.outbox import Call, Outbox
-from corum.server.ports import Clock
-from corum.server.state import NodeState
-from corum.server.writes.proposals import Answer
+from corum.server.core.operations import V2_ENTRY
+from corum.server.core.outbox import Call, Outbox
+from corum.server.core.ports import Clock
+from corum.server.core.proposals import Answer
+from corum.server.core.state import NodeState
 from corum.telemetry.logger import Logger
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, Request, Store
 
 FIRST_WITHOUT_V2: Final = (3, 6)
 HOLD_NS: Final = 5 * NS_PER_S
 HELD_MAX: Final = 1_000
-V2_ENTRY: Final = b"\x08"
-"""The first byte of a v2 entry: the tag of its id (field 1). v3 entries lack that field."""
 
 
 class Guard:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from corum.pb import rpc
-from corum.server.outbox import Call
-from corum.server.upkeep.space import NOSPACE, Alarms
-from corum.server.writes import operations as op
-from corum.server.writes.proposals import Answer, Proposals
+from corum.server.core import operations as op
+from corum.server.core.outbox import Call
+from corum.server.core.proposals import Answer, Proposals
+from corum.server.core.space import NOSPACE, Alarms
 
 
 class AlarmRequests:

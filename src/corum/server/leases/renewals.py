@@ -23,8 +23,8 @@ from corum.server.cluster.leader_queries import (
     POST_TIMEOUT_MS,
     PROTOBUF,
 )
-from corum.server.cluster.peering import Network
-from corum.server.state import NodeState
+from corum.server.core.peering import Network
+from corum.server.core.state import NodeState
 
 BATCH_PATH: Final = "/leases/batch"
 """Takes lease ids and returns their TTLs, both as `packed` numbers."""

@@ -10,7 +10,7 @@ from typing import Any, Final
 from corum import errors
 from corum.mvcc.hashing import HashKv, HashKvJob
 from corum.mvcc.store import Store
-from corum.server.ports import Jobs
+from corum.server.core.ports import Jobs
 from corum.telemetry.logger import Logger
 
 KEPT_MAX: Final = 10

@@ -15,13 +15,13 @@ from corum.mvcc.store import Store
 from corum.mvcc.watch import WatchHub
 from corum.raft import Message, RaftError, RawNode, Snapshot
 from corum.server.cluster.cluster_version import Versions
-from corum.server.contents import Contents
-from corum.server.ports import SnapshotStore
-from corum.server.reads.key_waiters import Listeners
-from corum.server.state import NodeState
+from corum.server.core.key_waiters import Listeners
+from corum.server.core.ports import SnapshotStore
+from corum.server.core.state import NodeState
 from corum.server.upkeep.compactions import Compactions
+from corum.server.upkeep.contents import Contents
 from corum.server.upkeep.maintenance import Defragmentation
-from corum.server.v2 import V2
+from corum.server.v2.store import V2
 from corum.server.writes.backend_commits import Commits
 from corum.telemetry.logger import Logger
 

@@ -1,0 +1,1 @@
+"""Leases over time: `lifetimes` expires them, and `renewals` takes renewals to the leader."""
