@@ -42,7 +42,7 @@ def test_help_groups_the_commands_and_cuts_no_description():
             for name, below in command.commands.items():
                 assert f" {name} {below.short_help.split()[0]}" in text
             assert "..." not in text.rpartition("this message and exit.")[2], words
-    assert "Examine a cluster:\n  doctor" in CliRunner().invoke(program, ["--help"]).output
+    assert "Examine a cluster:\n    doctor" in CliRunner().invoke(program, ["--help"]).output
 
 
 @pytest.mark.process

@@ -29,10 +29,11 @@ class _Program(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, self.commands))
-        for title, commands in SECTIONS.items():
-            with formatter.section(title):
-                rows = [(f"{one.name:{width}}", one.short_help or "") for one in commands]
-                formatter.write_dl(rows)
+        with formatter.section("Commands"):
+            for title, commands in SECTIONS.items():
+                with formatter.section(title):
+                    rows = [(f"{one.name:{width}}", one.short_help or "") for one in commands]
+                    formatter.write_dl(rows)
 
 
 @click.group(cls=_Program, context_settings={"help_option_names": ["-h", "--help"]})
