@@ -3,7 +3,7 @@
 from corum import v2store
 from corum.common.values import MemberId
 from corum.membership.members import Member
-from corum.server.v2.store import decode, encode
+from corum.server.core.v2_entries import decode, encode
 from corum.v2store import Event, Request, Store
 from support.lone_node import Lone
 

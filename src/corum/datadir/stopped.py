@@ -17,7 +17,7 @@ from corum.common.values import value
 from corum.datadir.force_new_cluster import members_after
 from corum.pb.lenient import internal_request
 from corum.raft.messages import Entry, EntryType, Snapshot
-from corum.server.v2.store import decode as decode_v2
+from corum.server.core.v2_entries import decode as decode_v2
 from corum.v2store import Request
 from corum.v2store.store import Store
 from corum.wal import DataDir, Replay, SnapshotFiles, WalSnapshot, newest_snapshot

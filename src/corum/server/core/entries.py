@@ -17,9 +17,9 @@ from corum.pb.lenient import internal_request
 from corum.pb.scanner import Scanner, Unusual
 from corum.raft import Entry
 from corum.server.core import operations as op
+from corum.server.core import v2_entries as v2
 from corum.server.core.compatibility import StableGrant, is_refused_by_proposer, is_stable_grant
 from corum.server.core.operations import V2_ENTRY
-from corum.server.v2 import store as v2
 
 NO_REQUEST: Final = frozenset((op.OLD_ID, op.HEADER))
 """Fields of an InternalRaftRequest that identify the caller."""

@@ -12,9 +12,6 @@ from typing import Any, Final
 from corum import errors, v2store
 from corum.common.values import NS_PER_MS
 from corum.membership.members import Members
-from corum.pb import etcdserver
-from corum.pb.varints import varint
-from corum.pb.wire import bytes_field, text_of
 from corum.raft import Entry, EntryType, MemoryStorage
 from corum.server.cluster.cluster_info import ClusterInfo
 from corum.server.core.operations import V2_REQUEST
@@ -23,6 +20,7 @@ from corum.server.core.ports import Clock
 from corum.server.core.proposals import Answer, Proposals, nobody_waits
 from corum.server.core.request_ids import ID_AT
 from corum.server.core.state import NodeState
+from corum.server.core.v2_entries import METHODS, encode
 from corum.server.v2.guard import Guard
 from corum.telemetry.logger import Logger
 from corum.v2store import Event, Request, V2Error
@@ -98,7 +96,7 @@ class V2:
     def _apply(
         self, request: Request, *, repeats: bool
     ) -> Event | V2Error | errors.EtcdError | bytes:
-        if request.method not in _METHODS:
+        if request.method not in METHODS:
             return errors.EtcdError(errors.UNKNOWN, "etcdserver: unknown method")
         result = v2store.apply(self.store, request, self._clock.unix_time_ns())
         path = request.path
@@ -117,79 +115,3 @@ class V2:
         request = Request("SYNC", time_ns=self._clock.unix_time_ns())
         with contextlib.suppress(errors.EtcdError):  # the next tick repeats it
             self.propose(request, None, nobody_waits)
-
-
-_METHODS: Final = {
-    name: bytes_field(2, name.encode()) for name in ("POST", "PUT", "DELETE", "QGET", "SYNC")
-}
-
-
-def encode(request: Request, identity: bytes) -> bytes:
-    """Encode an etcdserverpb.Request with all scalars present, like etcd 3.5 (peer-wire §6).
-
-    This is done by hand because a message class takes six times as long. `identity` is the encoded
-    request id field.
-    """
-    path, val = request.path.encode("utf-8", "replace"), request.val.encode("utf-8", "replace")
-    # Most requests have only a value.
-    is_plain = not (
-        request.dir or request.prev_value or request.prev_index or request.prev_exist is not None
-        or request.expiration_ns or request.recursive or request.sorted or request.refresh
-        or request.time_ns
-    )  # fmt: skip
-    return b"%b%b\x1a%b%b\x22%b%b%b" % (
-        identity, _METHODS[request.method], varint(len(path)), path, varint(len(val)), val,
-        _PLAIN if is_plain else _options(request),
-    )  # fmt: skip
-
-
-def _options(request: Request) -> bytes:
-    """Encode `dir` and all the fields that follow it."""
-    prev_value = request.prev_value.encode("utf-8", "replace")
-    prev_exist = request.prev_exist
-    return b"".join(
-        (
-            b"\x28\x01" if request.dir else b"\x28\x00",
-            b"\x32", varint(len(prev_value)), prev_value,
-            b"\x38", varint(request.prev_index),
-            b"" if prev_exist is None else b"\x40\x01" if prev_exist else b"\x40\x00",
-            b"\x48", varint(request.expiration_ns),
-            b"\x50\x00\x58\x00",
-            b"\x60\x01" if request.recursive else b"\x60\x00",
-            b"\x68\x01\x70\x00\x78" if request.sorted else b"\x68\x00\x70\x00\x78",
-            varint(request.time_ns),
-            b"\x80\x01\x00\x88\x01\x01" if request.refresh else b"\x80\x01\x00",
-        )
-    )  # fmt: skip
-
-
-_PLAIN: Final = _options(Request("PUT"))
-
-
-def decode(data: bytes) -> tuple[int, Request]:
-    """Decode a v2 log entry into (request id, request). Raises DecodeError."""
-    return request_of(etcdserver.Request.FromString(data))
-
-
-def request_of(message: Any) -> tuple[int, Request]:
-    """Convert an etcdserverpb.Request to (request id, request)."""
-    request = Request(
-        _text(message.Method),
-        _text(message.Path),
-        _text(message.Val),
-        message.Dir,
-        _text(message.PrevValue),
-        message.PrevIndex,
-        message.PrevExist if message.HasField("PrevExist") else None,
-        message.Expiration,
-        message.Recursive,
-        message.Sorted,
-        message.Refresh,
-        message.Time,
-    )
-    return message.ID, request
-
-
-def _text(found: Any) -> str:
-    """Convert a field to text: protobuf returns bytes when a Go member sent invalid UTF-8."""
-    return found if isinstance(found, str) else text_of(found)
