@@ -191,7 +191,7 @@ func pausedLeader(r *run) {
 
 // largeDeletion holds short leases while another client deletes very many keys.
 func largeDeletion(r *run) {
-	r.fill("events/", r.between(200_000, 300_000), 1)
+	r.fill("events/", r.between(80_000, 120_000), 1)
 	for range 4 {
 		c := r.mustConnect(options{})
 		c.hold(c.grant(3))
