@@ -140,7 +140,7 @@ class Checksums:
         if (found := _U32.unpack_from(body)[0]) != FORMAT:
             raise BackendError(f"{self.path} has format {found}: use the release that wrote it")
         _, commit, is_final, self._in_tables, *records = _STATE.unpack(body)
-        summed = dict(zip(DATABASES, records, strict=True))
+        summed: dict[str, bytes] = dict(zip(DATABASES, records, strict=True))
         is_same = summed.items() <= self.trees.items()
         if commit != self.meta.commit or (is_final and not is_same):
             return False
