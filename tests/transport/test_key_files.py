@@ -1,5 +1,6 @@
 """Key files are read as Go reads them, and a refused file gets its cause."""
 
+import base64
 import re
 from pathlib import Path
 
@@ -50,3 +51,26 @@ def test_errors_name_the_file_and_the_cause(tmp_path: Path, form: PrivateFormat)
     ):
         with pytest.raises(ValueError, match=cause):
             check_key_pair(*pair)
+
+
+ACCIDENTS = {
+    "empty": lambda pem: b"\n",
+    "byte-order mark": lambda pem: b"\xef\xbb\xbf" + pem,
+    "UTF-16": lambda pem: pem.decode().encode("utf-16"),
+    "binary": lambda pem: base64.b64decode(b"".join(pem.splitlines()[1:-1])),
+    "base64": base64.b64encode,
+    "line breaks are missing": lambda pem: pem.replace(b"\n", b" "),
+    "are written as": lambda pem: pem.replace(b"\n", b"\\n"),
+    "indented": lambda pem: b"  " + pem.replace(b"\n", b"\n  "),
+    "cut short": lambda pem: pem[:100],
+}
+
+
+@pytest.mark.parametrize("cause", ACCIDENTS)
+@pytest.mark.parametrize("damaged", [0, 1], ids=["certificate", "key"])
+def test_usual_accidents_are_named(tmp_path: Path, damaged: int, cause: str) -> None:
+    pair = write(tmp_path, "own", issue("own", None))
+    file = Path(pair[damaged])
+    file.write_bytes(ACCIDENTS[cause](file.read_bytes()))
+    with pytest.raises(ValueError, match=f"{file.name}: .*{cause}"):
+        check_key_pair(*pair)

@@ -34,14 +34,19 @@ fn is_certificate(block: &Block) -> bool {
     block.label == "CERTIFICATE" || Certificate::read(&block.der).is_some()
 }
 
-fn certificates(file: &str, blocks: Vec<Block>) -> io::Result<Vec<CertificateDer<'static>>> {
-    let hint = match blocks.iter().any(is_key) {
+fn certificates(
+    file: &str,
+    data: &[u8],
+    blocks: Vec<Block>,
+) -> io::Result<Vec<CertificateDer<'static>>> {
+    let otherwise = match blocks.iter().any(is_key) {
         true => "only a private key; the certificate and key files may be swapped",
         false => "expected PEM with a complete CERTIFICATE block",
     };
     let found: Vec<_> =
         blocks.into_iter().filter(is_certificate).map(|block| block.der.into()).collect();
     if found.is_empty() {
+        let hint = pem::flaw(data).unwrap_or(otherwise);
         return Err(bad_file(file, &format!("no certificate in this file, {hint}")));
     }
     Ok(found)
@@ -76,7 +81,11 @@ impl Revoked {
 
 /// The first key of a file. Its content decides its format, whatever the label says.
 fn private_key(file: &str, provider: &CryptoProvider) -> io::Result<Arc<dyn SigningKey>> {
-    let blocks = pem::parse(&read(file)?).blocks;
+    let data = read(file)?;
+    let blocks = pem::parse(&data).blocks;
+    if let Some(flaw) = pem::flaw(&data).filter(|_| !blocks.iter().any(is_key)) {
+        return Err(bad_file(file, &format!("no private key in this file, {flaw}")));
+    }
     let cause = match blocks.iter().find(|block| is_key(block)) {
         Some(block) if block.is_encrypted => {
             "the key is encrypted; remove its passphrase with `openssl pkey`"
@@ -107,7 +116,8 @@ pub fn certified(
     key: &str,
     provider: &CryptoProvider,
 ) -> io::Result<Arc<CertifiedKey>> {
-    let chain = certificates(cert, pem::parse(&read(cert)?).blocks)?;
+    let data = read(cert)?;
+    let chain = certificates(cert, &data, pem::parse(&data).blocks)?;
     let own = Certificate::read(&chain[0]).ok_or_else(|| bad_file(cert, &UNREADABLE))?;
     let secret = private_key(key, provider)?;
     if secret.public_key().is_some_and(|public| *public != *own.key_info) {
@@ -166,9 +176,10 @@ impl Trust {
 
 /// The CAs of a file, and whether its last block is complete.
 fn read_roots(file: &str) -> io::Result<(Arc<Roots>, bool)> {
-    let pem = pem::parse(&read(file)?);
+    let data = read(file)?;
+    let pem = pem::parse(&data);
     let mut roots = Roots::default();
-    for certificate in certificates(file, pem.blocks)? {
+    for certificate in certificates(file, &data, pem.blocks)? {
         if !roots.add(certificate) {
             return Err(bad_file(file, &UNREADABLE));
         }

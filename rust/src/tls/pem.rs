@@ -40,3 +40,25 @@ pub fn parse(data: &[u8]) -> Pem {
     }
     Pem { blocks, is_truncated: open.is_some() }
 }
+
+/// Why a file has no block, if it shows one of the usual accidents.
+pub fn flaw(data: &[u8]) -> Option<&'static str> {
+    let text = String::from_utf8_lossy(data);
+    let is_marker = |line: &str| line.starts_with("-----BEGIN ") || line.starts_with("-----END ");
+    let mut markers = text.lines().filter(|line| is_marker(line.trim_start()));
+    Some(match data {
+        _ if text.trim().is_empty() => "the file is empty",
+        [0xEF, 0xBB, 0xBF, ..] => "it starts with a byte-order mark; save it as UTF-8 without one",
+        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => "it is UTF-16; save it as UTF-8",
+        [0x30, _, 0x02, ..] | [0x30, 0x80..=0x84, ..] => {
+            "it is binary (DER or PKCS #12); convert it to PEM with openssl"
+        }
+        _ if text.starts_with("LS0tLS1CRUdJTi") => "it is PEM in base64; decode it once",
+        _ if text.lines().any(|line| line.contains("-BEGIN ") && line.contains("-END ")) => {
+            "its line breaks are missing, or are written as \\n"
+        }
+        _ if markers.any(|line| !is_marker(line)) => "its lines are indented; remove the blanks",
+        _ if text.contains("-----BEGIN ") && !text.contains("-----END ") => "it is cut short",
+        _ => return None,
+    })
+}
