@@ -1,5 +1,6 @@
-//! `Transport`: the class that Python holds, and the thread behind it.
+//! `Transport`: the class that Python holds, and the threads behind it.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, Mutex};
@@ -9,23 +10,21 @@ use std::time::Duration;
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use pyo3::types::{PyAnyMethods, PyBytes, PyDict, PyList, PySequence, PyTuple};
-use tokio::sync::Notify;
+use pyo3::types::{PyAnyMethods, PyBytes, PyList, PySequence, PyTuple};
 
 use crate::client::channel::{self, ChannelSettings};
 use crate::python::batches::each;
 use crate::python::errors;
-use crate::python::forks::OwnerProcess;
-use crate::runtime::calls::{CLIENT, Flows, Level};
-use crate::runtime::core::{Core, Outbound, Shared};
-use crate::runtime::direct::{Direct, Written};
+use crate::runtime::calls::{CLIENT, Level};
+use crate::runtime::core::{Core, Shared};
+use crate::runtime::direct::Written;
 use crate::runtime::dispatch::dispatch;
-use crate::runtime::inbox::{Event, Headers, Inbox, lock};
-use crate::runtime::loan::{Answer, LoanSlot};
+use crate::runtime::inbox::{Event, Headers, lock};
+use crate::runtime::loan::Answer;
 use crate::runtime::outbound::{Command, LARGE_BYTES};
 use crate::runtime::receipt::Receipt;
 use crate::runtime::settings::Settings;
-use crate::runtime::stats::{Stats, count};
+use crate::runtime::stats::count;
 use crate::runtime::url::Url;
 use crate::server::listener::{self, Listener};
 use crate::tls::config::{Acceptor, ServerTls};
@@ -35,13 +34,13 @@ use crate::wire::queue::Piece;
 #[pyclass(frozen, module = "corum._transport")]
 pub struct Transport {
     pub shared: Arc<Shared>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// The longest time that closing waits for a worker, which may hang in a name lookup.
 const WORKER_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The runtime thread, until the transport is closed.
+/// A runtime thread, until the transport is closed.
 fn run(shared: Arc<Shared>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let Ok(runtime) = runtime else {
@@ -133,21 +132,22 @@ impl Transport {
         count(&self.shared.stats.stale_replies, 1);
     }
 
-    fn one(&self, command: Command) {
-        self.shared.command(|outbound| outbound.commands.push(command));
+    fn one(&self, call: u64, command: Command) {
+        self.shared.of(call).command(|outbound| outbound.commands.push(command));
     }
 
     /// Send a message or chunk. Returns whether the call is over its high-water mark.
     fn send_one(&self, call: u64, data: &[u8]) -> bool {
-        let Some(level) = self.shared.flows.add(call, data.len()) else {
+        let shared = self.shared.of(call);
+        let Some(level) = shared.flows.add(call, data.len()) else {
             self.stale();
             return false;
         };
         if level == Level::Overfull {
-            self.one(Command::Overfull { call });
+            self.one(call, Command::Overfull { call });
             return true;
         }
-        self.shared.command(|outbound| {
+        shared.command(|outbound| {
             let (at, len) = outbound.store(data);
             outbound.commands.push(Command::Send { call, at, len });
         });
@@ -162,10 +162,11 @@ impl Transport {
         let item = list.get_item(0)?.cast_into::<PyTuple>()?;
         let (call, data) = (item.get_item(0)?.extract()?, item.get_item(1)?);
         let Ok(data) = data.cast::<PyBytes>() else { return Ok(false) }; // in pieces
-        match self.shared.loan_slot.answer(call, data.as_bytes(), &self.shared.stats) {
+        let shared = self.shared.of(call);
+        match shared.loan_slot.answer(call, data.as_bytes(), &shared.stats) {
             Answer::Refused => return Ok(false),
             Answer::Sent => {}
-            Answer::Begun(conn) => self.shared.run(move |core| {
+            Answer::Begun(conn) => shared.run(move |core| {
                 let conn = core.conns.borrow().get(&conn).cloned();
                 if let Some(conn) = conn {
                     conn.flush(core);
@@ -182,7 +183,16 @@ impl Transport {
             && inbox.bytes.load(Relaxed) <= rules.inbox_bytes_max / 2
             && inbox.stalled.swap(false, SeqCst)
         {
-            self.one(Command::Resume);
+            for shared in self.shared.all() {
+                shared.command(|outbound| outbound.commands.push(Command::Resume));
+            }
+        }
+    }
+
+    fn stop(&self) {
+        self.shared.closed.store(true, SeqCst);
+        for shared in self.shared.all() {
+            shared.run(|core| core.stop.notify_one());
         }
     }
 }
@@ -196,25 +206,14 @@ impl Transport {
             Some(settings) => Arc::clone(&settings.get().rules),
             None => Settings::default_rules()?,
         };
-        let shared = Arc::new(Shared {
-            inbox: Inbox::default(),
-            outbound: Mutex::new(Outbound::default()),
-            outbound_arrived: Notify::new(),
-            flows: Arc::new(Flows::new(rules.marks)),
-            loan_slot: LoanSlot::default(),
-            direct: Direct::default(),
-            stats: Stats::default(),
-            closed: false.into(),
-            holds_grpc: false.into(),
-            process: OwnerProcess::current(),
-            rules,
-        });
-        let for_thread = Arc::clone(&shared);
-        let thread = std::thread::Builder::new()
-            .name("corum-transport".to_owned())
-            .spawn(move || run(for_thread))
-            .map_err(|error| errors::io(&error, "transport thread"))?;
-        Ok(Transport { shared, thread: Mutex::new(Some(thread)) })
+        let transport = Transport { shared: Shared::new(&rules), threads: Mutex::default() };
+        for shared in transport.shared.all().cloned() {
+            let name = if shared.thread == 0 { "corum-transport" } else { "corum-clients" };
+            let thread = std::thread::Builder::new().name(name.to_owned()).spawn(|| run(shared));
+            let thread = thread.map_err(|error| errors::io(&error, "transport thread"))?;
+            lock(&transport.threads).push(thread);
+        }
+        Ok(transport)
     }
 
     fn __enter__(slf: Bound<'_, Self>) -> Bound<'_, Self> {
@@ -271,13 +270,15 @@ impl Transport {
 
     #[pyo3(signature = (is_held, /))]
     fn hold_grpc(&self, is_held: bool) {
-        self.shared.holds_grpc.store(is_held, SeqCst);
-        self.shared.run(|core| {
-            let conns: Vec<_> = core.conns.borrow().values().cloned().collect();
-            for conn in conns {
-                conn.flush(core); // also parses its input again
-            }
-        });
+        for shared in self.shared.all() {
+            shared.holds_grpc.store(is_held, SeqCst);
+            shared.run(|core| {
+                let conns: Vec<_> = core.conns.borrow().values().cloned().collect();
+                for conn in conns {
+                    conn.flush(core); // also parses its input again
+                }
+            });
+        }
     }
 
     #[pyo3(signature = (target, settings = None))]
@@ -327,9 +328,10 @@ impl Transport {
             return Ok(());
         }
         let mut result = Ok(());
-        self.shared.command(|outbound| {
+        self.shared.commands(|queues| {
             result = each(batch, |item| {
                 let (call, data) = (item.get_item(0)?.extract()?, item.get_item(1)?);
+                let outbound = &mut queues[self.shared.of(call).thread];
                 let command = match data.cast::<PyBytes>() {
                     Ok(data) if data.as_bytes().len() < LARGE_BYTES => {
                         let (at, len) = outbound.store(data.as_bytes());
@@ -349,10 +351,14 @@ impl Transport {
         let mut commands = Vec::new();
         each(batch, |item| {
             let (call, code, text) = item.extract()?;
-            commands.push(Command::Fail { call, code, text });
+            commands.push((self.shared.of(call).thread, Command::Fail { call, code, text }));
             Ok(())
         })?;
-        self.shared.command(|outbound| outbound.commands.extend(commands));
+        self.shared.commands(|queues| {
+            for (thread, command) in commands {
+                queues[thread].commands.push(command);
+            }
+        });
         Ok(())
     }
 
@@ -360,12 +366,15 @@ impl Transport {
     fn send(&self, batch: &Bound<'_, PyAny>) -> PyResult<Vec<u64>> {
         let mut over = Vec::new();
         let mut result = Ok(());
-        self.shared.command(|outbound| {
-            let mut last: Option<(*mut pyo3::ffi::PyObject, usize)> = None;
+        self.shared.commands(|queues| {
+            let mut lasts: Vec<Option<(*mut pyo3::ffi::PyObject, usize)>> =
+                vec![None; queues.len()];
             result = each(batch, |item| {
                 let (call, data) = call_and_bytes(item)?;
                 let len = data.as_bytes().len();
-                match self.shared.flows.add(call, len) {
+                let shared = self.shared.of(call);
+                let (outbound, last) = (&mut queues[shared.thread], &mut lasts[shared.thread]);
+                match shared.flows.add(call, len) {
                     None => {
                         self.stale();
                         return Ok(());
@@ -384,11 +393,11 @@ impl Transport {
                     return Ok(());
                 }
                 // The batch keeps the object alive, so an equal pointer is the same object.
-                let at = match last {
+                let at = match *last {
                     Some((object, at)) if object == data.as_ptr() => at,
                     _ => outbound.store(data.as_bytes()).0,
                 };
-                last = Some((data.as_ptr(), at));
+                *last = Some((data.as_ptr(), at));
                 outbound.commands.push(Command::Send { call, at, len });
                 Ok(())
             });
@@ -398,8 +407,8 @@ impl Transport {
 
     #[pyo3(signature = (call, obj, /))]
     fn track(&self, call: u64, obj: Py<PyAny>) {
-        self.shared.run(move |core| {
-            let receipt = Receipt::new(Arc::<Shared>::clone(&core.shared), obj);
+        self.shared.of(call).run(move |core| {
+            let receipt = Receipt::new(Arc::clone(&core.shared.inbox), obj);
             let owner = core.calls.borrow_mut().owner(call);
             if let Some(owner) = owner {
                 owner.conn.track(core, owner.stream, receipt);
@@ -408,7 +417,7 @@ impl Transport {
     }
 
     fn http_reply(&self, call: u64, status: u16, headers: Headers, body: &[u8]) {
-        self.shared.command(|outbound| {
+        self.shared.of(call).command(|outbound| {
             outbound.http_reply(call, status, |out| http::write_lines(out, &headers), body);
         });
     }
@@ -416,12 +425,13 @@ impl Transport {
     #[pyo3(signature = (batch, /))]
     fn http_replies(&self, batch: &Bound<'_, PyAny>) -> PyResult<()> {
         let mut result = Ok(());
-        self.shared.command(|outbound| {
+        self.shared.commands(|queues| {
             result = each(batch, |item| {
                 let (call, status) = (item.get_item(0)?.extract()?, item.get_item(1)?.extract()?);
                 let (lines, body) = (item.get_item(2)?, item.get_item(3)?);
                 let (lines, body) = (lines.cast::<PyBytes>()?, body.cast::<PyBytes>()?);
                 let write_lines = |out: &mut Vec<u8>| out.extend_from_slice(lines.as_bytes());
+                let outbound = &mut queues[self.shared.of(call).thread];
                 outbound.http_reply(call, status, write_lines, body.as_bytes());
                 Ok(())
             });
@@ -431,14 +441,15 @@ impl Transport {
 
     #[pyo3(signature = (call, status, headers, *, is_direct = false))]
     fn http_start(&self, call: u64, status: u16, headers: Headers, is_direct: bool) {
-        self.one(Command::HttpStart { call, status, headers, is_direct });
+        self.one(call, Command::HttpStart { call, status, headers, is_direct });
     }
 
     fn http_send(&self, call: u64, chunk: &[u8]) -> bool {
         if chunk.is_empty() || call & CLIENT != 0 || self.shared.process.is_forked_child() {
             return self.send_one(call, chunk);
         }
-        let mut sending = self.shared.direct.sending();
+        let shared = self.shared.of(call);
+        let mut sending = shared.direct.sending();
         match sending.write(call, chunk) {
             Written::Refused => self.send_one(call, chunk),
             Written::Whole => {
@@ -446,29 +457,29 @@ impl Transport {
                 false
             }
             Written::Rest(rest) => {
-                let level = self.shared.flows.add(call, rest.len());
-                self.shared.run(move |core| core.send_rest(call, &rest));
+                let level = shared.flows.add(call, rest.len());
+                shared.run(move |core| core.send_rest(call, &rest));
                 matches!(level, Some(Level::Over | Level::Overfull))
             }
         }
     }
 
     fn http_finish(&self, call: u64) {
-        self.one(Command::Finish { call });
+        self.one(call, Command::Finish { call });
     }
 
     fn http_abort(&self, call: u64) {
-        self.one(Command::Abort { call });
+        self.one(call, Command::Abort { call });
     }
 
     fn consume(&self, call: u64, data_bytes: usize) {
-        self.one(Command::Consume { call, size: data_bytes });
+        self.one(call, Command::Consume { call, size: data_bytes });
     }
 
     // The client's streams
 
     fn hold(&self, call: u64, is_held: bool) {
-        self.one(Command::Hold { call, is_held });
+        self.one(call, Command::Hold { call, is_held });
     }
 
     fn stream_send(&self, call: u64, message: &[u8]) -> bool {
@@ -476,44 +487,47 @@ impl Transport {
     }
 
     fn half_close(&self, call: u64) {
-        self.one(Command::Finish { call });
+        self.one(call, Command::Finish { call });
     }
 
     fn cancel(&self, call: u64) {
         if call & CLIENT != 0 {
-            self.one(Command::Cancel { call });
+            self.one(call, Command::Cancel { call });
         }
     }
 
     // Life cycle
 
-    fn stats<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
-        let stats = PyDict::new(py);
-        for (name, value) in self.shared.stats.all() {
-            stats.set_item(name, value)?;
+    fn stats(&self) -> BTreeMap<&'static str, u64> {
+        let inbox = &self.shared.inbox;
+        let mut stats = BTreeMap::from([
+            ("inbox_events", inbox.events.load(Relaxed) as u64),
+            ("inbox_bytes", inbox.bytes.load(Relaxed) as u64),
+        ]);
+        for (name, value) in self.shared.all().flat_map(|shared| shared.stats.all()) {
+            *stats.entry(name).or_default() += value;
         }
-        stats.set_item("inbox_events", self.shared.inbox.events.load(Relaxed))?;
-        stats.set_item("inbox_bytes", self.shared.inbox.bytes.load(Relaxed))?;
-        Ok(stats)
+        stats
     }
 
     fn drain(&self, timeout_ms: u64) {
         let timeout = Duration::from_millis(timeout_ms);
-        self.shared.run(move |core| core.drain(timeout));
+        for shared in self.shared.all() {
+            shared.run(move |core| core.drain(timeout));
+        }
     }
 
     fn close(&self, py: Python<'_>) {
         if self.shared.process.is_forked_child() {
             return;
         }
-        self.shared.closed.store(true, SeqCst);
-        let thread = lock(&self.thread).take();
-        if let Some(thread) = thread {
-            self.shared.run(|core| core.stop.notify_one());
-            py.detach(|| {
+        self.stop();
+        let threads = std::mem::take(&mut *lock(&self.threads));
+        py.detach(|| {
+            for thread in threads {
                 let _ = thread.join(); // a panic there has been printed already
-            });
-        }
+            }
+        });
         self.shared.inbox.close();
     }
 }
@@ -521,11 +535,10 @@ impl Transport {
 impl Drop for Transport {
     fn drop(&mut self) {
         if self.shared.process.is_forked_child() {
-            // The thread does not exist in a forked child.
-            return std::mem::forget(lock(&self.thread).take());
+            // The threads do not exist in a forked child.
+            return std::mem::forget(std::mem::take(&mut *lock(&self.threads)));
         }
-        self.shared.closed.store(true, SeqCst);
-        self.shared.run(|core| core.stop.notify_one());
+        self.stop();
         self.shared.inbox.close();
     }
 }

@@ -3,7 +3,7 @@
 The transport moves bytes: connections, TLS, HTTP/1.1, HTTP/2, gRPC framing, flow control, the
 log's write and fdatasync, CRC-32C. It knows no message of etcd; a payload is `bytes` to it.
 
-Threads. A `Transport` owns one Rust thread with all its sockets. Every method here may be called
+Threads. A `Transport` owns the Rust threads that have its sockets. Every method here may be called
 from any Python thread, except `poll`, which belongs to one thread at a time (the *owner*). Methods
 that answer or send never block: they copy what they are given and return. `poll`,
 `Channel.unary`, `LogWriter.write_now` and `Transport.close` wait, always without the GIL.
@@ -162,6 +162,7 @@ class Settings:
         streams_max: int = 4_294_967_295,
         calls_max: int = 1_048_576,
         connections_max: int = 0,
+        client_threads: int = 0,
         inbox_events_max: int = 65_536,
         inbox_bytes_max: int = 268_435_456,
         partial_bytes_max: int = 2_147_483_648,
@@ -191,6 +192,9 @@ class Settings:
         connections_max: connections of all `limited` listeners together that are served; a further
             client waits until one ends, in the system's backlog but for one per listener (0: as
             many as there are descriptors for).
+        client_threads: further threads, which share the connections of gRPC and `limited`
+            listeners. `calls_max` and `partial_bytes_max` apply to each. The TLS handshakes of
+            those listeners run on all cores in any case.
         inbox_events_max, inbox_bytes_max: while this much waits for `poll`, sockets are not read.
         partial_bytes_max: bytes of unfinished messages and bodies in all connections together; a
             client that sends beyond it gets RESOURCE_EXHAUSTED or 413.
@@ -358,7 +362,7 @@ class Listener:
 
 @final
 class Transport:
-    """One Rust thread, its sockets, and the inbox. `close` it, or use it as a context manager."""
+    """Rust threads, their sockets, and the inbox. `close` it, or use it as a context manager."""
 
     def __new__(cls, settings: Settings | None = None) -> Transport: ...
     def __enter__(self) -> Transport: ...

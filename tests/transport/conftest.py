@@ -28,6 +28,7 @@ class EchoServer:
 
     def __init__(self, **settings: Any) -> None:
         settings.setdefault("keepalive_min_time_ms", 0)
+        settings.setdefault("client_threads", 2)  # members in other tests mostly have none
         self.transport = _transport.Transport(
             _transport.Settings(methods=METHODS, metadata_keys=["token", "x-other"], **settings)
         )

@@ -1,7 +1,8 @@
 //! Open calls: their ids, connections and queued outbound bytes.
 //!
-//! A server call's id is `generation << 32 | slot`; the runtime thread allocates slots. A client
-//! call's id has bit 62 set and comes from a counter, since Python needs it at once.
+//! A server call's id is `generation << 32 | thread << 24 | slot`; each runtime thread allocates its
+//! own slots. A client call's id has bit 62 set and comes from a counter, since Python needs it at
+//! once. Client calls belong to thread 0.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
@@ -13,11 +14,17 @@ use crate::wire::queue::Held;
 
 pub const CLIENT: u64 = 1 << 62;
 pub const CALLS_MAX: usize = 1 << 20;
+const THREAD_SHIFT: u32 = 24;
 const CHUNK: usize = 1024;
 const CHUNKS: usize = CALLS_MAX / CHUNK;
 const GENERATION_MASK: u32 = (1 << 30) - 1;
 /// The calls of one connection may together hold this many times the high-water mark.
 const CONNECTION_SHARES: usize = 32;
+
+/// The number of the runtime thread that has the call.
+pub fn thread_of(call: u64) -> usize {
+    if call & CLIENT != 0 { 0 } else { (call as u32 >> THREAD_SHIFT) as usize }
+}
 
 /// Limits on a call's queued bytes; see `Settings`.
 #[derive(Clone, Copy)]
@@ -102,16 +109,27 @@ pub struct Flows {
     clients: Mutex<HashMap<u64, Arc<Flow>>>,
     next_client: AtomicU64,
     marks: Marks,
+    thread_bits: u32,
 }
 
 impl Flows {
-    pub fn new(marks: Marks) -> Self {
+    pub fn new(marks: Marks, thread: usize) -> Self {
         Flows {
             chunks: (0..CHUNKS).map(|_| OnceLock::new()).collect(),
             clients: Mutex::default(),
             next_client: AtomicU64::new(CLIENT),
             marks,
+            thread_bits: (thread as u32) << THREAD_SHIFT,
         }
+    }
+
+    fn id_of(&self, generation: u32, slot: u32) -> u64 {
+        (generation as u64) << 32 | (self.thread_bits | slot) as u64
+    }
+
+    /// For a call of another thread, the result is beyond all slots.
+    fn slot_of(&self, call: u64) -> u32 {
+        call as u32 ^ self.thread_bits
     }
 
     fn with<R>(&self, call: u64, act: impl FnOnce(&Flow) -> R) -> Option<R> {
@@ -119,7 +137,7 @@ impl Flows {
             let flow = lock(&self.clients).get(&call).cloned()?;
             return Some(act(&flow));
         }
-        let slot = call as u32 as usize;
+        let slot = self.slot_of(call) as usize;
         let flow = self.chunks.get(slot / CHUNK)?.get()?.get(slot % CHUNK)?;
         let live = flow.generation.load(SeqCst) == (call >> 32) as u32;
         live.then(|| act(flow))
@@ -216,11 +234,11 @@ impl<Owner: Clone> Calls<Owner> {
         let chunk = self.flows.chunks[slot as usize / CHUNK]
             .get_or_init(|| (0..CHUNK).map(|_| Flow::default()).collect());
         chunk[slot as usize % CHUNK].reset(entry.generation, connection);
-        Some((entry.generation as u64) << 32 | slot as u64)
+        Some(self.flows.id_of(entry.generation, slot))
     }
 
     fn slot(&mut self, call: u64) -> Option<&mut Slot<Owner>> {
-        let slot = self.slots.get_mut(call as u32 as usize)?;
+        let slot = self.slots.get_mut(self.flows.slot_of(call) as usize)?;
         let live = slot.generation == (call >> 32) as u32 && slot.owner.is_some();
         live.then_some(slot)
     }
@@ -238,10 +256,10 @@ impl<Owner: Clone> Calls<Owner> {
             self.flows.drop_client(call);
             return self.clients.remove(&call);
         }
+        let index = self.flows.slot_of(call);
         let slot = self.slot(call)?;
         let owner = slot.owner.take();
         slot.deadline_ms = 0;
-        let index = call as u32;
         // Let senders on other threads see at once that the id is dead.
         let generation = (slot.generation + 1) & GENERATION_MASK;
         if let Some(chunk) = self.flows.chunks[index as usize / CHUNK].get() {
@@ -261,7 +279,7 @@ impl<Owner: Clone> Calls<Owner> {
         let look_ms = deadline_ms.min(now_ms + TIMER_SPAN_MS);
         if slot.timer_ms == 0 || slot.timer_ms > look_ms {
             slot.timer_ms = look_ms;
-            self.timers.entry(look_ms / TICK_MS + 1).or_default().push(call as u32);
+            self.timers.entry(look_ms / TICK_MS + 1).or_default().push(self.flows.slot_of(call));
         }
     }
 
@@ -292,7 +310,7 @@ impl<Owner: Clone> Calls<Owner> {
                     continue;
                 }
                 if slot.deadline_ms <= now_ms {
-                    expired.push((slot.generation as u64) << 32 | index as u64);
+                    expired.push(self.flows.id_of(slot.generation, index));
                 } else {
                     let look_ms = slot.deadline_ms.min(now_ms + TIMER_SPAN_MS);
                     slot.timer_ms = look_ms;

@@ -29,6 +29,8 @@ pub struct ListenerRules {
     pub http: bool,
     pub streaming: Vec<String>,
     pub allows_plaintext: bool,
+    /// Whether clients connect here, in any number, and not other members.
+    pub is_for_clients: bool,
 }
 
 /// A permit for one of the `connections_max` connections.

@@ -1,7 +1,10 @@
 //! The runtime thread's own state, and what it shares with Python's threads.
 //!
-//! One current-thread runtime owns every socket, so everything in `Core` is plain `Rc` and
+//! One current-thread runtime owns each socket, so everything in `Core` is plain `Rc` and
 //! `RefCell`. Nothing here runs Python. Other threads reach it through `Shared` only.
+//!
+//! Thread 0 has the listeners and channels. It hands clients' connections to the client threads, if
+//! there are any. Each of those has a `Core` and a `Shared` of its own, except for the inbox.
 //!
 //! `Core` owns the connections and channels, and knows them only as `Connection` and `Dialer`.
 
@@ -10,14 +13,14 @@ use std::cell::{Cell, LazyCell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, Semaphore};
 
 use crate::python::forks::OwnerProcess;
-use crate::runtime::calls::{Calls, Flows, TICK_MS};
+use crate::runtime::calls::{Calls, Flows, TICK_MS, thread_of};
 use crate::runtime::direct::Direct;
 use crate::runtime::handshake_workers::HandshakeWorkers;
 use crate::runtime::handshakes::Failures;
@@ -89,7 +92,10 @@ pub struct Early {
 
 /// State shared by Python's threads and the runtime thread.
 pub struct Shared {
-    pub inbox: Inbox,
+    pub thread: usize,
+    /// Threads 1 and up. Only thread 0 has this list.
+    pub client_threads: Vec<Arc<Shared>>,
+    pub inbox: Arc<Inbox>,
     pub outbound: Mutex<Outbound>,
     pub outbound_arrived: Notify,
     pub flows: Arc<Flows>,
@@ -103,13 +109,57 @@ pub struct Shared {
     pub rules: Arc<Rules>,
 }
 
-impl AsRef<Inbox> for Shared {
-    fn as_ref(&self) -> &Inbox {
-        &self.inbox
-    }
-}
-
 impl Shared {
+    /// Create the state of thread 0, with that of its client threads.
+    pub fn new(rules: &Arc<Rules>) -> Arc<Shared> {
+        let inbox = Arc::<Inbox>::default();
+        let make = |thread, client_threads| {
+            Arc::new(Shared {
+                thread,
+                client_threads,
+                inbox: Arc::clone(&inbox),
+                outbound: Mutex::default(),
+                outbound_arrived: Notify::new(),
+                flows: Arc::new(Flows::new(rules.marks, thread)),
+                loan_slot: LoanSlot::default(),
+                direct: Direct::default(),
+                stats: Stats::default(),
+                closed: false.into(),
+                holds_grpc: false.into(),
+                process: OwnerProcess::current(),
+                rules: Arc::clone(rules),
+            })
+        };
+        make(0, (1..=rules.client_threads).map(|thread| make(thread, Vec::new())).collect())
+    }
+
+    /// This thread and its client threads, in the order of their numbers.
+    pub fn all(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Shared>> {
+        std::iter::once(self).chain(&self.client_threads)
+    }
+
+    /// The thread that has `call`. An invalid id goes to thread 0, which counts it as stale.
+    pub fn of(&self, call: u64) -> &Shared {
+        self.client_threads.get(thread_of(call).wrapping_sub(1)).map_or(self, Arc::as_ref)
+    }
+
+    /// Like `command`, for a batch of calls: `fill` gets the queues of `all` threads.
+    pub fn commands(self: &Arc<Self>, fill: impl FnOnce(&mut [MutexGuard<'_, Outbound>])) {
+        if self.process.is_forked_child() {
+            return;
+        }
+        let mut queues: Vec<_> = self.all().map(|shared| lock(&shared.outbound)).collect();
+        let were_idle: Vec<_> = queues.iter().map(|queue| queue.commands.is_empty()).collect();
+        fill(&mut queues);
+        for ((shared, queue), was_idle) in self.all().zip(queues).zip(were_idle) {
+            let wake = was_idle && !queue.commands.is_empty();
+            drop(queue);
+            if wake {
+                shared.outbound_arrived.notify_one();
+            }
+        }
+    }
+
     /// Queue commands, and wake the runtime unless a wake-up is already pending.
     pub fn command(&self, fill: impl FnOnce(&mut Outbound)) {
         if self.process.is_forked_child() {
@@ -198,7 +248,7 @@ impl Core {
             stalled: RefCell::default(),
             lazy: RefCell::default(),
             lazy_due_ms: Cell::new(0),
-            next_conn: Cell::new(1),
+            next_conn: Cell::new((shared.thread as u64) << 48 | 1),
             conns_due_ms: Cell::new(0),
             started: Instant::now(),
             shared,
@@ -459,9 +509,10 @@ impl Core {
 
     fn check_drained(&self, now: Instant) {
         let Some(until) = self.draining.get() else { return };
-        let open = self.calls.borrow().open();
-        if (open == 0 || now >= until) && !self.drained.replace(true) {
-            self.push(|_| Event::Drained(open as u64));
+        let others = self.shared.client_threads.iter().map(|other| other.stats.calls.load(SeqCst));
+        let open = self.calls.borrow().open() as u64 + others.sum::<u64>();
+        if (open == 0 || now >= until) && !self.drained.replace(true) && self.shared.thread == 0 {
+            self.push(|_| Event::Drained(open));
         }
     }
 }

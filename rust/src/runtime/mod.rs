@@ -1,4 +1,4 @@
-//! The thread that owns all sockets, and its queues to and from Python.
+//! The threads that own the sockets, and their queues to and from Python.
 //!
 //! Read `core` and `dispatch` first, then `conn` (one socket and its `Protocol`) and `io`. Events
 //! reach Python through `inbox`, and commands come back through `outbound`. `loan` and `direct` let

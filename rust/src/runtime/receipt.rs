@@ -8,12 +8,12 @@ use crate::runtime::inbox::{Event, Inbox};
 
 /// Kept with a call's answer. Dropping it posts the object, however the call ends.
 pub struct Receipt {
-    inbox: Arc<dyn AsRef<Inbox>>,
+    inbox: Arc<Inbox>,
     object: Option<Py<PyAny>>,
 }
 
 impl Receipt {
-    pub fn new(inbox: Arc<dyn AsRef<Inbox>>, object: Py<PyAny>) -> Self {
+    pub fn new(inbox: Arc<Inbox>, object: Py<PyAny>) -> Self {
         Receipt { inbox, object: Some(object) }
     }
 }
@@ -21,7 +21,7 @@ impl Receipt {
 impl Drop for Receipt {
     fn drop(&mut self) {
         if let Some(object) = self.object.take() {
-            (*self.inbox).as_ref().push(Event::Posted(object));
+            self.inbox.push(Event::Posted(object));
         }
     }
 }

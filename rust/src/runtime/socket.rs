@@ -26,7 +26,30 @@ pub enum Socket {
     Unix(UnixStream),
 }
 
+/// A socket on its way to another runtime thread.
+pub enum Detached {
+    Tcp(std::net::TcpStream),
+    Unix(std::os::unix::net::UnixStream),
+}
+
+impl Detached {
+    /// Register it with the runtime of the calling thread.
+    pub fn attach(self) -> io::Result<Socket> {
+        match self {
+            Detached::Tcp(stream) => TcpStream::from_std(stream).map(Socket::Tcp),
+            Detached::Unix(stream) => UnixStream::from_std(stream).map(Socket::Unix),
+        }
+    }
+}
+
 impl Socket {
+    pub fn detach(self) -> io::Result<Detached> {
+        match self {
+            Socket::Tcp(stream) => stream.into_std().map(Detached::Tcp),
+            Socket::Unix(stream) => stream.into_std().map(Detached::Unix),
+        }
+    }
+
     pub fn tcp(stream: TcpStream) -> io::Result<Socket> {
         stream.set_nodelay(true)?; // otherwise each small message may wait for an acknowledgement
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);

@@ -18,7 +18,7 @@ use crate::wire::h2;
 const HELD_BYTES_MAX: usize = 1 << 10;
 
 pub struct Accepted {
-    pub listener: Rc<ListenerRules>,
+    pub listener: Arc<ListenerRules>,
     pub address: String,
 }
 
@@ -43,7 +43,7 @@ impl Protocol for Accepted {
             return None;
         }
         let peer = Arc::new(peer_info(io, std::mem::take(&mut self.address)));
-        let listener = Rc::clone(&self.listener);
+        let listener = Arc::clone(&self.listener);
         if is_h2 {
             let mut ctx = Ctx { core, me, out: &mut io.output };
             return Some(Box::new(http2::Server::new(&mut ctx, listener, peer)));

@@ -4,7 +4,6 @@
 //! connection is a tunnel, whose bytes are passed on as chunks of that call.
 
 use std::io::Write;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -68,7 +67,7 @@ enum Answer {
 }
 
 pub struct Server {
-    listener: Rc<ListenerRules>,
+    listener: Arc<ListenerRules>,
     peer: Arc<PeerInfo>,
     reading: Reading,
     answer: Answer,
@@ -255,7 +254,7 @@ impl Protocol for Server {
 }
 
 impl Server {
-    pub fn new(listener: Rc<ListenerRules>, peer: Arc<PeerInfo>) -> Self {
+    pub fn new(listener: Arc<ListenerRules>, peer: Arc<PeerInfo>) -> Self {
         Server {
             listener,
             peer,

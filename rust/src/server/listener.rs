@@ -18,7 +18,7 @@ use crate::runtime::core::{Core, Shared};
 use crate::runtime::inbox::lock;
 use crate::runtime::io::Io;
 use crate::runtime::peer::PeerInfo;
-use crate::runtime::socket::Socket;
+use crate::runtime::socket::{Detached, Socket};
 use crate::runtime::stats::count;
 use crate::runtime::url::{Address, Url};
 use crate::server::accepted::Accepted;
@@ -180,7 +180,9 @@ pub fn listen(shared: &Arc<Shared>, url: &Url, rules: Rules) -> PyResult<Listene
     let (bound, address) = bound.map_err(|error| errors::io(&error, "listen"))?;
     let Rules { grpc, http, streaming, acceptor, allows_plaintext, limited, .. } = rules;
     shared.run(move |core| {
-        let rules = Rc::new(ListenerRules { id, grpc, http, streaming, allows_plaintext });
+        let is_for_clients = grpc || limited;
+        let rules = ListenerRules { id, grpc, http, streaming, allows_plaintext, is_for_clients };
+        let rules = Arc::new(rules);
         let stop = Rc::new(Notify::new());
         core.listeners.borrow_mut().insert(id, Rc::clone(&stop));
         let permits = core.permits.as_ref().filter(|_| limited).map(Arc::clone);
@@ -212,7 +214,7 @@ enum Accepting {
 async fn accept(
     core: Rc<Core>,
     bound: Bound,
-    rules: Rc<ListenerRules>,
+    rules: Arc<ListenerRules>,
     acceptor: Option<Acceptor>,
     permits: Option<Arc<Semaphore>>,
 ) {
@@ -254,6 +256,9 @@ async fn permit(core: &Rc<Core>, permits: &Arc<Semaphore>) -> Option<Permit> {
     count(&core.stats().accept_waits, 1);
     loop {
         core.evict_idle();
+        for shared in &core.shared.client_threads {
+            shared.run(|core| core.evict_idle());
+        }
         let waiting = Arc::clone(permits).acquire_owned();
         if let Ok(permit) = tokio::time::timeout(EVICTION, waiting).await {
             return permit.ok(); // the semaphore is never closed
@@ -279,7 +284,7 @@ fn start(
     core: &Rc<Core>,
     socket: Socket,
     address: String,
-    rules: &Rc<ListenerRules>,
+    rules: &Arc<ListenerRules>,
     tls: io::Result<Option<Box<rustls::Connection>>>,
     permit: Option<Permit>,
 ) {
@@ -291,11 +296,23 @@ fn start(
             return core.handshake_failed(rules.id, PeerInfo::new(address), error.to_string());
         }
     };
-    let protocol = Box::new(Accepted { listener: Rc::clone(rules), address });
-    let mut io = Io::new(socket, tls, rules.allows_plaintext);
     // The few handshakes of other members must not queue behind those of clients.
-    if io.session.is_some() && (rules.grpc || permit.is_some()) {
-        io.workers = Some(core.handshake_workers.clone());
+    let workers = (rules.is_for_clients && tls.is_some()).then(|| core.handshake_workers.clone());
+    let listener = Arc::clone(rules);
+    let serve = move |core: &Rc<Core>, socket| {
+        let mut io = Io::new(socket, tls, listener.allows_plaintext);
+        io.workers = workers;
+        Conn::spawn(core, io, Box::new(Accepted { listener, address }), permit);
+    };
+    let threads = &core.shared.client_threads;
+    if threads.is_empty() || !rules.is_for_clients {
+        return serve(core, socket);
     }
-    Conn::spawn(core, io, protocol, permit);
+    let detached = socket.detach();
+    threads[core.stats().accepted.load(Relaxed) as usize % threads.len()].run(move |core| {
+        match detached.and_then(Detached::attach) {
+            Ok(socket) => serve(core, socket),
+            Err(_) => count(&core.stats().accept_errors, 1),
+        }
+    });
 }

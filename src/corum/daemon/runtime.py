@@ -23,7 +23,7 @@ from corum.api.grpc.methods import METHODS, PACED_METHODS
 from corum.api.http.routes import HttpRouter
 from corum.backend.lmdb_backend import LmdbBackend
 from corum.backend.memory_backend import MemoryBackend
-from corum.common import versions
+from corum.common import system, versions
 from corum.common.values import NS_PER_MS
 from corum.daemon import boot, descriptors, failures, notes, repairs
 from corum.daemon.host_names import belongs
@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from corum.peer.peers import Peers
 
 EVENTS_MAX: Final = 4_096
+CLIENT_THREADS_MAX: Final = 4
 GC_THRESHOLD: Final = 100_000
 SWITCH_S: Final = 0.001
 """The interpreter's thread switch interval (Python's default is 5 ms). The loop releases the GIL
@@ -146,7 +147,7 @@ class Runtime(LifeCycle[_transport.Transport]):
         return Audit(self.services, file)
 
     def _wire(self) -> _transport.Transport:
-        settings = self.settings
+        settings, spare_cpus = self.settings, system.usable_cpus() - 1  # the loop needs one
         return _transport.Transport(
             _transport.Settings(
                 methods=METHODS,
@@ -155,6 +156,7 @@ class Runtime(LifeCycle[_transport.Transport]):
                 recv_max_bytes=settings.node.message_bytes_max,
                 streams_max=settings.streams_max,
                 connections_max=settings.connections_max,
+                client_threads=0 if self._embedded else min(spare_cpus // 2, CLIENT_THREADS_MAX),
                 high_water_bytes=1 << 20,
                 low_water_bytes=1 << 18,
                 unread_max_bytes=64 << 20,

@@ -96,7 +96,7 @@ const IDLE_PING_TIME: Duration = Duration::from_secs(7200);
 
 pub struct Server {
     h2: Connection<Stream, Request>,
-    listener: Rc<ListenerRules>,
+    listener: Arc<ListenerRules>,
     peer: Arc<PeerInfo>,
     metas: Vec<Arc<Meta>>,
     open: usize, // unanswered calls
@@ -112,7 +112,7 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(ctx: &mut Ctx<'_>, listener: Rc<ListenerRules>, peer: Arc<PeerInfo>) -> Self {
+    pub fn new(ctx: &mut Ctx<'_>, listener: Arc<ListenerRules>, peer: Arc<PeerInfo>) -> Self {
         let rules = &ctx.core.rules;
         let mut h2 = Connection::new(Role::Server, rules.streams_max, rules.header_max, ctx.out);
         let draining = ctx.core.draining.get().is_some();
