@@ -2,12 +2,14 @@
 
 import os
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
 
 import corum
-from corum.daemon import notes
+from corum.daemon import boot, notes
+from corum.datadir import restore
 from corum.raft import LogLost
 from corum.wal import DataDir, WalBehindBackend, WalFilesMissing
 
@@ -35,6 +37,18 @@ def test_a_database_without_its_log_is_refused_until_the_log_is_back(data: DataD
     shutil.move(moved, data.wal)
     with corum.Member(data.path) as member, corum.Client(member.endpoint) as client:
         assert client.get("last")
+
+
+def test_an_interrupted_restore_is_not_taken_for_an_empty_member(
+    data: DataDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    target, urls = DataDir(data.path / "restored"), ["http://localhost:2380"]
+    target.create()
+    monkeypatch.setattr(restore, "load", lambda *_, **__: sys.exit())
+    with pytest.raises(SystemExit):
+        restore.write_member(target, boot.new_members({"m": urls}, "", "m", urls), data.backend)
+    with pytest.raises(WalFilesMissing, match="holds no log"):
+        corum.Member(target.path).start()
 
 
 @pytest.mark.parametrize("is_torn", [True, False])

@@ -114,6 +114,8 @@ def _become_etcd(
     from corum.telemetry import logs
     from corum.wal import WalError
 
+    if repair_only and flags[:1] in (("gateway",), ("grpc-proxy",)):
+        return etcd.main(flags)
     try:
         config = configuration.parse(flags, os.environ)
     except configuration.ConfigError as error:

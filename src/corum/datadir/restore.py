@@ -125,14 +125,15 @@ def check_snapshot(snapshot: Path, *, check_hash: bool = True) -> None:
 def write_member(data: DataDir, first: FirstList, snapshot: Path, bump_revision: int = 0) -> None:
     """Fill a created and locked directory that has no database and no log.
 
-    The log comes last, because it marks the member as initialized.
+    The `.snap` file comes first and the log last. No member starts on the one without the other,
+    so an interrupted restore is not taken for an empty member.
     Raises BboltError, BackendError, WalError, OSError.
     """
-    _write_backend(data, first, snapshot, bump_revision)
     data.link_database()
     index = len(first.members)
     conf_state = ConfState(voters=tuple(member.id for member in first.members))
     SnapshotFiles(data.snap).save(Snapshot(index, TERM, conf_state, v2_members(first)))
+    _write_backend(data, first, snapshot, bump_revision)
     Wal.create(
         data.wal,
         codec.encode_metadata(first.local, first.cluster),

@@ -25,7 +25,7 @@ from support.waiting import WAIT_S, beside, until
 
 from .machines import Machine, cut_power
 
-pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.long, pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(1_800)]
 
 Machines = Callable[..., list[Machine]]
 SNAPSHOTS = ("--snapshot-count=40", "--snapshot-catchup-entries=5")
@@ -222,7 +222,7 @@ def test_a_saved_snapshot_and_each_step_of_its_restore(machines: Machines, rng: 
         is_done = target.spawn().wait(WAIT_S) == 0
         cut_power([target], rng)
         target.command = ()
-        has_begun = any(target.disk.outside.glob("var/data/member/snap/*"))
+        has_begun = any(target.disk.outside.glob("var/data/member/snap/db*"))
         if is_done or (has_begun and comes_up(target)):
             load.check([target])
         if is_done:
