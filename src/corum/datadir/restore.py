@@ -129,10 +129,10 @@ def write_member(data: DataDir, first: FirstList, snapshot: Path, bump_revision:
     so an interrupted restore is not taken for an empty member.
     Raises BboltError, BackendError, WalError, OSError.
     """
-    data.link_database()
     index = len(first.members)
     conf_state = ConfState(voters=tuple(member.id for member in first.members))
     SnapshotFiles(data.snap).save(Snapshot(index, TERM, conf_state, v2_members(first)))
+    data.link_database()
     _write_backend(data, first, snapshot, bump_revision)
     Wal.create(
         data.wal,

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Final
 
 from corum._transport import crc32c
-from corum.common.files import sync_directory as sync_directory  # noqa: PLC0414
 from corum.common.files import write_file
 from corum.pb.varints import varint
 from corum.raft.messages import Snapshot

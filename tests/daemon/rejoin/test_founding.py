@@ -33,8 +33,7 @@ from corum.datadir.stopped import open_backend
 from corum.membership.bootstrap import BootstrapError
 from corum.mvcc.revision import main_of
 from corum.wal import DataDir
-from support.backups import agent_thread, newest_header, wait_saved
-from support.waiting import until
+from support.backups import agent_thread, wait_saved
 
 URLS = {name: f"http://127.0.0.1:{port}" for port, name in enumerate(("m1", "m2", "m3"), 1)}
 
@@ -149,7 +148,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> tuple[Request, list[int]
             for number in range(3):
                 client.put(f"key{number}", "value")
                 wait_saved(log, client)
-                times_ns.append(until(lambda: newest_header(log)).time_ns)
+                times_ns.append(log.head().time_ns)
     return Request(str(store)), times_ns
 
 
