@@ -228,6 +228,11 @@ def test_security_flags_combined_with_a_config_file_prevent_startup(file: Path) 
     assert read(file, LINES, "--client-cert-auth", "--name=b").name == "node-1"
 
 
+def test_a_token_type_beside_a_config_file_does_not_prevent_startup(file: Path) -> None:
+    """etcd starts with it, and simple tokens admit nobody whom a JWT would keep out."""
+    assert read(file, "name: a", ETCD_AUTH_TOKEN="jwt,priv-key=k.pem").auth_token == "simple"
+
+
 def test_old_switches_and_feature_gates_add_up(file: Path) -> None:
     lines = (
         "experimental-initial-corrupt-check: true",

@@ -28,7 +28,7 @@ SURE_MAP: Final = 0.9
 """
 _HARMLESS: Final = ("peer-skip-client-san-verification", "self-signed-cert-validity")
 """Security settings that do not restrict access."""
-_OTHERS: Final = ("audit-log", "auth-token", "cors", "host-whitelist")
+_OTHERS: Final = ("audit-log", "cors", "host-whitelist")
 """Settings outside the Security group that restrict or record access."""
 _OFF: Final = ("", "false", "no", "off", "0", "*")
 
