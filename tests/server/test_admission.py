@@ -95,6 +95,7 @@ def test_waiting_calls_run_when_the_member_has_caught_up_unless_cancelled() -> N
     member.calls.hang_up(member.start(KV + "Put", rpc.PutRequest(key=b"cancelled")))
     kept = member.start(KV + "Put", rpc.PutRequest(key=b"kept"))
     member.catch_up()
+    member.turn()
     assert list(member.transport.replies) == [kept]
     assert member.node.store.revision == 2
 
@@ -189,3 +190,14 @@ def test_repeated_logins_use_the_cache_and_do_not_wait_for_a_tick(
     member.start(AUTH + "UserChangePassword", change, token=tokens[0])
     assert not member.log_in("root")
     assert member.log_in("root", "new")
+
+
+def test_a_write_that_is_cancelled_without_a_leader_is_never_applied() -> None:
+    member = Member()
+    member.node.raft.raft.become_follower(member.node.raft.raft.term + 1, 0)
+    cancelled, kept = (member.start(KV + "Put", rpc.PutRequest(key=key)) for key in (b"a", b"b"))
+    member.calls.hang_up(cancelled)
+    member.turn(300)
+    member.catch_up()
+    member.turn()
+    assert list(member.transport.replies) == [kept]

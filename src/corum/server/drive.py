@@ -198,7 +198,7 @@ class Driver:
 
     def _propose(self, proposals: Proposals, *, with_own: bool) -> None:
         """Propose the queued entries as one batch."""
-        own = proposals.take() if with_own and not proposals.held else []
+        own = proposals.take() if with_own else []
         forwarded = proposals.take_forwarded()
         self._has_synced = False
         if self._leader_is_new:

@@ -144,6 +144,7 @@ class Calls:
 
     def hang_up(self, call: int) -> None:
         """Clean up after a client has cancelled its call."""
+        self._services.kv.cancel(call)
         if self.audit is not None:
             self.audit.gone(call)
         self._meter.close(call)

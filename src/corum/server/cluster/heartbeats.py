@@ -28,8 +28,12 @@ class Heartbeats:
         self._next_ns = 0
 
     def keep_up(self) -> None:
-        """Send heartbeats if they are due. Call this frequently during a long write."""
-        now_ns = self._clock.clock_ns()
+        """Send heartbeats if they are due. Call this frequently during a long write.
+
+        It also advances the turn's time, so that the write does not shorten the leases that are
+        granted or renewed after it in this turn.
+        """
+        now_ns = self._state.now_ns = self._clock.clock_ns()
         if now_ns >= self._next_ns and self._state.is_leader:
             self._next_ns = now_ns + self._interval_ns
             messages = self._raft.heartbeats()

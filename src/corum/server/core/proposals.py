@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from corum import errors
-from corum.common.values import MIB, NS_PER_S
+from corum.common.values import MIB, NS_PER_MS, NS_PER_S
 from corum.pb import raftpb
 from corum.pb.varints import varint
 from corum.pb.wire import BYTES, tag
@@ -33,6 +33,10 @@ PENDING_MAX: Final = 200_000
 
 FORWARDED_BYTES_MAX: Final = 64 * MIB
 """Limit on the size of forwarded proposals that wait for the next batch."""
+
+CANCEL_AFTER_NS: Final = 200 * NS_PER_MS
+"""A cancelled write is dropped once it has waited this long to be proposed. Until then it may be
+waiting only for the next batch, and some clients do not stay for the answer."""
 
 ENTRY_OVERHEAD: Final = 16
 """The maximum size of a proposal's header, in bytes."""
@@ -105,6 +109,8 @@ class Proposals:
         """Ids from the last `overdue` call that timed out before they were proposed."""
         self.held = False
         """Local proposals are paused because the backend lags or the leader is unreachable."""
+        self._cancelled: set[int] = set()
+        """Cancelled calls that may have an entry in `queued`."""
         self.waiting: dict[int, Waiter] = {}
         self.failed_total = 0
         self.forwarded: list[Forwarded] = []
@@ -218,9 +224,40 @@ class Proposals:
             raise errors.REQUEST_TOO_LARGE()
 
     def take(self) -> list[Entry]:
-        """Remove and return the entries queued since the last call, in order."""
-        batch, self.queued = self.queued, []
+        """Remove and return the queued entries that may be proposed, in order.
+
+        The `for_leader` entries are never held. Clients of other members go on while this one's
+        backend hangs, so leases must expire.
+        """
+        if not self.held:
+            batch, self.queued = self.queued, []
+            return batch
+        if not self.for_leader:
+            return []
+        urgent = {id(entry) for entry in self.for_leader}
+        batch = [entry for entry in self.queued if id(entry) in urgent]
+        self.queued = [entry for entry in self.queued if id(entry) not in urgent]
         return batch
+
+    def cancel(self, call: int) -> None:
+        """Note that a client has given up. Its write, if any, need not be proposed."""
+        if self.queued:
+            self._cancelled.add(call)
+
+    def _drop_cancelled(self, now_ns: int) -> None:
+        """Free cancelled writes, which clients that retry would pile up during an outage."""
+        cancelled, self._cancelled = self._cancelled, set()
+        queued, self.queued = self.queued, []
+        for entry in queued:
+            waiter: Any = entry.request
+            is_plain = isinstance(waiter, Waiter) and waiter.answer is None
+            if is_plain and type(waiter.call) is int and waiter.call in cancelled:
+                if waiter.deadline_ns - self.timeout_ns + CANCEL_AFTER_NS <= now_ns:
+                    self.waiting.pop(waiter.request_id, None)
+                    self.failed_total += 1
+                    continue
+                self._cancelled.add(waiter.call)
+            self.queued.append(entry)
 
     def forward(self, message: Message) -> bool:
         """Queue another member's proposals for the next batch.
@@ -266,6 +303,8 @@ class Proposals:
         """Remove and return the waiters that timed out. Their entries may still commit."""
         if self.forwarded:
             self.forget_forwarded(now_ns)
+        if self._cancelled:
+            self._drop_cancelled(now_ns)
         late: list[Waiter] = []
         for waiter in self.waiting.values():  # insertion order is deadline order
             if waiter.deadline_ns > now_ns:

@@ -43,7 +43,7 @@ class NodeState:
         """`snapshot` is the newest snapshot. The log is replayed from its index."""
         self._raft = raft
         self.now_ns = 0
-        """Monotonic time at which this turn began."""
+        """Monotonic time at which this turn began. A long write advances it."""
         self.stopping = False
         self.published = False
         """Whether this member has published its attributes since it started.

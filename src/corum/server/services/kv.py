@@ -35,6 +35,10 @@ class KvService:
     _compactions: Compactions
     _counted: KeyOperations
 
+    def cancel(self, call: int) -> None:
+        """Forget the write of a client that has given up, unless it is already proposed."""
+        self._proposals.cancel(call)
+
     def get(self, call: int, key: bytes, meta: Meta, serializable: bool) -> None:
         """Read one key without options."""
         if serializable:

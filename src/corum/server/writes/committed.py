@@ -110,6 +110,6 @@ class CommittedEntries:
         took_ns, waited_ns = self.clock_ns() - start_ns, 0
         if isinstance(oldest, Waiter):
             asked_ns = oldest.deadline_ns - self.proposals.timeout_ns
-            waited_ns = self.state.now_ns - asked_ns if asked_ns else 0
+            waited_ns = start_ns - asked_ns if asked_ns else 0
         self.durations.batch(entries, took_ns, waited_ns)
         self.slowness.applied(entries, took_ns)
