@@ -83,7 +83,7 @@ def usage(server: servers.Server, keys: int) -> None:
 def meter_ns(batch: int, gap_ns: int) -> float:
     """Return the CPU time per request of a meter alone, including the calls from this script."""
     lone = Lone()
-    meter, out, state = services_of(lone.node).meter, lone.node.out, lone.node.state
+    meter, out, state = services_of(lone.node).meter, lone.node.context.out, lone.node.state
     meta = http_meta("", SimpleNamespace(address="127.0.0.1:1"))
     message = rpc.PutRequest(key=b"/registry/pods/default/a", value=bytes(256)).SerializeToString()
     calls = range(1_000, 1_000 + batch)

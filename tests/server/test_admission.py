@@ -97,7 +97,7 @@ def test_waiting_calls_run_when_the_member_has_caught_up_unless_cancelled() -> N
     member.catch_up()
     member.turn()
     assert list(member.transport.replies) == [kept]
-    assert member.node.store.revision == 2
+    assert member.node.stores.kv.revision == 2
 
 
 def test_a_postponed_stream_replays_its_messages_and_half_close_in_order() -> None:
@@ -135,7 +135,7 @@ def test_a_watch_gets_no_value_from_the_batch_that_enables_authentication() -> N
     member = Member()
     member.add_users()
     member.start(WATCH + "Watch", CREATE)
-    put, root = rpc.PutRequest(key=b"k"), mark(Identity("root", member.node.auth_store.revision))
+    put, root = rpc.PutRequest(key=b"k"), mark(Identity("root", member.node.stores.users.revision))
     member.node.proposals.add(op.AUTH_ENABLE, b"", rpc.AuthEnableRequest(), 1)
     member.node.proposals.add(op.PUT, put.SerializeToString(), put, 2, prefix=root)
     member.turn()

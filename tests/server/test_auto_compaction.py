@@ -63,4 +63,4 @@ def test_a_new_member_does_not_compact_before_its_retention_has_passed() -> None
     member = Lone(auto_compaction=lambda: Periodic(HOUR_NS))
     for _ in range(10):
         member.turn(500)
-    assert member.node.store.compacted == -1
+    assert member.node.stores.kv.compacted == -1

@@ -32,8 +32,8 @@ def test_proposals_wait_for_a_backend_that_does_not_keep_up() -> None:
         node.loop.begin(member.now_ns)
         queue(member, number)
         node.loop.end()
-    assert node.commits.in_flight
-    assert LIMIT <= node.backend.pending_operations <= 4 * LIMIT + 2
+    assert node.loop.upkeep.commits.in_flight
+    assert LIMIT <= node.context.backend.pending_operations <= 4 * LIMIT + 2
     assert len(member.transport.replies) < 40
     assert node.proposals.queued
     member.turn()
@@ -47,15 +47,15 @@ def test_large_values_wait_for_a_slow_defragmentation_or_commit(defragments: boo
     member = Lone()
     node = member.node
     member.propose(op.PUT, rpc.PutRequest(key=b"k", value=bytes(MIB)))
-    node.commits.paused = defragments
+    node.loop.upkeep.commits.paused = defragments
     request = rpc.PutRequest(key=b"k", ignore_value=True)
     for call in range(2, 101):  # turns in which no worker works
         member.now_ns += 50 * NS_PER_MS
         node.loop.begin(member.now_ns)
         node.proposals.add(op.PUT, request.SerializeToString(), request, call)
         node.loop.end()
-    assert BACKLOG_BYTES < node.backend.pending_bytes() < BACKLOG_BYTES + 4 * MIB
-    node.commits.paused = False
+    assert BACKLOG_BYTES < node.context.backend.pending_bytes() < BACKLOG_BYTES + 4 * MIB
+    node.loop.upkeep.commits.paused = False
     member.turn()
     assert len(member.transport.replies) == 100
 
@@ -75,8 +75,8 @@ def test_the_limits_for_clients_do_not_stop_a_members_own_proposals() -> None:
     member.turn(0, node.alarm_requests.raise_no_space)
     for after_ms in (301_000, *[100] * 50):
         member.turn(after_ms)
-    assert [(lease.id, lease.remaining_s > 0) for lease in node.lessor.all()] == [(2, True)]
-    assert (node.store.compacted, node.alarms.no_space) == (3, True)
+    assert [(lease.id, lease.remaining_s > 0) for lease in node.stores.lessor.all()] == [(2, True)]
+    assert (node.stores.kv.compacted, node.stores.alarms.no_space) == (3, True)
 
 
 def test_a_compaction_is_answered_only_when_its_own_rows_are_deleted() -> None:
@@ -87,11 +87,11 @@ def test_a_compaction_is_answered_only_when_its_own_rows_are_deleted() -> None:
         member.propose(op.PUT, put(number % 2))
     heard: list[int] = []
     member.now_ns += 1_000_000
-    node.store.compact(3)
-    node.compactions.when_done(lambda: heard.append(3))
-    node.store.compact(5)
-    node.compactions.when_done(lambda: heard.append(5))
-    node.compactions.finished(3)
+    node.stores.kv.compact(3)
+    node.maintenance.compactions.when_done(lambda: heard.append(3))
+    node.stores.kv.compact(5)
+    node.maintenance.compactions.when_done(lambda: heard.append(5))
+    node.maintenance.compactions.finished(3)
     assert heard == [3]
     for _ in range(20):
         member.turn(100)
@@ -103,11 +103,11 @@ def test_the_loop_sleeps_while_a_compaction_waits_for_a_slow_commit() -> None:
     node = member.node
     for number in range(50):
         member.propose(op.PUT, put(number % 2))
-    node.store.compact(50)
+    node.stores.kv.compact(50)
     for _ in range(30):  # turns in which no worker works
         member.now_ns += 100 * NS_PER_MS
         node.loop.begin(member.now_ns)
         node.loop.end()
-    assert node.store.compaction is not None
-    assert node.backend.pending_operations > LIMIT
+    assert node.stores.kv.compaction is not None
+    assert node.context.backend.pending_operations > LIMIT
     assert node.loop.wait_ms(member.now_ns) > 0

@@ -98,12 +98,12 @@ def test_later_writes_do_not_change_a_compaction_hash() -> None:
     member = Lone()
     for key in (b"a", b"b", b"a"):
         member.propose(op.PUT, put(key))
-    before = member.node.store.hash_kv(4).run()
+    before = member.node.stores.kv.hash_kv(4).run()
     member.propose(op.COMPACTION, rpc.CompactionRequest(revision=4))
     member.propose(op.PUT, put(b"c"))
     told: list[Any] = []
-    assert member.node.compaction_hashes.when_hashed(4, told.append)
-    assert not member.node.compaction_hashes.when_hashed(3, told.append)
+    assert member.node.applier.hashes.when_hashed(4, told.append)
+    assert not member.node.applier.hashes.when_hashed(3, told.append)
     assert told == [before]
     assert "storing new hash" in member.lines
 
@@ -112,7 +112,7 @@ def test_a_hash_request_waits_for_a_running_compaction() -> None:
     member = Lone()
     member.propose(op.PUT, put(b"a"))
     member.propose(op.PUT, put(b"a"))
-    hashes = member.node.compaction_hashes
+    hashes = member.node.applier.hashes
     told: list[Any] = []
     hashes.take(3)
     assert hashes.when_hashed(3, told.append)
@@ -138,12 +138,12 @@ def test_a_corrupt_cluster_applies_no_write(operation: int, request_of: Any) -> 
     member.node.alarm_requests.raise_alarm(NOSPACE, member.node.members.local)
     member.node.alarm_requests.raise_alarm(CORRUPT, 42)
     member.turn()
-    assert (42, CORRUPT) in member.node.alarms.get(0, 0)
-    revision = member.node.store.revision
+    assert (42, CORRUPT) in member.node.stores.alarms.get(0, 0)
+    revision = member.node.stores.kv.revision
     call = member.propose(operation, request_of())
     assert member.transport.failures[call] == (15, errors.CORRUPT.text)
-    assert member.node.store.revision == revision
-    for whose, kind in member.node.alarms.get(0, 0):
+    assert member.node.stores.kv.revision == revision
+    for whose, kind in member.node.stores.alarms.get(0, 0):
         action = rpc.AlarmRequest.DEACTIVATE
         member.propose(op.ALARM, rpc.AlarmRequest(action=action, memberID=whose, alarm=kind))
     assert member.propose(op.PUT, put()) in member.transport.replies
@@ -158,4 +158,4 @@ def test_the_periodic_check_hashes_the_newest_revision_after_a_compaction_to_0()
     for _ in range(4):
         member.turn(500)
     assert sum(hashed.counts) >= 2
-    assert not member.node.alarms.corrupt
+    assert not member.node.stores.alarms.corrupt

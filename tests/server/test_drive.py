@@ -2,6 +2,7 @@
 
 import random
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 from corum.backend.memory_backend import MemoryBackend
@@ -101,12 +102,11 @@ class Bench:
             self.raft,
             storage,
             self.state,
-            self.log,
+            SimpleNamespace(log=self.log, send=machine.send),
             machine,
             machine,
             machine,
             machine.read_confirmed,
-            machine.send,
         )
         self.proposals = proposals(HandClock())
 

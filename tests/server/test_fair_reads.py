@@ -13,7 +13,8 @@ from corum.pb import rpc
 from corum.server.core import operations as op
 from corum.server.core.callers import http_meta
 from corum.server.reads.fair_queue import STALL_NS, FairQueue, Ticket
-from corum.server.reads.ranges import SLICE_NS, STREAM_BATCH_BYTES
+from corum.server.reads.ranges import SLICE_NS
+from corum.server.reads.streams import STREAM_BATCH_BYTES
 from support.lone_node import Lone
 
 FLOOD, OTHER = range(1_000, 1_030), 2_000
@@ -179,7 +180,7 @@ def test_a_long_range_stream_waits_for_the_transport() -> None:
     member.turn()
     assert len(member.transport.sent) == count - 2
     assert OTHER not in member.answered
-    member.turn(0, lambda: member.node.streams.writable(OTHER))
+    member.turn(0, lambda: member.node.context.streams.of(OTHER).writable())
     assert len(member.transport.sent) == count + 1
     assert OTHER in member.answered
     assert member.ranges.large.held_bytes == 0

@@ -25,8 +25,8 @@ def member():
 
 
 def watch(member, stream, key=b"k/", end=b"k0", **options):
-    member.node.watch.open(stream, 0, 1 << 60)
-    member.node.watch.create(stream, key, end, prev_kv=True, **options)
+    member.node.stores.watch.open(stream, 0, 1 << 60)
+    member.node.stores.watch.create(stream, key, end, prev_kv=True, **options)
 
 
 def delete_and_compact(member, operation=op.DELETE_RANGE, request=DELETE):
@@ -68,28 +68,28 @@ def test_a_compaction_right_after_a_deletion_cancels_no_watcher(member, operatio
     delete_and_compact(member, operation, asked)
     assert [first_events(member, stream) for stream in (1, 2, 3)] == [DELETED] * 3
     assert responses(member, 4) == []
-    assert member.node.lessor.lease_of(KEYS[5]) == 0
+    assert member.node.stores.lessor.lease_of(KEYS[5]) == 0
 
 
 def test_a_compaction_is_delayed_only_for_watchers_that_were_synced(member):
     watch(member, 1)
-    member.node.watch.blocked(1)
+    member.node.stores.watch.blocked(1)
     delete_and_compact(member)
     with pytest.raises(errors.COMPACTED):
-        member.node.store.range(KEYS[0], b"", RangeOptions(revision=2))
+        member.node.stores.kv.range(KEYS[0], b"", RangeOptions(revision=2))
     watch(member, 2, start_revision=3)
     member.turn(1_000)
-    member.turn(0, lambda: member.node.watch.unblocked(1))
+    member.turn(0, lambda: member.node.stores.watch.unblocked(1))
     assert first_events(member, 1) == DELETED
     assert [one.compact_revision for one in responses(member, 2)] == [4]
 
 
 def test_a_stalled_watcher_delays_a_compaction_only_briefly(member):
     watch(member, 1)
-    member.node.watch.blocked(1)
+    member.node.stores.watch.blocked(1)
     delete_and_compact(member)
     for _ in range(40):
         member.turn(100)
     assert len(member.backend.range(schema.KEY)) == 2
-    member.turn(0, lambda: member.node.watch.unblocked(1))
+    member.turn(0, lambda: member.node.stores.watch.unblocked(1))
     assert [one.compact_revision for one in responses(member, 1)] == [4]

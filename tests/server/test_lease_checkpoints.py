@@ -16,7 +16,7 @@ FIVE_MINUTES_MS = 300_000
 
 def remaining_after_a_change(member: Lone, lease: LeaseId) -> int:
     """Seconds that another leader would give it."""
-    lessor = member.node.lessor
+    lessor = member.node.stores.lessor
     lessor.demote()
     lessor.promote(member.now_ns, NS_PER_S)
     return lessor.remaining(lease, member.now_ns)

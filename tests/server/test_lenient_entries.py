@@ -40,8 +40,8 @@ def test_user_and_role_names_may_be_any_bytes() -> None:
     store = node.auth.store
     assert store.user_get("u\udcff") == ["r\udcff"]
     assert store.role_get("r\udcff")[0].key == b"k\xff"
-    assert [key for key, _ in node.backend.range(schema.AUTH_USERS)] == [b"u\xff"]
-    again = AuthStore(node.backend, SimpleTokens())
+    assert [key for key, _ in node.context.backend.range(schema.AUTH_USERS)] == [b"u\xff"]
+    again = AuthStore(node.context.backend, SimpleTokens())
     assert again.user_get("u\udcff") == ["r\udcff"]
     answer = node.committed_entries.operations[op.AUTH_USER_LIST](rpc.AuthUserListRequest())
     assert b"u\xff" in answer
@@ -55,4 +55,4 @@ def test_requests_of_a_user_with_a_non_utf8_name_are_applied() -> None:
     node.committed_entries.apply(
         [Entry(node.state.applied_term, node.state.applied_index + 1, data=data)]
     )
-    assert node.store.get(b"k") is not None
+    assert node.stores.kv.get(b"k") is not None

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from corum.backend import BackendCorrupt, schema
-from corum.server.services.monitoring import Monitoring
+from corum.server.assembly import services_of
 from support.lone_node import Lone
 
 
@@ -17,10 +17,11 @@ class Damaged:
 @pytest.mark.parametrize("serializable", [True, False])
 def test_a_probe_fails_if_the_store_cannot_be_read(serializable: bool) -> None:
     lone = Lone()
+    monitoring = services_of(lone.node).monitoring
     results: list[str | None] = []
 
     def probe() -> None:
-        Monitoring(lone.node).read(serializable, results.append)
+        monitoring.read(serializable, results.append)
 
     lone.turn(0, probe)
     lone.backend.buckets[schema.CURRENT].committed(Damaged())

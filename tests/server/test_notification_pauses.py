@@ -17,9 +17,9 @@ PAUSE_MS = MANY_MESSAGES * READER_NS // NS_PER_MS
 def watched(count: int) -> Lone:
     """A node with so many watchers on one key, all on one stream; what they were told: `sent`."""
     lone = Lone()
-    lone.node.watch.open(STREAM, 0, 600_000 * NS_PER_MS)
+    lone.node.stores.watch.open(STREAM, 0, 600_000 * NS_PER_MS)
     for _ in range(count):
-        lone.node.watch.create(STREAM, b"k")
+        lone.node.stores.watch.create(STREAM, b"k")
     return lone
 
 
@@ -64,7 +64,7 @@ def test_a_watch_created_during_a_notification_pause_gets_no_old_events(kind: st
     put(lone)
     put(lone)
     events(lone)
-    revision = lone.node.store.revision
+    revision = lone.node.stores.kv.revision
     request = rpc.WatchRequest()
     if kind == "create":
         request.create_request.key = b"k"

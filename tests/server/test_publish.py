@@ -27,7 +27,7 @@ def downgrade(lone: Lone, action: Any, version: str = "") -> Any:
     """The cluster version, or the kind of error."""
     results: list[Any] = []
     request = rpc.DowngradeRequest(action=action, version=version)
-    lone.turn(0, lambda: lone.node.versions.downgrade(request, results.append))
+    lone.turn(0, lambda: lone.node.cluster.versions.downgrade(request, results.append))
     (result,) = results
     return type(result) if isinstance(result, errors.EtcdError) else result
 
@@ -52,7 +52,7 @@ def test_a_leader_publishes_itself_and_the_version() -> None:
 def test_a_joining_member_publishes_only_once_it_is_listed() -> None:
     """Until then no timer is due, so the loop can sleep."""
     lone = Lone()
-    versions, members = lone.node.versions, lone.node.members
+    versions, members = lone.node.cluster.versions, lone.node.members
     lone.node.state.published = False
     me = members.by_id.pop(members.local)
     later = lone.now_ns + 10**10
@@ -158,7 +158,7 @@ def test_a_downgrade_lowers_the_version_by_one_and_then_ends() -> None:
     assert lone.node.members.version == "3.6.0"
     assert lone.backend.get(schema.META, schema.STORAGE_VERSION) == b"3.6.0"
     assert lone.node.members.downgrade_target == "3.6.0"
-    lone.node.versions.config = replace(lone.node.config, cluster_version="3.6.0")
+    lone.node.cluster.versions.config = replace(lone.node.context.config, cluster_version="3.6.0")
     with_others(lone, "3.6.16", "3.7.3")
     later(lone)
     assert lone.node.members.downgrade_target == "3.6.0"
@@ -183,7 +183,7 @@ def test_a_cancelled_downgrade_restores_the_version() -> None:
 def test_the_cluster_version_is_that_of_the_oldest_member() -> None:
     """It rises when the last old member is replaced, and never drops by itself."""
     lone = Lone(cluster_version="3.5.0", reports_storage=False)
-    lone.node.versions.config = replace(lone.node.config, cluster_version="3.7.0")
+    lone.node.cluster.versions.config = replace(lone.node.context.config, cluster_version="3.7.0")
     with_others(lone, "3.5.1")
     later(lone)
     assert lone.node.members.version == "3.5.0"
@@ -198,7 +198,7 @@ def test_the_cluster_version_is_that_of_the_oldest_member() -> None:
 def test_a_lone_member_upgrades_the_stored_version() -> None:
     """A data directory taken over from an older etcd."""
     lone = Lone(cluster_version="3.5.0")
-    lone.node.versions.config = replace(lone.node.config, cluster_version="3.7.0")
+    lone.node.cluster.versions.config = replace(lone.node.context.config, cluster_version="3.7.0")
     later(lone)
     assert lone.node.members.version == "3.7.0"
 

@@ -64,7 +64,7 @@ def test_a_large_read_transaction_runs_on_a_worker(lone: Lone) -> None:
     first, second = (one.response_range for one in answer.responses)
     assert (len(first.kvs), first.kvs[0].value, first.more) == (1_000, b"v" * 1_000, False)
     assert (len(second.kvs), second.count, second.more) == (2, KEYS, True)
-    assert lone.node.backend.open_views == 0
+    assert lone.node.context.backend.open_views == 0
     del request.compare[:], request.success[0]
     ranges.read_txn(1_002, plan_of(request), CALLER)
     assert not ranges.large.waiting, "a page, whose count is known, is read on the loop"
@@ -78,19 +78,21 @@ def test_hashes_and_snapshots_are_refused_over_the_reader_limit(lone: Lone) -> N
     """The client gets a clear error before the backend has no free reader left."""
     node = lone.node
     for call in range(DOWNLOADS_MAX):
-        node.downloads.send_to_client(call, "")
+        node.maintenance.downloads.send_to_client(call, "")
     with pytest.raises(errors.EtcdError, match="too many requests"):
-        node.downloads.send_to_client(1_000, "")
+        node.maintenance.downloads.send_to_client(1_000, "")
     for call in range(DOWNLOADS_MAX):
-        node.downloads.cancel(call)
-    assert node.backend.open_views == DOWNLOADS_MAX, "workers have not seen yet that nobody waits"
+        node.context.streams.of(call).gone()
+    assert node.context.backend.open_views == DOWNLOADS_MAX, (
+        "workers have not seen yet that nobody waits"
+    )
     lone.jobs.run()
     for _ in range(HASHES_MAX):
-        node.hashing.whole(lambda _: None)
+        node.maintenance.hashing.whole(lambda _: None)
     with pytest.raises(errors.TOO_MANY_REQUESTS):
-        node.hashing.up_to(0, lambda _: None)
+        node.maintenance.hashing.up_to(0, lambda _: None)
     lone.jobs.run()
-    assert node.backend.open_views == 0
+    assert node.context.backend.open_views == 0
 
 
 def test_stream_chunks_merge_into_the_range_response(lone: Lone) -> None:
@@ -115,7 +117,7 @@ def test_a_page_of_large_values_is_answered_on_the_loop(lone: Lone) -> None:
     for n, value in enumerate(values):
         lone.propose(op.PUT, rpc.PutRequest(key=b"p%02d" % n, value=value))
     lone.node.ranges.serve(1_000, rpc.RangeRequest(key=b"p", range_end=b"q"), CALLER)
-    lone.node.out.flush(lone.transport)
+    lone.node.context.out.flush(lone.transport)
     answer = rpc.RangeResponse.FromString(lone.transport.replies[1_000])
     assert ([kv.value for kv in answer.kvs], answer.count) == (values, 30)
 

@@ -30,7 +30,7 @@ def change(lone: Lone, kind: Any, member: int, context: bytes = b"") -> Any:
     results: list[Any] = []
     lone.turn(
         0,
-        lambda: lone.node.reconfiguration.propose(
+        lambda: lone.node.cluster.reconfiguration.propose(
             kind, member, context, 7, lambda call, result: results.append((call, result))
         ),
     )
@@ -148,7 +148,7 @@ def test_membership_changes_need_connected_members() -> None:
         node.members.add(Member(other, [f"http://127.0.0.1:{other}"], name=str(other)))
     new = Member(MemberId(9), ["http://127.0.0.1:9"])
     learner = Member(MemberId(9), ["http://127.0.0.1:9"], is_learner=True)
-    checks = node.reconfiguration
+    checks = node.cluster.reconfiguration
     node.state.now_ns, old, young = 60 * NS_PER_S, 1, 56 * NS_PER_S
     for since, grow, drop_two, drop_three in (
         ({two: old, three: old}, None, None, None),
@@ -179,7 +179,7 @@ def test_a_large_cluster_can_add_a_member_while_one_is_down(
     lone.node.state.now_ns = 60 * NS_PER_S
     lone.peers = Reachable(dict.fromkeys(others[down:], 1))
     new = Member(MemberId(9), ["http://127.0.0.1:9"], is_learner=True)
-    refused = refusal(lone.node.reconfiguration.check_add, new)
+    refused = refusal(lone.node.cluster.reconfiguration.check_add, new)
     assert refused is (None if grows else errors.UNHEALTHY)
 
 
@@ -197,7 +197,7 @@ def test_a_leader_keeps_sending_heartbeats_during_a_long_deletion() -> None:
     """Deleting 10,000 keys takes 40 ms per thousand, and heartbeats go out every 100 ms."""
     lone = Lone()
     assert change(lone, LEARN, OTHER.id, OTHER.to_json()) is None
-    store = lone.node.store
+    store = lone.node.stores.kv
     write = store.begin()
     for number in range(10_000):
         write.put(b"%d" % number, b"")

@@ -87,23 +87,23 @@ def test_a_write_over_the_quota_at_apply_is_stored_but_returns_an_error() -> Non
     member. Its client gets NO_SPACE, and the alarm stops the next write (as in etcd)."""
     member = Lone()
     node = member.node
-    node.space.quota_bytes = node.backend.size + 300
+    node.space.quota_bytes = node.context.backend.size + 300
     grant = rpc.LeaseGrantRequest(ID=7, TTL=60)
     txn = rpc.TxnRequest(success=[rpc.RequestOp(request_put=put(b"t", 100))])
     fits = member.propose(op.PUT, put(b"a", 10))
     assert fits in member.transport.replies
     over = member.propose(op.PUT, put(b"b", 100))
     assert member.transport.failures[over] == (8, errors.NO_SPACE.text)
-    assert node.store.get(b"b") is not None
+    assert node.stores.kv.get(b"b") is not None
     member.turn()
-    assert node.alarms.no_space
-    node.alarms.deactivate(node.members.local, NOSPACE)
-    node.space.quota_bytes = node.backend.size + 300
+    assert node.stores.alarms.no_space
+    node.stores.alarms.deactivate(node.members.local, NOSPACE)
+    node.space.quota_bytes = node.context.backend.size + 300
     over = member.propose(op.TXN, txn)
     assert member.transport.failures[over] == (8, errors.NO_SPACE.text)
-    assert node.store.get(b"t") is not None
+    assert node.stores.kv.get(b"t") is not None
     member.turn()
-    node.alarms.deactivate(node.members.local, NOSPACE)
+    node.stores.alarms.deactivate(node.members.local, NOSPACE)
     assert member.propose(op.LEASE_GRANT, grant) in member.transport.replies
     assert member.propose(op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"b")) in (
         member.transport.replies
@@ -121,10 +121,10 @@ def full_member(**options: Any) -> Lone:
     for number in range(40):
         member.propose(op.PUT, put(b"%d" % number, 10_000))
         member.turn(100)
-    node.space.quota_bytes = node.backend.size
+    node.space.quota_bytes = node.context.backend.size
     member.propose(op.PUT, put(b"more", 10))
     member.turn(0)
-    assert node.alarms.no_space
+    assert node.stores.alarms.no_space
     return member
 
 
@@ -132,7 +132,7 @@ def free(member: Lone, turns: int = 40) -> None:
     """Delete everything, and compact the history."""
     node = member.node
     member.propose(op.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"\0", range_end=b"\0"))
-    member.propose(op.COMPACTION, rpc.CompactionRequest(revision=node.store.revision))
+    member.propose(op.COMPACTION, rpc.CompactionRequest(revision=node.stores.kv.revision))
     for _ in range(turns):
         member.turn(200)
 
@@ -142,16 +142,16 @@ def test_a_transaction_that_only_deletes_succeeds_in_a_full_database() -> None:
     deletion = {"success": [{"request_delete_range": {"key": b"0"}}]}
     for request in (deletion, {"success": [{"request_txn": deletion}]}):
         assert member.propose(op.TXN, rpc.TxnRequest(**request)) in member.transport.replies
-    assert member.node.store.get(b"0") is None
+    assert member.node.stores.kv.get(b"0") is None
 
 
 def test_the_alarm_ends_when_compaction_has_freed_enough() -> None:
     member = full_member()
     for _ in range(20):
         member.turn(200)
-    assert member.node.alarms.no_space, "nothing was freed yet"
+    assert member.node.stores.alarms.no_space, "nothing was freed yet"
     free(member)
-    assert not member.node.alarms.no_space
+    assert not member.node.stores.alarms.no_space
     assert member.propose(op.PUT, put(b"again", 10_000)) in member.transport.replies
 
 
@@ -166,7 +166,7 @@ def test_free_pages_count_as_free_space_before_the_first_tick() -> None:
 def test_the_alarm_stays_active_briefly_after_space_is_freed() -> None:
     member = full_member()
     free(member, turns=12)
-    assert member.node.alarms.no_space
+    assert member.node.stores.alarms.no_space
 
 
 def test_the_alarm_stays_while_an_etcd_member_takes_part() -> None:
@@ -177,7 +177,7 @@ def test_the_alarm_stays_while_an_etcd_member_takes_part() -> None:
     member = full_member()
     member.peers = WithEtcd()
     free(member)
-    assert member.node.alarms.no_space
+    assert member.node.stores.alarms.no_space
 
 
 def test_a_member_does_not_clear_another_members_alarm() -> None:
@@ -185,12 +185,12 @@ def test_a_member_does_not_clear_another_members_alarm() -> None:
     member.propose(op.ALARM, rpc.AlarmRequest(action="ACTIVATE", memberID=7, alarm="NOSPACE"))
     for _ in range(40):
         member.turn(200)
-    assert member.node.alarms.get(0, 0) == [(7, NOSPACE)]
+    assert member.node.stores.alarms.get(0, 0) == [(7, NOSPACE)]
 
 
 def test_a_member_warns_once_at_80_and_once_at_90_per_cent() -> None:
     member = Lone()
-    size = member.node.backend.size
+    size = member.node.context.backend.size
     for part in (0.79, 0.81, 0.85, 0.79, 0.81, 0.91, 0.89, 0.91, 0.5, 0.81):
         member.node.space.quota_bytes = int(size / part)
         member.turn(100)
@@ -205,15 +205,15 @@ def test_the_leader_ends_the_space_alarm_of_a_removed_member() -> None:
     member.node.members.remove(7)
     for _ in range(40):
         member.turn(200)
-    assert member.node.alarms.get(0, 0) == [(7, CORRUPT)]
+    assert member.node.stores.alarms.get(0, 0) == [(7, CORRUPT)]
 
 
 @pytest.mark.parametrize("has_caught_up", [False, True])
 def test_entries_raise_the_alarm_only_after_the_member_has_caught_up(has_caught_up: bool) -> None:
     member = Lone()
     node = member.node
-    node.space.quota_bytes = node.backend.size
+    node.space.quota_bytes = node.context.backend.size
     node.state.published = has_caught_up
     member.propose(op.PUT, put(b"old", 100))
     member.turn()
-    assert node.alarms.no_space == has_caught_up
+    assert node.stores.alarms.no_space == has_caught_up

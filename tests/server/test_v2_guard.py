@@ -50,7 +50,7 @@ def runs(lone: Lone, version: str, *, corum: bool = False) -> None:
 def publishes(lone: Lone) -> None:
     """The other member tells its address."""
     lone.node.members.by_id[OTHER].client_urls[:] = ["http://127.0.0.1:2"]
-    lone.node.v2_members.member_named(OTHER, "other", ["http://127.0.0.1:2"])
+    lone.node.cluster.v2_members.member_named(OTHER, "other", ["http://127.0.0.1:2"])
 
 
 def carried_out(client: Client) -> bool:

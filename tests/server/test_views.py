@@ -19,14 +19,14 @@ DOWNLOAD = 10_000
 
 def overwrite(member, size=50_000):
     member.propose(op.PUT, rpc.PutRequest(key=b"k", value=bytes(size)))
-    member.propose(op.COMPACTION, rpc.CompactionRequest(revision=member.node.store.revision))
+    member.propose(op.COMPACTION, rpc.CompactionRequest(revision=member.node.stores.kv.revision))
     member.turn(100)
 
 
 def stall_a_download(member):
     member.propose(op.PUT, rpc.PutRequest(key=b"large", value=bytes(1_200_000)))
-    member.node.downloads.send_to_client(DOWNLOAD)
-    member.node.downloads.blocked(DOWNLOAD)
+    member.node.maintenance.downloads.send_to_client(DOWNLOAD, "")
+    member.node.context.streams.of(DOWNLOAD).blocked()
     member.turn(100)
     member.turn(100)
 
@@ -36,10 +36,10 @@ def test_a_burst_of_compactions_takes_few_views_and_gives_the_same_hashes():
     for _ in range(50):
         overwrite(steady, 1)
         late.node.applier.put((b"k", b"\0"))
-        late.node.applier.compaction(rpc.CompactionRequest(revision=late.node.store.revision))
+        late.node.applier.compaction(rpc.CompactionRequest(revision=late.node.stores.kv.revision))
     assert late.backend.open_views == KEPT_MAX + 1
     late.turn()
-    assert list(late.node.compaction_hashes) == list(steady.node.compaction_hashes)
+    assert list(late.node.applier.hashes) == list(steady.node.applier.hashes)
     assert late.backend.open_views == 0
 
 
@@ -48,8 +48,8 @@ def test_without_a_free_view_compactions_are_applied_and_readers_are_refused():
     with closing(member.backend.view()):
         overwrite(member)
         with pytest.raises(errors.TOO_MANY_REQUESTS):
-            member.node.downloads.send_to_client(DOWNLOAD)
-    assert member.node.store.compacted == 2
+            member.node.maintenance.downloads.send_to_client(DOWNLOAD, "")
+    assert member.node.stores.kv.compacted == 2
 
 
 def test_a_harmless_stalled_download_expires_after_the_long_timeout():
@@ -69,4 +69,4 @@ def test_a_stalled_download_near_the_quota_does_not_block_writes_permanently(tmp
             overwrite(member)
         assert backend.size < 5 * MIB
         assert member.transport.failures[DOWNLOAD][1] == STALLED
-        assert not member.node.alarms.no_space
+        assert not member.node.stores.alarms.no_space

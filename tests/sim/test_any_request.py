@@ -84,7 +84,7 @@ def alike(scene: ClusterScene) -> None:
     """All members hold the same: every bucket, the hash of the keys, and the v2 store."""
     scene.converge()
     members = scene.cluster.members
-    assert len({each.node.store.hash_kv(0).run().hash for each in members}) == 1
+    assert len({each.node.stores.kv.hash_kv(0).run().hash for each in members}) == 1
     assert len({v2_content_of(each) for each in members}) == 1
 
 

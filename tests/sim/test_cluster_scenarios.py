@@ -81,11 +81,13 @@ def test_a_lease_is_reported_gone_only_after_its_revocation_is_applied() -> None
     leader = scene.leader
     for machine in scene.cluster.machines:
         machine.sync_ns = 300 * NS_PER_MS
-    scene.until(lambda: leader.node.lessor.is_due(LeaseId(7), leader.clock_ns()), "it is not due")
+    scene.until(
+        lambda: leader.node.stores.lessor.is_due(LeaseId(7), leader.clock_ns()), "it is not due"
+    )
     renewed = scene.ask(leader, "Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=7))
     assert renewed.succeeded
     assert renewed.response.TTL == 0
-    assert LeaseId(7) not in leader.node.lessor
+    assert LeaseId(7) not in leader.node.stores.lessor
 
 
 def test_a_follower_distinguishes_expired_from_revoked_leases() -> None:
@@ -236,7 +238,7 @@ def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
 
     behind.jobs.start = slowly
     told: list[tuple[int, int]] = []
-    leader.node.peer_durations.snapshot_sent = lambda *what: told.append(what)
+    leader.peers.outgoing._durations.snapshot_sent = lambda *what: told.append(what)
     scene.heal()
     scene.until(lambda: bool(begun), "no snapshot arrives")
     scene.wait(5)
@@ -244,8 +246,8 @@ def test_a_slowly_installed_snapshot_is_sent_only_once() -> None:
     link = leader.peers.get(behind.node.members.local)
     assert link is not None
     link.message.close()
-    revision = leader.node.store.revision
-    scene.until(lambda: behind.node.store.revision == revision, "it never has it", 150)
+    revision = leader.node.stores.kv.revision
+    scene.until(lambda: behind.node.stores.kv.revision == revision, "it never has it", 150)
     assert scene.leader is leader
     assert len(begun) <= 2, "once for what came first, once for the rest"
     scene.until(lambda: bool(told), "nobody is told that it was sent")
@@ -263,7 +265,7 @@ def test_large_entries_are_kept_for_a_slow_member_but_not_a_disconnected_one(
     scene = ClusterScene(thresholds=Thresholds(log_bytes_max=5_000, catch_up_bytes_max=5_000))
     leader, slow = scene.leader, scene.followers[0]
     begun: list[int] = []
-    leader.node.peer_durations.snapshot_sent = lambda *what: begun.append(what[0])
+    leader.peers.outgoing._durations.snapshot_sent = lambda *what: begun.append(what[0])
     if is_there:
         slow.mangling = Mangling(lost=1.0)
     else:
@@ -298,7 +300,7 @@ def test_a_restarted_leader_whose_log_has_only_a_snapshot_sends_it() -> None:
         "the scene is another one"
     )
     scene.heal()
-    scene.until(lambda: behind.node.store.revision >= number, "no snapshot arrives", 60)
+    scene.until(lambda: behind.node.stores.kv.revision >= number, "no snapshot arrives", 60)
     assert scene.get(b"k") == b"%d" % number
 
 
@@ -339,7 +341,7 @@ def test_a_resumed_process_runs_its_overdue_work() -> None:
     victim.pause(1_000 * NS_PER_S)
     scene.put(b"k", b"v")
     scene.wait(3)
-    assert victim.node.store.revision < scene.leader.node.store.revision
+    assert victim.node.stores.kv.revision < scene.leader.node.stores.kv.revision
     victim.go_on()
     scene.converge()
 
@@ -351,7 +353,7 @@ def test_elections_and_lease_expiry_work_with_clock_skew() -> None:
     scene.grant(7, 3)
     scene.put(b"k", b"v", lease=7)
     granted_ns = scene.world.now_ns
-    scene.until(lambda: not len(scene.leader.node.lessor), "the lease does not end")
+    scene.until(lambda: not len(scene.leader.node.stores.lessor), "the lease does not end")
     assert scene.world.now_ns - granted_ns > 3 * NS_PER_S / 1.3
     scene.leader.crash(power=True)
     scene.wait_for_leader()
@@ -457,7 +459,7 @@ def test_no_write_is_lost_during_a_handover() -> None:
     answers = scene.puts([third, old, heir], every_ms=20, for_ms=600)
     scene.wait(0.1)
     assert old.peers is not None
-    old.node.handover.start(heir.node.members.local, lambda _: None)
+    old.node.cluster.handover.start(heir.node.members.local, lambda _: None)
     scene.until(lambda: len(answers) == 90, "a write has no answer", 4)
     assert scene.leader is heir
     assert all(answer.succeeded for answer in answers)
@@ -481,7 +483,7 @@ def test_no_write_is_sent_to_a_leader_that_cannot_be_reached() -> None:
 
 
 def _knows_a_way(machine: Machine, other: Machine) -> bool:
-    return machine.node.ports.peers.active_since(other.node.members.local) > 0
+    return machine.node.context.ports.peers.active_since(other.node.members.local) > 0
 
 
 @pytest.mark.parametrize("asked", [0, 1])

@@ -70,7 +70,7 @@ def test_a_lease_can_be_renewed_before_the_leader_has_applied_its_grant() -> Non
     leader, follower = scene.leader, scene.followers[0]
     leader.sync_ns = 500 * NS_PER_MS
     scene.grant(7, 60, at=follower)
-    assert LeaseId(7) not in leader.node.lessor
+    assert LeaseId(7) not in leader.node.stores.lessor
     renewed = scene.ask(follower, "Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=7))
     assert renewed.response.TTL == 60
 
@@ -89,7 +89,10 @@ def test_a_query_for_a_ttl_outlasts_a_change_of_the_leader() -> None:
 def test_a_defragmentation_and_a_received_snapshot_do_not_overlap(first: str) -> None:
     scene, behind = lagging_scene()
     behind.sync_ns = 200 * NS_PER_MS
-    installation, defragmentation = behind.node.installation, behind.node.defragmentation
+    installation, defragmentation = (
+        behind.node.loop.upkeep.installation,
+        behind.node.maintenance.defragmentation,
+    )
     scene.heal()
     if first == "installation":
         scene.until(lambda: installation.installing, "no snapshot arrives")
@@ -113,7 +116,7 @@ def test_a_second_snapshot_may_follow_while_the_first_is_installed() -> None:
     scene, behind = lagging_scene()
     behind.sync_ns = 2 * NS_PER_S
     scene.heal()
-    scene.until(lambda: behind.node.installation.installing, "no snapshot arrives")
+    scene.until(lambda: behind.node.loop.upkeep.installation.installing, "no snapshot arrives")
     leave_behind(scene, behind)
     scene.heal()
     scene.converge()
@@ -174,7 +177,7 @@ def test_users_that_arrive_in_a_snapshot_have_their_permissions_and_leases_expir
     assert refused.code == errors.PERMISSION_DENIED
     leader.post(lambda: leader.node.raft.transfer_leader(behind.node.members.local))
     scene.until(lambda: scene.cluster.leader is behind, "the leader does not change")
-    scene.until(lambda: LeaseId(7) not in behind.node.lessor, "the lease does not expire")
+    scene.until(lambda: LeaseId(7) not in behind.node.stores.lessor, "the lease does not expire")
     scene.converge()
 
 

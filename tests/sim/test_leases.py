@@ -50,7 +50,7 @@ def with_leases(count: int, ttl_s: int, members: int = 3, **options: object) -> 
             leader.node.proposals.add_own(LEASE_GRANT, request.SerializeToString(), request)
 
     leader.post(grant)
-    scene.until(lambda: len(leader.node.lessor) == count, "the leases are not granted")
+    scene.until(lambda: len(leader.node.stores.lessor) == count, "the leases are not granted")
     return scene
 
 
@@ -137,7 +137,7 @@ def test_a_renewal_counts_although_the_loops_were_blocked(members: int) -> None:
         stream.renew([1])
         scene.wait(0.5)
     assert stream.answers[2:] == [(1, 2)] * 16
-    assert leader.node.lessor.leases() == [1]
+    assert leader.node.stores.lessor.leases() == [1]
 
 
 def test_a_renewal_counts_although_its_confirmation_is_slow() -> None:
@@ -150,14 +150,14 @@ def test_a_renewal_counts_although_its_confirmation_is_slow() -> None:
     stream.renew([1])
     scene.wait(1.5)
     assert stream.answers == [(1, 2)] * 2
-    assert leader.node.lessor.leases() == [1]
+    assert leader.node.stores.lessor.leases() == [1]
 
 
 def test_a_renewal_is_answered_only_when_no_checkpoint_can_shorten_it() -> None:
     scene = with_leases(1, 1_000, lease_checkpoints=True)
     leader = scene.leader
     scene.world.jump(300 * NS_PER_S)
-    scene.until(lambda: leader.node.lessor.has_checkpoint(LeaseId(1)), "no checkpoint")
+    scene.until(lambda: leader.node.stores.lessor.has_checkpoint(LeaseId(1)), "no checkpoint")
     assert scene.ask(leader, "Lease/LeaseKeepAlive", rpc.LeaseKeepAliveRequest(ID=1)).succeeded
     leader.crash(power=True)
     asked = scene.ask(scene.leader, "Lease/LeaseTimeToLive", rpc.LeaseTimeToLiveRequest(ID=1))
@@ -176,7 +176,7 @@ def test_leases_that_expire_together_go_quickly_and_in_slices() -> None:
 
     def gone() -> bool:
         assert len(node.proposals.waiting) <= 2 * REVOKES_PER_CHECK + 1
-        return not len(node.lessor)
+        return not len(node.stores.lessor)
 
     scene.until(gone, "leases stay")
     assert scene.world.now_ns - began_ns < count * NS_PER_S // 10_000

@@ -19,7 +19,7 @@ from .cluster_scenes import ClusterScene
 def _removed_unheard(scene: ClusterScene) -> Machine:
     """A leader that could not hand over, removed; nobody has heard of it when it is cut off."""
     old = scene.leader
-    old.node.handover.leave = lambda: None  # type: ignore[method-assign]
+    old.node.cluster.handover.leave = lambda: None  # type: ignore[method-assign]
     me = old.node.members.local
     client = Client(scene.world, old.network, "architect", scene.operations)
     client.ask("Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=me))(lambda _: None)
@@ -67,10 +67,10 @@ def test_a_leader_that_was_removed_hands_over(members: int) -> None:
     """It could not hand over before the removal, but no election timeout is needed."""
     scene = ClusterScene(members=members)
     old = scene.leader
-    old.node.handover.leave = lambda: None  # type: ignore[method-assign]
+    old.node.cluster.handover.leave = lambda: None  # type: ignore[method-assign]
     me = old.node.members.local
     assert scene.ask(old, "Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=me)).succeeded
-    del old.node.handover.leave  # type: ignore[method-assign]
+    del old.node.cluster.handover.leave  # type: ignore[method-assign]
     others = [each for each in scene.cluster.machines if each is not old]
     scene.until(lambda: any(each.node.state.is_leader for each in others), "no successor", 1)
     assert old.is_up

@@ -231,11 +231,11 @@ def test_a_compaction_interrupted_by_a_crash_is_finished_after_it() -> None:
         scene.put(b"k", b"%d" % number)
     scene.ask("KV/Compact", rpc.CompactionRequest(revision=20))
     scene.wait(0.15)
-    assert scene.member.node.store.compaction is not None
+    assert scene.member.node.stores.kv.compaction is not None
     scene.restart()
     scene.wait(2)
-    assert scene.member.node.store.compaction is None
-    assert scene.member.node.store.compacted == 20
+    assert scene.member.node.stores.kv.compaction is None
+    assert scene.member.node.stores.kv.compacted == 20
     old = scene.ask("KV/Range", rpc.RangeRequest(key=b"k", revision=19))
     assert old.text == errors.COMPACTED.text
 
@@ -248,7 +248,7 @@ def test_a_running_compaction_does_not_revive_deleted_keys() -> None:
     revision = scene.put(b"other", b"").revision
     scene.put(b"k", b"again")
     scene.ask("KV/Compact", rpc.CompactionRequest(revision=revision))
-    while scene.member.node.store.compaction is not None:
+    while scene.member.node.stores.kv.compaction is not None:
         read = scene.ask("KV/Range", rpc.RangeRequest(key=b"k", revision=revision))
         assert not read.response.kvs, read.response
         scene.wait(0.005)
@@ -278,7 +278,7 @@ def test_a_disk_that_only_pretends_to_sync_is_detected(patch_io: pytest.MonkeyPa
 def test_a_lease_that_ends_too_early_is_detected() -> None:
     scene = Scene()
     scene.grant(7, 60)
-    scene.member.node.lessor._leases.clear()
+    scene.member.node.stores.lessor._leases.clear()
     scene.keep_alive(7)
     with pytest.raises(Violation, match="too early"):
         scene.judge()

@@ -134,7 +134,6 @@ class Lone:
             booted.storage,
             booted.members,
             self.backend,
-            self.metrics,
             start_ms=0,
         )
         self.turn(0)

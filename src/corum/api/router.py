@@ -123,10 +123,10 @@ class Router:
         if peers is not None and peers.writable(call):
             return
         if not self._http.writable(call):
-            self._services.streams.writable(call)
+            self._services.streams.of(call).writable()
 
     def _full(self, event: TransportEvent) -> None:
-        self._services.streams.full(event[1], event[2])
+        self._services.watch.pause_client(event[1], event[2])
 
     def _http_request(self, event: TransportEvent) -> None:
         if event[2] in self._port.peer_listeners:

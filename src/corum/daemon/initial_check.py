@@ -31,7 +31,7 @@ def check(
     """Raise BootstrapError if another member's hash differs."""
     local = {"local-member-id": f"{node.members.local:x}"}
     logger("info", "starting initial corruption check", **local)
-    mine = node.store.hash_kv().run()
+    mine = node.stores.kv.hash_kv().run()
     with _transport.Transport() as transport:
         wrong = sum(
             _differs(transport, node, mine, member.id, member.peer_urls, tls, logger, local_address)
@@ -56,7 +56,7 @@ def _differs(
     """Whether the member's hash differs at the same revision and compact revision."""
     headers = [("X-Etcd-Cluster-ID", f"{node.members.cluster:x}")]
     fields = {"local-member-id": f"{node.members.local:x}", "remote-peer-id": f"{member:x}"}
-    timeout_ms = node.config.timeout_ns // NS_PER_MS
+    timeout_ms = node.context.config.timeout_ns // NS_PER_MS
     body = question(mine.hash_revision)
     for url in urls:
         answer = ask(transport, "GET", url, PATH, body, headers, timeout_ms, tls, local_address)

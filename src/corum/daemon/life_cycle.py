@@ -140,9 +140,7 @@ class LifeCycle(ABC, Generic[T]):
             async_storage_writes=True,
         )
         raft, start_ms = RawNode(raft_config, storage), self.unix_time_ns() // NS_PER_MS
-        self.node = Node(
-            config, self, raft, storage, members, self.backend, self.metrics, start_ms=start_ms
-        )
+        self.node = Node(config, self, raft, storage, members, self.backend, start_ms=start_ms)
 
     def _serve(self) -> None:
         """Connect the node to the client port and the peer port."""
@@ -174,7 +172,7 @@ class LifeCycle(ABC, Generic[T]):
         node = self.node
         node.loop.begin(self.clock_ns())
         node.loop.end()
-        node.driver.pump(node.proposals)
+        node.loop.driver.pump(node.proposals)
         if node.state.conf_state.voters == (node.members.local,):
             node.raft.campaign()
             node.loop.end()
@@ -198,7 +196,7 @@ class LifeCycle(ABC, Generic[T]):
             return self._next_purge_ns
         if now_ns < self._exit_ns:
             return self._exit_ns
-        if self.node.handover.may_go(now_ns):
+        if self.node.cluster.handover.may_go(now_ns):
             self._stop_wanted = True
         elif now_ns < self._exit_ns + REMOVED_NS:
             self.logger("warn", "no other member has heard of the removal yet: staying")
@@ -215,13 +213,13 @@ class LifeCycle(ABC, Generic[T]):
 
     def _leave(self, _: object = None) -> None:
         """Start the shutdown. A leader hands over first, unless it gets a second stop request."""
-        successor = self.node.handover.successor()
+        successor = self.node.cluster.handover.successor()
         if not successor or self._is_handing_over:
             self._stop_wanted = True
             return
         self._is_handing_over = True
         self.logger("info", "leadership transfer starting", transferee=f"{successor:x}")
-        self.node.handover.start(successor, self._handed_over)
+        self.node.cluster.handover.start(successor, self._handed_over)
 
     def _handed_over(self, error: BaseException | None) -> None:
         if error is not None:
@@ -235,7 +233,7 @@ class LifeCycle(ABC, Generic[T]):
         refuses requests that were not read yet, and clients retry those elsewhere.
         """
         now_ns = self.clock_ns
-        until_ns = now_ns() + self.node.config.finish_ms * NS_PER_MS
+        until_ns = now_ns() + self.node.context.config.finish_ms * NS_PER_MS
         linger_ns = now_ns() + self._is_handing_over * LINGER_NS
         self._refuse_new_calls()
         quiet = 0
@@ -249,7 +247,7 @@ class LifeCycle(ABC, Generic[T]):
     def _flush_backend(self) -> Turns:
         """Commit once more, so that the next start has nothing to replay."""
         until_ns = self.clock_ns() + LAST_COMMIT_NS
-        while self.node.commits.in_flight and self.clock_ns() < until_ns:
+        while self.node.loop.upkeep.commits.in_flight and self.clock_ns() < until_ns:
             for event in (yield LAST_COMMIT_POLL_MS):
                 if event[0] == POSTED:
                     done, result = event[1]
@@ -266,7 +264,7 @@ class LifeCycle(ABC, Generic[T]):
         return self.log
 
     def published(self) -> None:
-        members, config = self.node.members, self.node.config
+        members, config = self.node.members, self.node.context.config
         urls = " ".join(config.client_urls)
         fields = {
             "local-member-id": f"{members.local:x}",

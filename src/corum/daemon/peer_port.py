@@ -11,6 +11,7 @@ from corum.peer.local import CapturedState, LocalMember
 from corum.peer.rules import Identity
 from corum.raft import Snapshot
 from corum.server.auth.authenticator import EarlyToken
+from corum.server.core.peering import PeerDurations
 from corum.server.node import Node
 from corum.server.upkeep import corruption
 
@@ -20,21 +21,25 @@ SPARSE_FACTOR: Final = 2
 
 def local_member(node: Node) -> LocalMember:
     """Return the parts of `node` that the peer port may use."""
-    members, ports = node.members, node.ports
-    copies_as = node.backend.copies_as and f"{node.backend.copies_as}-{LAYOUT.decode()}"
+    members, ports = node.members, node.context.ports
+    copies_as = (
+        node.context.backend.copies_as and f"{node.context.backend.copies_as}-{LAYOUT.decode()}"
+    )
     return LocalMember(
-        identity=Identity(members.local, members.cluster, node.config.server_version, copies_as),
-        config=node.config,
+        identity=Identity(
+            members.local, members.cluster, node.context.config.server_version, copies_as
+        ),
+        config=node.context.config,
         state=node.state,
         members=members,
         raft=node.raft,
-        receive=node.loop.receive,
+        receive=node.inbox.receive,
         observer=_Observer(node),
         snapshot_source=_SnapshotSource(node),
-        snapshot_sink=node.installation,
+        snapshot_sink=node.loop.upkeep.installation,
         leases=node.leases,
         requests=_Requests(node),
-        durations=node.peer_durations,
+        durations=PeerDurations(ports.metrics.network, ports.metrics.disk),
         logger=ports.logger,
         clock=ports,
         jobs=ports.jobs,
@@ -45,9 +50,9 @@ class _Observer:
     def __init__(self, node: Node) -> None:
         self._v2_guard = node.v2.guard
         self._compatibility = node.compatibility
-        self._versions = node.versions
-        self._handover = node.handover
-        self._on_removed = node.ports.removed
+        self._versions = node.cluster.versions
+        self._handover = node.cluster.handover
+        self._on_removed = node.context.ports.removed
 
     def members_changed(self) -> None:
         self._v2_guard.members_changed()
@@ -72,10 +77,10 @@ class _Observer:
 class _SnapshotSource:
     def __init__(self, node: Node) -> None:
         self._state = node.state
-        self._backend = node.backend
+        self._backend = node.context.backend
         self._space = node.space
         self._v2 = node.v2
-        self._snapshotting = node.snapshotting
+        self._snapshotting = node.loop.upkeep.snapshotting
 
     def capture(self) -> CapturedState | None:
         state, backend = self._state, self._backend
@@ -121,16 +126,16 @@ class _Requests:
     def promote(
         self, member: int, done: Callable[[BaseException | None], None], token: str | None
     ) -> None:
-        self._node.reconfiguration.promote(member, done, token)
+        self._node.cluster.reconfiguration.promote(member, done, token)
 
     def hash_kv(self, revision: int, done: Callable[[bytes | BaseException], None]) -> None:
         node = self._node
-        current = node.store.revision
+        current = node.stores.kv.revision
 
         def hashed(found: Any) -> None:
             done(found if isinstance(found, BaseException) else corruption.answer(current, found))
 
-        node.hashing.up_to(revision, hashed)
+        node.maintenance.hashing.up_to(revision, hashed)
 
     def confirm(self, then: Callable[[], None], failed: Callable[[BaseException], None]) -> None:
         self._node.reads.confirm(then, failed)

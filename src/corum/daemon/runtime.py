@@ -384,7 +384,7 @@ class Runtime(LifeCycle[_transport.Transport]):
             sys.setswitchinterval(SWITCH_S)
         try:
             wait_ms = next(turns)
-            while not self.node.readiness.is_ready(is_local=False):
+            while not self.node.admission.readiness.is_ready(is_local=False):
                 wait_ms = turns.send(poll(wait_ms, EVENTS_MAX))
             self.transport.hold_grpc(False)
             while True:

@@ -2,9 +2,10 @@
 
     admit       may this member serve the method now? Runs before the request is decoded.
     client      who calls, and from where?
-    authorize   may the caller do this? Runs before the service gets the request.
+    authorize   can this member write, and may the caller do this? Runs after decoding.
 
-`policies` states what each method requires.
+`policies` states what each method requires. Requests for keys have an `authorize_` method each,
+because they are the hot path and etcd reports their errors in a different order.
 """
 
 from __future__ import annotations
@@ -15,14 +16,15 @@ from google.protobuf.message import DecodeError
 
 from corum import errors
 from corum.common.values import value
-from corum.membership.members import Members
+from corum.mvcc.requests import Plan
 from corum.pb import rpc
 from corum.server.auth.authenticator import Auth, EarlyToken
 from corum.server.auth.logins import address_of
 from corum.server.core.callers import HAS_LEADER, PEER, Again, Meta, Postponed
-from corum.server.core.proposals import APPLY_GAP_MAX
-from corum.server.core.space import Alarms, Space
-from corum.server.core.state import NodeState
+from corum.server.core.context import NodeContext
+from corum.server.core.operations import DELETE_RANGE, PUT, TXN
+from corum.server.core.proposals import APPLY_GAP_MAX, Proposals
+from corum.server.core.space import PUT_COST, Alarms, Space
 from corum.server.policies import Policy
 from corum.server.readiness import NotReady, Readiness
 
@@ -42,21 +44,16 @@ class Admission:
     """Checks requests. Raises EtcdError to refuse a call, or Postponed to delay it (see `wait`)."""
 
     def __init__(
-        self,
-        state: NodeState,
-        members: Members,
-        readiness: Readiness,
-        auth: Auth,
-        alarms: Alarms,
-        space: Space,
+        self, context: NodeContext, auth: Auth, alarms: Alarms, space: Space, proposals: Proposals
     ) -> None:
-        self._members = members
-        self._readiness = readiness
+        self._members = context.members
+        self.readiness = Readiness(context.state, context.members)
         self._auth = auth
         self._serves_all = False
-        self._state = state
+        self._state = context.state
         self._alarms = alarms
         self._space = space
+        self._proposals = proposals
         self._writable = False
         self._free_bytes = 0
         """Bytes left of the quota at the beginning of this turn."""
@@ -90,7 +87,7 @@ class Admission:
         if self._members.is_learner and not _learner_serves(policy, message):
             raise errors.NOT_SUPPORTED_FOR_LEARNER()
         self.check_open(meta)
-        if not self._readiness.is_ready(policy.is_local):
+        if not self.readiness.is_ready(policy.is_local):
             if policy.writes and (self._state.log_full or self._state.backend_full):
                 raise errors.NO_SPACE()
             raise NotReady(policy.is_local)
@@ -115,16 +112,30 @@ class Admission:
     def authorize(self, policy: Policy, request: Any, meta: Meta) -> bytes:
         """Check a decoded request, and return the caller's fields for its log entry."""
         if policy.writes:
-            self.check_writable(meta, despite_corruption=policy.despite_corruption)
-        return policy.permission(self._auth.authorizer, meta, request)
+            self._check_writable(meta, despite_corruption=policy.despite_corruption)
+        user = policy.permission(self._auth.authorizer, meta, request)
+        if policy.cost_bytes:
+            self._space.admit(policy.cost_bytes)
+        return user
 
     def wait(self, reason: Postponed, again: Again, size_bytes: int = 0) -> None:
         """Call `again` once a postponed request can be decided or has timed out."""
         if isinstance(reason, NotReady):
-            self._readiness.wait(reason.is_local, size_bytes, again)
+            self.readiness.wait(reason.is_local, size_bytes, again)
         else:
             assert isinstance(reason, EarlyToken)
             self._auth.wait(reason, again)
+
+    @property
+    def has_waiting_calls(self) -> bool:
+        return self.readiness.waiting + len(self._auth.early) > 0
+
+    def resume(self, now_ns: int) -> None:
+        """Repeat the postponed calls that can be decided. Called once per turn."""
+        if self.readiness.waiting or not self._state.published:
+            self.readiness.resume(now_ns)
+        if self._auth.early:
+            self._auth.resume()
 
     def check_open(self, meta: Meta | None) -> None:
         """Raise STOPPED during shutdown, or NO_LEADER if the client requires a leader and none is
@@ -134,7 +145,7 @@ class Admission:
         if meta is not None and meta[HAS_LEADER] == "true" and not self._state.leader:
             raise errors.NO_LEADER()
 
-    def check_writable(self, meta: Meta | None, *, despite_corruption: bool = False) -> None:
+    def _check_writable(self, meta: Meta | None, *, despite_corruption: bool = False) -> None:
         """Check that this member can propose a request.
 
         Raises CORRUPT, NO_SPACE, TOO_MANY_REQUESTS and the errors of `check_open`.
@@ -148,15 +159,69 @@ class Admission:
         if state.committed - state.applied_index > APPLY_GAP_MAX:
             raise errors.TOO_MANY_REQUESTS()
 
-    def check_growth(self, meta: Meta, cost_bytes: int) -> None:
-        """Check that the member is writable and that `cost_bytes` fit in the quota.
+    # ---- requests for keys. Writes return the caller's fields for their log entry.
 
-        The values cached by `begin_turn` make this cheap in the common case.
-        """
+    def authorize_read(self, meta: Meta, key: bytes, end: bytes) -> None:
+        """Check a read that is served at once. `Ranges` checks one that waited when it runs."""
+        self._auth.authorizer.read(meta, key, end)
+
+    def authorize_read_txn(self, meta: Meta, plan: Plan) -> None:
+        self._auth.authorizer.txn(meta, plan)
+
+    def authorize_put(self, message: bytes, meta: Meta, request: Any, size_bytes: int) -> bytes:
+        """Check a put. The values cached by `begin_turn` make this cheap in the common case."""
         if not self._writable or meta[HAS_LEADER] is not None:
-            self.check_writable(meta)
-        if cost_bytes > self._free_bytes:
+            self._check_writable(meta)
+        if PUT_COST + size_bytes > self._free_bytes:
+            self._space.admit(PUT_COST + size_bytes)
+        authorizer = self._auth.authorizer
+        if not authorizer.enabled:
+            return b""
+        self._check_before_permissions(PUT, message, meta, grows=True)
+        return authorizer.put(meta, request)
+
+    def authorize_delete(self, message: bytes, meta: Meta, request: Any) -> bytes:
+        self._check_writable(meta)
+        self._check_before_permissions(DELETE_RANGE, message, meta, grows=False)
+        return self._auth.authorizer.delete(meta, request)
+
+    def authorize_txn(self, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> bytes:
+        self._check_writable(meta)
+        if cost_bytes:
             self._space.admit(cost_bytes)
+        self._check_before_permissions(TXN, message, meta, grows=cost_bytes > 0)
+        return self._auth.authorizer.txn(meta, plan)
+
+    def authorize_step(self, operation: int, meta: Meta, request: Any, cost_bytes: int) -> bytes:
+        """Check a transaction, deletion or lease grant on behalf of a lock or an election.
+
+        A step waits for a leader even if its client requires one, so that cleanup still happens.
+        """
+        self._check_writable(None)
+        self._space.admit(cost_bytes)
+        authorizer = self._auth.authorizer
+        if operation == TXN:
+            return authorizer.txn(meta, request)
+        if operation == DELETE_RANGE:
+            return authorizer.delete(meta, request)
+        return authorizer.any_user(meta)
+
+    def _check_before_permissions(
+        self, operation: int, message: bytes, meta: Meta, *, grows: bool
+    ) -> None:
+        """Raise the errors that etcd reports ahead of a permission error.
+
+        These are an invalid token, an oversized request and, if the request `grows` the store, the
+        NOSPACE alarm.
+        """
+        is_large = self._proposals.is_large(message)
+        is_full = grows and self._alarms.no_space
+        if is_large or is_full:
+            self._auth.authorizer.caller(meta)
+            if is_large:
+                self._proposals.check_entry(operation, message)
+            if is_full:
+                raise errors.NO_SPACE()
 
 
 def _learner_serves(policy: Policy, message: bytes) -> bool:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from corum.server.node import Node
+from corum.server.services import node_metrics
 from corum.server.services.auth import AuthService
 from corum.server.services.cluster import ClusterService
 from corum.server.services.concurrency import ElectionService, LockService
@@ -20,95 +23,49 @@ from corum.server.traffic.meter import Meter
 
 def services_of(node: Node) -> Services:
     """Build the node's services. Call this only once per node, because some keep state."""
-    ports, config, admission, out = node.ports, node.config, node.admission, node.out
-    auth, proposals, reads, state = node.auth, node.proposals, node.reads, node.state
-    steps = _step_context(node)
+    context, stores, admission, auth = node.context, node.stores, node.admission, node.auth
+    proposals, reads, applier, cluster = node.proposals, node.reads, node.applier, node.cluster
+    ports, state, out = context.ports, context.state, context.out
+    steps = StepContext(context, stores, admission, auth.readers, proposals, reads, applier)
+    compactions = node.maintenance.compactions
     return Services(
         admission=admission,
-        kv=KvService(
-            auth,
-            node.key_writes,
-            reads,
-            node.ranges,
-            proposals,
-            node.compactions,
-            node.applier.counted,
-        ),
-        watch=WatchService(
-            config, state, node.watch, node.applier, auth, node.open_readers, out, ports.rng
-        ),
-        lease=_lease(node),
+        kv=KvService(admission, reads, node.ranges, proposals, compactions, applier.counted),
+        watch=WatchService(context, applier, admission, auth),
+        lease=LeaseService(context, stores, node.leases, proposals),
         auth=AuthService(admission, auth, proposals, reads, out),
         cluster=ClusterService(
-            state, node.members, node.reconfiguration, reads, node.headers, out, ports
+            state, context.members, cluster.reconfiguration, reads, stores.headers, out, ports
         ),
-        maintenance=_maintenance(node),
+        maintenance=MaintenanceService(
+            context, stores, node.space, node.maintenance, cluster, proposals, reads
+        ),
         lock=LockService(steps),
         election=ElectionService(steps),
         v2=V2Service(node.v2, state, reads, ports),
-        monitoring=Monitoring(node),
-        usage=UsageService(state, node.backend, ports.jobs),
-        meter=Meter(state, admission, node.watch, out, ports, ports.logger, config.slow_request_ns),
+        monitoring=_monitoring(node),
+        usage=UsageService(state, context.backend, ports.jobs),
+        meter=Meter(context, admission, stores.watch),
         out=out,
-        streams=node.streams,
+        streams=context.streams,
         deadlines=node.deadlines,
-        config=config,
+        config=context.config,
         clock=ports,
         logger=ports.logger,
         report_bug=ports.bug,
-        log_synced=node.driver.synced,
+        log_synced=node.loop.driver.synced,
     )
 
 
-def _lease(node: Node) -> LeaseService:
-    return LeaseService(
-        node.lessor,
-        node.leases,
-        node.proposals,
-        node.space,
-        node.store,
-        node.headers,
-        node.out,
-        node.ports.jobs,
-        node.ports.rng,
+def _monitoring(node: Node) -> Monitoring:
+    context, stores, metrics = node.context, node.stores, node.context.ports.metrics
+    consensus = (node.proposals, node.reads, node.leadership, node.cluster.reconfiguration)
+    exports = (
+        partial(node_metrics.export_consensus, context, *consensus),
+        partial(node_metrics.export_backend, context, node.space, stores.alarms, node.loop.upkeep),
+        partial(node_metrics.export_keys, metrics, node.applier, node.ranges),
+        partial(node_metrics.export_leases, metrics, node.applier, node.leases),
+        partial(node_metrics.export_auth, metrics.server, node.auth),
+        partial(node_metrics.export_v2, metrics, stores.v2),
     )
-
-
-def _maintenance(node: Node) -> MaintenanceService:
-    return MaintenanceService(
-        node.config,
-        node.state,
-        node.members,
-        node.backend,
-        node.store,
-        node.space,
-        node.alarms,
-        node.hashing,
-        node.defragmentation,
-        node.downloads,
-        node.handover,
-        node.versions,
-        node.proposals,
-        node.reads,
-        node.headers,
-        node.out,
-    )
-
-
-def _step_context(node: Node) -> StepContext:
-    return StepContext(
-        node.admission,
-        node.auth,
-        node.open_readers,
-        node.space,
-        node.proposals,
-        node.reads,
-        node.ranges,
-        node.applier,
-        node.store,
-        node.streams,
-        node.headers,
-        node.out,
-        node.ports.rng,
-        node.ports.bug,
-    )
+    return Monitoring(context, stores, node.reads, node.leadership, exports)

@@ -34,7 +34,7 @@ from corum.raft import (
     merged,
 )
 from corum.server.core.commit_race import CommitRace
-from corum.server.core.ports import Log
+from corum.server.core.ports import Ports
 from corum.server.core.proposals import Forwarded, Proposals
 from corum.server.core.state import NodeState
 
@@ -88,23 +88,22 @@ class Driver:
         raft: RawNode,
         storage: MemoryStorage,
         state: NodeState,
-        log: Log,
+        ports: Ports,
         committed: Applies,
         snapshots: Installs,
         leadership: Follows,
         read_confirmed: Callable[[bytes, int], None],
-        send: Callable[[list[Message]], None],
     ) -> None:
-        """`read_confirmed` is `Reads.confirmed`, and `send` sends messages to other members."""
+        """`read_confirmed` is `Reads.confirmed`."""
         self.raft = raft
         self.storage = storage
         self._state = state
-        self._log = log
+        self._log = ports.log
         self._committed = committed
         self._snapshots = snapshots
         self._leadership = leadership
         self._read_confirmed = read_confirmed
-        self._send = send
+        self._send = ports.send
         self._local = raft.raft.id
         self._in_flight: deque[tuple[int, list[Message]]] = deque()
         """Writes in flight, oldest first, as (token, STORAGE_APPENDs that the write persists)."""

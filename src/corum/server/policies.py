@@ -13,6 +13,7 @@ from corum import errors
 from corum.pb import rpc
 from corum.server.auth.authorizer import AnyAuthorizer
 from corum.server.core.callers import Meta, Postponed
+from corum.server.core.space import GRANT_COST
 
 Permission: TypeAlias = Callable[[AnyAuthorizer, Meta, Any], bytes]
 """Checks a decoded request, and returns the caller's fields for the header of a log entry."""
@@ -32,6 +33,8 @@ class Policy:
 
         Repair needs logins and membership changes, as in etcd.
         """
+        self.cost_bytes = GRANT_COST if method == LEASE + "LeaseGrant" else 0
+        """What each request needs of the quota, if that does not depend on the request."""
         self.is_local = method in _LOCAL
         self.is_public = method in _PUBLIC
         self.is_cheap = self.is_public or method in _CHEAP
@@ -43,7 +46,7 @@ def _anyone(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
 
 
 def _by_key(authorizer: AnyAuthorizer, meta: Meta, request: Any) -> bytes:
-    """Defer the check to the service, because permissions can change before a key is used."""
+    """Check nothing here: `Admission` has a method for each kind of request for keys."""
     return b""
 
 

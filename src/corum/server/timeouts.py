@@ -3,40 +3,25 @@
 from __future__ import annotations
 
 from corum import errors
-from corum.membership.members import Members
-from corum.raft import RawNode
+from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.operations import V2_REQUEST
-from corum.server.core.outbox import Outbox
-from corum.server.core.peering import Network
-from corum.server.core.ports import NodeConfig
 from corum.server.core.proposals import Proposals, Waiter
-from corum.server.core.state import NodeState
 
 
 class Timeouts:
     """Checks the deadlines of all proposals and reads once per tick."""
 
-    def __init__(
-        self,
-        config: NodeConfig,
-        state: NodeState,
-        raft: RawNode,
-        members: Members,
-        proposals: Proposals,
-        reads: Reads,
-        out: Outbox,
-        network: Network,
-    ) -> None:
-        self._timeout_ns = config.timeout_ns
-        self._two_elections_ns = 2 * config.election_ticks * config.tick_ns
-        self._state = state
-        self._raft = raft
-        self._members = members
+    def __init__(self, context: NodeContext, proposals: Proposals, reads: Reads) -> None:
+        self._timeout_ns = context.config.timeout_ns
+        self._two_elections_ns = 2 * context.config.election_ticks * context.config.tick_ns
+        self._state = context.state
+        self._raft = context.raft
+        self._members = context.members
         self._proposals = proposals
         self._reads = reads
-        self._out = out
-        self._network = network
+        self._out = context.out
+        self._network = context.ports
 
     @property
     def leader_is_lost(self) -> bool:

@@ -175,7 +175,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
 
     def leases_left(self) -> bool:
         """See `Phases`."""
-        return any(len(each.node.lessor) for each in self.cluster.up)
+        return any(len(each.node.stores.lessor) for each in self.cluster.up)
 
     def await_slow_disks(self) -> None:
         """See `Phases`."""
@@ -300,7 +300,7 @@ class ClusterSimulation(Phases[ClusterWorkload]):
     def _alarms_end(self) -> None:
         """Wait until all space alarms are cleared."""
         self.run_phase(
-            lambda: not any(each.node.alarms.get(0, 0) for each in self.cluster.up),
+            lambda: not any(each.node.stores.alarms.get(0, 0) for each in self.cluster.up),
             "alarms that nobody can end",
             CONVERGED_NS,
         )
@@ -376,8 +376,8 @@ class ClusterSimulation(Phases[ClusterWorkload]):
 
 def content_of(machine: Machine) -> dict[str, list[tuple[bytes, bytes]]]:
     """Return a member's replicated buckets, omitting `key` while a compaction is running."""
-    backend = machine.node.backend
-    skipped = schema.KEY if machine.node.store.compaction is not None else ""
+    backend = machine.node.context.backend
+    skipped = schema.KEY if machine.node.stores.kv.compaction is not None else ""
     return {name: backend.range(name) for name in REPLICATED if name != skipped}
 
 

@@ -121,7 +121,9 @@ class Simulation(Phases[Workload]):
     def leases_left(self) -> bool:
         """See `Phases`. A member that has just started may find more leases in its log."""
         member = self.member
-        return not (member.is_up and member.node.state.published) or bool(len(member.node.lessor))
+        return not (member.is_up and member.node.state.published) or bool(
+            len(member.node.stores.lessor)
+        )
 
     def _settle(self) -> int:
         """Wait for leases and watchers, verify a restart, and return the last revision."""

@@ -118,7 +118,7 @@ def test_a_timed_out_waiter_leaves_no_key(talk: Talk, member: corum.Member) -> N
     late = talk.call(LOCK + "Lock", timeout_s=0.2, name=b"n", lease=grant(talk, 2))
     assert late.code == "DEADLINE_EXCEEDED"
     until(talk, [b"n/1"])
-    assert member._runtime.node.streams.long_calls == {}
+    assert member._runtime.node.context.streams.owners == {}
     assert not member._runtime.node.applier.listeners.waiting
 
 
@@ -271,7 +271,7 @@ def test_the_buffer_of_an_observer_that_does_not_read_is_bounded() -> None:
         call.send(b"%d" % number)
     with pytest.raises(EtcdError, match="observe closed early"):
         call.send(b"one too many")
-    node.out.messages, sent = [], node.out.messages
+    node.context.out.messages, sent = [], node.context.out.messages
     call.writable()
-    node.out.messages, kept = sent, node.out.messages
+    node.context.out.messages, kept = sent, node.context.out.messages
     assert kept == [(1, b"%d" % number) for number in range(UNSENT_MAX)]

@@ -26,8 +26,8 @@ def test_many_leases_are_listed_by_one_worker() -> None:
         jobs.append(len(lone.jobs.queue))
 
     for number, queued in ((INLINE_LEASES_MAX, 0), (INLINE_LEASES_MAX + 1, 1)):
-        while len(lone.node.lessor) < number:
-            ttl_s = 9_999 - len(lone.node.lessor)
+        while len(lone.node.stores.lessor) < number:
+            ttl_s = 9_999 - len(lone.node.stores.lessor)
             lone.propose(op.LEASE_GRANT, rpc.LeaseGrantRequest(ID=ttl_s, TTL=ttl_s))
         lone.transport.replies.clear()
         lone.turn(0, ask)

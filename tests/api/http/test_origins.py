@@ -82,7 +82,9 @@ def test_only_cross_origin_pages_are_refused(
 def test_consoles_may_query_other_members_of_their_cluster(member: corum.Member) -> None:
     """Another member's console is allowed under any host name of this machine."""
     node = member._runtime.node
-    other = json.loads(json.dumps(node.config.client_urls))[0].replace("127.0.0.1", "localhost")
+    other = json.loads(json.dumps(node.context.config.client_urls))[0].replace(
+        "127.0.0.1", "localhost"
+    )
     headers = {"Origin": other, "Host": "10.0.0.7:2379", "Accept-Language": "en"}
     for verb in ("OPTIONS", "POST"):
         asked = ask(member.endpoint, verb, "/v3/maintenance/status", "{}", headers)

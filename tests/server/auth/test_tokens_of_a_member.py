@@ -38,30 +38,22 @@ class Member:
         self.is_leader = self.stopping = False
         self.published = True
         self.secrets, self.jobs = random.Random(1), HandJobs()
-        tokens = settings.tokens()
-        store = AuthStore(MemoryBackend(), tokens)
+        tokens, backend = settings.tokens(), MemoryBackend()
+        store = AuthStore(backend, tokens)
         ids, out, state = RequestIds(1, 0), Outbox(), cast("NodeState", self)
         self.rounds: list[Any] = []
         reads: Any = SimpleNamespace(confirm=lambda then, failed: self.rounds.append(then))
         proposals = Proposals(self, ids, settings.request_bytes_max, settings.timeout_ns)
-        self.auth = Auth(
-            settings,
-            state,
-            tokens,
-            store,
-            Lessor(1),
-            SimpleNamespace(check=lambda: None),
-            bytes,
-            proposals,
-            reads,
-            out,
-            self.logger,
-            self,
-            self.jobs,
-            self.secrets,
-            SimpleNamespace(peers=SimpleNamespace(go_versions=lambda: go_versions)),
-            1,
+        self.peers = SimpleNamespace(go_versions=lambda: go_versions)
+        members = SimpleNamespace(cluster=1)
+        context: Any = SimpleNamespace(
+            config=settings, ports=self, members=members, backend=backend, state=state, out=out
         )
+        watch = SimpleNamespace(streams=())
+        stores: Any = SimpleNamespace(
+            tokens=tokens, users=store, lessor=Lessor(1), watch=watch, header=bytes
+        )
+        self.auth = Auth(context, stores, proposals, reads)
         for name in ("root", "u"):
             store.user_add(name, b"hash")
             store.user_grant_role(name, "root")

@@ -149,7 +149,7 @@ class Calls:
             self.audit.gone(call)
         self._meter.close(call)
         self._forget(call)
-        self._services.streams.gone(call)
+        self._services.streams.of(call).gone()
 
     # ---- streams
 
@@ -234,7 +234,8 @@ class Calls:
         for call, stream in list(self._open.items()):
             if stream.meta[HAS_LEADER] == "true":
                 self._fail(stream.method, call, errors.NO_LEADER())
-        self._services.streams.leaderless()
+        for owner in self._services.streams.all():
+            owner.leaderless()
 
     def end_streams(self) -> None:
         """End all streams because the member stops. Clients continue at another member."""

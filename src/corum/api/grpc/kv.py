@@ -28,7 +28,7 @@ TWO_BYTES: Final = 0x4000
 
 
 class KvHandlers:
-    """Hand-written decoders for the busiest methods. `KvService` checks the permissions."""
+    """Hand-written decoders for the busiest methods. `KvService` has them authorized."""
 
     def __init__(self, kv: KvService, txn_ops_max: int) -> None:
         self._kv = kv

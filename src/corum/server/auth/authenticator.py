@@ -9,13 +9,11 @@ At most `EARLY_MAX` calls wait for their token. `logins` limits the password che
 from __future__ import annotations
 
 from collections.abc import Callable
-from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from corum import errors
 from corum.auth import (
     NOBODY,
-    AuthStore,
     CheckPasswords,
     HashPassword,
     Identity,
@@ -30,7 +28,6 @@ from corum.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, check_length
 from corum.auth.tokens import names_previous_index
 from corum.backend.backend import Backend
 from corum.common.values import NS_PER_S
-from corum.lease import Lessor
 from corum.pb import raft_internal
 from corum.pb.wire import bytes_field, int_field
 from corum.raft import Entry
@@ -49,13 +46,10 @@ from corum.server.core.callers import (
     Meta,
     Postponed,
 )
+from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
-from corum.server.core.outbox import Outbox
-from corum.server.core.peering import Network
-from corum.server.core.ports import Clock, Jobs, NodeConfig, Tokens
 from corum.server.core.proposals import Proposals
-from corum.server.core.state import NodeState
-from corum.telemetry.logger import Logger
+from corum.server.core.stores import Stores
 
 if TYPE_CHECKING:
     from corum._transport import Peer
@@ -107,49 +101,31 @@ class Auth:
     """The node's users, roles and tokens."""
 
     def __init__(
-        self,
-        config: NodeConfig,
-        state: NodeState,
-        tokens: Tokens,
-        store: AuthStore,
-        lessor: Lessor,
-        readers: OpenReaders,
-        header: Callable[[], bytes],
-        proposals: Proposals,
-        reads: Reads,
-        out: Outbox,
-        logger: Logger,
-        clock: Clock,
-        jobs: Jobs,
-        secrets: Random,
-        network: Network,
-        cluster: int,
+        self, context: NodeContext, stores: Stores, proposals: Proposals, reads: Reads
     ) -> None:
-        """`tokens` must belong to `store`.
-
-        `header()` returns a response header, and `cluster` is the cluster id.
-        """
-        self._config = config
-        self._state = state
-        self.tokens = tokens
-        self.store = store
-        self._header = header
+        self._config = context.config
+        self._state = context.state
+        self.tokens = stores.tokens
+        self.store = stores.users
+        self._header = stores.header
         self._proposals = proposals
         self._reads = reads
-        self._out = out
-        self._clock = clock
-        self._secrets = secrets
-        self._network = network
-        self._cluster = cluster
+        self._out = context.out
+        self._clock = context.ports
+        self._secrets = context.ports.secrets
+        self._network = context.ports
+        self._cluster = context.members.cluster
         self._open = OpenAuthorizer()
-        self._closed = Authorizer(store, lessor, self.identify, out.refuse)
+        self._closed = Authorizer(stores.users, stores.lessor, self.identify, context.out.refuse)
         self.authorizer: Authorizer | OpenAuthorizer = self._open
         """Decides what a caller may do. Replaced when authentication is turned on or off."""
-        cost = config.bcrypt_cost
+        cost = context.config.bcrypt_cost
         self._cost = cost if COST_MIN <= cost <= COST_MAX else COST_DEFAULT
-        cache = PasswordCache(secrets.randbytes(KEY_BYTES), config.password_cache_ns)
-        self.logins = Logins(state, jobs, logger, cache)
-        self._readers = readers
+        cache = PasswordCache(
+            context.ports.secrets.randbytes(KEY_BYTES), context.config.password_cache_ns
+        )
+        self.logins = Logins(context.state, context.ports.jobs, context.ports.logger, cache)
+        self.readers = OpenReaders(stores.users, stores.watch, context.out)
         self._rejected: dict[str, None] = {}
         """Tokens that were already checked with a read index. Such a token is invalid if its index
         is still ahead of this member."""
@@ -157,13 +133,14 @@ class Auth:
         self.early: list[tuple[int, int, Again]] = []
         """Calls that wait for their token's entry, as (log index, deadline, retry callback)."""
         self.operations = self._operations()
+        self.restore(context.backend)
 
     def restore(self, backend: Backend) -> None:
         """Load the state from the backend."""
         self.store.restore(backend)
         self._closed.forget_owners()
         self._choose_authorizer()
-        self._readers.check()
+        self.readers.check()
 
     def _choose_authorizer(self) -> None:
         self.authorizer = self._closed if self.store.enabled else self._open
@@ -356,7 +333,7 @@ class Auth:
             except errors.EtcdError as error:
                 return error
             if revokes:
-                self._readers.check()
+                self.readers.check()
             return header() + body
 
         return apply

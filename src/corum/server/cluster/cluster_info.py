@@ -13,13 +13,12 @@ from typing import Any, Final
 
 from corum import errors
 from corum.backend import schema
-from corum.backend.backend import Backend
 from corum.common.versions import major_minor, without_patch
-from corum.membership.members import Member, Members, write_rows
+from corum.membership.members import Member, write_rows
 from corum.pb.wire import without_surrogates
 from corum.server.cluster.v2_members import V2Members
 from corum.server.core import operations as op
-from corum.telemetry.logger import Logger
+from corum.server.core.context import NodeContext
 
 VERSION_PATH: Final = "/0/version"
 ATTRIBUTES_PATH: Final = re.compile(r"/0/members/([0-9a-f]+)/attributes")
@@ -32,20 +31,12 @@ STORAGE_SINCE: Final = (3, 6)
 class ClusterInfo:
     """Applies requests about members and versions."""
 
-    def __init__(
-        self,
-        members: Members,
-        backend: Backend,
-        v2_members: V2Members,
-        logger: Logger,
-        *,
-        reports_storage: bool,
-    ) -> None:
-        self._members = members
-        self._backend = backend
+    def __init__(self, context: NodeContext, v2_members: V2Members) -> None:
+        self._members = context.members
+        self._backend = context.backend
         self._v2_members = v2_members
-        self._logger = logger
-        self.reports_storage = reports_storage
+        self._logger = context.ports.logger
+        self.reports_storage = context.config.reports_storage
         self.operations: dict[int, Callable[[Any], bytes | errors.EtcdError]] = {
             op.CLUSTER_VERSION_SET: self._apply_version,
             op.CLUSTER_MEMBER_ATTR_SET: self._apply_attributes,

@@ -10,14 +10,10 @@ from corum import errors
 from corum.common.values import NS_PER_S
 from corum.common.versions import INVALID, major_minor, without_patch
 from corum.membership.bootstrap import FIRST_TERM
-from corum.membership.members import Members
 from corum.pb import membershippb, rpc
 from corum.server.core import operations as op
-from corum.server.core.peering import Network
-from corum.server.core.ports import NodeConfig
+from corum.server.core.context import NodeContext
 from corum.server.core.proposals import Proposals
-from corum.server.core.state import NodeState
-from corum.telemetry.logger import Logger
 
 RETRY_NS: Final = 2 * NS_PER_S
 VERSIONS_WAIT_NS: Final = 3 * NS_PER_S
@@ -29,23 +25,14 @@ _VERSION: Final = re.compile(r"(\d+)\.(\d+)(?:\.\d+)?$")
 class Versions:
     """Publishes this member's attributes. On the leader, also manages version and downgrades."""
 
-    def __init__(
-        self,
-        config: NodeConfig,
-        state: NodeState,
-        members: Members,
-        proposals: Proposals,
-        logger: Logger,
-        network: Network,
-        on_published: Callable[[], None],
-    ) -> None:
-        self.config = config
-        self._state = state
-        self._members = members
+    def __init__(self, context: NodeContext, proposals: Proposals) -> None:
+        self.config = context.config
+        self._state = context.state
+        self._members = context.members
         self._proposals = proposals
-        self._logger = logger
-        self._network = network
-        self._on_published = on_published
+        self._logger = context.ports.logger
+        self._network = context.ports
+        self._on_published = context.ports.published
         self._next_ns = 0
 
     def tick(self, now_ns: int) -> None:

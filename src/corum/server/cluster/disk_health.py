@@ -12,12 +12,9 @@ from collections import deque
 from typing import Final, Protocol
 
 from corum.common.values import NS_PER_S
-from corum.raft import RawNode
 from corum.server.cluster.handover import Handover
 from corum.server.core.commit_race import CommitRace
-from corum.server.core.ports import NodeConfig
-from corum.telemetry.logger import Logger
-from corum.telemetry.metrics import Disk
+from corum.server.core.context import NodeContext
 
 RECENT_WRITES: Final = 8
 """A write counts as hanging only if it takes twice as long as the slowest of this many recent
@@ -82,23 +79,15 @@ class DiskHealth:
     """Checks the log and the backend once per tick."""
 
     def __init__(
-        self,
-        config: NodeConfig,
-        raft: RawNode,
-        log: Writer,
-        commits: Writer,
-        race: CommitRace,
-        handover: Handover,
-        metrics: Disk,
-        logger: Logger,
+        self, context: NodeContext, commits: Writer, race: CommitRace, handover: Handover
     ) -> None:
-        self._config = config
-        self._raft = raft
+        self._config = config = context.config
+        self._raft = context.raft
         self._race = race
         self._handover = handover
-        self._metrics = metrics
-        self._logger = logger
-        self.wal = StallTimer("wal", config.wal_path, log, config.election_ticks)
+        self._metrics = context.ports.metrics.disk
+        self._logger = context.ports.logger
+        self.wal = StallTimer("wal", config.wal_path, context.ports.log, config.election_ticks)
         self.backend = StallTimer(
             "backend", config.backend_path, commits, 2 * config.election_ticks
         )

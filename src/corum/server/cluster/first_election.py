@@ -2,32 +2,20 @@
 
 from __future__ import annotations
 
-from corum.membership.members import Members
-from corum.raft import RawNode
-from corum.server.core.peering import Network
-from corum.server.core.state import NodeState
+from corum.server.core.context import NodeContext
 
 
 class FirstElection:
     """Shortens the first election timeout once two other members (or the only one) are reachable,
     as etcd does: a leader would have made contact by then."""
 
-    def __init__(
-        self,
-        state: NodeState,
-        raft: RawNode,
-        members: Members,
-        network: Network,
-        *,
-        election_ticks: int,
-        hurries: bool,
-    ) -> None:
-        self._state = state
-        self._raft = raft
-        self._members = members
-        self._network = network
-        self._election_ticks = election_ticks
-        self._hurries = hurries
+    def __init__(self, context: NodeContext) -> None:
+        self._state = context.state
+        self._raft = context.raft
+        self._members = context.members
+        self._network = context.ports
+        self._election_ticks = context.config.election_ticks
+        self._hurries = context.config.hurries
 
     def tick(self, now_ns: int) -> None:
         """Fast-forward the election timer once enough members are reachable."""

@@ -2,29 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
-from corum.raft import Message, RawNode
-from corum.server.core.ports import Clock
-from corum.server.core.state import NodeState
+from corum.server.core.context import NodeContext
 
 
 class Heartbeats:
     """Sends heartbeats during a long write, so that the followers do not start an election."""
 
-    def __init__(
-        self,
-        state: NodeState,
-        raft: RawNode,
-        clock: Clock,
-        send: Callable[[list[Message]], None],
-        interval_ns: int,
-    ) -> None:
-        self._state = state
-        self._raft = raft
-        self._clock = clock
-        self._send = send
-        self._interval_ns = interval_ns
+    def __init__(self, context: NodeContext) -> None:
+        self._state = context.state
+        self._raft = context.raft
+        self._clock = context.ports
+        self._send = context.ports.send
+        self._interval_ns = context.config.tick_ns
         self._next_ns = 0
 
     def keep_up(self) -> None:

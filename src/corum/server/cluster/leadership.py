@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from corum.raft import RawNode, Role, RoleChange, SoftState
+from corum.raft import Role, RoleChange, SoftState
+from corum.server.core.context import NodeContext
 from corum.server.core.headers import Headers
-from corum.server.core.ports import Clock
 from corum.server.core.slowness import Slowness
-from corum.server.core.state import NodeState
-from corum.telemetry.logger import Logger
 
 ROLES: Final = {
     Role.FOLLOWER: "follower",
@@ -31,25 +29,22 @@ class Leadership:
 
     def __init__(
         self,
-        state: NodeState,
-        raft: RawNode,
+        context: NodeContext,
         headers: Headers,
         slowness: Slowness,
         followers: Sequence[FollowsLeader],
-        logger: Logger,
-        clock: Clock,
     ) -> None:
         """`followers` are notified in this order."""
-        self._state = state
-        self._raft = raft
+        self._state = context.state
+        self._raft = context.raft
         self._headers = headers
-        self._slowness = slowness
+        self.slowness = slowness
         self._followers = followers
-        self._logger = logger
-        self._clock = clock
+        self._logger = context.ports.logger
+        self._clock = context.ports
         self.changes_total = 0
         """The number of leader changes that this member has seen."""
-        self.since_unix_ns = self.started_unix_ns = clock.unix_time_ns()
+        self.since_unix_ns = self.started_unix_ns = context.ports.unix_time_ns()
         """The wall-clock times at which the current leader became known and this member started."""
 
     def changed(self, soft: SoftState) -> None:
@@ -59,13 +54,13 @@ class Leadership:
             self.changes_total += 1
             self.since_unix_ns = self._clock.unix_time_ns()
             state.leader_since_ns = state.now_ns
-        self._slowness.leader_changed(state.leader, soft.leader, state.now_ns)
+        self.slowness.leader_changed(state.leader, soft.leader, state.now_ns)
         state.follow(soft)
         self._headers.set_term(state.term)
         for part in self._followers:
             part.leader_changed()
 
-    def look(self) -> None:
+    def disk_changed(self) -> None:
         """Update the reported leader after the disk has filled up or has free space again.
 
         A member with a full disk stops sending Raft messages, and tells clients that it has no

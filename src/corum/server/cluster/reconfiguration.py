@@ -8,7 +8,6 @@ from typing import Final
 
 from corum import errors
 from corum.backend import schema
-from corum.backend.backend import Backend
 from corum.common.values import NS_PER_S
 from corum.membership.members import Member, Members, Writes, write_rows
 from corum.pb import raftpb
@@ -19,18 +18,15 @@ from corum.raft import (
     Entry,
     EntryType,
     RaftError,
-    RawNode,
     decode,
 )
 from corum.server.cluster.handover import Handover
 from corum.server.cluster.leader_queries import LeaderQueries
 from corum.server.cluster.v2_members import V2Members
+from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Call
-from corum.server.core.peering import Network
 from corum.server.core.proposals import Answer, Proposals
-from corum.server.core.state import NodeState
-from corum.telemetry.logger import Logger
 
 HEALTHY_NS: Final = 5 * NS_PER_S
 """A member counts as healthy after being connected for this long (etcd: `HealthInterval`)."""
@@ -41,37 +37,28 @@ class Reconfiguration:
 
     def __init__(
         self,
-        state: NodeState,
-        raft: RawNode,
-        members: Members,
-        backend: Backend,
+        context: NodeContext,
         proposals: Proposals,
         reads: Reads,
         handover: Handover,
         leader: LeaderQueries,
         mirror: V2Members,
-        logger: Logger,
-        network: Network,
-        on_members_changed: Callable[[], None],
-        on_removed: Callable[[], None],
-        *,
-        strict: bool,
     ) -> None:
-        """With `strict`, refuse changes that could cost the quorum (--strict-reconfig-check)."""
-        self._state = state
-        self._raft = raft
-        self._members = members
-        self._backend = backend
+        self._state = context.state
+        self._raft = context.raft
+        self._members = context.members
+        self._backend = context.backend
         self._proposals = proposals
         self._reads = reads
         self._handover = handover
         self._leader = leader
         self._v2_members = mirror
-        self._logger = logger
-        self._network = network
-        self._on_members_changed = on_members_changed
-        self._on_removed = on_removed
-        self.strict = strict
+        self._logger = context.ports.logger
+        self._network = context.ports
+        self._on_members_changed = context.ports.members_changed
+        self._on_removed = context.ports.removed
+        self.strict = context.config.strict_reconfig
+        """Whether to refuse changes that could cost the quorum (--strict-reconfig-check)."""
         self.promotions_total = 0
         self.promotions_failed: dict[str, int] = {}
         """Failed promotions requested through this member, counted by reason."""

@@ -6,11 +6,9 @@ from typing import Final
 
 from corum import errors
 from corum.common.values import NS_PER_S
-from corum.membership.members import Members
 from corum.server.cluster.reconfiguration import Reconfiguration
+from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
-from corum.server.core.state import NodeState
-from corum.telemetry.logger import Logger
 
 PAUSE_NS: Final = 2 * NS_PER_S
 """The delay between two promotion attempts."""
@@ -23,21 +21,14 @@ class SelfPromotion:
     """
 
     def __init__(
-        self,
-        state: NodeState,
-        members: Members,
-        reads: Reads,
-        reconfiguration: Reconfiguration,
-        logger: Logger,
-        *,
-        enabled: bool,
+        self, context: NodeContext, reads: Reads, reconfiguration: Reconfiguration
     ) -> None:
-        self._state = state
-        self._members = members
+        self._state = context.state
+        self._members = context.members
         self._reads = reads
         self._reconfiguration = reconfiguration
-        self._logger = logger
-        self._enabled = enabled
+        self._logger = context.ports.logger
+        self._enabled = context.config.promotes_itself
         self._asking = False
         self._next_ns = 0
         self._refusal = ""

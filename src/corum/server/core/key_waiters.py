@@ -7,31 +7,10 @@ one change, and can listen again from within its callback.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Protocol
 
 from corum.mvcc.reads import ASCEND, BY_CREATE, RangeOptions, ReadView
 from corum.mvcc.revision import Change, key_of
 from corum.mvcc.watch_ranges import prefix_end
-
-
-class LongCall(Protocol):
-    """A call that stays open for longer than a proposal takes."""
-
-    def gone(self) -> None:
-        """Handle the client's disconnect."""
-        ...
-
-    def leaderless(self) -> None:
-        """Handle a long time without a leader."""
-        ...
-
-    def blocked(self) -> None:
-        """Pause sending, because the client reads too slowly."""
-        ...
-
-    def writable(self) -> None:
-        """Resume sending, because the client has caught up."""
-        ...
 
 
 class KeyWaiter:

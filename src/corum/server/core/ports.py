@@ -18,6 +18,7 @@ from corum.raft import Entry, HardState, Message, Snapshot
 from corum.server.core.auto_compaction import Policy
 from corum.server.core.outbox import Answers
 from corum.server.core.peering import Peering
+from corum.telemetry.metrics import Metrics
 
 Tokens: TypeAlias = SimpleTokens | JwtTokens
 
@@ -211,10 +212,12 @@ class SnapshotStore(Protocol):
 
 
 class Ports(Clock, Protocol):
-    """Everything outside the node. `Node` gives each of its parts only the ports it uses."""
+    """Everything outside the node."""
 
     @property
     def transport(self) -> Answers: ...
+    @property
+    def metrics(self) -> Metrics: ...
     @property
     def jobs(self) -> Jobs: ...
     @property

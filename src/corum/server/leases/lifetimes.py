@@ -21,12 +21,10 @@ from corum.common.values import NS_PER_MS, NS_PER_S, LeaseId
 from corum.lease import Lessor
 from corum.pb import rpc
 from corum.server.cluster.leader_queries import LeaderQueries
+from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.operations import LEASE_CHECKPOINT, LEASE_REVOKE
-from corum.server.core.peering import Network
-from corum.server.core.ports import NodeConfig
 from corum.server.core.proposals import Proposals
-from corum.server.core.state import NodeState
 from corum.server.leases.renewals import UNDECIDED, Asker, OnTtls, Renewals
 
 CHECK_NS: Final = 500 * NS_PER_MS
@@ -66,22 +64,22 @@ class Leases:
 
     def __init__(
         self,
-        config: NodeConfig,
-        state: NodeState,
+        context: NodeContext,
         lessor: Lessor,
         reads: Reads,
         proposals: Proposals,
         leader: LeaderQueries,
-        network: Network,
     ) -> None:
-        self._config = config
-        self._state = state
+        self._config = context.config
+        self._state = context.state
         self.lessor = lessor
         self._reads = reads
         self._proposals = proposals
         self._leader = leader
-        self._renewals = Renewals(state, network, config.timeout_ns, self.renew_all)
-        self._clock = LeaseClock(config.tick_ns)
+        self._renewals = Renewals(
+            context.state, context.ports, context.config.timeout_ns, self.renew_all
+        )
+        self._clock = LeaseClock(context.config.tick_ns)
         self._next_check_ns = 0
         self._is_busy = False
         """Whether the last check left work undone."""

@@ -10,25 +10,24 @@ queued read sees the store and the permissions as they are when it starts to run
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from functools import partial
 from threading import Lock
 from typing import Any, Final
 
 from corum import errors
-from corum.common.values import MIB, NS_PER_MS, NS_PER_S
+from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.mvcc.counts import OverBudget
 from corum.mvcc.reads import BUDGET_KEY_BYTES, RangeResult
 from corum.mvcc.requests import range_of, range_options, ranges_of
-from corum.mvcc.store import Store
 from corum.mvcc.txn import read
 from corum.pb.varints import varint
 from corum.server.auth.authenticator import Auth
 from corum.server.core.callers import PEER, Meta
-from corum.server.core.headers import Headers
-from corum.server.core.outbox import Answers, Converter, Message, Outbox, size_of, whole
-from corum.server.core.ports import Clock, Jobs
+from corum.server.core.context import NodeContext
+from corum.server.core.linearizable import Reads
+from corum.server.core.outbox import Converter, Message, size_of, whole
+from corum.server.core.stores import Stores
 from corum.server.reads.fair_queue import FairQueue, Ticket
 from corum.server.reads.large_answers import (
     big_body,
@@ -37,8 +36,8 @@ from corum.server.reads.large_answers import (
     range_chunks,
     with_pauses,
 )
+from corum.server.reads.streams import RangeStream
 from corum.server.writes.apply import range_body, range_tail, txn_body
-from corum.telemetry.metrics import Server
 
 SMALL_KEYS: Final = 16
 SMALL_BYTES: Final = SMALL_KEYS * BUDGET_KEY_BYTES
@@ -48,8 +47,6 @@ JOBS_MAX: Final = 2
 """Limit on concurrent large reads. More would wait in the workers' queue, which is not fair."""
 UNJOINED_BYTES_MIN: Final = 2_048
 """A range's KeyValues are not joined into one buffer if their average size is at least this."""
-STREAM_BATCH_BYTES: Final = 32 * MIB
-"""A range stream is passed on in batches: the transport ends a call with 512 MiB queued."""
 
 KEY: Final = 0
 RANGE: Final = 1
@@ -58,26 +55,19 @@ TXN: Final = 3
 
 
 class Ranges:
-    """Answers confirmed reads, through `serve_key`, `serve`, `stream` and `read_txn`."""
+    """Serves reads whose read index has been applied, and serializable ones."""
 
-    def __init__(
-        self,
-        store: Store,
-        auth: Auth,
-        headers: Headers,
-        out: Outbox,
-        transport: Answers,
-        clock: Clock,
-        jobs: Jobs,
-        metrics: Server,
-    ) -> None:
-        self._store = store
+    def __init__(self, context: NodeContext, stores: Stores, auth: Auth, reads: Reads) -> None:
+        self._store = stores.kv
+        self._context = context
+        self._state = context.state
         self._auth = auth
-        self._headers = headers
-        self._out = out
-        self._transport = transport
-        self._jobs = jobs
-        self._limits = limits = store.thresholds
+        self._reads = reads
+        self._headers = stores.headers
+        self._out = context.out
+        self._transport = context.ports.transport
+        self._jobs = context.ports.jobs
+        self._limits = limits = stores.kv.thresholds
         self.medium = FairQueue(limits.client_answers_bytes, limits.waiting_reads_max)
         self.large = FairQueue(limits.client_answers_bytes, limits.waiting_reads_max)
         self.wants_turn = False
@@ -85,11 +75,10 @@ class Ranges:
         self._spent_ns = 0
         self._running = 0
         self._reading = Lock()
-        self._unsent: dict[int, deque[bytes]] = {}
         self.ranges_total = 0
         self._apart_total = 0  # ranges that `timed` leaves out: queued and failed ones
-        self._clock = clock.clock_ns
-        self._metrics = metrics
+        self._clock = context.ports.clock_ns
+        self._metrics = metrics = context.ports.metrics.server
         self._durations = metrics.range_duration_seconds.labels("true")
         self._requests = metrics.request_duration_seconds.labels("Range", "true")
 
@@ -136,10 +125,6 @@ class Ranges:
     def read_txn(self, call: int, plan: Any, meta: Meta) -> None:
         """Answer a transaction without writes."""
         self._arrive(TXN, call, plan, meta)
-
-    def now(self, request: Any) -> RangeResult:
-        """Read a range synchronously. The range must be known to be small."""
-        return self._store.range(request.key, request.range_end, range_options(request))
 
     def _arrive(self, kind: int, call: int, request: Any, meta: Meta) -> None:
         start_ns = self._clock()
@@ -201,24 +186,11 @@ class Ranges:
     def _send(self, kind: int, call: int, answer: Message) -> None:
         if kind == STREAM:
             assert isinstance(answer, list)
-            self._unsent[call] = deque(answer)
-            self.writable(call)
+            stream = RangeStream(self._context, call, answer)
+            self._context.streams.owners[call] = stream
+            stream.writable()
         else:
             self._out.replies.append((call, answer))
-
-    def writable(self, call: int) -> bool:
-        """Send the next batch of a range stream. Return False for other calls."""
-        chunks = self._unsent.get(call)
-        if chunks is None:
-            return False
-        size_bytes = 0
-        while chunks and size_bytes < STREAM_BATCH_BYTES:
-            size_bytes += len(chunks[0])
-            self._out.messages.append((call, chunks.popleft()))
-        if not chunks:
-            del self._unsent[call]
-            self._out.finish(call)
-        return True
 
     # ---- waiting reads
 
@@ -233,7 +205,8 @@ class Ranges:
         A running worker stops at its next piece.
         """
         ticket.has_ended = True
-        self._unsent.pop(ticket.call, None)
+        if ticket.kind == STREAM:
+            self._context.streams.owners.pop(ticket.call, None)
         if ticket.queue is not None and not ticket.is_running:
             ticket.queue.remove(ticket)
 
@@ -257,7 +230,10 @@ class Ranges:
         return SMALL_BYTES + sum(costs) * len(ranges) // max(1, len(costs))
 
     def step(self) -> None:
-        """Start the waiting reads whose turn has come. Call it once in each turn."""
+        """Serve confirmed reads, then queued ones whose turn has come. Called once per turn."""
+        confirmed = self._reads.ready(self._state.applied_index)
+        if confirmed:
+            self.timed(self._auth.authorizer.serve, confirmed)
         self._spent_ns, self.wants_turn = 0, False
         if self.medium.waiting and self.medium.peek() is not None:
             # Pause the workers meanwhile. LMDB releases the GIL for each row, and the loop would

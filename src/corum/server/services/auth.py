@@ -16,6 +16,7 @@ from corum.server.core.callers import PEER
 from corum.server.core.linearizable import Reads
 from corum.server.core.outbox import Outbox
 from corum.server.core.proposals import Proposals
+from corum.server.policies import AUTH, POLICIES
 from corum.server.services.calls import Rpc
 
 
@@ -53,8 +54,7 @@ class AuthService:
         request = call.request
         request.password = ""
         # The member's state and the caller's roles may have changed during the hashing.
-        self._admission.check_writable(call.meta, despite_corruption=True)
-        user = self._auth.authorizer.admin(call.meta)
+        user = self._admission.authorize(POLICIES[AUTH + "UserChangePassword"], request, call.meta)
         self._proposals.add(operation, call.message, request, call.id, prefix=user)
 
     def authenticate(self, call: Rpc) -> None:

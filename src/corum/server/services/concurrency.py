@@ -93,14 +93,14 @@ class LockService(_Recipes):
         revision = answer.header.revision
         try:
             if (yield from call.older_gone(folder_of(request.name), created)):
-                if context.store.get(key) is None:
+                if context.stores.kv.get(key) is None:
                     raise errors.EtcdError(errors.UNKNOWN, "mutex: session is expired")
-                revision = context.store.revision
+                revision = context.stores.kv.revision
             call.check_present()
         except errors.EtcdError:
             yield from self._leave(call, key, created)
             raise
-        return context.headers.at(revision) + bytes_field(2, key)
+        return context.stores.headers.at(revision) + bytes_field(2, key)
 
     def unlock(self, call: Rpc) -> None:
         """Delete the key that `Lock` returned."""
@@ -108,7 +108,7 @@ class LockService(_Recipes):
 
     def _unlock(self, call: MultiStepCall, request: Any) -> Recipe:
         answer = yield from call.delete(request.key)
-        return self.context.headers.at(answer.header.revision)
+        return self.context.stores.headers.at(answer.header.revision)
 
 
 class ElectionService(_Recipes):
@@ -127,14 +127,14 @@ class ElectionService(_Recipes):
             ):
                 yield from self._set_value(call, key, created, lease, request.value)
             waited = yield from call.older_gone(folder_of(request.name), created)
-            if waited and self.context.store.get(key) is None:
+            if waited and self.context.stores.kv.get(key) is None:
                 raise errors.ELECTION_NOT_LEADER()
             call.check_present()
         except errors.EtcdError:
             yield from self._leave(call, key, created)
             raise
         leader = electionpb.LeaderKey(name=request.name, key=key, rev=created, lease=lease)
-        header = self.context.headers.at(answer.header.revision)
+        header = self.context.stores.headers.at(answer.header.revision)
         return header + bytes_field(2, leader.SerializeToString())
 
     def _set_value(
@@ -159,7 +159,7 @@ class ElectionService(_Recipes):
         leader = request.leader
         lease = leader.lease or (yield from call.grant())
         answer = yield from self._set_value(call, leader.key, leader.rev, lease, request.value)
-        return self.context.headers.at(answer.header.revision)
+        return self.context.stores.headers.at(answer.header.revision)
 
     def resign(self, call: Rpc) -> None:
         """Give up leadership. This also succeeds if the caller is no longer the leader."""
@@ -169,7 +169,7 @@ class ElectionService(_Recipes):
         if not request.HasField("leader"):
             raise errors.ELECTION_MISSING_LEADER_KEY()
         answer = yield from self._leave(call, request.leader.key, request.leader.rev)
-        return self.context.headers.at(answer.header.revision)
+        return self.context.stores.headers.at(answer.header.revision)
 
     def leader(self, call: Rpc) -> None:
         """Answer with the current leader's key and value."""
@@ -179,7 +179,7 @@ class ElectionService(_Recipes):
         found = yield from call.first(folder_of(request.name))
         if found is None:
             raise errors.ELECTION_NO_LEADER()
-        return self._leader_response(self.context.store.revision, found.SerializeToString())
+        return self._leader_answer(self.context.stores.kv.revision, found.SerializeToString())
 
     def observe(self, call: Rpc) -> None:
         """Stream the current leader's value, then every new one."""
@@ -187,7 +187,7 @@ class ElectionService(_Recipes):
 
     def _observe(self, call: MultiStepCall, request: Any) -> Recipe:
         folder = folder_of(request.name)
-        store = self.context.store
+        store = self.context.stores.kv
         found = yield from call.first(folder)
         call.require_read_permission(folder)
         while True:
@@ -199,9 +199,9 @@ class ElectionService(_Recipes):
             else:
                 key, stored = found.key, found.SerializeToString()
             while stored is not None:
-                call.send(self._leader_response(revision, stored))
+                call.send(self._leader_answer(revision, stored))
                 revision, _, stored = yield from call.change(key, revision)
             found = call.oldest(folder)
 
-    def _leader_response(self, revision: int, stored: bytes) -> bytes:
-        return self.context.headers.at(revision) + bytes_field(2, stored)
+    def _leader_answer(self, revision: int, stored: bytes) -> bytes:
+        return self.context.stores.headers.at(revision) + bytes_field(2, stored)

@@ -9,6 +9,7 @@ from corum.server.admission import Admission
 from corum.server.core.deadlines import Deadlines
 from corum.server.core.outbox import Outbox
 from corum.server.core.ports import Clock, NodeConfig
+from corum.server.core.streams import Streams
 from corum.server.services.auth import AuthService
 from corum.server.services.cluster import ClusterService
 from corum.server.services.concurrency import ElectionService, LockService
@@ -19,7 +20,6 @@ from corum.server.services.monitoring import Monitoring
 from corum.server.services.usage import UsageService
 from corum.server.services.v2 import V2Service
 from corum.server.services.watch import WatchService
-from corum.server.streams import Streams
 from corum.server.traffic.meter import Meter
 from corum.telemetry.logger import Logger
 

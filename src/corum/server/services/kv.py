@@ -11,24 +11,25 @@ from dataclasses import dataclass
 from typing import Any
 
 from corum.mvcc.requests import Plan, ranges_of
-from corum.server.auth.authenticator import Auth
-from corum.server.core import operations as op
+from corum.server.admission import Admission
 from corum.server.core.callers import Meta
 from corum.server.core.linearizable import Reads
+from corum.server.core.operations import COMPACTION, DELETE_RANGE, PUT, TXN
 from corum.server.core.proposals import Proposals
 from corum.server.reads.ranges import Ranges
 from corum.server.services.calls import Rpc
-from corum.server.services.key_writes import KeyWrites
 from corum.server.upkeep.compactions import Compactions
 from corum.server.writes.durations import KeyOperations
 
 
 @dataclass(eq=False, repr=False)
 class KvService:
-    """Range, RangeStream, Put, DeleteRange, Txn and Compact, for validated requests."""
+    """Range, RangeStream, Put, DeleteRange, Txn and Compact, for validated requests.
 
-    _auth: Auth
-    _writes: KeyWrites
+    The `message` of a write goes into its log entry unchanged.
+    """
+
+    _admission: Admission
     _reads: Reads
     _ranges: Ranges
     _proposals: Proposals
@@ -42,7 +43,7 @@ class KvService:
     def get(self, call: int, key: bytes, meta: Meta, serializable: bool) -> None:
         """Read one key without options."""
         if serializable:
-            self._auth.authorizer.read(meta, key, b"")
+            self._admission.authorize_read(meta, key, b"")
             self._ranges.serve_key(call, key, meta)
         else:
             self._reads.add(self._ranges.serve_key, call, key, meta)
@@ -58,7 +59,7 @@ class KvService:
         self, call: int, request: Any, meta: Meta, serve: Callable[[int, Any, Meta], None]
     ) -> None:
         if request.serializable:
-            self._auth.authorizer.read(meta, request.key, request.range_end)
+            self._admission.authorize_read(meta, request.key, request.range_end)
             serve(call, request, meta)
         else:
             self._reads.add(serve, call, request, meta)
@@ -67,7 +68,7 @@ class KvService:
         """Serve a transaction without writes as a read."""
         self._counted.read_txn(plan)
         if all(request.serializable for request in ranges_of(plan)):
-            self._auth.authorizer.txn(meta, plan)
+            self._admission.authorize_read_txn(meta, plan)
             self._ranges.read_txn(call, plan, meta)
         else:
             self._reads.add(self._ranges.read_txn, call, plan, meta)
@@ -83,15 +84,18 @@ class KvService:
         plain: bool,
     ) -> None:
         """Propose a put. `plain` means that the request has only a key and a value."""
-        self._writes.put(call, message, meta, request, key, value, plain)
+        user = self._admission.authorize_put(message, meta, request, len(key) + len(value))
+        self._proposals.add(PUT, message, (key, value) if plain else request, call, None, user)
 
     def delete_range(self, call: int, message: bytes, meta: Meta, request: Any) -> None:
-        self._writes.delete_range(call, message, meta, request)
+        user = self._admission.authorize_delete(message, meta, request)
+        self._proposals.add(DELETE_RANGE, message, request, call, None, user)
 
     def txn(self, call: int, message: bytes, meta: Meta, plan: Plan, cost_bytes: int) -> None:
-        self._writes.txn(call, message, meta, plan, cost_bytes)
+        user = self._admission.authorize_txn(message, meta, plan, cost_bytes)
+        self._proposals.add(TXN, message, plan, call, None, user)
 
     def compact(self, call: Rpc) -> None:
         """Drop history up to a revision. A physical compaction answers when the rows are gone."""
         answer = self._compactions.answer if call.request.physical else None
-        self._proposals.add(op.COMPACTION, call.message, call.request, call.id, answer, call.user)
+        self._proposals.add(COMPACTION, call.message, call.request, call.id, answer, call.user)

@@ -5,20 +5,15 @@ A renewal is answered by the primary alone; on any other member it is forwarded 
 
 from __future__ import annotations
 
-from random import Random
 from typing import Any, Final
 
 from corum.common.values import LeaseId
-from corum.lease import Lessor
-from corum.mvcc.store import Store
 from corum.pb import rpc
 from corum.server.core.callers import Meta
-from corum.server.core.headers import Headers
+from corum.server.core.context import NodeContext
 from corum.server.core.operations import LEASE_GRANT, LEASE_REVOKE
-from corum.server.core.outbox import Outbox
-from corum.server.core.ports import Jobs
 from corum.server.core.proposals import Proposals
-from corum.server.core.space import Space
+from corum.server.core.stores import Stores
 from corum.server.leases.lifetimes import Leases
 from corum.server.reads.lease_list import lease_list
 from corum.server.services.calls import Rpc
@@ -31,26 +26,16 @@ class LeaseService:
     """LeaseGrant, LeaseRevoke, LeaseKeepAlive, LeaseTimeToLive, LeaseLeases."""
 
     def __init__(
-        self,
-        lessor: Lessor,
-        leases: Leases,
-        proposals: Proposals,
-        space: Space,
-        store: Store,
-        headers: Headers,
-        out: Outbox,
-        jobs: Jobs,
-        rng: Random,
+        self, context: NodeContext, stores: Stores, leases: Leases, proposals: Proposals
     ) -> None:
-        self._lessor = lessor
+        self._lessor = stores.lessor
         self._leases = leases
         self._proposals = proposals
-        self._space = space
-        self._store = store
-        self._headers = headers
-        self._out = out
-        self._jobs = jobs
-        self._rng = rng
+        self._store = stores.kv
+        self._headers = stores.headers
+        self._out = context.out
+        self._jobs = context.ports.jobs
+        self._rng = context.ports.rng
         self._renewing: dict[int, int] = {}
         """The number of unanswered renewals on each stream."""
         self._ended: set[int] = set()
@@ -64,7 +49,6 @@ class LeaseService:
     def grant(self, call: Rpc) -> None:
         """Grant a lease with the requested id, or a random positive one."""
         request = call.request
-        self._space.admit(64)
         if request.ID == 0:
             request.ID = self._rng.getrandbits(63) or 1
             while LeaseId(request.ID) in self._lessor:

@@ -2,51 +2,48 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Any
 
 from corum import errors
-from corum.backend.backend import Backend
 from corum.common.versions import major_minor
-from corum.membership.members import Members
-from corum.mvcc.store import Store
 from corum.pb import rpc
-from corum.server.cluster.cluster_version import Versions
-from corum.server.cluster.handover import Handover
-from corum.server.core.headers import Headers
+from corum.server.cluster.management import ClusterManagement
+from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
 from corum.server.core.operations import ALARM
-from corum.server.core.outbox import Outbox
-from corum.server.core.ports import NodeConfig
 from corum.server.core.proposals import Proposals
-from corum.server.core.space import CORRUPT, NOSPACE, Alarms, Space
-from corum.server.core.state import NodeState
+from corum.server.core.space import CORRUPT, NOSPACE, Space
+from corum.server.core.stores import Stores
 from corum.server.services.calls import Rpc
-from corum.server.upkeep.maintenance import Defragmentation, Downloads, Hashing
+from corum.server.upkeep.maintenance import Maintenance
 
 _ALARM_NAMES = {NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}
 
 
-@dataclass(eq=False, repr=False)
 class MaintenanceService:
     """Alarm, Status, Defragment, Hash, HashKV, Snapshot, MoveLeader, Downgrade."""
 
-    _config: NodeConfig
-    _state: NodeState
-    _members: Members
-    _backend: Backend
-    _store: Store
-    _space: Space
-    _alarms: Alarms
-    _hashing: Hashing
-    _defragmentation: Defragmentation
-    _downloads: Downloads
-    _handover: Handover
-    _versions: Versions
-    _proposals: Proposals
-    _reads: Reads
-    _headers: Headers
-    _out: Outbox
+    def __init__(
+        self,
+        context: NodeContext,
+        stores: Stores,
+        space: Space,
+        maintenance: Maintenance,
+        cluster: ClusterManagement,
+        proposals: Proposals,
+        reads: Reads,
+    ) -> None:
+        self._config = context.config
+        self._state = context.state
+        self._members = context.members
+        self._backend = context.backend
+        self._out = context.out
+        self._stores = stores
+        self._space = space
+        self._maintenance = maintenance
+        self._cluster = cluster
+        self._proposals = proposals
+        self._reads = reads
 
     def alarm(self, call: Rpc) -> None:
         """List, raise or clear alarms, through the log."""
@@ -74,7 +71,7 @@ class MaintenanceService:
             if target:
                 response.downgradeInfo.enabled = True
                 response.downgradeInfo.targetVersion = target
-        self._reply(call.id, response)
+        self._answer(call.id, response)
 
     def _storage_version(self) -> str:
         """Return the storage version, which follows the cluster's. etcd knows none below 3.5."""
@@ -85,27 +82,27 @@ class MaintenanceService:
 
     def _errors(self) -> list[str]:
         found = [] if self._state.leader else [errors.NO_LEADER.text]
-        for member, alarm in self._alarms.get(0, 0):
+        for member, alarm in self._stores.alarms.get(0, 0):
             prefix = f"memberID:{member} " if member else ""
             found.append(f"{prefix}alarm:{_ALARM_NAMES.get(alarm, alarm)}")
         return found
 
     def hash(self, call: Rpc) -> None:
         """Compute the CRC-32C of the whole backend in a worker."""
-        revision = self._store.revision
+        revision = self._stores.kv.revision
 
         def done(result: Any) -> None:
             if isinstance(result, BaseException):
                 self._out.error(call.id, result)
             else:
                 body = rpc.HashResponse(hash=result).SerializeToString()
-                self._out.replies.append((call.id, self._headers.at(revision) + body))
+                self._out.replies.append((call.id, self._stores.headers.at(revision) + body))
 
-        self._hashing.whole(done)
+        self._maintenance.hashing.whole(done)
 
     def hash_kv(self, call: Rpc) -> None:
         """Compute the CRC-32C of the keys up to a revision in a worker."""
-        revision = self._store.revision
+        revision = self._stores.kv.revision
 
         def done(result: Any) -> None:
             if isinstance(result, BaseException):
@@ -117,13 +114,13 @@ class MaintenanceService:
             if self._config.reports_storage:
                 response.hash_revision = result.hash_revision
             body = response.SerializeToString()
-            self._out.replies.append((call.id, self._headers.at(revision) + body))
+            self._out.replies.append((call.id, self._stores.headers.at(revision) + body))
 
-        self._hashing.up_to(call.request.revision, done)
+        self._maintenance.hashing.up_to(call.request.revision, done)
 
     def defragment(self, call: Rpc) -> None:
         """Rewrite this member's backend without its free pages."""
-        self._defragmentation.start(lambda error: self._finish(call.id, error))
+        self._maintenance.defragmentation.start(lambda error: self._finish(call.id, error))
 
     def _finish(self, call: int, error: BaseException | None) -> None:
         if error is None:
@@ -133,7 +130,7 @@ class MaintenanceService:
 
     def snapshot(self, call: Rpc) -> None:
         """Stream the backend as a bbolt file, followed by its SHA-256."""
-        self._downloads.send_to_client(call.id, self._storage_version())
+        self._maintenance.downloads.send_to_client(call.id, self._storage_version())
 
     def move_leader(self, call: Rpc) -> None:
         """Hand leadership to another voter; only the leader can."""
@@ -143,7 +140,7 @@ class MaintenanceService:
         target = self._members.by_id.get(request.targetID)
         if target is None or target.is_learner:
             raise errors.BAD_LEADER_TRANSFEREE()
-        self._handover.start(request.targetID, lambda error: self._finish(call.id, error))
+        self._cluster.handover.start(request.targetID, lambda error: self._finish(call.id, error))
 
     def downgrade(self, call: Rpc) -> None:
         """Validate, begin or end a downgrade of the whole cluster by one minor version."""
@@ -153,10 +150,11 @@ class MaintenanceService:
             if isinstance(result, BaseException):
                 self._out.error(call.id, result)
             else:
-                self._reply(call.id, rpc.DowngradeResponse(version=result))
+                self._answer(call.id, rpc.DowngradeResponse(version=result))
 
-        self._reads.add(lambda *_: self._versions.downgrade(request, done), call.id, request)
+        self._reads.add(
+            lambda *_: self._cluster.versions.downgrade(request, done), call.id, request
+        )
 
-    def _reply(self, call: int, response: Any) -> None:
-        header = self._headers.at(self._store.revision)
-        self._out.replies.append((call, header + response.SerializeToString()))
+    def _answer(self, call: int, response: Any) -> None:
+        self._out.replies.append((call, self._stores.header() + response.SerializeToString()))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from corum import errors
@@ -11,9 +11,12 @@ from corum.common.plain_text import printable
 from corum.common.values import JsonObject, value
 from corum.common.versions import Emulated
 from corum.raft import Role
+from corum.server.cluster.leadership import Leadership
+from corum.server.core.context import NodeContext
+from corum.server.core.linearizable import Reads
 from corum.server.core.peering import Appends
 from corum.server.core.space import CORRUPT, NOSPACE
-from corum.server.node import Node
+from corum.server.core.stores import Stores
 from corum.server.services import node_metrics
 from corum.v2store.gojson import format_time
 
@@ -37,24 +40,33 @@ class Facts:
 
 
 class Monitoring:
-    """A read-only view of the node.
+    """A read-only view of the node."""
 
-    It reports on every part, so it is the only service that gets the whole node.
-    """
-
-    def __init__(self, node: Node) -> None:
-        self._node = node
+    def __init__(
+        self,
+        context: NodeContext,
+        stores: Stores,
+        reads: Reads,
+        leadership: Leadership,
+        exports: Sequence[Callable[[], None]],
+    ) -> None:
+        """Each of `exports` copies the counters of some parts into the metrics."""
+        self._context = context
+        self._stores = stores
+        self._reads = reads
+        self._leadership = leadership
+        self._exports = exports
 
     def identity(self) -> JsonObject:
-        node = self._node
-        return {"member": printable(node.config.name), "member_id": f"{node.members.local:x}"}
+        context = self._context
+        return {"member": printable(context.config.name), "member_id": f"{context.members.local:x}"}
 
     def facts(self) -> Facts:
-        node = self._node
-        alarms = tuple(_ALARMS.get(alarm, "UNKNOWN") for _, alarm in node.alarms.get(0, 0))
+        context = self._context
+        alarms = tuple(_ALARMS.get(alarm, "UNKNOWN") for _, alarm in self._stores.alarms.get(0, 0))
         # A joining member may turn out to be a learner while a probe waits for its read.
-        is_learner = node.members.is_learner or node.members.me is None
-        return Facts(alarms, node.state.leader != 0, is_learner)
+        is_learner = context.members.is_learner or context.members.me is None
+        return Facts(alarms, context.state.leader != 0, is_learner)
 
     def read(self, serializable: bool, then: Callable[[str | None], None]) -> None:
         """Probe the read path, and call `then(None)` or `then(error text)`."""
@@ -64,7 +76,7 @@ class Monitoring:
 
         def read_store() -> None:
             try:
-                self._node.store.get(_PROBED_KEY)
+                self._stores.kv.get(_PROBED_KEY)
             except BackendCorrupt:
                 raise  # stops the member
             except Exception as error:  # whatever the storage engine raises is the probe's answer
@@ -75,17 +87,19 @@ class Monitoring:
         if serializable:
             read_store()
         else:
-            self._node.reads.confirm(read_store, failed)
+            self._reads.confirm(read_store, failed)
 
     def set_constants(self, emulated: Emulated, features: Mapping[str, bool]) -> None:
-        node_metrics.set_constants(self._node.metrics, self._node, emulated, features)
+        node_metrics.set_constants(self._context, emulated, features)
 
     def refresh(self, versions: Mapping[str | None, int], transport: Mapping[str, int]) -> None:
         """Update the metrics, given the calls by client version and the transport's counters."""
-        node_metrics.refresh(self._node.metrics, self._node, versions, transport)
+        for export in self._exports:
+            export()
+        node_metrics.export_network(self._context, versions, transport)
 
     def raft_status(self) -> dict[str, object]:
-        found = self._node.raft.status()
+        found = self._context.raft.status()
         return {
             "id": f"{found.id:x}",
             "term": found.term,
@@ -98,30 +112,30 @@ class Monitoring:
 
     def self_stats(self) -> JsonObject:
         """Return the document of /v2/stats/self."""
-        node = self._node
-        now_ns = node.ports.unix_time_ns()
+        context = self._context
+        now_ns = context.ports.unix_time_ns()
         return {
-            "name": node.config.name,
-            "id": f"{node.members.local:x}",
-            "state": _STATES[node.state.role],
-            "startTime": format_time(node.leadership.started_unix_ns),
+            "name": context.config.name,
+            "id": f"{context.members.local:x}",
+            "state": _STATES[context.state.role],
+            "startTime": format_time(self._leadership.started_unix_ns),
             "leaderInfo": {
-                "leader": f"{node.state.leader:x}" if node.state.leader else "",
-                "uptime": _go_duration(now_ns - node.leadership.since_unix_ns),
-                "startTime": format_time(node.leadership.since_unix_ns),
+                "leader": f"{context.state.leader:x}" if context.state.leader else "",
+                "uptime": _go_duration(now_ns - self._leadership.since_unix_ns),
+                "startTime": format_time(self._leadership.since_unix_ns),
             },
-            **_appends("recv", node.ports.peers.appends_received, node.state.now_ns),
-            **_appends("send", node.ports.peers.appends_sent, node.state.now_ns),
+            **_appends("recv", context.ports.peers.appends_received, context.state.now_ns),
+            **_appends("send", context.ports.peers.appends_sent, context.state.now_ns),
         }
 
     def leader_stats(self) -> JsonObject | None:
         """Return the document of /v2/stats/leader, or None on a follower."""
-        node = self._node
-        if not node.state.is_leader:
+        context = self._context
+        if not context.state.is_leader:
             return None
-        links = {f"{member:x}": link for member, link in node.ports.peers.statistics().items()}
+        links = {f"{member:x}": link for member, link in context.ports.peers.statistics().items()}
         followers = {member: links[member].to_json() for member in sorted(links)}
-        return {"leader": f"{node.members.local:x}", "followers": followers}
+        return {"leader": f"{context.members.local:x}", "followers": followers}
 
 
 def _appends(which: str, appends: Appends, now_ns: int) -> dict[str, float]:

@@ -8,27 +8,22 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Generator
-from dataclasses import dataclass
-from random import Random
+from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
 from corum import errors
-from corum.mvcc.requests import plan_of
-from corum.mvcc.store import Store
+from corum.mvcc.requests import plan_of, range_options
 from corum.pb import kv, rpc
 from corum.server.admission import Admission
-from corum.server.auth.authenticator import Auth
 from corum.server.auth.open_readers import Observer, OpenReaders
 from corum.server.core import operations as op
 from corum.server.core.callers import HAS_LEADER, Meta
-from corum.server.core.headers import Headers
+from corum.server.core.context import NodeContext
 from corum.server.core.key_waiters import Change, KeyWaiter
 from corum.server.core.linearizable import Reads
-from corum.server.core.outbox import Outbox
 from corum.server.core.proposals import Proposals
-from corum.server.core.space import Space
-from corum.server.reads.ranges import Ranges
-from corum.server.streams import Streams
+from corum.server.core.stores import Stores
+from corum.server.core.streams import Stream
 from corum.server.writes.apply import Applier
 
 SESSION_TTL_S: Final = 60
@@ -48,29 +43,24 @@ Recipe: TypeAlias = Generator[Step, Any, bytes | None]
 class StepContext:
     """The parts of a node that steps work with."""
 
+    node: NodeContext
+    stores: Stores
     admission: Admission
-    auth: Auth
     readers: OpenReaders
-    space: Space
     proposals: Proposals
     reads: Reads
-    ranges: Ranges
     applier: Applier
-    store: Store
-    streams: Streams
-    headers: Headers
-    out: Outbox
-    rng: Random
-    report_bug: Callable[[str, Exception], None]
+    running: set[int] = field(default_factory=set[int], init=False)
+    """The ids of the calls that have not ended."""
 
 
-class MultiStepCall:
+class MultiStepCall(Stream):
     """A call that runs a recipe step by step."""
 
     def __init__(
         self, context: StepContext, call: int, meta: Meta, *, streams: bool = False
     ) -> None:
-        if len(context.streams.long_calls) >= CALLS_MAX:
+        if len(context.running) >= CALLS_MAX:
             raise errors.TOO_MANY_REQUESTS()
         self.context = context
         self.id = call
@@ -83,7 +73,8 @@ class MultiStepCall:
     def start(self, recipe: Recipe) -> None:
         """Run the recipe until it has to wait."""
         self._recipe = recipe
-        self.context.streams.long_calls[self.id] = self
+        self.context.running.add(self.id)
+        self.context.node.streams.owners[self.id] = self
         self.resume(None)
 
     def resume(self, result: object) -> None:
@@ -99,7 +90,7 @@ class MultiStepCall:
         except errors.EtcdError as error:
             self._end(errors.EtcdError(errors.UNKNOWN, error.text))
         except Exception as error:
-            self.context.report_bug(type(self).__name__, error)
+            self.context.node.ports.bug(type(self).__name__, error)
             self._end(errors.EtcdError(errors.INTERNAL, repr(error)))
 
     def _begin(self, step: Step) -> None:
@@ -119,14 +110,15 @@ class MultiStepCall:
 
     def _end(self, result: object) -> None:
         context = self.context
-        context.streams.long_calls.pop(self.id, None)
+        context.running.discard(self.id)
+        context.node.streams.owners.pop(self.id, None)
         context.readers.observers.pop(self.id, None)
         if self._gone:
             return
         if result is None:
-            context.out.finish(self.id)
+            context.node.out.finish(self.id)
         else:
-            context.out.answer(self.id, result)
+            context.node.out.answer(self.id, result)
 
     # ---- events
 
@@ -135,7 +127,7 @@ class MultiStepCall:
         self.resume(error)
 
     def gone(self) -> None:
-        """See `LongCall`. A pending proposal finishes before the recipe is notified."""
+        """Notify the recipe. A pending proposal finishes first."""
         self._gone = True
         if self._waiter is not None:
             self.context.applier.listeners.drop(self._waiter)
@@ -147,32 +139,33 @@ class MultiStepCall:
         """End the call with NO_LEADER if it is a stream whose client requires a leader."""
         if self.streams and self.meta[HAS_LEADER] == "true":
             self.gone()
-            self.context.out.error(self.id, errors.NO_LEADER())
+            self.context.node.out.error(self.id, errors.NO_LEADER())
+
+    def stopped(self) -> None:
+        self.context.node.out.error(self.id, errors.STOPPED())
 
     def require_read_permission(self, folder: bytes) -> None:
         """End this stream as soon as its user may no longer read the folder."""
 
         def cancel(error: errors.EtcdError) -> None:
             self.gone()
-            self.context.out.error(self.id, errors.EtcdError(errors.UNKNOWN, error.text))
+            self.context.node.out.error(self.id, errors.EtcdError(errors.UNKNOWN, error.text))
 
         user = self.context.admission.client(self.meta).user
         self.context.readers.observers[self.id] = Observer(user, folder, end_of(folder), cancel)
 
     def blocked(self) -> None:
-        """See `LongCall`."""
         self._full = True
 
     def writable(self) -> None:
-        """See `LongCall`."""
         self._full = False
         unsent, self._unsent = self._unsent, deque()
-        self.context.out.messages += [(self.id, message) for message in unsent]
+        self.context.node.out.messages += [(self.id, message) for message in unsent]
 
     def send(self, message: bytes) -> None:
         """Send a stream message. Raises if the client has too many unread messages."""
         if not self._full:
-            self.context.out.messages.append((self.id, message))
+            self.context.node.out.messages.append((self.id, message))
         elif len(self._unsent) < UNSENT_MAX:
             self._unsent.append(message)
         else:
@@ -182,31 +175,22 @@ class MultiStepCall:
 
     def grant(self) -> Generator[Step, Any, int]:
         """Grant a lease for this call, and return its id."""
-        context = self.context
-        context.admission.check_writable(None)
-        lease = context.rng.getrandbits(63) or 1
+        lease = self.context.node.ports.rng.getrandbits(63) or 1
         request = rpc.LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_S)
-        user = context.auth.authorizer.any_user(self.meta)
-        yield _proposed(op.LEASE_GRANT, request, request, user)
+        yield self._proposed(op.LEASE_GRANT, request, request)
         return lease
 
     def txn(self, request: Any) -> Generator[Step, Any, Any]:
         """Propose a transaction and return its TxnResponse."""
-        context = self.context
-        context.admission.check_writable(None)
-        context.space.admit(request.ByteSize())
-        plan = plan_of(request)
-        user = context.auth.authorizer.txn(self.meta, plan)
-        return rpc.TxnResponse.FromString((yield _proposed(op.TXN, request, plan, user)))
+        answer = yield self._proposed(op.TXN, request, plan_of(request), request.ByteSize())
+        return rpc.TxnResponse.FromString(answer)
 
     def delete(self, key: bytes) -> Generator[Step, Any, Any]:
         """Delete a key and return the DeleteRangeResponse."""
         if not key:
             raise errors.EMPTY_KEY()
         request = rpc.DeleteRangeRequest(key=key)
-        self.context.admission.check_writable(None)
-        user = self.context.auth.authorizer.delete(self.meta, request)
-        answer = yield _proposed(op.DELETE_RANGE, request, request, user)
+        answer = yield self._proposed(op.DELETE_RANGE, request, request)
         return rpc.DeleteRangeResponse.FromString(answer)
 
     def first(self, folder: bytes) -> Generator[Step, Any, Any]:
@@ -240,15 +224,29 @@ class MultiStepCall:
         """Wait until no key in the folder is older than `revision`. Return True if it waited."""
         waited = False
         while True:
-            self.context.auth.authorizer.read(self.meta, folder, end_of(folder))
+            self.context.admission.authorize_read(self.meta, folder, end_of(folder))
             older = self._one(
                 folder, sort_order=rpc.RangeRequest.DESCEND, max_create_revision=revision - 1
             )
             if older is None:
                 return waited
             waited = True
-            while (yield from self.change(older.key, self.context.store.revision))[2] is not None:
+            while (yield from self.change(older.key, self.context.stores.kv.revision))[
+                2
+            ] is not None:
                 pass
+
+    def _proposed(self, operation: int, message: Any, request: Any, cost_bytes: int = 0) -> Step:
+        """Authorize a request. Return a step that proposes it and resumes with its answer."""
+        context, data = self.context, message.SerializeToString()
+        user = context.admission.authorize_step(operation, self.meta, request, cost_bytes)
+
+        def propose(call: MultiStepCall) -> None:
+            context.proposals.add(
+                operation, data, request, call, lambda _, result: call.resume(result), user
+            )
+
+        return propose
 
     def _one(self, folder: bytes, **more: Any) -> Any:
         asked = rpc.RangeRequest(
@@ -258,24 +256,8 @@ class MultiStepCall:
             sort_target=rpc.RangeRequest.CREATE,
             **more,
         )
-        found = self.context.ranges.now(asked).kvs
+        found = self.context.stores.kv.range(folder, asked.range_end, range_options(asked)).kvs
         return kv.KeyValue.FromString(found[0]) if found else None
-
-
-def _proposed(operation: int, message: Any, request: Any, user: bytes) -> Step:
-    """Return a step that proposes a request and resumes with the encoded response."""
-
-    def propose(call: MultiStepCall) -> None:
-        call.context.proposals.add(
-            operation,
-            message.SerializeToString(),
-            request,
-            call,
-            answer=lambda _, result: call.resume(result),
-            prefix=user,
-        )
-
-    return propose
 
 
 def end_of(folder: bytes) -> bytes:

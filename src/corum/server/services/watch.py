@@ -2,43 +2,49 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from random import Random
 from typing import Any, Final
 
 from corum import errors
-from corum.mvcc.watch import WatchHub
 from corum.pb import rpc
+from corum.server.admission import Admission
 from corum.server.auth.authenticator import Auth, EarlyToken
-from corum.server.auth.open_readers import OpenReaders, cancel_reason
+from corum.server.auth.open_readers import cancel_reason
 from corum.server.core.callers import PEER, Meta
-from corum.server.core.outbox import Outbox
-from corum.server.core.ports import NodeConfig
-from corum.server.core.state import NodeState
+from corum.server.core.context import NodeContext
+from corum.server.reads.streams import WatchStream
 from corum.server.services.calls import Rpc
 from corum.server.writes.apply import Applier
 
 PROGRESS_JITTER: Final = 0.1
 
 
-@dataclass(eq=False, repr=False)
 class WatchService:
     """Serves Watch streams. Each message creates a watch, cancels one, or requests progress."""
 
-    _config: NodeConfig
-    _state: NodeState
-    _hub: WatchHub
-    _applier: Applier
-    _auth: Auth
-    _readers: OpenReaders
-    _out: Outbox
-    _rng: Random
+    def __init__(
+        self, context: NodeContext, applier: Applier, admission: Admission, auth: Auth
+    ) -> None:
+        self._config = context.config
+        self._state = context.state
+        self._out = context.out
+        self._rng = context.ports.rng
+        self._owners = context.streams.owners
+        self._hub = applier.watch
+        self._applier = applier
+        self._admission = admission
+        self._auth = auth
+        self._readers = auth.readers
 
     def opened(self, call: int, meta: Meta) -> None:
         """Register a new stream, adding up to 10 % of jitter to its progress interval."""
         interval = self._config.watch_progress_ns
         jitter = int(interval * PROGRESS_JITTER * self._rng.random())
         self._hub.open(call, self._state.now_ns, interval + jitter, meta[PEER])
+        self._owners[call] = WatchStream(self._hub, call)
+
+    def pause_client(self, client: object, is_paused: bool) -> None:
+        """Pause or resume all watches of a connection whose streams have too much unread."""
+        self._hub.pause_client(client, is_paused)
 
     def half_closed(self, call: int) -> bool:
         """Return True: as in etcd, watches go on after the client has closed its half."""
@@ -47,6 +53,7 @@ class WatchService:
     def closed(self, call: int) -> None:
         """Remove a closed stream and its watches."""
         self._readers.watch_users.pop(call, None)
+        self._owners.pop(call, None)
         self._hub.close(call)
 
     def message(self, call: Rpc) -> None:
@@ -70,7 +77,7 @@ class WatchService:
         try:
             # the hub refuses a negative revision for every client, as etcd does
             if request.start_revision >= 0:
-                self._auth.authorizer.read(meta, key, request.range_end)
+                self._admission.authorize_read(meta, key, request.range_end)
                 if self._auth.authorizer.enabled:
                     self._readers.watch_users[call] = self._auth.identify(meta).user
         except EarlyToken:

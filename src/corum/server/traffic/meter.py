@@ -17,13 +17,11 @@ from corum.server.admission import Admission
 from corum.server.auth.authenticator import token_of
 from corum.server.auth.logins import address_of
 from corum.server.core.callers import PEER, Meta
+from corum.server.core.context import NodeContext
 from corum.server.core.outbox import GRPC_OK, Outbox
-from corum.server.core.ports import Clock
-from corum.server.core.state import NodeState
 from corum.server.traffic.request_keys import HEAD_BYTES, key_range
 from corum.server.traffic.request_log import RequestLog, RequestStats
 from corum.server.traffic.window import Table, Totals, Window
-from corum.telemetry.logger import Logger
 from corum.telemetry.metrics import Grpc
 
 LARGE_BYTES: Final = 128 * 1024
@@ -123,26 +121,17 @@ class _Call:
 class Meter:
     """Matches the requests that the protocols report with their answers in the outbox."""
 
-    def __init__(
-        self,
-        state: NodeState,
-        admission: Admission,
-        hub: WatchHub,
-        out: Outbox,
-        clock: Clock,
-        logger: Logger,
-        slow_ns: int,
-    ) -> None:
-        self._state = state
+    def __init__(self, context: NodeContext, admission: Admission, hub: WatchHub) -> None:
+        self._state = context.state
         self._admission = admission
         self._hub = hub
-        self._clock = clock
-        self._slow_ns = slow_ns
+        self._clock = context.ports
+        self._slow_ns = context.config.slow_request_ns
         # Each log has its own rate limit. Otherwise many slow requests would suppress the line
         # about the expensive request that delays them.
-        self._slow_log = RequestLog(logger, "slow")
-        self._expensive_log = RequestLog(logger, "expensive")
-        self._now_ns = clock.clock_ns()
+        self._slow_log = RequestLog(context.ports.logger, "slow")
+        self._expensive_log = RequestLog(context.ports.logger, "expensive")
+        self._now_ns = context.ports.clock_ns()
         self._window = Window(self._now_ns)
         self._requests = Sampler()
         self._messages = Sampler()
@@ -150,7 +139,7 @@ class Meter:
         self._calls: dict[int, _Call] = {}
         self._streams: dict[int, _Call] = {}
         self._users: dict[str, str] = {}
-        out.subscribe(self._answered)
+        context.out.subscribe(self._answered)
 
     def request(
         self, call: int, path: str, message: bytes, meta: Meta, counts: MethodCounts

@@ -5,20 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from corum.backend.backend import Backend
 from corum.common.values import NS_PER_MS, NS_PER_S
 from corum.mvcc.compaction import Compaction
-from corum.mvcc.store import Store
-from corum.mvcc.watch import WatchHub
 from corum.pb import rpc
+from corum.server.core.context import NodeContext
 from corum.server.core.operations import COMPACTION
-from corum.server.core.outbox import Outbox
-from corum.server.core.ports import Clock, NodeConfig
 from corum.server.core.proposals import Proposals
-from corum.server.core.state import NodeState
+from corum.server.core.stores import Stores
 from corum.server.writes.backend_commits import Commits
-from corum.telemetry.logger import Logger
-from corum.telemetry.metrics import Mvcc
 
 
 class Compactions:
@@ -26,31 +20,21 @@ class Compactions:
     `mvcc/compaction`)."""
 
     def __init__(
-        self,
-        config: NodeConfig,
-        state: NodeState,
-        store: Store,
-        watch: WatchHub,
-        backend: Backend,
-        commits: Commits,
-        proposals: Proposals,
-        out: Outbox,
-        logger: Logger,
-        clock: Clock,
-        metrics: Mvcc,
+        self, context: NodeContext, stores: Stores, commits: Commits, proposals: Proposals
     ) -> None:
-        self._state = state
-        self._store = store
-        self._watch = watch
+        config = context.config
+        self._state = context.state
+        self._store = stores.kv
+        self._watch = stores.watch
         self._delay_ns = config.thresholds.compaction_delay_ns
         self._delay_end_ns = 0
-        self._backend = backend
+        self._backend = context.backend
         self._commits = commits
         self._proposals = proposals
-        self._out = out
-        self._logger = logger
-        self._clock = clock
-        self._metrics = metrics
+        self._out = context.out
+        self._logger = context.ports.logger
+        self._clock = context.ports
+        self._metrics = context.ports.metrics.mvcc
         self._policy = config.auto_compaction() if config.auto_compaction else None
         self._rows = config.compaction_rows
         self._pause_ns = config.compaction_pause_ns

@@ -18,17 +18,12 @@ from typing import Any, Final, cast
 
 from corum import errors
 from corum.common.values import NS_PER_MS, value
-from corum.membership.members import Members
 from corum.mvcc.hashing import HashKv
 from corum.server.core.alarm_requests import AlarmRequests
+from corum.server.core.context import NodeContext
 from corum.server.core.linearizable import Reads
-from corum.server.core.peering import Network
-from corum.server.core.ports import NodeConfig
 from corum.server.core.space import CORRUPT, Alarms
-from corum.server.core.state import NodeState
 from corum.server.upkeep.maintenance import Hashing
-from corum.server.writes.compaction_hashes import CompactionHashes
-from corum.telemetry.logger import Logger
 
 UNKNOWN_MEMBER: Final = 0
 """The member id of an alarm when no majority identifies the corrupt member."""
@@ -168,31 +163,26 @@ class Corruption:
 
     def __init__(
         self,
-        config: NodeConfig,
-        state: NodeState,
-        members: Members,
-        network: Network,
-        logger: Logger,
+        context: NodeContext,
         reads: Reads,
         hashing: Hashing,
-        hashes: CompactionHashes,
         alarms: Alarms,
         requests: AlarmRequests,
     ) -> None:
-        self._state = state
-        self._members = members
-        self._network = network
-        self._logger = logger
+        self._state = context.state
+        self._members = context.members
+        self._network = context.ports
+        self._logger = context.ports.logger
         self._reads = reads
         self._hashing = hashing
-        self._hashes = hashes
+        self._hashes = hashing.compaction_hashes
         self._alarms = alarms
         self._requests = requests
-        self._timeout_ms = config.timeout_ns // NS_PER_MS
+        self._timeout_ms = context.config.timeout_ns // NS_PER_MS
         self._busy = False
         clocks = (
-            _Clock(config.corrupt_check_ns, self._check_now),
-            _Clock(config.compact_hash_check_ns, self._check_compactions),
+            _Clock(context.config.corrupt_check_ns, self._check_now),
+            _Clock(context.config.compact_hash_check_ns, self._check_compactions),
         )
         self._clocks = [one for one in clocks if one.period_ns]
         self._settled = 0

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from corum.backend.backend import BackendFull
 from corum.server.cluster.leadership import Leadership
 from corum.server.core.alarm_requests import AlarmRequests
-from corum.server.core.ports import Log
-from corum.server.core.state import NodeState
+from corum.server.core.context import NodeContext
 from corum.server.writes.backend_commits import Commits
-from corum.telemetry.logger import Logger
 
 
 class DiskSpace:
@@ -20,27 +16,19 @@ class DiskSpace:
     alarm instead.
     """
 
-    def __init__(
-        self,
-        state: NodeState,
-        leadership: Leadership,
-        alarms: AlarmRequests,
-        logger: Logger,
-        log: Log,
-        fatal: Callable[[str, BaseException], None],
-    ) -> None:
-        self._state = state
+    def __init__(self, context: NodeContext, leadership: Leadership, alarms: AlarmRequests) -> None:
+        self._state = context.state
         self._leadership = leadership
         self._alarms = alarms
-        self._logger = logger
-        self._log = log
-        self._fatal = fatal
+        self._logger = context.ports.logger
+        self._log = context.ports.log
+        self._fatal = context.ports.fatal
 
     def tick(self, now_ns: int) -> None:
         """Let the log retry the writes that did not fit."""
         self._log.retry(now_ns)
 
-    def look(self, commits: Commits) -> None:
+    def update_flags(self, commits: Commits) -> None:
         """Update the disk-full flags. Called once per turn."""
         state = self._state
         error = self._log.full
@@ -51,11 +39,11 @@ class DiskSpace:
                 self._logger("error", text, error=error)
             else:
                 self._logger("info", "the log has free space again")
-            self._leadership.look()
+            self._leadership.disk_changed()
         if state.backend_full and commits.resting:
             state.backend_full = False
             self._logger("info", "the backend has free space again")
-            self._leadership.look()
+            self._leadership.disk_changed()
 
     def commit_failed(self, error: BaseException) -> None:
         """Handle a failed backend commit. Any error other than a full disk is fatal."""
@@ -66,6 +54,6 @@ class DiskSpace:
         if len(self._state.conf_state.voters) > 1:
             # Raise no alarm: it would also stop writes on members whose disks have free space.
             self._state.backend_full = True
-            self._leadership.look()
+            self._leadership.disk_changed()
         else:
             self._alarms.raise_no_space()

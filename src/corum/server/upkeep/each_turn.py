@@ -3,34 +3,36 @@ work."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
-from corum.mvcc.store import Store
-from corum.mvcc.watch import WatchHub
-from corum.server.core.outbox import Outbox
-from corum.server.core.state import NodeState
-from corum.server.upkeep.compactions import Compactions
+from corum.server.core.context import NodeContext
 from corum.server.upkeep.log_snapshots import Snapshotting
-from corum.server.upkeep.maintenance import DEFRAGMENT_POLL_NS, Defragmentation
+from corum.server.upkeep.maintenance import DEFRAGMENT_POLL_NS, Maintenance
 from corum.server.upkeep.snapshot_install import Installation
 from corum.server.writes.apply import Applier
 from corum.server.writes.backend_commits import Commits
 
 
-@dataclass(eq=False, repr=False, kw_only=True)
 class Upkeep:
     """Runs a slice of each background task that has work to do."""
 
-    state: NodeState
-    store: Store
-    watch: WatchHub
-    applier: Applier
-    commits: Commits
-    snapshotting: Snapshotting
-    defragmentation: Defragmentation
-    installation: Installation
-    compactions: Compactions
-    out: Outbox
+    def __init__(
+        self,
+        context: NodeContext,
+        applier: Applier,
+        commits: Commits,
+        maintenance: Maintenance,
+        snapshotting: Snapshotting,
+        installation: Installation,
+    ) -> None:
+        self.state = context.state
+        self.out = context.out
+        self.store = applier.store
+        self.watch = applier.watch
+        self.applier = applier
+        self.commits = commits
+        self.snapshotting = snapshotting
+        self.defragmentation = maintenance.defragmentation
+        self.compactions = maintenance.compactions
+        self.installation = installation
 
     def step(self, now_ns: int) -> None:
         """Run the parts that are due."""

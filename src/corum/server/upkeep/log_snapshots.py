@@ -12,14 +12,11 @@ from typing import Final
 
 from corum import v2store
 from corum.common.values import NS_PER_S
-from corum.raft import MemoryStorage, Snapshot
-from corum.server.core.peering import Network
-from corum.server.core.ports import Jobs, Log, NodeConfig, SnapshotStore
-from corum.server.core.state import NodeState
+from corum.raft import Snapshot
+from corum.server.core.context import NodeContext
 from corum.server.drive import Driver
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.skipped_entries import SkippedEntries
-from corum.telemetry.logger import Logger
 
 RETRY_NS: Final = NS_PER_S
 """Pause after a snapshot could not be saved; the log grows in the meantime."""
@@ -41,41 +38,32 @@ class Snapshotting:
 
     def __init__(
         self,
-        config: NodeConfig,
-        state: NodeState,
-        storage: MemoryStorage,
+        context: NodeContext,
         v2: v2store.Store,
         commits: Commits,
         skipped: SkippedEntries,
         driver: Driver,
-        logger: Logger,
-        jobs: Jobs,
-        log: Log,
-        snapshots: SnapshotStore,
-        network: Network,
-        local: int,
     ) -> None:
-        """`local` is this member's id."""
-        self._config = config
-        self._state = state
-        self._storage = storage
+        self._config = context.config
+        self._state = context.state
+        self._storage = driver.storage
         self._v2 = v2
         self._commits = commits
         self._skipped = skipped
         self._driver = driver
-        self._logger = logger
-        self._jobs = jobs
-        self._log = log
-        self._snapshots = snapshots
-        self._network = network
-        self._local = local
+        self._logger = context.ports.logger
+        self._jobs = context.ports.jobs
+        self._log = context.ports.log
+        self._snapshots = context.ports.snapshots
+        self._network = context.ports
+        self._local = context.members.local
         self._busy = False
         self._retry_at_ns = 0
         self._unrecorded: Snapshot | None = None
         """A saved snapshot whose log record waits for segment rotation to finish."""
         self.being_sent = 0
         """The number of snapshots being sent. The log is not compacted while this is nonzero."""
-        self._newest = storage.snapshot()
+        self._newest = driver.storage.snapshot()
         """The newest snapshot at the last `step`, made here or sent by a leader."""
         self._next_index, self._next_bytes = self._next_after(self._newest, 0)
 
@@ -155,7 +143,7 @@ class Snapshotting:
         if snapshot.index <= storage.snapshot().index:
             return
         storage.create_snapshot(snapshot.index, snapshot.conf_state, snapshot.data)
-        self._compact(self._keep_from(snapshot.index))
+        self._compact(self._compaction_index(snapshot.index))
 
     def _compact(self, index: int) -> None:
         """Drop the entries up to `index` from memory, unless a snapshot is being sent."""
@@ -163,8 +151,8 @@ class Snapshotting:
             self._storage.compact(index)
             self._logger("info", "compacted Raft logs", **{"compact-index": index})
 
-    def _keep_from(self, index: int) -> int:
-        """Return the last entry that can be dropped; `index` is the snapshot's."""
+    def _compaction_index(self, index: int) -> int:
+        """Return the index up to which the log may be compacted after a snapshot at `index`."""
         light = self._storage.first_within(self._config.thresholds.catch_up_bytes_max, index) - 1
         followed = [
             progress.match

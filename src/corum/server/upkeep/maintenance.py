@@ -9,8 +9,11 @@ from corum import errors
 from corum.backend.backend import Backend, DefragmentJob
 from corum.common.values import NS_PER_MS
 from corum.mvcc.store import Store
-from corum.server.core.outbox import Outbox
+from corum.server.core.context import NodeContext
 from corum.server.core.ports import Jobs
+from corum.server.core.proposals import Proposals
+from corum.server.core.stores import Stores
+from corum.server.upkeep.compactions import Compactions
 from corum.server.upkeep.snapshot_stream import SnapshotStream
 from corum.server.writes.backend_commits import Commits
 from corum.server.writes.compaction_hashes import CompactionHashes
@@ -93,21 +96,14 @@ class Hashing:
     """Hashes this member's data in workers, then calls `done(hash or exception)`."""
 
     def __init__(
-        self,
-        store: Store,
-        compaction_hashes: CompactionHashes,
-        jobs: Jobs,
-        clock_ns: Callable[[], int],
-        durations: Histogram,
-        revision_durations: Histogram,
+        self, context: NodeContext, store: Store, compaction_hashes: CompactionHashes
     ) -> None:
-        """`durations` records the times of `whole`, and `revision_durations` those of `up_to`."""
         self._store = store
-        self._compaction_hashes = compaction_hashes
-        self._jobs = jobs
-        self._clock_ns = clock_ns
-        self._durations = durations
-        self._revision_durations = revision_durations
+        self.compaction_hashes = compaction_hashes
+        self._jobs = context.ports.jobs
+        self._clock_ns = context.ports.clock_ns
+        self._durations = context.ports.metrics.mvcc.hash_duration_seconds
+        self._revision_durations = context.ports.metrics.mvcc.hash_rev_duration_seconds
         self._running = 0
 
     def whole(self, done: Callable[[Any], None]) -> None:
@@ -118,7 +114,7 @@ class Hashing:
     def up_to(self, revision: int, done: Callable[[Any], None]) -> None:
         """Hash the keys up to a revision (0: the newest one). A compacted revision gives the
         compaction's own hash. Raises COMPACTED, FUTURE_REV, TOO_MANY_REQUESTS."""
-        if not self._compaction_hashes.when_hashed(revision, done):
+        if not self.compaction_hashes.when_hashed(revision, done):
             self.afresh(revision, done)
 
     def afresh(self, revision: int, done: Callable[[Any], None]) -> None:
@@ -155,61 +151,47 @@ class Hashing:
 
 
 class Downloads:
-    """Tracks the snapshots that clients are downloading."""
+    """Starts and counts the snapshots that clients are downloading."""
 
-    def __init__(
-        self,
-        backend: Backend,
-        out: Outbox,
-        jobs: Jobs,
-        clock_ns: Callable[[], int],
-        durations: Histogram,
-    ) -> None:
-        self._backend = backend
-        self._out = out
-        self._jobs = jobs
-        self._clock_ns = clock_ns
-        self._durations = durations
-        self._streams: dict[int, SnapshotStream] = {}
+    def __init__(self, context: NodeContext) -> None:
+        self._context = context
+        self._calls: set[int] = set()
 
     def send_to_client(self, call: int, version: str) -> None:
         """Begin to send the backend as it is now, with its storage `version` or an empty one."""
-        if len(self._streams) >= DOWNLOADS_MAX:
+        if len(self._calls) >= DOWNLOADS_MAX:
             raise errors.TOO_MANY_REQUESTS()
-        view, began_ns = self._backend.view(), self._clock_ns()
-        stream = SnapshotStream(
-            call,
-            view,
-            version,
-            self._out,
-            self._jobs,
-            lambda done: self._finished(done, began_ns),
-        )
-        self._streams[call] = stream
+        context, ports = self._context, self._context.ports
+        view, began_ns = context.backend.view(), ports.clock_ns()
+
+        def finished(call: int) -> None:
+            self._calls.discard(call)
+            context.streams.owners.pop(call, None)
+            took_ns = ports.clock_ns() - began_ns
+            ports.metrics.disk.backend_snapshot_duration_seconds.observe_ns(took_ns)
+
+        stream = SnapshotStream(call, view, version, context.out, ports.jobs, finished)
+        self._calls.add(call)
+        context.streams.owners[call] = stream
         stream.start()
 
-    def _finished(self, call: int, began_ns: int) -> None:
-        self._streams.pop(call, None)
-        self._durations.observe_ns(self._clock_ns() - began_ns)
 
-    def blocked(self, call: int) -> bool:
-        """Pause a download whose send queue is full. Return False for other calls."""
-        stream = self._streams.get(call)
-        if stream is None:
-            return False
-        stream.blocked()
-        return True
+class Maintenance:
+    """Builds the operations on the whole store that a client can ask for."""
 
-    def writable(self, call: int) -> bool:
-        """Resume a paused download. Return False for other calls."""
-        stream = self._streams.get(call)
-        if stream is None:
-            return False
-        stream.writable()
-        return True
-
-    def cancel(self, call: int) -> None:
-        """Cancel the call's download, if it has one."""
-        stream = self._streams.get(call)
-        if stream is not None:
-            stream.cancel()
+    def __init__(
+        self,
+        context: NodeContext,
+        stores: Stores,
+        hashes: CompactionHashes,
+        commits: Commits,
+        proposals: Proposals,
+    ) -> None:
+        ports = context.ports
+        durations = ports.metrics.disk.backend_defrag_duration_seconds
+        self.compactions = Compactions(context, stores, commits, proposals)
+        self.defragmentation = Defragmentation(
+            stores.kv, context.backend, commits, ports.jobs, ports.clock_ns, durations
+        )
+        self.hashing = Hashing(context, stores.kv, hashes)
+        self.downloads = Downloads(context)

@@ -17,13 +17,14 @@ from corum.backend.bbolt import Image, image_of
 from corum.pb import rpc
 from corum.server.core.outbox import Outbox
 from corum.server.core.ports import Jobs
+from corum.server.core.streams import Stream
 
 BLOB_BYTES: Final = 32 * 1024
 PIECES: Final = 32
 STALLED: Final = "etcdserver: the snapshot was cancelled because the client stopped reading it"
 
 
-class SnapshotStream:
+class SnapshotStream(Stream):
     """One client's download."""
 
     def __init__(
@@ -51,15 +52,13 @@ class SnapshotStream:
         self._work()
 
     def blocked(self) -> None:
-        """Pause sending, because the client reads too slowly."""
         self._blocked = True
 
     def writable(self) -> None:
-        """Resume sending, because the client has caught up."""
         self._blocked = False
         self._work()
 
-    def cancel(self) -> None:
+    def gone(self) -> None:
         """End the download, after any running worker job has finished."""
         self._gone = True
         if not self._working:
@@ -68,7 +67,7 @@ class SnapshotStream:
     def _expired(self) -> None:
         if self._blocked and not self._gone:
             self._out.error(self.call, errors.EtcdError(errors.DEADLINE_EXCEEDED, STALLED))
-            self.cancel()
+            self.gone()
 
     def _work(self) -> None:
         if not (self._working or self._blocked or self._gone):

@@ -8,15 +8,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from corum.backend.backend import Backend
 from corum.common.values import NS_PER_S
-from corum.membership.members import Members
 from corum.server.core.alarm_requests import AlarmRequests
-from corum.server.core.peering import Network
+from corum.server.core.context import NodeContext
 from corum.server.core.space import NOSPACE, Alarms, Space
-from corum.server.core.state import NodeState
 from corum.server.writes.backend_commits import Commits
-from corum.telemetry.logger import Logger
 
 WARNINGS: Final = (90, 80)
 """Percentages of the quota at which a warning is logged."""
@@ -37,29 +33,22 @@ class SpaceRecovery:
 
     def __init__(
         self,
-        state: NodeState,
-        backend: Backend,
+        context: NodeContext,
         space: Space,
         alarms: Alarms,
         requests: AlarmRequests,
         commits: Commits,
-        logger: Logger,
-        network: Network,
-        *,
-        members: Members,
-        enabled: bool,
     ) -> None:
-        """If `enabled`, NOSPACE alarms are cleared automatically."""
-        self._state = state
-        self._backend = backend
+        self._state = context.state
+        self._backend = context.backend
         self._space = space
         self._alarms = alarms
         self._requests = requests
         self._commits = commits
-        self._logger = logger
-        self._network = network
-        self._members = members
-        self._enabled = enabled
+        self._logger = context.ports.logger
+        self._network = context.ports
+        self._members = context.members
+        self._enabled = context.config.recovers_space
         self._warned = 0
         self._next_ns = 0
 

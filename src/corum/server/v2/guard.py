@@ -18,14 +18,11 @@ from typing import Any, Final
 from corum import errors
 from corum.common.values import NS_PER_S
 from corum.common.versions import major_minor
-from corum.membership.members import Members
 from corum.raft import EntryType, MemoryStorage
+from corum.server.core.context import NodeContext
 from corum.server.core.operations import V2_ENTRY
-from corum.server.core.outbox import Call, Outbox
-from corum.server.core.ports import Clock
+from corum.server.core.outbox import Call
 from corum.server.core.proposals import Answer
-from corum.server.core.state import NodeState
-from corum.telemetry.logger import Logger
 from corum.v2store import CLUSTER_PREFIX, MEMBERS_PREFIX, Request, Store
 
 FIRST_WITHOUT_V2: Final = (3, 6)
@@ -38,23 +35,19 @@ class Guard:
 
     def __init__(
         self,
-        state: NodeState,
-        members: Members,
+        context: NodeContext,
         storage: MemoryStorage,
         store: Store,
-        out: Outbox,
-        logger: Logger,
-        clock: Clock,
         queue: Callable[[Request, Any, Answer], None],
     ) -> None:
         """`queue` proposes a request."""
-        self._state = state
-        self._members = members
+        self._state = context.state
+        self._members = context.members
         self._storage = storage
         self._store = store
-        self._out = out
-        self._logger = logger
-        self._clock = clock
+        self._out = context.out
+        self._logger = context.ports.logger
+        self._clock = context.ports
         self._queue = queue
         self.open = True
         self._runs: dict[int, str] = {}
@@ -76,7 +69,7 @@ class Guard:
         self._runs = {one: self._runs[one] for one in others if one in self._runs}
         now_ns = self._clock.clock_ns()  # the node's own clock is not set before its first turn
         self._unknown = {one: since.get(one, now_ns) for one in others if one not in self._runs}
-        self._look()
+        self._update_open()
 
     def member_runs(self, member: int, version: str, *, corum: bool) -> None:
         """Record the version that a member runs."""
@@ -90,13 +83,13 @@ class Guard:
             text = "a member is too new for v2 requests: all will be refused"
             fields = {"member-id": f"{member:x}", "server-version": version}
             self._logger("warn", text, **fields)
-        self._look()
+        self._update_open()
 
     def knows(self, member: int) -> bool:
         """Whether the member's version is known."""
         return member in self._runs
 
-    def _look(self) -> None:
+    def _update_open(self) -> None:
         self.open = not self._unknown and not any(self._runs.values())
         self.tick(self._state.now_ns)
 

@@ -11,18 +11,15 @@ from typing import Any, Final
 
 from corum import errors, v2store
 from corum.common.values import NS_PER_MS
-from corum.membership.members import Members
 from corum.raft import Entry, EntryType, MemoryStorage
 from corum.server.cluster.cluster_info import ClusterInfo
+from corum.server.core.context import NodeContext
 from corum.server.core.operations import V2_REQUEST
-from corum.server.core.outbox import Call, Outbox
-from corum.server.core.ports import Clock
+from corum.server.core.outbox import Call
 from corum.server.core.proposals import Answer, Proposals, nobody_waits
 from corum.server.core.request_ids import ID_AT
-from corum.server.core.state import NodeState
 from corum.server.core.v2_entries import METHODS, encode
 from corum.server.v2.guard import Guard
-from corum.telemetry.logger import Logger
 from corum.v2store import Event, Request, V2Error
 
 SYNC_NS: Final = 500 * NS_PER_MS
@@ -35,26 +32,23 @@ class V2:
 
     def __init__(
         self,
-        state: NodeState,
+        context: NodeContext,
         store: v2store.Store,
         storage: MemoryStorage,
-        members: Members,
         proposals: Proposals,
-        out: Outbox,
         info: ClusterInfo,
-        logger: Logger,
-        clock: Clock,
     ) -> None:
         """`storage` is Raft's log, which `Guard` searches for earlier v2 requests."""
-        self._state = state
+        self._state = context.state
         self.store = store
         self._proposals = proposals
         self._info = info
-        self._clock = clock
+        self._clock = context.ports
         self._next_sync_ns = 0
-        self.guard = Guard(state, members, storage, store, out, logger, clock, self.queue)
+        self.guard = Guard(context, storage, store, self.queue)
         self.permissions_changed = True
         """Set by writes below `AUTH_PREFIX`; the reader resets it."""
+        self.recover(storage.snapshot().data)
 
     def recover(self, data: bytes) -> None:
         """Load the content of a `.snap` file. Content that is not a v2 store gives an empty one."""

@@ -11,13 +11,11 @@ from typing import Any, Final, cast
 
 from corum import errors
 from corum.backend import schema
-from corum.backend.backend import Backend
 from corum.common.values import NS_PER_MS, LeaseId
-from corum.lease import Lessor, bucket_key
+from corum.lease import bucket_key
 from corum.mvcc.reads import RangeResult
 from corum.mvcc.requests import Delete, Plan, Put, delete_of, has_put, put_of, range_options
 from corum.mvcc.revision import Change
-from corum.mvcc.store import Store
 from corum.mvcc.txn import (
     DeleteResult,
     PutResult,
@@ -26,20 +24,18 @@ from corum.mvcc.txn import (
     apply_txn,
     execute_delete,
 )
-from corum.mvcc.watch import WatchHub
 from corum.mvcc.write import Write, put_alone
 from corum.pb import rpc
 from corum.pb.varints import bytes_field, varint
 from corum.pb.wire import BYTES, tag
 from corum.server.core import operations as op
-from corum.server.core.headers import Headers, revision_only
-from corum.server.core.key_waiters import KeyWaiter, Listeners
-from corum.server.core.outbox import Outbox
-from corum.server.core.space import Alarms, alarm_bytes
-from corum.server.core.state import TurnClock
+from corum.server.core.context import NodeContext
+from corum.server.core.headers import revision_only
+from corum.server.core.key_waiters import KeyWaiter
+from corum.server.core.space import alarm_bytes
+from corum.server.core.stores import Stores
 from corum.server.writes.compaction_hashes import CompactionHashes
 from corum.server.writes.durations import KeyOperations
-from corum.telemetry.prometheus import Histogram
 
 MANY_MESSAGES: Final = 200
 """A notification pass that sends at least this many messages is followed by a pause."""
@@ -55,29 +51,17 @@ Result = object
 class Applier:
     """Applies operations on v3 keys, leases and alarms."""
 
-    def __init__(
-        self,
-        clock: TurnClock,
-        store: Store,
-        lessor: Lessor,
-        backend: Backend,
-        watch: WatchHub,
-        headers: Headers,
-        alarms: Alarms,
-        out: Outbox,
-        hashes: CompactionHashes,
-        lease_ttls: Histogram,
-    ) -> None:
-        self.store = store
-        self.lessor = lessor
-        self.backend = backend
-        self.watch = watch
-        self.headers = headers
-        self.alarms = alarms
-        self._clock = clock
-        self._out = out
-        self._hashes = hashes
-        self._lease_ttls = lease_ttls
+    def __init__(self, context: NodeContext, stores: Stores) -> None:
+        self.store = stores.kv
+        self.lessor = stores.lessor
+        self.backend = context.backend
+        self.watch = stores.watch
+        self.headers = stores.headers
+        self.alarms = stores.alarms
+        self._clock = context.state
+        self._out = context.out
+        self.hashes = CompactionHashes(stores.kv, context.ports.jobs, context.ports.logger)
+        self._lease_ttls = context.ports.metrics.leases.ttl_total
         self.operations: dict[int, Callable[[Any], Result]] = {
             op.RANGE: self.range,
             op.PUT: self.put,
@@ -91,7 +75,7 @@ class Applier:
             op.REFUSED_NAME: lambda request: errors.INVALID_AUTH_MGMT(),
             op.DOWNGRADE_VERSION_TEST: lambda request: b"",  # etcd's own tests write it
         }
-        self.listeners = Listeners()
+        self.listeners = stores.listeners
         self._watched = False
         self._changes: list[Change] = []
         """Applied changes that watchers have not received yet."""
@@ -244,7 +228,7 @@ class Applier:
         if self.alarms.corrupt:
             return errors.CORRUPT()
         self.notify_watchers()
-        self._hashes.take(request.revision)
+        self.hashes.take(request.revision)
         try:
             self.store.compact(request.revision, retains=self.watch.needs_history(request.revision))
         except errors.EtcdError as error:

@@ -3,43 +3,58 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
 from corum.backend import BackendError
 from corum.raft import Entry, EntryType
 from corum.server.auth.authenticator import Auth
-from corum.server.cluster.reconfiguration import Reconfiguration
+from corum.server.cluster.management import ClusterManagement
+from corum.server.core.context import NodeContext
 from corum.server.core.entries import decode
-from corum.server.core.outbox import Outbox
+from corum.server.core.operations import V2_REQUEST
 from corum.server.core.proposals import Proposals, Waiter
 from corum.server.core.slowness import Slowness
 from corum.server.core.space import PUT_COST, Space
-from corum.server.core.state import NodeState
 from corum.server.v2.store import V2
 from corum.server.writes.apply import Applier
 from corum.server.writes.durations import ApplyDurations
 from corum.server.writes.skipped_entries import SkippedEntries, failure_fields
-from corum.telemetry.logger import Logger
 
 
-@dataclass(eq=False, repr=False, kw_only=True)
 class CommittedEntries:
-    state: NodeState
-    operations: dict[int, Callable[[Any], object]]
-    """The apply function of each operation. It returns response bytes or an error."""
-    applier: Applier
-    reconfiguration: Reconfiguration
-    auth: Auth
-    v2: V2
-    space: Space
-    proposals: Proposals
-    out: Outbox
-    slowness: Slowness
-    durations: ApplyDurations
-    clock_ns: Callable[[], int]
-    skipped: SkippedEntries
-    logger: Logger
+    def __init__(
+        self,
+        context: NodeContext,
+        applier: Applier,
+        cluster: ClusterManagement,
+        auth: Auth,
+        v2: V2,
+        space: Space,
+        proposals: Proposals,
+        slowness: Slowness,
+    ) -> None:
+        self.operations: dict[int, Callable[[Any], object]] = {
+            **applier.operations,
+            **cluster.info.operations,
+            **auth.operations,
+            V2_REQUEST: v2.apply,
+        }
+        """The apply function of each operation. It returns response bytes or an error."""
+        self.state = context.state
+        self.out = context.out
+        self.logger = context.ports.logger
+        self.clock_ns = context.ports.clock_ns
+        self.applier = applier
+        self.reconfiguration = cluster.reconfiguration
+        self.auth = auth
+        self.v2 = v2
+        self.space = space
+        self.proposals = proposals
+        self.slowness = slowness
+        self.durations = ApplyDurations(context.ports.metrics.server)
+        self.skipped = SkippedEntries(
+            context.backend, context.config.skip_entries, context.state.consistent_index
+        )
 
     def apply(self, entries: list[Entry]) -> None:
         """Apply committed entries in order and answer their callers.

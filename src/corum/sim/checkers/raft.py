@@ -148,17 +148,17 @@ class Invariants:
         index = node.state.applied_index
         if node.state.replaying or index < node.state.consistent_index:
             return  # the replay has not reached the backend's index yet
-        store, members = node.store, node.members
+        store, members = node.stores.kv, node.members
         here = (
             store.revision,
             store.compacted,
             store.keys_total,
-            sorted(node.lessor.leases()),
+            sorted(node.stores.lessor.leases()),
             [(each.id, each.is_learner, each.name, each.peer_urls) for each in members],
             sorted(members.removed),
             members.version,
             node.state.conf_state,
-            sorted(node.alarms.get(0, 0)),
+            sorted(node.stores.alarms.get(0, 0)),
             members.downgrade_target,
             (node.auth.store.enabled, node.auth.store.revision),
             node.v2.store.index,

@@ -167,7 +167,7 @@ class Cluster:
         ready = [each for each in self.up if not each.node.state.replaying]
         if len(ready) < 2:
             return 0
-        stores = [each.node.store for each in ready]
+        stores = [each.node.stores.kv for each in ready]
         revision = min(store.revision for store in stores)
         compacted = {store.compacted for store in stores}
         if len(compacted) > 1 or not max(2, *compacted) <= revision <= history.revision:

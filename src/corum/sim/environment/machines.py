@@ -296,7 +296,7 @@ class Machine(SimMember):
         super()._check_turn()
 
     def _exited(self) -> None:
-        self._has_left = self.was_removed and self.node.handover.may_go(self.clock_ns())
+        self._has_left = self.was_removed and self.node.cluster.handover.may_go(self.clock_ns())
         super()._exited()
 
     def crash(self, *, power: bool) -> None:

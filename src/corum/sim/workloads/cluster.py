@@ -120,7 +120,7 @@ class ClusterWorkload(Workload):
         while True:
             yield client.sleep(300 * NS_PER_MS)
             machines = self.cluster.up
-            if not any(each.node.alarms.get(0, 0) for each in machines):
+            if not any(each.node.stores.alarms.get(0, 0) for each in machines):
                 continue
             if any(each.disk.is_full for each in machines):
                 continue

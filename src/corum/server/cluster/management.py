@@ -1,0 +1,34 @@
+"""Builds the parts that change the cluster: its members, their versions, and who leads."""
+
+from __future__ import annotations
+
+from corum import v2store
+from corum.server.cluster.cluster_info import ClusterInfo
+from corum.server.cluster.cluster_version import Versions
+from corum.server.cluster.handover import Handover
+from corum.server.cluster.leader_queries import LeaderQueries
+from corum.server.cluster.reconfiguration import Reconfiguration
+from corum.server.cluster.v2_members import V2Members
+from corum.server.core.context import NodeContext
+from corum.server.core.linearizable import Reads
+from corum.server.core.proposals import Proposals
+
+
+class ClusterManagement:
+    def __init__(
+        self, context: NodeContext, v2: v2store.Store, proposals: Proposals, reads: Reads
+    ) -> None:
+        config, state, members, ports = (
+            context.config,
+            context.state,
+            context.members,
+            context.ports,
+        )
+        self.leader_queries = LeaderQueries(state, ports, config.timeout_ns)
+        self.handover = Handover(config.election_ns, state, context.raft, members, ports)
+        self.v2_members = V2Members(v2, members, ports.unix_time_ns)
+        self.info = ClusterInfo(context, self.v2_members)
+        self.versions = Versions(context, proposals)
+        self.reconfiguration = Reconfiguration(
+            context, proposals, reads, self.handover, self.leader_queries, self.v2_members
+        )

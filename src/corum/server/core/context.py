@@ -1,0 +1,27 @@
+"""The few things that nearly every part of a node needs."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from corum.backend.backend import Backend
+from corum.membership.members import Members
+from corum.raft import RawNode
+from corum.server.core.outbox import Outbox
+from corum.server.core.ports import NodeConfig, Ports
+from corum.server.core.state import NodeState
+from corum.server.core.streams import Streams
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class NodeContext:
+    """Exists before any part does. Parts copy what they use, which saves a lookup at each use."""
+
+    config: NodeConfig
+    ports: Ports
+    members: Members
+    raft: RawNode
+    backend: Backend
+    state: NodeState
+    out: Outbox
+    streams: Streams

@@ -1,0 +1,72 @@
+"""The state machines that the log replicates, and how they are loaded from the backend."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from corum import v2store
+from corum.auth import AuthStore
+from corum.backend import schema
+from corum.common.values import KIB, LeaseId
+from corum.lease import Lessor
+from corum.mvcc.store import Store
+from corum.mvcc.watch import WatchHub
+from corum.pb import rpc
+from corum.server.core.context import NodeContext
+from corum.server.core.headers import Headers
+from corum.server.core.key_waiters import Listeners
+from corum.server.core.space import Alarms
+
+FRAGMENT_MARGIN_BYTES: Final = 512 * KIB
+"""A watch response may exceed the request size limit by this much before it is fragmented."""
+
+
+class Stores:
+    """Keys with their watchers and listeners, leases, users, alarms and the v2 store."""
+
+    def __init__(self, context: NodeContext, keep_up: Callable[[], None]) -> None:
+        """`keep_up` is called between the pieces of a long write."""
+        config, members, backend = context.config, context.members, context.backend
+        self._members = members
+        self._backend = backend
+        self.headers = Headers(members.cluster, members.local)
+        self.kv = Store(backend, keep_up, config.thresholds)
+        self.watch = WatchHub(
+            self.kv,
+            self.headers.at,
+            fragment_bytes=config.request_bytes_max + FRAGMENT_MARGIN_BYTES,
+            thresholds=config.thresholds,
+            between=keep_up,
+        )
+        self.listeners = Listeners()
+        self.lessor = Lessor(config.lease_ttl_min_s)
+        self.tokens = config.tokens()
+        self.users = AuthStore(backend, self.tokens)
+        self.alarms = Alarms(backend, context.ports.logger)
+        self.v2 = v2store.Store()
+        self._load()
+
+    def header(self) -> bytes:
+        """Return the response header for the current revision."""
+        return self.headers.at(self.kv.revision)
+
+    def reload(self) -> None:
+        """Load members, keys, leases and alarms after a snapshot has replaced the backend."""
+        backend, members = self._backend, self._members
+        self.kv.open()
+        members.by_id.clear()
+        members.removed.clear()
+        members.restore(
+            backend.range(schema.MEMBERS),
+            backend.range(schema.MEMBERS_REMOVED),
+            backend.range(schema.CLUSTER),
+        )
+        self._load()
+
+    def _load(self) -> None:
+        backend = self._backend
+        leased = {key: LeaseId(lease) for lease, key in self.kv.leased_keys()}
+        self.lessor.restore(backend.range(schema.LEASE), leased)
+        alarms = [rpc.AlarmMember.FromString(key) for key, _ in backend.range(schema.ALARM)]
+        self.alarms.restore([(one.memberID, one.alarm) for one in alarms])
