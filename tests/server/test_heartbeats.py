@@ -11,12 +11,16 @@ def test_a_lone_leader_sends_no_heartbeats() -> None:
     """Nothing is sent when there are no messages; otherwise all of them, once an interval."""
     sent: list[object] = []
     messages: list[str] = []
-    clock = SimpleNamespace(clock_ns=lambda: 5)
-    raft = SimpleNamespace(heartbeats=lambda: messages)
-    Heartbeats(SimpleNamespace(is_leader=True), raft, clock, sent.append, 10).keep_up()
+    context = SimpleNamespace(
+        config=SimpleNamespace(tick_ns=10),
+        ports=SimpleNamespace(clock_ns=lambda: 5, send=sent.append),
+        raft=SimpleNamespace(heartbeats=lambda: messages),
+        state=SimpleNamespace(is_leader=True),
+    )
+    Heartbeats(context).keep_up()
     assert sent == []
     messages.append("beat")
-    heartbeats = Heartbeats(SimpleNamespace(is_leader=True), raft, clock, sent.append, 10)
+    heartbeats = Heartbeats(context)
     heartbeats.keep_up()
     heartbeats.keep_up()
     assert sent == [["beat"]]

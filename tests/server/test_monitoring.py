@@ -9,9 +9,12 @@ from corum.server.assembly import services_of
 from support.lone_node import Lone
 
 
-class Damaged:
+class Unreadable:
+    def __init__(self, error: Exception) -> None:
+        self._error = error
+
     def get(self, key: bytes) -> bytes:
-        raise BackendCorrupt(Path("db.lmdb"), "a page is damaged")
+        raise self._error
 
 
 @pytest.mark.parametrize("serializable", [True, False])
@@ -24,6 +27,10 @@ def test_a_probe_fails_if_the_store_cannot_be_read(serializable: bool) -> None:
         monitoring.read(serializable, results.append)
 
     lone.turn(0, probe)
-    lone.backend.buckets[schema.CURRENT].committed(Damaged())
+    bucket = lone.backend.buckets[schema.CURRENT]
+    bucket.committed(Unreadable(OSError("no memory to map")))
     lone.turn(0, probe)
-    assert results == [None, "db.lmdb is damaged: a page is damaged"]
+    assert results == [None, "no memory to map"]
+    bucket.committed(Unreadable(BackendCorrupt(Path("db.lmdb"), "a page is damaged")))
+    with pytest.raises(BackendCorrupt):  # damage stops the member
+        lone.turn(0, probe)
