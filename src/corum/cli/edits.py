@@ -323,7 +323,10 @@ def _keys(
             yield client.scan(prefix, prefix=True, revision=revision or 0)
         return
     with opened_log(store, options["key_file"]) as log:
-        point = points.find(log, revision=revision, time_ns=time_ns, timeline=timeline)
+        # A rollback to an earlier state than the requested one would destroy good changes.
+        point = points.find(
+            log, revision=revision, time_ns=time_ns, timeline=timeline, is_strict=bool(client)
+        )
         if client and timeline is None:
             check_cluster(point, ClusterHistory(client, prefix))
         with restored(log, point, progress) as state:

@@ -4,6 +4,7 @@ import errno
 import shutil
 import subprocess
 import sys
+import re
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing
@@ -297,20 +298,45 @@ def test_a_store_that_loses_its_files_gets_a_new_snapshot(
     assert restore(log)[0] == cluster_keys(client)
 
 
-def test_a_restore_to_a_time_without_a_running_agent_warns(
+def test_a_time_without_a_running_agent_is_not_passed_off_as_restored(
     client: Client, store: Path, log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    catch_up(log, client)
+    def after(seconds: int) -> str:
+        return format_time(stopped.complete_ns + seconds * NS_PER_S)
+
+    restore_to = ("backup", "restore", store, "--force", "-o", store / "db", "--time")
+    roll_back = ("rollback", "", "-y", "--endpoints", client.endpoints[0], "--store", store)
+    with agent_thread(log, client.endpoints[0]):
+        until(lambda: log.head().sequence > 1)
     stopped = log.head()
-    client.put("unseen", "")
+    revision = client.put("unseen", "").header.revision
+    assert f"only up to {after(0)}" in command(*roll_back, "--time", after(10), status=1).output
     with monkeypatch.context() as patch:
         set_clock_ahead(patch, 7200)
         catch_up(log, client)
-    words = ("backup", "restore", store, "--force", "-o", store / "db", "--time")
-    text = command(*words, format_time(stopped.time_ns + 3600 * NS_PER_S)).output
-    assert f"complete only up to {format_time(stopped.complete_ns)}" in text
+    assert "have no times" in command(*roll_back, "--time", after(10), status=1).output
+    assert client.get("unseen")
+
+    text = command(*restore_to, after(10)).output
+    assert "may be missing" in text
     assert f"revision {stopped.revision} of timeline 1 as of 2" in text
-    assert "Warning" not in command(*words, format_time(log.head().complete_ns)).stderr
+    text = command(*restore_to, after(3600), status=1).output
+    offered = re.findall(r"\S+Z", text)
+    for time_text, expected in zip(offered, (stopped.revision, revision), strict=True):
+        assert f"revision {expected} of" in command(*restore_to, time_text).output
+    assert "Warning" not in command(*restore_to, format_time(log.head().complete_ns)).stderr
+
+
+def test_a_time_without_a_running_agent_is_restored_if_nothing_changed(
+    client: Client, log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    catch_up(log, client)
+    time_ns = log.head().time_ns + 3600 * NS_PER_S
+    with monkeypatch.context() as patch:
+        set_clock_ahead(patch, 7200)
+        with agent_thread(log, client.endpoints[0]):
+            until(lambda: log.head().complete_ns > time_ns)
+    assert restore(log, time_ns=time_ns, is_strict=True)[0] == cluster_keys(client)
 
 
 def test_users_are_saved_after_the_clock_was_set_back(

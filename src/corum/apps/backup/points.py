@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 from itertools import pairwise
 from typing import Final
 
+from corum.apps.backup import records
 from corum.apps.backup.errors import BackupError, Damaged
-from corum.apps.backup.log import Header, Log, Snapshot
+from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.times import format_time
 from corum.common.values import NS_PER_S, value
 
 NO_LIMIT: Final = 2**63 - 1
 QUIET_NS: Final = 15 * NS_PER_S  # an agent with nothing to save writes a file within this time
+POLLED_NS: Final = 3 * NS_PER_S  # a working agent learns the cluster's revision within this time
 
 
 @value
@@ -71,8 +74,12 @@ def find(
     revision: int | None = None,
     time_ns: int | None = None,
     timeline: int | None = None,
+    is_strict: bool = False,
 ) -> Point:
-    """Return the requested point, by default the newest. Raises BackupError."""
+    """Return the requested point, by default the newest. Raises BackupError.
+
+    A restore warns about a time that is up to `QUIET_NS` past what is known; `is_strict` refuses.
+    """
     every = spans(log)
     chosen = [span for span in every if timeline in (None, span.last.timeline.number)]
     if not chosen:
@@ -80,7 +87,9 @@ def find(
     if revision is not None:
         return _at_revision(log, chosen, revision)
     if time_ns is not None:
-        return _at_time(log, chosen, time_ns)
+        point = _at_time(log, chosen, time_ns)
+        _check_known(log, point, is_strict)
+        return point
     span = chosen[-1]
     _check_end(log, span)
     return Point(span, span.last.snapshot, span.last.sequence)
@@ -116,6 +125,30 @@ def _at_time(log: Log, chosen: list[Span], time_ns: int) -> Point:
     header = found or span.first
     sequence = min(header.sequence + 1, span.last.sequence)
     return Point(span, header.snapshot, sequence, time_ns=time_ns)
+
+
+def _check_known(log: Log, point: Point, is_strict: bool) -> None:
+    """Raise BackupError if the first change after the point may be much older than its time."""
+    with closing(log.read(log_name(point.sequence))) as blocks:
+        known_ns, next_ns = Header.decode(next(blocks)).complete_ns, 0
+        for kind, key, complete in records.decode(blocks):
+            if kind == records.TIME and records.number(key) > point.time_ns:
+                # Format 1 has no second time.
+                known_ns, next_ns = records.number(complete or key), records.number(key)
+                break
+    known_ns = max(known_ns, point.span.first.time_ns)
+    unknown_ns = point.time_ns - known_ns
+    if next_ns and unknown_ns > (POLLED_NS if is_strict else QUIET_NS):
+        raise BackupError(
+            f"the agent did not see the cluster from {format_time(known_ns)} to "
+            f"{format_time(next_ns)}, so the changes between them have no times. Give one of "
+            "these two times, or a revision from `corum history --store`"
+        )
+    if is_strict and unknown_ns > POLLED_NS:
+        raise BackupError(
+            f"the backup is complete only up to {format_time(known_ns)}: give that time, or try "
+            "again when the agent has saved more"
+        )
 
 
 def _check_end(log: Log, span: Span) -> None:

@@ -19,7 +19,7 @@ _PAUSE_S: Final = 0.05
 _LOOKUPS_PER_ROUND: Final = 200
 _LISTED_LEASES_PER_S: Final = 5_000  # long lists are fetched less often
 _POSITIONS_MAX: Final = 3_600
-_INTERVAL_MAX_S: Final = 5.0
+_INTERVAL_MAX_S: Final = 1.0  # well below `points.POLLED_NS`
 
 
 class Poller:

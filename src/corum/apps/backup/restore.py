@@ -138,7 +138,9 @@ class State:
         """`applied` is the header of the last file that was replayed to its end."""
         point, last = self._point, self._point.span.last
         is_beyond = point.time_ns > point.span.complete_ns + _ROUNDING_NS
-        is_uncertain = is_beyond or point.time_ns - self.time_ns > points.QUIET_NS
+        # Format 1, which has no retention, records no polls.
+        slack_ns = points.POLLED_NS if applied.retention_ns else points.QUIET_NS
+        is_uncertain = is_beyond or point.time_ns - self.time_ns > slack_ns
         if point.time_ns != points.NO_LIMIT and is_uncertain:
             self.warnings.append(
                 f"this state is complete only up to {format_time(self.time_ns)}. Changes made "
