@@ -1,9 +1,13 @@
 """The chart's commands and probes, run as processes in network namespaces."""
 
+import json
+import secrets
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
+from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -53,6 +57,12 @@ def voters(node: Node) -> dict[str, str]:
     return {row[2]: row[0] for row in rows if row[-1] == "false"}
 
 
+def enable_auth(node: Node, *values: str) -> None:
+    job = node.start(render(*values), "Job/corum-enable-auth", "job")
+    assert job.process.wait(2 * WAIT_S) == 0, job.log.read_text()
+    node.delete("job")
+
+
 def test_pods_survive_a_lost_volume_new_addresses_and_scaling(node: Node) -> None:
     manifests = render(*SECURE)
     alone = node.start(manifests, MEMBERS, "corum-0")
@@ -63,9 +73,7 @@ def test_pods_survive_a_lost_volume_new_addresses_and_scaling(node: Node) -> Non
 
     scale_up(node, 3, *SECURE)
     for _ in ("install", "upgrade"):
-        job = node.start(manifests, "Job/corum-enable-auth", "job")
-        assert job.process.wait(2 * WAIT_S) == 0, job.log.read_text()
-        node.delete("job")
+        enable_auth(node, *SECURE)
     assert "Status: true" in etcdctl(node.pods["corum-1"], "auth status")
     etcdctl(node.pods["corum-1"], "put key kept")
     founders = voters(node)
@@ -101,5 +109,53 @@ def test_a_lone_member_without_tls_is_backed_up(node: Node) -> None:
     manifests = render("backup.enabled=true", "backup.claim=backups")
     agent = node.start(manifests, "Deployment/corum-backup", "backup")
     node.wait(agent, "readiness")
-    until(lambda: any(path.is_file() for path in (node.folder / "store-backup").rglob("*")))
+    until(lambda: any(path.is_file() for path in (node.folder / "backups").rglob("*")))
     agent.terminate()
+
+
+def newest_timeline(agent: Pod) -> dict[str, Any]:
+    done = agent.execute("sh", "-c", 'corum backup list --json "$CORUM_BACKUP_STORE"')
+    return json.loads(done.stdout or "[{}]")[-1]
+
+
+def wait_saved(agent: Pod) -> str:
+    """Wait until the backup is complete up to now, and return that time."""
+    now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
+    until(lambda: newest_timeline(agent).get("last_time", "") > now, complaint=agent.log.read_text)
+    return now
+
+
+def test_all_volumes_are_lost_and_restored_from_a_claim(node: Node) -> None:
+    names = ("corum-0", "corum-1", "corum-2")
+    (node.folder / "key").mkdir()
+    (node.folder / "key/key").write_text(secrets.token_hex(32))
+    values = (*SECURE, "backup.enabled=true", "backup.claim=backups", "backup.keySecret=key")
+    scale_up(node, 3, *values)
+    enable_auth(node, *values)
+    agent = node.start(render(*values), "Deployment/corum-backup", "backup")
+    node.wait(agent, "readiness")
+    etcdctl(node.pods["corum-1"], "put key kept")
+    good_time = wait_saved(agent)
+    etcdctl(node.pods["corum-1"], "put key mistake")
+    wait_saved(agent)
+
+    for name in names:
+        node.delete(name)
+        shutil.rmtree(node.folder / f"data-{name}")
+    assert "no member answers; the backup" in agent.execute("corum", "doctor").stdout
+    values += ("bootstrap=false", "restore.enabled=true", f"restore.time={good_time}")
+    scale_up(node, 3, *values)
+    enable_auth(node, *values)  # Helm runs it after each upgrade
+    assert "Status: true" in etcdctl(node.pods["corum-1"], "auth status")
+    until(lambda: newest_timeline(agent)["timeline"] == 2, complaint=agent.log.read_text)
+    assert not agent.execute("etcdctl", "put", "later", "new").returncode
+    assert "later" in agent.execute("corum", "export", "--time", wait_saved(agent)).stdout
+
+    # The values stay set: one pod restarts, and another loses its volume.
+    for name in names[1:]:
+        node.delete(name)
+        if name == "corum-2":
+            shutil.rmtree(node.folder / f"data-{name}")
+        scale_up(node, 3, *values)
+        assert etcdctl(node.pods[name], "get key m") == "key\nkept\nlater\nnew\n"
+    assert newest_timeline(agent)["timeline"] == 2

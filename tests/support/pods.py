@@ -67,7 +67,7 @@ class Pod:
 
 
 class Node:
-    """Runs pods. The files of a Secret are expected in `folder / NAME`."""
+    """Runs pods. The files of a Secret or a named claim are in `folder / NAME`."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -151,9 +151,12 @@ class Node:
         )
 
     def _volumes(self, spec: Manifest, name: str) -> dict[str, Path]:
-        secrets = {v["name"]: v["secret"]["secretName"] for v in spec["volumes"] if "secret" in v}
+        shared = {v["name"]: v["secret"]["secretName"] for v in spec["volumes"] if "secret" in v}
+        for volume in spec["volumes"]:
+            if claim := volume.get("persistentVolumeClaim"):
+                shared[volume["name"]] = claim["claimName"]
         paths = {
-            mount["mountPath"]: self.folder / secrets.get(mount["name"], f"{mount['name']}-{name}")
+            mount["mountPath"]: self.folder / shared.get(mount["name"], f"{mount['name']}-{name}")
             for mount in spec["containers"][0]["volumeMounts"]
         }
         for path in paths.values():

@@ -26,9 +26,6 @@ spec:
           args:
             - {{ include "corum.store" . | quote }}
             - --metrics-addr=0.0.0.0:2390
-            {{- if $backup.keySecret }}
-            - --key-file=/etc/corum/backup/key
-            {{- end }}
             {{- range $backup.extraFlags }}
             - {{ quote . }}
             {{- end }}
@@ -37,6 +34,11 @@ spec:
             - secretRef: {name: {{ quote . }}}
           {{- end }}
           env:
+            # For doctor, history and rollback in this container.
+            - {name: CORUM_BACKUP_STORE, value: {{ include "corum.store" . | quote }}}
+            {{- if $backup.keySecret }}
+            - {name: CORUM_BACKUP_KEY_FILE, value: /etc/corum/backup/key}
+            {{- end }}
             - {name: ETCDCTL_ENDPOINTS, value: {{ include "corum.serviceUrl" . | quote }}}
             {{- include "corum.login" . | indent 12 }}
           ports:
