@@ -112,3 +112,17 @@ def test_the_containerfile_builds_a_working_daemon(
     port = free_port()
     given = [f"{name}={value}" for name, value in addresses(port).items()]
     serves(debian, service_manager, port, [*variables, *given, *entry])
+
+
+def test_an_upgrade_restarts_a_running_backup_agent(tmp_path: Path) -> None:
+    """The commands that the script calls are replaced by ones that print their arguments."""
+    helpers = ("deb-systemd-helper", "deb-systemd-invoke")
+    for name in (*helpers, "systemctl", "dpkg-query", "getent", "install", "python3"):
+        (tmp_path / name).write_text(f'#!/bin/sh\necho {name} "$@"\n')
+        (tmp_path / name).chmod(0o755)
+    script = (REPOSITORY / "tools/debian/postinst").read_text()
+    script = script.replace("/run/systemd/system", str(tmp_path)).replace("/usr/bin/", "")
+    words = ["/bin/sh", "-c", script, "postinst", "configure", "0.3.0"]
+    calls = subprocess.check_output(words, env={"PATH": str(tmp_path)}, text=True).splitlines()
+    restart = calls.index("deb-systemd-invoke try-restart corum-backup.service")
+    assert calls.index("systemctl daemon-reload") < restart
