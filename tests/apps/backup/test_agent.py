@@ -1,10 +1,10 @@
 """The agent beside one member: what it saves, and what it survives."""
 
 import errno
+import re
 import shutil
 import subprocess
 import sys
-import re
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing
@@ -174,7 +174,9 @@ def test_a_restored_cluster_gets_a_new_timeline_even_past_the_saved_revision(
     assert reasons(log) == [RESTORED]
     assert restore(log, revision=revision)[0][-1].key == b"only-old"
     text = command("backup", "restore", store, "-o", tmp_path / "newest").output
-    assert f"Timeline 1 ends with revision {revision} " in text
+    [end] = re.findall(rf"Timeline 1 ends with revision {revision};.* --time (\S+Z)", text)
+    text = command("backup", "restore", store, "-o", tmp_path / "old", "--time", end).output
+    assert f"revision {revision} of timeline 1" in text
 
 
 @pytest.mark.parametrize("kind", ["our_program", pytest.param("newest", marks=pytest.mark.long)])

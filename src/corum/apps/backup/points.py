@@ -10,7 +10,7 @@ from typing import Final
 from corum.apps.backup import records
 from corum.apps.backup.errors import BackupError, Damaged
 from corum.apps.backup.log import Header, Log, Snapshot, log_name
-from corum.apps.backup.times import format_time
+from corum.apps.backup.times import ROUNDING_NS, format_time
 from corum.common.values import NS_PER_S, value
 
 NO_LIMIT: Final = 2**63 - 1
@@ -116,7 +116,7 @@ def _at_revision(log: Log, chosen: list[Span], revision: int) -> Point:
 def _at_time(log: Log, chosen: list[Span], time_ns: int) -> Point:
     span = next((span for span in reversed(chosen) if span.first.time_ns <= time_ns), None)
     grace_ns = QUIET_NS if span is chosen[-1] else 0  # the restore warns about these times
-    if span is None or time_ns > max(span.last.time_ns, span.complete_ns + grace_ns):
+    if span is None or time_ns > max(span.last.time_ns + ROUNDING_NS, span.complete_ns + grace_ns):
         _check_edges(log, chosen)
         raise _not_saved(f"the time {format_time(time_ns)}", chosen)
     if time_ns > span.last.time_ns:
@@ -184,7 +184,7 @@ def replaced_history(log: Log) -> Iterator[str]:
             yield (
                 f"timeline {timeline.number} does not continue the one before it "
                 f"({timeline.reason}). Timeline {older.last.timeline.number} ends with revision "
-                f"{older.last.revision} at {format_time(older.complete_ns)}; --timeline chooses it"
+                f"{older.last.revision}; --time {format_time(older.last.time_ns)} chooses it"
             )
             return
 

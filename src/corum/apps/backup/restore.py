@@ -16,7 +16,7 @@ from corum.apps.backup.log import Header, Log, Snapshot, log_name
 from corum.apps.backup.points import Point
 from corum.apps.backup.records import INT, LEASE, LEASE_ENDED, number
 from corum.apps.backup.snapshots import open_database
-from corum.apps.backup.times import format_time
+from corum.apps.backup.times import ROUNDING_NS, format_time
 from corum.apps.backup.users import decode_users
 from corum.apps.progress import Progress, no_progress
 from corum.backend import schema
@@ -30,7 +30,6 @@ UNKNOWN_TTL_S: Final = 60
 _META: Final = schema.META.encode()
 _LOOK_AHEAD_FILES: Final = 120
 _RELEASE_PAGES: Final = 64
-_ROUNDING_NS: Final = 1_000_000  # of `format_time`
 
 
 @contextmanager
@@ -137,7 +136,7 @@ class State:
     def _warn_if_incomplete(self, applied: Header) -> None:
         """`applied` is the header of the last file that was replayed to its end."""
         point, last = self._point, self._point.span.last
-        is_beyond = point.time_ns > point.span.complete_ns + _ROUNDING_NS
+        is_beyond = point.time_ns > point.span.complete_ns + ROUNDING_NS
         # Format 1, which has no retention, records no polls.
         slack_ns = points.POLLED_NS if applied.retention_ns else points.QUIET_NS
         is_uncertain = is_beyond or point.time_ns - self.time_ns > slack_ns

@@ -16,6 +16,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError
 from obstore.store import S3Store
 
 from corum.apps.backup.errors import BackupError, Damaged, StoreUnavailable
+from corum.apps.backup.stores import Store
 from corum.common.values import MIB, NS_PER_S
 
 if TYPE_CHECKING:
@@ -28,8 +29,8 @@ _RETRIES_MAX: Final = 3
 _ENDPOINT_VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 
 
-class S3:
-    """Implements `Store`. The server must support conditional writes (If-None-Match)."""
+class S3(Store):
+    """The server must support conditional writes (If-None-Match)."""
 
     overwrite_interval_s = 900.0  # a versioned bucket keeps each write
 
@@ -65,9 +66,6 @@ class S3:
                     raise
                 start, size = span[1], answer.meta["size"]
                 yield bytes(answer.bytes())
-
-    def exists(self, name: str) -> bool:
-        return self.modified_ns(name) is not None
 
     def modified_ns(self, name: str) -> int | None:
         with self._translated(), suppress(FileNotFoundError):

@@ -11,6 +11,7 @@ from typing import Final
 
 from corum.common.gotext import parse_duration
 
+ROUNDING_NS: Final = 1_000_000  # of `format_time`
 _UNITS: Final = {
     "s(ec(ond)?s?)?": (1, "s"),
     "m(in(ute)?s?)?": (1, "m"),
@@ -95,5 +96,5 @@ def _zone(name: str) -> timezone:
 
 def format_time(time_ns: int) -> str:
     """Format a time, rounded up to milliseconds so that `--time` with the result includes it."""
-    seconds, milliseconds = divmod(-(-time_ns // 1_000_000), 1000)
+    seconds, milliseconds = divmod(-(-time_ns // ROUNDING_NS), 1000)
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{milliseconds:03}Z"
