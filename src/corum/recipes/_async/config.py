@@ -128,6 +128,7 @@ class AsyncConfig:
         except ValueError as error:
             if self._unreadable.get(kv.key) != kv.mod_revision:
                 self._unreadable[kv.key] = kv.mod_revision
-                wanted = "UTF-8 text" if isinstance(error, UnicodeError) else kind.__name__
+                name = kind.__name__ if type(kind) is type else kind
+                wanted = "UTF-8 text" if isinstance(error, UnicodeError) else name
                 log.warning("%s is no %s (revision %d)", shown(kv.key), wanted, kv.mod_revision)
             return None

@@ -12,6 +12,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from corum.client._async.runtime import Guard
+from corum.client.options import seconds
 from corum.client.requests import to_bytes
 from corum.recipes._async.mirror import AsyncMirror
 from corum.recipes._async.presence import AsyncPresence
@@ -127,10 +128,10 @@ class AsyncServices:
         """Return a context manager that picks an instance and counts it as busy in the block."""
         return AsyncUse(self, timeout_s)
 
-    def avoid(self, instance: Instance, rest_s: float) -> None:
+    def avoid(self, instance: Instance, rest_s: Seconds) -> None:
         """Do not pick an instance for a while, as long as there are others."""
         with self._guard:
-            self._avoided[instance.key] = monotonic() + rest_s
+            self._avoided[instance.key] = monotonic() + seconds(rest_s)
 
     def busy(self, instance: Instance, by: int) -> None:
         """Adjust an instance's count of in-flight requests: +1 at the start, -1 at the end."""
