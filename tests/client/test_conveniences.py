@@ -2,11 +2,13 @@
 
 import asyncio
 import pickle
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
+from enum import Enum
 from io import BytesIO
 from pathlib import Path
-from typing import Literal, TypedDict
+from typing import Literal, NewType, TypedDict
 
 import pytest
 
@@ -22,7 +24,7 @@ from corum.client.errors import (
 )
 from corum.client.options import Options
 from corum.client.requests import delete, get, lease, put, txn, version
-from corum.recipes import Config, Mutex, Session, publish
+from corum.recipes import Config, Mutex, Registration, Services, Session, publish
 from support.servers import free_port
 from support.waiting import WAIT_S, run
 
@@ -68,6 +70,30 @@ def test_json_comes_back_with_its_type(client: Client) -> None:
     assert client.get_json("none", Shop) is client.get_text("none") is None
 
 
+class Size(Enum):
+    SMALL = "small"
+
+
+Port = NewType("Port", int)
+
+
+@dataclass
+class Box:
+    size: Size
+    tags: tuple[str, ...]
+    place: tuple[str, Port]
+    prices: Mapping[int, Sequence[float]]
+    label: str = field(init=False, default="box")
+
+
+def test_whatever_is_stored_as_json_can_be_read_as_its_type() -> None:
+    box = Box(Size.SMALL, ("a", "b", "c"), ("host", Port(80)), {1: [2.5]})
+    assert codec.from_json(codec.to_json(box).encode(), Box) == box
+    for wrong, kind in ((b'["a"]', tuple[str, int]), (b"[1]", tuple[str, ...]), (b"1", Size)):
+        with pytest.raises(ValueError, match="not"):
+            codec.from_json(wrong, kind)
+
+
 @pytest.mark.parametrize(
     "wrong",
     [
@@ -96,6 +122,23 @@ def test_settings_have_types_and_a_typo_gives_the_default(
         assert config.get_as("l", list[int], []) == [1]
         assert config.get_as("bad", int, 5) == config.get_as("bad", int, 5) == 5
     assert caplog.text.count("c/bad is no int") == 1
+
+
+def test_a_setting_may_be_one_of_several_words_or_types(client: Client) -> None:
+    publish(client, "c/", {"size": "small"})
+    with Config(client, "c/") as config:
+        assert config.get_as("size", Size, None) is Size.SMALL
+        assert config.get_as("size", Literal["small", "large"], None) == "small"
+        assert config.get_as("size", int | float, 5) == 5
+
+
+def test_an_instance_is_avoided_for_a_timedelta(client: Client) -> None:
+    with Session(client) as session:
+        for address in ("a:1", "b:1"):
+            Registration(session, "s", address).register()
+        with Services(client, "s") as services:
+            services.avoid(services.instances()[0], timedelta(hours=1))
+            assert {services.pick().address for _ in range(4)} == {"b:1"}
 
 
 def test_conditional_puts_and_ttls(client: Client) -> None:
@@ -177,6 +220,20 @@ def test_a_closed_client_raises_a_client_error(endpoint: str, was_used: bool) ->
 def test_errors_can_be_pickled(error: Exception) -> None:
     copy = pickle.loads(pickle.dumps(error))
     assert (type(copy), vars(copy), str(copy)) == (type(error), vars(error), str(error))
+
+
+def test_a_closed_client_does_not_pretend_to_renew(client: Client) -> None:
+    granted = client.lease(60)
+    client.close()
+    with pytest.raises(Canceled, match="closed"):
+        granted.keep_alive()
+
+
+def test_a_domain_for_discovery_is_not_ignored(patch_io: pytest.MonkeyPatch) -> None:
+    patch_io.setenv("ETCDCTL_DISCOVERY_SRV", "example.invalid")
+    with pytest.raises(ValueError, match="pass endpoints"):
+        Client.from_environment()
+    assert Client.from_environment(endpoints="a:1").endpoints == ("a:1",)
 
 
 def test_a_client_takes_etcdctls_variables(patch_io: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,8 @@ import pytest
 
 import corum
 from corum import Client
-from corum.client.errors import DeadlineExceeded
+from corum.client import methods
+from corum.client.errors import DeadlineExceeded, Unavailable
 from corum.recipes import (
     AsyncMutex,
     AsyncSession,
@@ -19,6 +20,7 @@ from corum.recipes import (
     Election,
     Mutex,
     Presence,
+    RecipeError,
     Semaphore,
     Session,
     Tasks,
@@ -75,6 +77,51 @@ def test_the_clients_own_lock_excludes_a_mutex_and_leaves_no_lease(
     assert len(set(client.leases()) - before) == 1
 
 
+@pytest.mark.parametrize("silent", [methods.LEASE_GRANT, methods.TXN], ids=["grant", "put"])
+def test_a_caller_with_time_left_goes_past_a_silent_member(
+    client: Client, name: str, silent: object, patch_io: pytest.MonkeyPatch
+) -> None:
+    send, unanswered = client.session.call_bytes, [silent]
+
+    def call(method: Any, request: bytes, timeout_s: float | None = None) -> bytes:
+        answer = send(method, request, timeout_s)
+        if method in unanswered:
+            unanswered.clear()
+            raise DeadlineExceeded("no answer")
+        return answer
+
+    patch_io.setattr(client.session, "call_bytes", call)
+    with client.lock(name, timeout_s=WAIT_S):
+        assert len(keys(client, name)) == 1
+    assert keys(client, name) == []
+
+
+def test_a_release_outlasts_a_broken_connection_before_the_program_exits(
+    client: Client, name: str, patch_io: pytest.MonkeyPatch
+) -> None:
+    def broken(*_: object, **__: object) -> None:
+        del script.revoke
+        raise Unavailable("connection reset by peer")
+
+    patch_io.setattr("corum.client._sync.tenure.GRACE_S", WAIT_S)
+    patch_io.setattr("corum.client._sync.tenure.Background", lambda _: None)  # it has no time
+    with Client(client.endpoints, timeout_s=WAIT_S) as script, script.lock(name):
+        script.revoke = broken
+    assert keys(client, name) == []
+
+
+def test_a_holder_that_polls_notices_a_deletion(client: Client, name: str) -> None:
+    def is_lost() -> bool:
+        with contextlib.suppress(TimeoutError):
+            hold.wait_lost(0)
+        return not hold.held
+
+    with client.lock(name).hold() as hold:
+        assert not is_lost()
+        client.delete(hold.key)
+        until(is_lost)
+
+
 def test_a_block_may_end_in_another_task(endpoint: str, name: str) -> None:
     async def main() -> None:
         async with corum.AsyncClient(endpoint) as client, contextlib.AsyncExitStack() as stack:
@@ -102,6 +149,14 @@ def test_closing_the_client_ends_its_sessions(endpoint: str) -> None:
     with Client(endpoint, timeout_s=WAIT_S) as client:
         waiting = beside(Session(client).open().wait_lost)
     waiting.result(WAIT_S)
+
+
+def test_closing_the_client_wakes_a_candidate(client: Client, name: str) -> None:
+    with client.lock(name):
+        with Client(client.endpoints, timeout_s=WAIT_S) as other:
+            waiting = beside(campaigning(other, name).open().wait)
+        with pytest.raises(RecipeError, match="given up"):
+            waiting.result(WAIT_S)
 
 
 @pytest.mark.parametrize("how", ["resign", "delete"])

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from corum.client._async import session as _session
     from corum.client._async.holds import AsyncHold as AsyncHold
     from corum.client._async.leases import AsyncLease as AsyncLease
+    from corum.client._async.locks import AsyncNamedLock as AsyncNamedLock
     from corum.client._async.watch import AsyncWatch as AsyncWatch
     from corum.client._sync.downloads import Download as Download
     from corum.client._sync.downloads import pages as pages
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from corum.client._sync.holds import Line as Line
     from corum.client._sync.keys import Keys as Keys
     from corum.client._sync.leases import Lease as Lease
+    from corum.client._sync.locks import NamedLock as NamedLock
     from corum.client._sync.runtime import are_greenlets as are_greenlets
     from corum.client._sync.session import Session as Session
     from corum.client._sync.session import with_token as with_token
@@ -37,6 +39,7 @@ else:
     _WHERE = {
         "AsyncHold": "_async.holds",
         "AsyncLease": "_async.leases",
+        "AsyncNamedLock": "_async.locks",
         "AsyncSession": "_async.session",
         "AsyncWatch": "_async.watch",
         "Download": "_sync.downloads",
@@ -45,6 +48,7 @@ else:
         "Line": "_sync.holds",
         "Keys": "_sync.keys",
         "Lease": "_sync.leases",
+        "NamedLock": "_sync.locks",
         "are_greenlets": "_sync.runtime",
         "Session": "_sync.session",
         "with_token": "_sync.session",

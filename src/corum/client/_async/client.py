@@ -96,13 +96,15 @@ class AsyncClient(AsyncKeys):
     @classmethod
     def from_environment(cls, **changes: Unpack[Changes]) -> Self:
         """Connect as etcdctl would with the `ETCDCTL_*` variables. Arguments take precedence."""
+        if os.environ.get("ETCDCTL_DISCOVERY_SRV") and "endpoints" not in changes:
+            raise ValueError("ETCDCTL_DISCOVERY_SRV is not supported: pass endpoints, or unset it")
         return cls.from_options(Options.from_environment().replace(**changes))
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the options only, so that a `multiprocessing` child gets its own client."""
         return type(self).from_options, (self._options,)
 
-    async def __aenter__(self) -> AsyncClient:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:

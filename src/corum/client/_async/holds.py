@@ -12,15 +12,20 @@ No transition goes back. Each acquisition has its own hold, so none can act for 
 
 from __future__ import annotations
 
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from enum import Enum
 from typing import TYPE_CHECKING
-from weakref import WeakSet
 
 from corum.client._async.runtime import Guard, graced
 from corum.client._async.tenure import events_of, retrying
 from corum.client.deadline import Deadline, shown
-from corum.client.errors import Compacted, DeadlineExceeded, SessionExpired, Unavailable
+from corum.client.errors import (
+    ClientError,
+    Compacted,
+    DeadlineExceeded,
+    SessionExpired,
+    Unavailable,
+)
 from corum.client.requests import create_revision, get, put
 from corum.client.results import RangeResult
 from corum.common.values import value
@@ -72,7 +77,7 @@ class AsyncHold:
         self._owns_lease = owns_lease
         self._guard = Guard()  # protects the next two fields
         self._state = State.WAITING
-        self._watches: WeakSet[AsyncWatch] = WeakSet()
+        self._watch: AsyncWatch | None = None  # of the key's deletion; see `wait_lost`
 
     async def __aenter__(self) -> AsyncHold:
         return self
@@ -101,11 +106,22 @@ class AsyncHold:
         """Wait until the lease has ended, or the key is gone. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"the loss of {shown(self._line.own)}")
         while self.held:
+            # The watch outlives this call: a caller with short timeouts would never see a new one
+            # catch up.
+            watch = self._watch or await self._watch_deletions(self.key)
+            with self._guard:
+                if self._state is not State.HELD:
+                    return
+                watch = self._watch = self._watch or watch
             try:
-                await self._wait_deleted(self.key, {self.key}, 1, self.revision, deadline)
+                await events_of(watch, deadline)
             except SessionExpired:
                 return
-            except Compacted:
+            except ClientError as error:
+                with self._guard:
+                    self._watch = None if self._watch is watch else self._watch
+                if not isinstance(error, Compacted):
+                    raise
                 with suppress(Unavailable, DeadlineExceeded):
                     await self._confirm(deadline)
             else:
@@ -139,8 +155,8 @@ class AsyncHold:
             if self._state not in origins:
                 return False
             self._state = state
-            watches = list(self._watches)
-        for watch in watches:
+            watch, self._watch = self._watch, None
+        if watch is not None:
             await watch.aclose()
         return True
 
@@ -192,9 +208,15 @@ class AsyncHold:
         if len(older) >= limit and waits:
             # With one holder, only the predecessor is watched, so a release wakes only one waiter.
             watched = older[0].key if limit == 1 else self._line.ahead
-            with suppress(Compacted):  # read the queue again
-                keys = {kv.key for kv in older}
-                await self._wait_deleted(watched, keys, limit, self.revision, deadline)
+            keys = {kv.key for kv in older}
+            watch = await self._watch_deletions(watched, prefix=limit > 1)
+            try:
+                while len(keys) >= limit:
+                    keys.difference_update(event.key for event in await events_of(watch, deadline))
+            except Compacted:
+                pass  # read the queue again
+            finally:
+                await watch.aclose()
         return len(older) < limit
 
     async def _older(self, deadline: Deadline) -> tuple[KeyValue, ...]:
@@ -224,18 +246,10 @@ class AsyncHold:
         if not done.succeeded:
             await self.lose()
 
-    async def _wait_deleted(
-        self, watched: bytes, keys: set[bytes], limit: int, revision: int, deadline: Deadline
-    ) -> None:
-        """Watch a key, or for several a prefix, until fewer than `limit` of `keys` remain."""
-        watch = await self._tenure.watch(
-            watched, prefix=limit > 1, revision=revision + 1, puts=False
-        )
-        async with aclosing(watch.follows_read()):
-            with self._guard:
-                self._watches.add(watch)
-            while len(keys) >= limit and self._state in (State.WAITING, State.HELD):
-                keys.difference_update(event.key for event in await events_of(watch, deadline))
+    async def _watch_deletions(self, key: bytes, *, prefix: bool = False) -> AsyncWatch:
+        """Return a watch that begins after the last read."""
+        watch = await self._tenure.watch(key, prefix=prefix, revision=self.revision + 1, puts=False)
+        return watch.follows_read()
 
 
 def _range_of(done: TxnResult) -> RangeResult:

@@ -90,6 +90,7 @@ class AsyncLease:
 
         when_lost: called once, in the background, if the lease is lost.
         """
+        self._session.check_open()
         self._life = self._session.life
         self._when_lost = when_lost or self._when_lost
         self._session.part(LeaseRenewer).keep(self)

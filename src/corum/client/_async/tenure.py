@@ -20,7 +20,7 @@ from weakref import WeakSet
 from corum.client import errors
 from corum.client._async.runtime import Background, Guard, Notifier, graced, sleep
 from corum.client.deadline import GRACE_S, Deadline
-from corum.client.errors import ClientError, SessionExpired, Unavailable
+from corum.client.errors import ClientError, DeadlineExceeded, SessionExpired, Unavailable
 from corum.client.options import DEFAULT
 from corum.errors import LEASE_NOT_FOUND
 
@@ -75,8 +75,11 @@ class Tenure:
 
     @classmethod
     async def begin(cls, client: AsyncKeys, ttl_s: Seconds, deadline: Deadline) -> Tenure:
-        """Grant a lease. If the caller is cancelled meanwhile, the unused lease expires."""
-        return cls(client, await client.lease(ttl_s, timeout_s=deadline.call_s(client)))
+        """Grant a lease. One whose answer is lost, or whose caller is cancelled, expires unused."""
+        lease = await retrying(
+            lambda: client.lease(ttl_s, timeout_s=deadline.call_s(client)), deadline
+        )
+        return cls(client, lease)
 
     @property
     def is_over(self) -> bool:
@@ -158,6 +161,7 @@ class Tenure:
         """
 
         async def attempt() -> T:
+            self.check()
             try:
                 return await put()
             except LEASE_NOT_FOUND:
@@ -183,18 +187,23 @@ class Tenure:
         is_hopeless = self.is_doubtful(key) and not isinstance(sys.exception(), KeyboardInterrupt)
 
         async def attempt() -> None:
-            is_done = False
             try:
-                with suppress(ClientError):
-                    if not (is_hurried and is_hopeless):
-                        await repair(GRACE_S if is_hurried else DEFAULT)
-                        is_done = True
-            finally:
-                if not is_done:
-                    self._remember(self._owed, key, repair)
+                await repair(GRACE_S if is_hurried else DEFAULT)
+            except BaseException:
+                self._remember(self._owed, key, repair)
+                raise
 
-        if not self.is_over:
-            await graced(attempt)
+        async def attempts() -> None:
+            # A broken connection is retried here: a program that exits next has no background.
+            with suppress(ClientError):
+                await retrying(attempt, Deadline(0 if is_hurried else GRACE_S))
+
+        if self.is_over:
+            return
+        if is_hurried and is_hopeless:
+            self._remember(self._owed, key, repair)
+        else:
+            await graced(attempts)
 
     def _remember(self, table: dict[bytes, Repair], key: bytes, repair: Repair) -> None:
         with self._guard:
@@ -250,12 +259,18 @@ async def events_of(watch: AsyncWatch, deadline: Deadline) -> tuple[Event, ...]:
 
 
 async def retrying(work: Callable[[], Awaitable[T]], deadline: Deadline | None = None) -> T:
-    """Run `work`, retrying while no member can serve it; it must be idempotent."""
+    """Run `work`, retrying while no member can serve it; it must be idempotent.
+
+    After a silent member, the next one is tried only if the caller has given a longer timeout.
+    """
     for _ in range(REPEAT_TIMES_MAX):
         try:
             return await work()
-        except Unavailable:
-            if deadline is not None and deadline.left_s() == 0:
+        except (Unavailable, DeadlineExceeded) as error:
+            left_s = None if deadline is None else deadline.left_s()
+            if left_s == 0 or isinstance(error, errors.Unreachable):
+                raise
+            if isinstance(error, DeadlineExceeded) and (left_s is None or left_s <= GRACE_S):
                 raise
             await sleep(REPEAT_WAIT_S)
     return await work()

@@ -97,13 +97,15 @@ class Client(Keys):
     @classmethod
     def from_environment(cls, **changes: Unpack[Changes]) -> Self:
         """Connect as etcdctl would with the `ETCDCTL_*` variables. Arguments take precedence."""
+        if os.environ.get("ETCDCTL_DISCOVERY_SRV") and "endpoints" not in changes:
+            raise ValueError("ETCDCTL_DISCOVERY_SRV is not supported: pass endpoints, or unset it")
         return cls.from_options(Options.from_environment().replace(**changes))
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the options only, so that a `multiprocessing` child gets its own client."""
         return type(self).from_options, (self._options,)
 
-    def __enter__(self) -> Client:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -13,15 +13,20 @@ No transition goes back. Each acquisition has its own hold, so none can act for 
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
+from contextlib import suppress
 from enum import Enum
 from typing import TYPE_CHECKING
-from weakref import WeakSet
 
 from corum.client._sync.runtime import Guard, graced
 from corum.client._sync.tenure import events_of, retrying
 from corum.client.deadline import Deadline, shown
-from corum.client.errors import Compacted, DeadlineExceeded, SessionExpired, Unavailable
+from corum.client.errors import (
+    ClientError,
+    Compacted,
+    DeadlineExceeded,
+    SessionExpired,
+    Unavailable,
+)
 from corum.client.requests import create_revision, get, put
 from corum.client.results import RangeResult
 from corum.common.values import value
@@ -73,7 +78,7 @@ class Hold:
         self._owns_lease = owns_lease
         self._guard = Guard()  # protects the next two fields
         self._state = State.WAITING
-        self._watches: WeakSet[Watch] = WeakSet()
+        self._watch: Watch | None = None  # of the key's deletion; see `wait_lost`
 
     def __enter__(self) -> Hold:
         return self
@@ -102,11 +107,22 @@ class Hold:
         """Wait until the lease has ended, or the key is gone. Raises TimeoutError."""
         deadline = Deadline(timeout_s, f"the loss of {shown(self._line.own)}")
         while self.held:
+            # The watch outlives this call: a caller with short timeouts would never see a new one
+            # catch up.
+            watch = self._watch or self._watch_deletions(self.key)
+            with self._guard:
+                if self._state is not State.HELD:
+                    return
+                watch = self._watch = self._watch or watch
             try:
-                self._wait_deleted(self.key, {self.key}, 1, self.revision, deadline)
+                events_of(watch, deadline)
             except SessionExpired:
                 return
-            except Compacted:
+            except ClientError as error:
+                with self._guard:
+                    self._watch = None if self._watch is watch else self._watch
+                if not isinstance(error, Compacted):
+                    raise
                 with suppress(Unavailable, DeadlineExceeded):
                     self._confirm(deadline)
             else:
@@ -140,8 +156,8 @@ class Hold:
             if self._state not in origins:
                 return False
             self._state = state
-            watches = list(self._watches)
-        for watch in watches:
+            watch, self._watch = self._watch, None
+        if watch is not None:
             watch.close()
         return True
 
@@ -193,9 +209,15 @@ class Hold:
         if len(older) >= limit and waits:
             # With one holder, only the predecessor is watched, so a release wakes only one waiter.
             watched = older[0].key if limit == 1 else self._line.ahead
-            with suppress(Compacted):  # read the queue again
-                keys = {kv.key for kv in older}
-                self._wait_deleted(watched, keys, limit, self.revision, deadline)
+            keys = {kv.key for kv in older}
+            watch = self._watch_deletions(watched, prefix=limit > 1)
+            try:
+                while len(keys) >= limit:
+                    keys.difference_update(event.key for event in events_of(watch, deadline))
+            except Compacted:
+                pass  # read the queue again
+            finally:
+                watch.close()
         return len(older) < limit
 
     def _older(self, deadline: Deadline) -> tuple[KeyValue, ...]:
@@ -225,16 +247,10 @@ class Hold:
         if not done.succeeded:
             self.lose()
 
-    def _wait_deleted(
-        self, watched: bytes, keys: set[bytes], limit: int, revision: int, deadline: Deadline
-    ) -> None:
-        """Watch a key, or for several a prefix, until fewer than `limit` of `keys` remain."""
-        watch = self._tenure.watch(watched, prefix=limit > 1, revision=revision + 1, puts=False)
-        with closing(watch.follows_read()):
-            with self._guard:
-                self._watches.add(watch)
-            while len(keys) >= limit and self._state in (State.WAITING, State.HELD):
-                keys.difference_update(event.key for event in events_of(watch, deadline))
+    def _watch_deletions(self, key: bytes, *, prefix: bool = False) -> Watch:
+        """Return a watch that begins after the last read."""
+        watch = self._tenure.watch(key, prefix=prefix, revision=self.revision + 1, puts=False)
+        return watch.follows_read()
 
 
 def _range_of(done: TxnResult) -> RangeResult:

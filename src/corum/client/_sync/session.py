@@ -186,15 +186,10 @@ class Session:
         while True:
             if failed is not None:
                 index, used, error = failed
-                decision = self._decide(error, repeatable=method.repeatable, renewable=renewable)
-                if decision == retry.ELSEWHERE:
-                    self._failed(index, error, causes)
-                elif decision == retry.NEW_TOKEN:
+                if self._recover(index, error, causes, method.repeatable, renewable):
                     renewable = False
                     self.expire(used[0][1] if used else None)
                     self._login(end_ns)
-                else:
-                    raise self._failure(index, error, causes) from None
             index = self._endpoint(end_ns, causes)
             metadata = self._metadata
             channel = self._channel(index)
@@ -234,14 +229,9 @@ class Session:
                 return method.decode(answer)
             finally:
                 stream.cancel()
-            decision = self._decide(error, repeatable=method.repeatable, renewable=renewable)
-            if decision == retry.ELSEWHERE:
-                self._failed(index, error, causes)
-            elif decision == retry.NEW_TOKEN:
+            if self._recover(index, error, causes, method.repeatable, renewable):
                 renewable = False
                 self.expire(stream.token)
-            else:
-                raise self._failure(index, error, causes) from None
 
     def part(self, kind: Callable[[Session], P]) -> P:
         """Return the session's single instance of `kind`, creating it on first use.
@@ -252,6 +242,10 @@ class Session:
             if kind not in self._parts:
                 self._parts[kind] = kind(self)
             return cast("P", self._parts[kind])
+
+    def check_open(self) -> None:
+        if self.is_closed:
+            raise Canceled(CLOSED_TEXT)
 
     def before_closing(self, close: Work) -> None:
         """Have `close` run before the session closes its connections."""
@@ -340,7 +334,7 @@ class Session:
 
     def download(self, method: Method[T], request: Message) -> Stream:
         """Open the stream of a `Download`. `end_download` or `close` of the session ends it."""
-        self._check_open()
+        self.check_open()
         self.login()
         network = Network(self.options, patient=True)
         index, _ = self._balancer.pick(monotonic_ns())
@@ -434,18 +428,21 @@ class Session:
         if not self.was_reached and causes.are_lasting(self.endpoints):
             raise Unreachable(f"no member can be reached: {causes}") from None
 
-    def _failure(self, index: int, error: RpcError, causes: Causes) -> ClientError:
-        """Return the exception to raise for a failed call that will not be retried."""
+    def _recover(
+        self, index: int, error: RpcError, causes: Causes, repeatable: bool, renewable: bool
+    ) -> bool:
+        """Raise ClientError unless the call may be retried. Returns whether to log in first."""
+        decision = self._decide(error, repeatable=repeatable, renewable=renewable)
+        if decision == retry.ELSEWHERE:
+            self._failed(index, error, causes)
+        if decision != retry.FAIL:
+            return decision == retry.NEW_TOKEN
         if error.code != DEADLINE_EXCEEDED:
-            return from_status(error.code, error.text)
+            raise from_status(error.code, error.text) from None
         self._balancer.leave(index)  # the member may hang, or be cut off from the others
         self._current = None
         causes.add(self._name(index), NO_ANSWER)
-        return from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=str(causes))
-
-    def _check_open(self) -> None:
-        if self.is_closed:
-            raise Canceled(CLOSED_TEXT)
+        raise from_status(DEADLINE_EXCEEDED, DEADLINE_TEXT, detail=str(causes)) from None
 
     def _name(self, index: int) -> str:
         return self._endpoints[index] or self.options.endpoints[0]  # may just have been removed
@@ -476,7 +473,7 @@ class Session:
 
     def _endpoint(self, end_ns: int, causes: Causes) -> int:
         """Pick the endpoint for the next attempt and wait for its backoff to end."""
-        self._check_open()
+        self.check_open()
         if monotonic_ns() > self._look_ns:
             self.find_leader()
         now_ns = monotonic_ns()
@@ -522,11 +519,8 @@ class Session:
             except RpcError as error:
                 if error.text == AUTH_DISABLED_TEXT:
                     return None
-                decision = self._decide(error, repeatable=True, renewable=False)
-                if decision != retry.ELSEWHERE:
-                    raise self._failure(index, error, causes) from None
+                self._recover(index, error, causes, repeatable=True, renewable=False)
                 self.trouble.add(self._name(index), error.text)  # for streams that wait for this
-                self._failed(index, error, causes)
             else:
                 return methods.AUTHENTICATE.decode(answer).token
 

@@ -21,7 +21,7 @@ from weakref import WeakSet
 from corum.client import errors
 from corum.client._sync.runtime import Background, Guard, Notifier, graced, sleep
 from corum.client.deadline import GRACE_S, Deadline
-from corum.client.errors import ClientError, SessionExpired, Unavailable
+from corum.client.errors import ClientError, DeadlineExceeded, SessionExpired, Unavailable
 from corum.client.options import DEFAULT
 from corum.errors import LEASE_NOT_FOUND
 
@@ -76,8 +76,9 @@ class Tenure:
 
     @classmethod
     def begin(cls, client: Keys, ttl_s: Seconds, deadline: Deadline) -> Tenure:
-        """Grant a lease. If the caller is cancelled meanwhile, the unused lease expires."""
-        return cls(client, client.lease(ttl_s, timeout_s=deadline.call_s(client)))
+        """Grant a lease. One whose answer is lost, or whose caller is cancelled, expires unused."""
+        lease = retrying(lambda: client.lease(ttl_s, timeout_s=deadline.call_s(client)), deadline)
+        return cls(client, lease)
 
     @property
     def is_over(self) -> bool:
@@ -157,6 +158,7 @@ class Tenure:
         """
 
         def attempt() -> T:
+            self.check()
             try:
                 return put()
             except LEASE_NOT_FOUND:
@@ -182,18 +184,23 @@ class Tenure:
         is_hopeless = self.is_doubtful(key) and not isinstance(sys.exception(), KeyboardInterrupt)
 
         def attempt() -> None:
-            is_done = False
             try:
-                with suppress(ClientError):
-                    if not (is_hurried and is_hopeless):
-                        repair(GRACE_S if is_hurried else DEFAULT)
-                        is_done = True
-            finally:
-                if not is_done:
-                    self._remember(self._owed, key, repair)
+                repair(GRACE_S if is_hurried else DEFAULT)
+            except BaseException:
+                self._remember(self._owed, key, repair)
+                raise
 
-        if not self.is_over:
-            graced(attempt)
+        def attempts() -> None:
+            # A broken connection is retried here: a program that exits next has no background.
+            with suppress(ClientError):
+                retrying(attempt, Deadline(0 if is_hurried else GRACE_S))
+
+        if self.is_over:
+            return
+        if is_hurried and is_hopeless:
+            self._remember(self._owed, key, repair)
+        else:
+            graced(attempts)
 
     def _remember(self, table: dict[bytes, Repair], key: bytes, repair: Repair) -> None:
         with self._guard:
@@ -249,12 +256,18 @@ def events_of(watch: Watch, deadline: Deadline) -> tuple[Event, ...]:
 
 
 def retrying(work: Callable[[], T], deadline: Deadline | None = None) -> T:
-    """Run `work`, retrying while no member can serve it; it must be idempotent."""
+    """Run `work`, retrying while no member can serve it; it must be idempotent.
+
+    After a silent member, the next one is tried only if the caller has given a longer timeout.
+    """
     for _ in range(REPEAT_TIMES_MAX):
         try:
             return work()
-        except Unavailable:
-            if deadline is not None and deadline.left_s() == 0:
+        except (Unavailable, DeadlineExceeded) as error:
+            left_s = None if deadline is None else deadline.left_s()
+            if left_s == 0 or isinstance(error, errors.Unreachable):
+                raise
+            if isinstance(error, DeadlineExceeded) and (left_s is None or left_s <= GRACE_S):
                 raise
             sleep(REPEAT_WAIT_S)
     return work()

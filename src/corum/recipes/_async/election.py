@@ -9,6 +9,7 @@ from corum.client._async.runtime import Guard
 from corum.client._async.tenure import retrying
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
+from corum.client.options import DEFAULT
 from corum.client.requests import put, to_bytes
 from corum.recipes._async.waiting import require_real_time
 from corum.recipes.errors import NotHeld
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from corum.client._async.watch import AsyncWatch
     from corum.client.options import Seconds
     from corum.client.requests import Bytes, Condition
-    from corum.client.results import KeyValue
+    from corum.client.results import KeyValue, RangeResult
     from corum.recipes._async.session import AsyncSession
 
 
@@ -117,9 +118,7 @@ class AsyncObserver:
 
     async def leader(self) -> KeyValue | None:
         """Return the leader's key and value, or None without a leader. The read is linearizable."""
-        found = await self.client.range(
-            self._prefix, prefix=True, limit=1, order="ascend", sort_by="create"
-        )
+        found = await _oldest(self.client, self._prefix, DEFAULT)
         return found.kvs[0] if found.kvs else None
 
     def observe(self) -> AsyncLeaders:
@@ -198,14 +197,7 @@ class AsyncLeaders:
 
     async def _look(self, timeout_s: Seconds | None) -> None:
         """Find the leader and watch its key; without a leader, watch all keys."""
-        found = await self._client.range(
-            self._prefix,
-            prefix=True,
-            limit=1,
-            order="ascend",
-            sort_by="create",
-            timeout_s=timeout_s,
-        )
+        found = await _oldest(self._client, self._prefix, timeout_s)
         self._of_leader = bool(found.kvs)
         self._pending = [kv for kv in found.kvs if kv != self._last]
         key = found.kvs[0].key if found.kvs else self._prefix
@@ -215,3 +207,9 @@ class AsyncLeaders:
             closed = self._closed
         if closed:
             await watch.aclose()
+
+
+async def _oldest(client: AsyncClient, prefix: bytes, timeout_s: Seconds | None) -> RangeResult:
+    return await client.range(
+        prefix, prefix=True, limit=1, order="ascend", sort_by="create", timeout_s=timeout_s
+    )

@@ -102,7 +102,7 @@ class AsyncStanding(Generic[T]):
                 held = self.held
                 if held is not None:
                     return held
-                if self._closed:
+                if self._closed or self.client.session.is_closed:
                     raise RecipeError(f"{self._what} was given up")
                 await self._changed.wait(version, deadline.left_s())
 
@@ -121,6 +121,7 @@ class AsyncStanding(Generic[T]):
                 await (held if isinstance(held, AsyncElection) else session).wait_lost()
             except (ClientError, RecipeError) as error:
                 if self._closed or self.client.session.is_closed:
+                    self._changed.notify()
                     return
                 if str(error) != logged:
                     logged = str(error)

@@ -10,6 +10,7 @@ from corum.client._sync.runtime import Guard
 from corum.client._sync.tenure import retrying
 from corum.client.deadline import Deadline, shown
 from corum.client.errors import Compacted
+from corum.client.options import DEFAULT
 from corum.client.requests import put, to_bytes
 from corum.recipes._sync.waiting import require_real_time
 from corum.recipes.errors import NotHeld
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from corum.client._sync.watch import Watch
     from corum.client.options import Seconds
     from corum.client.requests import Bytes, Condition
-    from corum.client.results import KeyValue
+    from corum.client.results import KeyValue, RangeResult
     from corum.recipes._sync.session import Session
 
 
@@ -118,9 +119,7 @@ class Observer:
 
     def leader(self) -> KeyValue | None:
         """Return the leader's key and value, or None without a leader. The read is linearizable."""
-        found = self.client.range(
-            self._prefix, prefix=True, limit=1, order="ascend", sort_by="create"
-        )
+        found = _oldest(self.client, self._prefix, DEFAULT)
         return found.kvs[0] if found.kvs else None
 
     def observe(self) -> Leaders:
@@ -199,14 +198,7 @@ class Leaders:
 
     def _look(self, timeout_s: Seconds | None) -> None:
         """Find the leader and watch its key; without a leader, watch all keys."""
-        found = self._client.range(
-            self._prefix,
-            prefix=True,
-            limit=1,
-            order="ascend",
-            sort_by="create",
-            timeout_s=timeout_s,
-        )
+        found = _oldest(self._client, self._prefix, timeout_s)
         self._of_leader = bool(found.kvs)
         self._pending = [kv for kv in found.kvs if kv != self._last]
         key = found.kvs[0].key if found.kvs else self._prefix
@@ -216,3 +208,9 @@ class Leaders:
             closed = self._closed
         if closed:
             watch.close()
+
+
+def _oldest(client: Client, prefix: bytes, timeout_s: Seconds | None) -> RangeResult:
+    return client.range(
+        prefix, prefix=True, limit=1, order="ascend", sort_by="create", timeout_s=timeout_s
+    )

@@ -103,7 +103,7 @@ class Standing(Generic[T]):
                 held = self.held
                 if held is not None:
                     return held
-                if self._closed:
+                if self._closed or self.client.session.is_closed:
                     raise RecipeError(f"{self._what} was given up")
                 self._changed.wait(version, deadline.left_s())
 
@@ -122,6 +122,7 @@ class Standing(Generic[T]):
                 (held if isinstance(held, Election) else session).wait_lost()
             except (ClientError, RecipeError) as error:
                 if self._closed or self.client.session.is_closed:
+                    self._changed.notify()
                     return
                 if str(error) != logged:
                     logged = str(error)
