@@ -1,6 +1,7 @@
 """Scripts look for `member/snap/db`, copy it, and put copies back."""
 
 import shutil
+import subprocess
 from contextlib import closing
 from pathlib import Path
 
@@ -9,9 +10,11 @@ import pytest
 from corum.backend import schema
 from corum.backend.bbolt import commit
 from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_read import LmdbFile
 from corum.cli import command
 from corum.cli.etcdutl.commands import PROGRAM
-from corum.daemon.received_databases import Received, consistent_index, taken_over_index
+from corum.daemon.received_databases import Received, consistent_index, index_in, taken_over_index
+from corum.datadir.database import defragment_lmdb, repair_index
 from corum.wal import DataDir
 from support import servers
 from support.go_files import golden
@@ -25,8 +28,8 @@ def start(data: DataDir, writes_index: int = 0) -> int:
         if writes_index:
             backend.put(schema.AUTH, b"k", b"v")
             commit(backend, writes_index, 1)
-    assert data.bbolt.is_symlink()
-    assert not data.has_other_database()
+    data.link_database()
+    assert data.bbolt.samefile(data.backend)
     return found
 
 
@@ -44,11 +47,33 @@ def test_a_copy_in_the_place_of_the_link_is_used_if_it_is_newer(
 ) -> None:
     copy = shutil.copy(data.bbolt, tmp_path / "copy")
     start(data, 9)
-    shutil.move(copy, data.bbolt)
+    Path(copy).rename(data.bbolt)
     if not keeps_ours:
         data.backend.unlink()
     assert start(data) == (9 if keeps_ours else 5)
     assert taken_over_index(data) == 0
+
+
+def test_a_copy_that_keeps_links_has_the_newest_data(data: DataDir, tmp_path: Path) -> None:
+    """`rsync -a` and `tar` treat links as `cp -a` does."""
+    defragment_lmdb(data, 1)
+    assert data.bbolt.samefile(data.backend)
+    repair_index(data)
+    assert data.bbolt.samefile(data.backend)
+    start(data, 9)
+    subprocess.run(["cp", "-a", data.bbolt, tmp_path / "copy"], check=True)
+    assert index_in(tmp_path / "copy") == 9
+
+
+def test_a_copy_of_the_directory_keeps_one_database(data: DataDir, tmp_path: Path) -> None:
+    copy = DataDir(shutil.copytree(data.path, tmp_path / "copy"))
+    assert start(copy) == 5
+    assert sorted(path.name for path in copy.snap.iterdir()) == ["db", "db.lmdb", "db.lmdb-lock"]
+
+
+def test_a_reader_of_the_link_registers_with_the_member(data: DataDir) -> None:
+    with LmdbFile(data.bbolt):
+        assert [path.name for path in data.snap.glob("*-lock")] == ["db.lmdb-lock"]
 
 
 def test_an_unreadable_file_in_the_place_of_the_link_is_set_aside(data: DataDir) -> None:
@@ -65,8 +90,9 @@ def test_a_database_of_go_etcd_that_is_copied_through_the_link_is_imported(data:
 
 def test_the_link_that_an_earlier_release_has_renamed_excuses_no_short_log(data: DataDir) -> None:
     data.bbolt.rename(data.snap / "db.taken-over")
-    assert start(data) == 5
     assert taken_over_index(data) == 0
+    assert start(data) == 5
+    assert data.backend.stat().st_nlink == 2
 
 
 @pytest.mark.process

@@ -44,7 +44,7 @@ from corum.backend.lmdb_long_keys import DATABASES, SIDE_DATABASES, LongKeys
 from corum.backend.lmdb_map import MAP_BYTES, check_mappable, open_mapped
 from corum.backend.lmdb_view import Committed, LmdbView
 from corum.backend.thresholds import DEFAULT, Thresholds
-from corum.common.files import sync_directory
+from corum.common.files import is_same_file, link_file, sync_directory
 from corum.common.values import MIB
 
 if TYPE_CHECKING:
@@ -300,11 +300,7 @@ class LmdbBackend(LayeredBackend):
         The old file stays mapped, because unmapping gigabytes is slow.
         """
         self._committed.release(self)
-        os.replace(path, self.path)
-        # The old file's lock table must not be shared with the new one.
-        for lock in (path, self.path):
-            _remove_lock(lock)
-        sync_directory(self.path.parent)
+        replace_database(path, self.path)
 
     def close(self) -> None:
         self._views.close_all()
@@ -393,6 +389,22 @@ def finish_copy(path: Path, digests: Mapping[str, int]) -> None:
         _remove_lock(path)
     if not is_same:
         raise BackendError(f"{path} differs from the database that it is a copy of")
+
+
+def replace_database(new: Path, path: Path) -> None:
+    """Rename `new` over `path`, durably. A link without the suffix follows. Raises OSError."""
+    link = path.with_suffix("")
+    is_linked = link != path and is_same_file(link, path)
+    os.replace(new, path)
+    if is_linked:
+        try:
+            link_file(path, link)
+        except OSError:  # no link is better than one to outdated data; the next start makes one
+            link.unlink()
+    # The old file's lock table must not be shared with the new one.
+    for lock in (new, path):
+        _remove_lock(lock)
+    sync_directory(path.parent)
 
 
 def _remove_lock(path: Path) -> None:

@@ -22,6 +22,7 @@ from corum.backend.lmdb_checksums import Checksums, Meta, check_file
 from corum.backend.lmdb_errors import as_error
 from corum.backend.lmdb_long_keys import DATABASES, OF_OTHERS, LongKeys
 from corum.common import system
+from corum.common.files import is_same_file
 
 if TYPE_CHECKING:
     from lmdb import Environment
@@ -58,7 +59,10 @@ class LmdbFile:
     """
 
     def __init__(self, path: Path) -> None:
-        self.path = path = path.resolve()  # the lock file is beside the file, not beside a link
+        # Only the lock file of the member's own name for the file keeps it from reusing our pages.
+        path = path.resolve()
+        own = Path(f"{path}.lmdb")
+        self.path = path = own if is_same_file(own, path) else path
         self._checksums = Checksums(path)
         try:
             self._env = _open(path)

@@ -38,6 +38,19 @@ def write_file(path: Path, chunks: Iterable[bytes], mode: int = 0o600) -> None:
         file.writelines(chunks)
 
 
+def link_file(path: Path, name: Path) -> None:
+    """Make `name` a hard link to `path`, atomically. The caller syncs the directory."""
+    part = Path(f"{name}{PART}")
+    part.unlink(missing_ok=True)
+    os.link(path, part)
+    os.rename(part, name)
+
+
+def is_same_file(one: Path, other: Path) -> bool:
+    """Whether both names exist and belong to one file."""
+    return one.exists() and other.exists() and one.samefile(other)
+
+
 def remove_file(path: Path) -> None:
     """Delete a file durably, if it exists."""
     if path.exists():

@@ -12,6 +12,7 @@ snap/db.unused          any other file that was found in the place of the link
 from __future__ import annotations
 
 import fcntl
+import filecmp
 import itertools
 import os
 import tempfile
@@ -34,11 +35,11 @@ from corum.backend.bbolt import (
 )
 from corum.backend.copying import MARK, Copy
 from corum.backend.layers import Data
-from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_backend import LmdbBackend, replace_database
 from corum.backend.lmdb_read import is_lmdb
 from corum.backend.saved import open_saved, value_in
 from corum.common import system
-from corum.common.files import sync_directory
+from corum.common.files import is_same_file, sync_directory
 from corum.raft import Snapshot
 from corum.telemetry.logger import Logger
 from corum.wal import DataDir, DataDirLocked, SnapshotFiles
@@ -68,7 +69,6 @@ class Received:
         for left in data.backend.parent.glob(f"{self._ready.name}*"):
             left.unlink()  # left by an earlier start
         self._data = data
-        data.link_database()
 
     def create(self) -> Arriving:
         """Create a temporary file for an incoming database. Raises OSError."""
@@ -137,8 +137,7 @@ class Received:
         DataDirLocked if a Go etcd is using it.
         """
         found = self._data.bbolt
-        if found.is_symlink() and is_bbolt(self._backend):  # someone has copied it through the link
-            os.rename(self._backend, found)
+        self._tidy_links()
         if not self._data.has_other_database():
             return
         with _bbolt_locked(found):
@@ -152,12 +151,22 @@ class Received:
             if index is None or index > _index_of(self._backend):
                 logger("info", "taking over the backend of another etcd", path=str(found))
                 make(found, self._ready, None, 0)
-                os.rename(self._ready, self._backend)
-                _lock_of(self._ready).unlink(missing_ok=True)
-                sync_directory(self._backend.parent)
+                replace_database(self._ready, self._backend)
             os.rename(found, found.with_name(name))
         _lock_of(found).unlink(missing_ok=True)
-        self._data.link_database()
+
+    def _tidy_links(self) -> None:
+        """Undo what other programs have done to the link, which the start then makes again."""
+        link, backend = self._data.bbolt, self._backend
+        if is_same_file(renamed := link.with_name(TAKEN_OVER), backend):  # by an earlier release
+            renamed.unlink()
+        if self._data.has_other_database():
+            # `cp -r` and `rsync` make two files of the two names.
+            if backend.exists() and is_lmdb(link) and filecmp.cmp(link, backend, shallow=False):
+                _remove(link)
+        elif is_bbolt(backend):  # someone has copied it through the link
+            link.unlink(missing_ok=True)
+            os.rename(backend, link)
 
 
 class Arriving:
@@ -288,7 +297,7 @@ def taken_over_index(data: DataDir) -> int:
     """Return the consistent index of the database imported from Go etcd, or 0 without one."""
     path = data.bbolt.with_name(TAKEN_OVER)
     # An earlier release gives this name to the link.
-    return index_in(path) if path.exists() and not is_lmdb(path) else 0
+    return index_in(path) if is_bbolt(path) else 0
 
 
 def is_bbolt(path: Path) -> bool:

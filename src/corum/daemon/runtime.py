@@ -261,6 +261,7 @@ class Runtime(LifeCycle[_transport.Transport]):
             boot.require_unused(data, self.backend)
             booted = (boot.join if self._others else boot.create)(data, first)
         assert booted.wal is not None
+        data.link_database()
         repairs.publish(data, self.metrics)
         disk = self.metrics.disk
         self.log = LogFiles(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import tempfile
 from collections import deque
 from contextlib import ExitStack, closing
@@ -10,10 +9,9 @@ from pathlib import Path
 
 from corum.backend import schema
 from corum.backend.bbolt import Database, load
-from corum.backend.lmdb_backend import LmdbBackend
+from corum.backend.lmdb_backend import LmdbBackend, replace_database
 from corum.backend.lmdb_read import LmdbFile, check_database
 from corum.backend.saved import open_saved, value_in
-from corum.common.files import sync_directory
 from corum.datadir.rewriting import NOTHING, bbolt_locked, member_locked, rewrite_bbolt
 from corum.datadir.stopped import read_log, v2_store_of
 from corum.mvcc.hashing import HashKv
@@ -52,12 +50,10 @@ def repair_index(data: DataDir) -> None:
             term = schema.from_u64(value_in(saved, schema.META, schema.TERM))
             load(saved, backend, consistent_index=index, term=term)
             rebuild_index(backend)
-        os.replace(fresh, data.backend)
+        replace_database(fresh, data.backend)
     finally:
         fresh.unlink(missing_ok=True)
         Path(f"{fresh}-lock").unlink(missing_ok=True)
-    Path(f"{data.backend}-lock").unlink(missing_ok=True)
-    sync_directory(data.snap)
 
 
 def defragment_lmdb(data: DataDir, timeout_s: float) -> None:

@@ -15,7 +15,7 @@ from enum import Enum
 from pathlib import Path
 from typing import Final
 
-from corum.common.files import make_directories, sync_directory
+from corum.common.files import is_same_file, link_file, make_directories, sync_directory
 from corum.common.system import try_lock
 from corum.wal.errors import DataDirLocked
 
@@ -70,18 +70,18 @@ class DataDir:
 
     def has_other_database(self) -> bool:
         """Whether `bbolt` is a file of its own, which the next start may import."""
-        return self.bbolt.exists() and not (
-            self.backend.exists() and self.bbolt.samefile(self.backend)
-        )
+        return self.bbolt.exists() and not is_same_file(self.bbolt, self.backend)
 
     def link_database(self) -> None:
         """Give the backend etcd's name too, unless that is taken: scripts look for it and copy it.
 
-        Go etcd cannot read the file, so it refuses the directory.
+        Go etcd cannot read the file, so it refuses the directory. The link is a hard one, because
+        `cp -a`, `rsync` and `tar` would back up a symbolic link instead of the data.
         """
-        with suppress(OSError):  # some file systems have no links, and the member needs none
-            self.bbolt.symlink_to(BACKEND_NAME)
-            sync_directory(self.snap)
+        if not self.bbolt.exists():
+            with suppress(OSError):  # some file systems have no links, and the member needs none
+                link_file(self.backend, self.bbolt)
+                sync_directory(self.snap)
 
     def create(self) -> None:
         """Create the folders down to `member/snap` with mode 0700; `Wal.create` makes `wal`.

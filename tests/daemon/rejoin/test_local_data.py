@@ -33,8 +33,10 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def data(original: Path, tmp_path: Path) -> DataDir:
-    ignore = shutil.ignore_patterns("*.tmp")
-    return DataDir(shutil.copytree(original, tmp_path / "data", symlinks=True, ignore=ignore))
+    ignore = shutil.ignore_patterns("*.tmp", "db")
+    data = DataDir(shutil.copytree(original, tmp_path / "data", ignore=ignore))
+    data.link_database()
+    return data
 
 
 def local(data: DataDir) -> LocalData:
@@ -63,7 +65,8 @@ CASES: dict[str, tuple[Callable[[DataDir], object], str]] = {
     "log cut short": (lambda d: os.truncate(segment(d), 5_000), "doubtful"),
     "loss noted by etcd": (lambda d: notes.LOST.write(d, LogLost("too short")), "doubtful"),
     "log missing": (lambda d: shutil.rmtree(d.wal), "damaged"),
-    "database missing": (lambda d: d.backend.unlink(), "damaged"),
+    "database missing": (lambda d: (d.backend.unlink(), d.bbolt.unlink()), "damaged"),
+    "one name of the database missing": (lambda d: d.backend.unlink(), "good"),
     "database emptied": (lambda d: os.truncate(d.backend, 0), "damaged"),
     "database cut short": (lambda d: os.truncate(d.backend, 12_288), "damaged"),
     "database header overwritten": (lambda d: overwrite(d.backend, 0, 8_192), "damaged"),
