@@ -4,7 +4,8 @@ A bbolt page does not record its bucket or whether it is in use; that only follo
 the file. So corum's writer adds a marker to page 0, after the part that bbolt reads. It lists the
 first and last page of each bucket, whose leaves are in key order. Files without the marker, such as
 those of Go's etcd, can be read only when they are complete. The reader checks that page 0, the
-numbers in the pages and the catalog at the end agree. Pure; holds the pages of one piece in memory.
+numbers in the pages and the catalog at the end agree. The unused end of the catalog's page holds a
+checksum of the file, unless a release before 0.4.0 wrote it. Pure; holds one piece in memory.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from struct import Struct
 from struct import error as StructError
 from typing import Final, NamedTuple
 
+from corum._transport import crc32c
 from corum.backend.bbolt_format import (
     BRANCH,
     BUCKET,
@@ -35,6 +37,8 @@ HEAD_BYTES: Final = PAGE_BYTES
 _MARK: Final = b"corum: buckets in order, 1\n"
 _COUNT: Final = Struct("<I")
 _SPAN: Final = Struct("<HQQ")
+_SUM_MARK: Final = b"corum: crc32"
+_SUM: Final = Struct(f"<{len(_SUM_MARK)}sI")
 
 
 class Span(NamedTuple):
@@ -53,6 +57,12 @@ def mark_of(spans: Sequence[Span]) -> bytes:
     body = b"".join(parts)
     mark = _MARK + body + CHECKSUM.pack(fnv1a(body))
     return mark if MARK_AT + len(mark) <= PAGE_BYTES else b""
+
+
+def with_checksum(crc: int, page: bytes, used_bytes: int) -> bytes:
+    """Add the checksum to a file's last page, if it fits. `crc` covers all earlier pages."""
+    body = page[: -_SUM.size]
+    return body + _SUM.pack(_SUM_MARK, crc32c(body, crc)) if used_bytes <= len(body) else page
 
 
 def spans_of(head: bytes) -> list[Span] | None:
@@ -87,6 +97,8 @@ class Arrival:
         self._roots: list[int] = []
         self._root = 0
         self._whole = False
+        self._crc = 0
+        """The checksum of the bytes before `_rest`."""
 
     def feed(self, *pieces: bytes) -> Iterator[tuple[bytes, list[Row]]]:
         """Parse more bytes, and yield (bucket, sorted rows) for complete pages.
@@ -113,8 +125,16 @@ class Arrival:
                 yield ended, waiting
                 waiting = []
         self._rest = data[start:]
+        self._add_to_checksum(data[:start])
         if waiting:
             yield self._spans[self._at].name, waiting
+
+    def _add_to_checksum(self, pages: bytes) -> None:
+        if self._whole and pages:
+            mark, expected = _SUM.unpack(pages[-_SUM.size :])
+            if mark == _SUM_MARK and crc32c(pages[: -_SUM.size], self._crc) != expected:
+                raise BboltError("the file was damaged on its way")
+        self._crc = crc32c(pages, self._crc)
 
     def _check(self, number: int, kind: int, overflow: int) -> None:
         if self._whole:

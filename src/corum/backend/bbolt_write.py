@@ -20,6 +20,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Final, NamedTuple
 
+from corum._transport import crc32c
 from corum.backend.bbolt_format import (
     BRANCH,
     BRANCH_ELEMENT,
@@ -42,7 +43,7 @@ from corum.backend.bbolt_format import (
     fnv1a,
     is_unordered,
 )
-from corum.backend.bbolt_stream import MARK_AT, Span, mark_of
+from corum.backend.bbolt_stream import MARK_AT, Span, mark_of, with_checksum
 from corum.common.files import write_file
 
 
@@ -86,10 +87,10 @@ class Image:
             (source.name, BUCKET.pack(root, 0))
             for source, root in zip(self._sources, layout.roots, strict=True)
         ]
-        catalog_bytes = HEADER_BYTES + sum(
+        self._catalog_bytes = HEADER_BYTES + sum(
             ELEMENT_BYTES + len(k) + len(v) for k, v in self._catalog
         )
-        self._high_water = layout.next + _pages(catalog_bytes)
+        self._high_water = layout.next + _pages(self._catalog_bytes)
         self.size = self._high_water * PAGE_BYTES
 
     def chunks(self, least_bytes: int = _CHUNK_BYTES) -> Iterator[bytes]:
@@ -99,18 +100,18 @@ class Image:
         """
         layout = _Layout()
         parts = [self._meta(0), self._meta(1)]
-        waiting = len(parts) * PAGE_BYTES
+        waiting, crc = len(parts) * PAGE_BYTES, 0
         for page in chain.from_iterable(map(layout.pages, self._sources)):
             rendered = _render(page)
             parts += rendered
             waiting += sum(map(len, rendered))
             if waiting >= least_bytes:
-                yield b"".join(parts)
-                parts, waiting = [], 0
+                yield (chunk := b"".join(parts))
+                parts, waiting, crc = [], 0, crc32c(chunk, crc)
         if layout != self._layout:
             raise BboltError("the rows changed between two looks at them")
-        parts += _leaf_page(layout.next, self._catalog, NESTED)
-        yield b"".join(parts)
+        chunk, catalog = b"".join(parts), b"".join(_leaf_page(layout.next, self._catalog, NESTED))
+        yield chunk + with_checksum(crc32c(chunk, crc), catalog, self._catalog_bytes)
 
     def _meta(self, number: int) -> bytes:
         """Encode meta page `number`. Both name the same root, so a reader may use either."""

@@ -119,6 +119,18 @@ def test_pages_in_the_wrong_place_are_refused() -> None:
             pass
 
 
+def test_a_value_that_changes_on_its_way_is_refused() -> None:
+    data = image(buckets())
+    at = data.index(max((value for _, value in buckets()[b"key"]), key=len))
+    with pytest.raises(BboltError, match="damaged on its way"):
+        taken(data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :], 65_537)
+
+
+def test_a_file_of_an_earlier_release_has_no_checksum_and_is_accepted() -> None:
+    data = image(buckets())
+    assert taken(data[:-100] + bytes(100), 65_537) == buckets()
+
+
 def test_the_marker_holds_all_bucket_names() -> None:
     """The buckets that a member sends fit into the mark."""
     data = image({name.encode(): Rows() for name in schema.ETCD_BUCKETS})
