@@ -83,6 +83,13 @@ def test_no_hole_in_the_last_write_is_corruption() -> None:
         assert found is None or found.torn, at
 
 
+def test_a_torn_value_that_holds_records_proves_no_sync() -> None:
+    """A client may store a piece of a log. A kill can end the write at any page."""
+    data = image(1, writes(2)[0][:4_600] + b"x" * 1_500)
+    found = fault_of(changed(data, 5_120, bytes(3_072)))
+    assert found == Fault(offsets(data)[1], "wal: crc mismatch", torn=True)
+
+
 def test_only_the_last_segment_can_be_torn() -> None:
     """In an earlier segment, the same bytes count as corruption."""
     data = image()
