@@ -59,13 +59,14 @@ def fill(path: Path, batches: int = 12) -> list[bytes]:
 
 def damage(path: Path, name: str) -> tuple[bytes, int]:
     """Flip a bit in the key of one row of this bucket. Return the key and the bit's offset."""
-    before, checksums = path.read_bytes(), Checksums(path)
-    checksums.load(checksums.meta)
+    before = path.read_bytes()
     # The file also has outdated copies of rows, in free pages and in the gaps of other pages.
     for found in re.finditer(rb"(?s)(row \d{3}).?value of " + name.encode(), before):
+        checksums = Checksums(path)
+        checksums.load(checksums.meta)
         toggle(path, found.start())
         try:
-            checksums.check_all([name])
+            checksums.table(name).get(found[1])
         except BackendCorrupt:
             return found[1], found.start()
         toggle(path, found.start())
@@ -247,6 +248,28 @@ def test_a_crash_between_the_two_commits_keeps_the_rows_and_the_older_checksums(
     toggle(crashed, offset)
     with pytest.raises(BackendCorrupt):
         read(crashed)
+
+
+def test_a_power_failure_may_lose_the_last_meta_page_while_the_next_batch_is_written(
+    path: Path, backend: LmdbBackend
+) -> None:
+    """The start then checks the pages that the rows had replaced, so those must not be reused."""
+    rng = random.Random(4)
+    for _ in range(4):
+        change(backend, rng)
+    backend.bucket(schema.LEASE).pending.update({b"row %03d" % n: b"new" for n in range(400)})
+    batch, synced = backend.seal(2, 1), []
+    with pytest.MonkeyPatch.context() as patch:
+        save = backend.save_checksums
+        patch.setattr(backend, "save_checksums", lambda: (synced.append(path.read_bytes()), save()))
+        assert batch.write() is None
+    backend.committed(batch)
+    expected = content(backend)
+    backend.commit_rows([(schema.AUTH, {b"%d" % n: bytes(1_000) for n in range(2_000)})])
+    after = path.with_name("after")
+    after.write_bytes(synced[0][: 2 * PAGE] + path.read_bytes()[2 * PAGE :])
+    check_database(after)
+    assert read(after) == expected
 
 
 def test_a_disk_that_fills_between_the_two_commits_loses_nothing(

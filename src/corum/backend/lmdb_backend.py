@@ -345,6 +345,7 @@ class LmdbBackend(LayeredBackend):
         except lmdb.Error as error:
             raise as_error(error, self.path) from error
         try:
+            self.env.sync()  # the last process may have left its last meta page unsynced
             self.save_checksums()
         except lmdb.Error as error:
             failure = as_error(error, self.path, MIB)

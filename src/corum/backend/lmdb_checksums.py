@@ -87,6 +87,7 @@ class Checksums:
         """The fingerprints of two sets of pages. The second is only right until a commit."""
         self._unsaved: dict[int, bytes] = {}
         self._damage: BackendCorrupt | None = None
+        self._pin: Transaction | None = None
 
     # ---- opening
 
@@ -225,8 +226,13 @@ class Checksums:
             yield txn
 
     def save(self, env: Environment, sums: Any) -> None:
-        """Store the checksums that are not stored yet, and sync the file."""
+        """Store the checksums that are not stored yet, and make the commit before them durable.
+
+        Each commit syncs once, before it writes its meta page. So a power failure can lose this
+        commit until the next one has synced. Opening then needs the pages that the rows replaced.
+        """
         if not self.is_saved:
+            self._pin = env.begin()  # keeps those pages from being reused
             self._unsaved.update(self.pages.take_groups())
             with self._transaction(env, sums, is_final=True) as txn:
                 if self.digests:
@@ -234,7 +240,6 @@ class Checksums:
                 for group, stored in self._unsaved.items():
                     txn.put(_GROUP.pack(group), stored, db=sums)
             self._unsaved, self.digests = {}, {}
-            env.sync()  # LMDB leaves the meta page to the next sync, which saves one per batch
             self.is_saved = True
 
     @contextmanager
