@@ -77,7 +77,7 @@ def publish(data: DataDir, metrics: Metrics) -> None:
 def check_database(data: DataDir, logger: Logger) -> None:
     """Read all of the database in a locked directory, and rebuild its index if only that is
     damaged. Raises BackendError, OSError."""
-    from corum.backend import lmdb_read
+    from corum.backend.lmdb_read import check_database as check_file
     from corum.datadir.database import repair_index
 
     if not data.backend.exists() or not data.backend.stat().st_size:
@@ -85,7 +85,7 @@ def check_database(data: DataDir, logger: Logger) -> None:
     if is_bbolt(data.backend):
         return  # it was copied here, and the start imports it
     try:
-        lmdb_read.check_database(data.backend)
+        check_file(data.backend)
     except BackendCorrupt as error:
         if not error.is_index_only:
             raise
